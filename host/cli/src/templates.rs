@@ -3,8 +3,8 @@
 //! A new language is a folder under `host/cli/templates/` and an entry in [`TEMPLATES`]; nothing
 //! else knows which languages there are. Writing a project is up to `commands::new`, what
 //! the interfaces of `wit/` are to `wit`. Only languages whose templates are built and run by the
-//! tests are listed. A template's `Cargo.toml` lies there under another name: cargo takes every file
-//! of that name in a repository for a package.
+//! tests are listed. A template's `Cargo.toml` lies there under another name: cargo takes every
+//! file of that name in a repository for a package.
 
 /// A file of a project.
 pub(crate) struct File {
