@@ -3,6 +3,8 @@
 //!
 //! Knows nothing of Rust's grammar: a check is a question that lines of text can answer.
 
+pub mod pages;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -138,20 +140,11 @@ pub fn test_names(text: &str) -> Vec<String> {
     names
 }
 
-/// Numbers of `acceptance.txt`.
+/// The numbers of `acceptance.txt`, where a line is a number and its meaning.
 #[must_use]
 pub fn acceptance_numbers(text: &str) -> Vec<u32> {
-    let number = |word: &str| word.trim().trim_start_matches('a').parse::<u32>().ok();
-    let mut numbers = Vec::new();
-    for line in text
-        .lines()
-        .map(str::trim)
-        .filter(|l| !l.is_empty() && !l.starts_with('#'))
-    {
-        let (first, last) = line.split_once('-').unwrap_or((line, line));
-        if let (Some(first), Some(last)) = (number(first), number(last)) {
-            numbers.extend(first..=last);
-        }
-    }
-    numbers
+    text.lines()
+        .filter_map(|line| line.split_whitespace().next())
+        .filter_map(|word| word.strip_prefix('a')?.parse().ok())
+        .collect()
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use oncue_tidy::pages::dead_references;
 use oncue_tidy::{Source, acceptance_numbers, long_functions, root, sources, test_names};
 
 /// Columns of a line of Rust.
@@ -196,6 +197,45 @@ fn a_page_has_one_title() {
 }
 
 #[test]
+fn paths_and_links_in_pages_lead_somewhere() {
+    let pages = sources(&[".md"]);
+    assert!(pages.len() > 20, "the pages were read");
+    // A template's page describes the project that is made from it.
+    let ours = pages
+        .iter()
+        .filter(|page| !page.path.contains("/templates/"));
+    let mut found = Vec::new();
+    for page in ours {
+        let dead = dead_references(page);
+        found.extend(dead.iter().map(|name| format!("{}: {name}", page.path)));
+    }
+    none("paths and links that lead nowhere", found);
+}
+
+#[test]
+fn dead_paths_links_and_anchors_are_told_from_live_ones() {
+    let page = Source {
+        path: "tests/page.md".to_owned(),
+        text: "# A `first` title\n\
+               [a](README.md#tests) [b](#a-first-title) [c](https://example.org/gone.md)\n\
+               `host/core/`, tests/tidy. `../README.md` `/v1/queues` `wasi:cli/run`\n\
+               [d](gone.md) [e](README.md#gone) [f](#comment) `host/gone` `core/src/lib.rs`\n\
+               ```sh\n# comment\ncp wit/gone.wit ../gone plugins/orders.wasm\n```\n"
+            .to_owned(),
+    };
+    let dead = [
+        "gone.md",
+        "README.md#gone",
+        "#comment",
+        "host/gone",
+        "core/src/lib.rs",
+        "wit/gone.wit",
+        "../gone",
+    ];
+    assert_eq!(dead_references(&page), dead);
+}
+
+#[test]
 fn every_acceptance_number_has_a_test() {
     let path = root().join("tests/acceptance.txt");
     let wanted = acceptance_numbers(&std::fs::read_to_string(path).expect("acceptance.txt"));
@@ -218,8 +258,8 @@ fn every_acceptance_number_has_a_test() {
 
 #[test]
 fn every_threat_names_tests_that_are_there() {
-    let path = root().join("host/THREATS.md");
-    let page = std::fs::read_to_string(path).expect("THREATS.md");
+    let path = root().join("host/docs/threats.md");
+    let page = std::fs::read_to_string(path).expect("the threat model");
     let known: BTreeSet<String> = rust()
         .iter()
         .flat_map(|source| test_names(&source.text))
@@ -304,5 +344,8 @@ fn the_checks_find_what_they_look_for() {
         test_names("#[test]\nfn a7_rule() {}\nfn helper() {}"),
         ["a7_rule"]
     );
-    assert_eq!(acceptance_numbers("# all\na1-a3\na7\n"), [1, 2, 3, 7]);
+    assert_eq!(
+        acceptance_numbers("# a2\na1  One.\n\na17 As a3.\n"),
+        [1, 17]
+    );
 }

@@ -17,7 +17,7 @@ use crate::app::{App, ServerOptions};
 use crate::routes::{api_of, tests::app};
 
 /// The page that documents every name.
-const PAGE: &str = include_str!("../../METRICS.md");
+const PAGE: &str = include_str!("../../../docs/operate/metrics.md");
 
 async fn scrape(app: &App, path: &str, format: Format) -> String {
     let mut request = Request::builder().uri(path);
