@@ -122,7 +122,7 @@ macro_rules! neighbour_test {
         #[test]
         fn $name() {
             let name = stringify!($name).replace('_', "-");
-            let heavy = ["floods-output", "huge-put"].contains(&name.as_str());
+            let heavy = ["floods-output", "floods-state", "huge-put"].contains(&name.as_str());
             check(
                 &name,
                 if heavy {

@@ -84,6 +84,14 @@ pub fn build(
     })
 }
 
+/// Bytes of the names and values of properties.
+pub(crate) fn property_bytes(properties: &[(String, String)]) -> u64 {
+    let lengths = properties
+        .iter()
+        .map(|(name, value)| name.len() + value.len());
+    lengths.sum::<usize>() as u64
+}
+
 /// Everything that is wrong with what a putter said of a message, whatever the queue.
 #[must_use]
 pub fn faults(options: &PutOptions) -> Vec<Fault> {

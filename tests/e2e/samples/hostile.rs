@@ -118,6 +118,19 @@ pub(super) fn floods_puts() {
     );
 }
 
+pub(super) fn floods_state() {
+    let name = "floods-state";
+    let (_home, host) = host_with(name);
+    ends(&host, name, b"keys", "output-limit", &["of puts and state"]);
+    ends(
+        &host,
+        name,
+        b"handles",
+        "over-memory",
+        &["open handles hold"],
+    );
+}
+
 pub(super) fn huge_put() {
     check(
         "huge-put",

@@ -79,6 +79,8 @@ pub struct Shared {
     pub(crate) running: AtomicUsize,
     /// Those of them that are at hand ([`crate::tasks::at_hand`]).
     pub(crate) at_hand: AtomicUsize,
+    /// Bytes that tasks hold beyond their memory grants.
+    pub(crate) borrowed_bytes: AtomicU64,
     /// Woken when the host begins to stop, so that waiting gets answer.
     pub stop: Notify,
     stopping: AtomicU8,
@@ -151,6 +153,7 @@ impl Shared {
             begins_in,
             running: AtomicUsize::new(0),
             at_hand: AtomicUsize::new(0),
+            borrowed_bytes: AtomicU64::new(0),
             stop: Notify::new(),
             stopping: AtomicU8::new(0),
             number: recent::number(),

@@ -37,6 +37,9 @@ const FETCH_MILLIS: Millis = 1;
 /// is then told to the handler; only a race can refuse the unit once more.
 const FULL_AGAIN_MAX: u32 = 8;
 
+/// Bytes of puts and state at which a batch is committed early; the rest is taken again.
+const BATCH_BYTES: u64 = 16 << 20;
+
 /// What the drain does next.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Next {
@@ -134,7 +137,7 @@ struct Drain<'a, H> {
 /// How the calls of one unit ended.
 #[derive(Default)]
 struct Calls {
-    /// One of them did not end well.
+    /// One of them did not end well, or was not made.
     failed: bool,
     /// The task ends after this unit.
     ended: bool,
@@ -263,6 +266,11 @@ impl<H: Handler> Drain<'_, H> {
         let mut calls = Calls::default();
         for index in 0..count {
             if index > 0 {
+                // No message is to fail for what those before it in the batch have written.
+                if self.session.unit.lock().output_bytes >= BATCH_BYTES {
+                    calls.failed = true;
+                    break;
+                }
                 self.session.look_at_what_is_left(count - index);
             }
             match self.one_message(index).await? {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oncue_core::definition::{ProcessAttributes, QueueAttributes, Style};
-use oncue_core::message::Message;
+use oncue_core::message::{Body, Message};
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_core::outcome::CallEnd;
 use oncue_core::trigger::message::TriggerMessage;
@@ -18,6 +18,7 @@ pub(crate) mod at_hand;
 pub mod drain;
 pub mod failures;
 pub(crate) mod linger;
+mod memory;
 pub mod open_unit;
 pub mod pipeline;
 pub mod port;
@@ -117,6 +118,18 @@ pub struct Delivered {
     /// True when this task has not had it before: a fresh message renews fuel and deadline in
     /// trigger style.
     pub fresh: bool,
+}
+
+impl Delivered {
+    /// Bytes of its properties, and of its body unless that is read from the store on demand.
+    #[must_use]
+    pub fn bytes_in_memory(&self) -> u64 {
+        let body = match &self.message.body {
+            Body::Whole(bytes) => bytes.len() as u64,
+            Body::Stored { .. } => 0,
+        };
+        body + crate::put::property_bytes(&self.message.header.properties)
+    }
 }
 
 /// How one call ended, and what it cost.

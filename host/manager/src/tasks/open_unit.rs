@@ -16,6 +16,7 @@ use oncue_core::unit_of_work::{
 
 use super::Delivered;
 use super::seen::Seen;
+use crate::put::property_bytes;
 use crate::traces::call::CallTrace;
 
 /// A taken message, and what was decided about it.
@@ -55,8 +56,10 @@ pub struct OpenUnit {
     pub taken: Vec<TakenMessage>,
     /// Puts, in order.
     pub puts: Vec<Put>,
-    /// Bytes of those puts' bodies.
-    pub put_bytes: u64,
+    /// Bytes of those puts' bodies and properties, and of `writes`.
+    pub output_bytes: u64,
+    /// Bytes of the taken messages that are in memory.
+    pub input_bytes: u64,
     /// Revisions seen, by state key.
     pub reads: BTreeMap<String, Option<Revision>>,
     /// Values written, by state key; `None` deletes.
@@ -78,7 +81,8 @@ pub struct OpenUnit {
 pub struct Savepoint {
     taken: usize,
     puts: usize,
-    put_bytes: u64,
+    output_bytes: u64,
+    input_bytes: u64,
     writes: BTreeMap<String, Option<Bytes>>,
 }
 
@@ -90,7 +94,8 @@ impl OpenUnit {
             owner,
             taken: Vec::new(),
             puts: Vec::new(),
-            put_bytes: 0,
+            output_bytes: 0,
+            input_bytes: 0,
             reads: BTreeMap::new(),
             writes: BTreeMap::new(),
             hop: 0,
@@ -107,13 +112,20 @@ impl OpenUnit {
         self.taken.is_empty() && self.puts.is_empty() && self.writes.is_empty()
     }
 
+    /// Bytes that it keeps in memory.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.input_bytes + self.output_bytes
+    }
+
     /// Marks the present point.
     #[must_use]
     pub fn savepoint(&self) -> Savepoint {
         Savepoint {
             taken: self.taken.len(),
             puts: self.puts.len(),
-            put_bytes: self.put_bytes,
+            output_bytes: self.output_bytes,
+            input_bytes: self.input_bytes,
             writes: self.writes.clone(),
         }
     }
@@ -123,7 +135,8 @@ impl OpenUnit {
     #[must_use]
     pub fn roll_back(&mut self, savepoint: &Savepoint) -> Vec<TakenMessage> {
         self.puts.truncate(savepoint.puts);
-        self.put_bytes = savepoint.put_bytes;
+        self.output_bytes = savepoint.output_bytes;
+        self.input_bytes = savepoint.input_bytes;
         self.writes.clone_from(&savepoint.writes);
         self.taken.split_off(savepoint.taken.min(self.taken.len()))
     }
@@ -145,6 +158,7 @@ impl OpenUnit {
     /// Notes that a message was got.
     pub fn got(&mut self, delivered: Arc<Delivered>, in_hand: Option<u32>) {
         self.hop = self.hop.max(delivered.message.header.hop_count);
+        self.input_bytes += delivered.bytes_in_memory();
         if self.taken.is_empty() {
             // One is the usual; a list begins with room for four else.
             self.taken.reserve_exact(1);
@@ -165,7 +179,7 @@ impl OpenUnit {
             // As above; one takes some hundred bytes.
             self.puts.reserve_exact(1);
         }
-        self.put_bytes += put.body.len() as u64;
+        self.output_bytes += put.body.len() as u64 + property_bytes(&put.header.properties);
         self.puts.push(put);
     }
 

@@ -126,7 +126,7 @@ impl TaskSession {
         let put = done.puts.len() as u64;
         let dead = done.puts.iter().filter(|put| put.dead_letter.is_some());
         let dead = dead.count() as u64;
-        let bytes = done.put_bytes;
+        let bytes = done.output_bytes;
         let mut unit = done.to_commit(self.namespace());
         unit.task = self.failure_row();
         unit.chain = self.pipelines.then_some(chain);
@@ -265,6 +265,7 @@ impl TaskSession {
         for taken in &submitted.taken {
             self.shared.in_hand.clear(taken.in_hand);
         }
+        self.return_borrowed();
         match answer {
             Ok(_) => self.is_durable(submitted),
             Err(error) => {
@@ -391,6 +392,7 @@ impl TaskSession {
     /// unit. Nothing is under way any more, or it was handed over.
     pub(crate) fn release_all(&self) {
         self.give_back_fetched();
+        self.return_borrowed();
         let next = Pipeline::new(self.shared.new_owner());
         let open = OpenUnit::new(next.owner);
         *self.pipeline.lock() = next;

@@ -18,12 +18,9 @@ use super::port::{PortError, PutRequest};
 use super::probe::SessionCall;
 use super::session::TaskSession;
 use crate::idempotency::body_digest;
+use crate::put::property_bytes;
 use crate::shared::QueueCell;
 use crate::traces::Sending;
-
-/// Bytes of puts that one unit may hold, beside its count (`max-puts`): they wait in memory until
-/// the commit.
-pub const MAX_UNIT_BYTES: u64 = 256 << 20;
 
 /// Where an output goes, and how much of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,13 +68,7 @@ impl TaskSession {
         }
         let attributes = cell.attributes.load();
         takes(&cell, &attributes, size)?;
-        if unit.put_bytes + size > MAX_UNIT_BYTES {
-            return Err(PortError::OutputLimit(format!(
-                "the unit of work would hold {} bytes of puts of {MAX_UNIT_BYTES}; commit earlier \
-                 [output-limit]",
-                unit.put_bytes + size
-            )));
-        }
+        self.admit_output(&unit, size + property_bytes(&request.options.properties))?;
         let own = unit
             .puts
             .iter()

@@ -148,6 +148,14 @@ impl TaskSession {
         request.options.reply_to = Some(QueueName::replies());
         request.options.idempotency_key = None;
         let mut unit = self.unit.lock();
+        // Each answer stays in the unit.
+        if unit.input_bytes >= self.byte_limit() {
+            return Err(PortError::OutputLimit(format!(
+                "the unit of work holds {} bytes of messages and answers; make fewer requests for \
+                 one message [output-limit]",
+                unit.input_bytes
+            )));
+        }
         let (mut put, sending) = self.build_put(&unit, cell, &attributes, request)?;
         let key = match unit.input {
             Some(input) => {

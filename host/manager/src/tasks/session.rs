@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedRwLockWriteGuard};
 
 use super::at_hand::AtHand;
+use super::memory::MemoryAccount;
 use super::open_unit::OpenUnit;
 use super::pipeline::{Pipeline, may_pipeline};
 use super::port::{GetOptions, Got, MAX_WAIT, PortError};
@@ -77,6 +78,7 @@ pub struct TaskSession {
     hidden: OnceLock<Vec<(String, String)>>,
     finished: AtomicBool,
     pub(crate) at_hand: AtHand,
+    pub(crate) memory: MemoryAccount,
 }
 
 impl std::fmt::Debug for TaskSession {
@@ -130,6 +132,7 @@ impl TaskSession {
             hidden: OnceLock::new(),
             finished: AtomicBool::new(false),
             at_hand: AtHand::default(),
+            memory: MemoryAccount::default(),
         })
     }
 
@@ -339,9 +342,10 @@ impl TaskSession {
         } else {
             self.spec.attributes.max_unit
         };
-        if unit.taken.len() >= bound as usize {
+        if unit.taken.len() >= bound as usize || unit.input_bytes >= self.byte_limit() {
             return Ok(Got::Stop);
         }
+        self.account(unit.bytes())?;
         if !cell.attributes.load().get {
             return Err(PortError::Other(format!(
                 "get is disabled for queue \"{}\" [get-disabled]",

@@ -166,7 +166,7 @@ impl TaskSession {
                 self.trace_failed(trace, report);
             }
             unit.puts.clear();
-            unit.put_bytes = 0;
+            unit.output_bytes = 0;
             unit.writes.clear();
             unit.reads.clear();
             // The answer to a request is no attempt's input: it goes back, whoever is charged.

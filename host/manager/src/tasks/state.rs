@@ -87,7 +87,7 @@ impl TaskSession {
     /// Writes a key.
     ///
     /// # Errors
-    /// A bad key or too large a value.
+    /// A bad key, too large a value, or a unit that holds too much.
     pub fn state_set(&self, bucket: &str, key: &str, value: Bytes) -> Result<(), PortError> {
         self.probe(SessionCall::StateWrite(key))?;
         if value.len() > MAX_VALUE {
@@ -111,6 +111,11 @@ impl TaskSession {
     fn state_write(&self, bucket: &str, key: &str, value: Option<Bytes>) -> Result<(), PortError> {
         let key = self.state_key(bucket, key)?;
         let mut unit = self.unit.lock();
+        let bytes =
+            |value: &Option<Bytes>| (key.len() + value.as_ref().map_or(0, Bytes::len)) as u64;
+        let (before, after) = (unit.writes.get(&key).map_or(0, bytes), bytes(&value));
+        self.admit_output(&unit, after.saturating_sub(before))?;
+        unit.output_bytes = unit.output_bytes - before + after;
         unit.seen.wrote(&key);
         unit.writes.insert(key, value);
         Ok(())

@@ -17,6 +17,7 @@ mod gated;
 mod groups;
 mod lingers;
 mod logged;
+mod memory;
 mod pipelines;
 mod plugins;
 mod properties;

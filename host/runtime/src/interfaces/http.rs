@@ -48,7 +48,7 @@ const MAX_BODY: u64 = 64 << 20;
 /// Headers of one answer, in bytes of names and values.
 const MAX_ANSWER_HEADERS: usize = 64 << 10;
 /// Headers that a guest makes, in bytes of memory: it is ended past them.
-const MAX_OWN_HEADERS: usize = 128 << 10;
+pub(super) const MAX_OWN_HEADERS: usize = 128 << 10;
 
 /// Connections of one instance at a time, and so of one task. Another request waits for a place.
 const MAX_CONNECTIONS: usize = 8;

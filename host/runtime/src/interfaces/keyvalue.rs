@@ -44,6 +44,13 @@ pub struct Swap {
     seen: Option<Bytes>,
 }
 
+impl Swap {
+    /// The bytes of its key and value.
+    pub(super) fn bytes(&self) -> usize {
+        self.key.len() + self.seen.as_ref().map_or(0, Bytes::len)
+    }
+}
+
 /// A refusal as the guest sees it, or the end of the guest.
 fn refusal(error: PortError) -> wasmtime::Result<Error> {
     match error {

@@ -23,6 +23,7 @@ use crate::task::limits::Limits;
 pub(crate) mod bindings;
 mod budget;
 mod config;
+mod held;
 mod http;
 pub(crate) mod keyvalue;
 mod logging;
@@ -64,6 +65,8 @@ pub(crate) struct Guest {
     pub(crate) in_hand: Option<Arc<Delivered>>,
     /// Bytes that the host keeps for it beside its own memory.
     kept_bytes: u64,
+    /// Ticks of the epoch that have met it.
+    ticks: u32,
     /// What its style keeps for the end of the call.
     pub(crate) kept: Kept,
 }
@@ -108,6 +111,7 @@ impl Guest {
             memory: limits.memory,
             in_hand: None,
             kept_bytes: 0,
+            ticks: 0,
             sockets: wasi::Sockets::default(),
             cursors: keyvalue::Cursors::default(),
         }

@@ -21,7 +21,8 @@ pub(crate) fn new_store(
     store.set_fuel(limits.fuel)?;
     // Each tick gives way to other tasks of the worker, and lets the deadline be looked at.
     store.set_epoch_deadline(1);
-    store.epoch_deadline_callback(|store| {
+    store.epoch_deadline_callback(|mut store| {
+        store.data_mut().report_held()?;
         store.data().gives_way();
         Ok(UpdateDeadline::Yield(1))
     });

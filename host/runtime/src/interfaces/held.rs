@@ -1,0 +1,108 @@
+//! The bytes that the host holds behind a guest's handles. `max-handles` bounds their number, but
+//! one of them may hold megabytes.
+//!
+//! The handles are weighed at ticks of the epoch and not in each host call: most of those calls are
+//! a library's, and a short handler pays nothing.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use oncue_core::outcome::Outcome;
+use oncue_core::quantity::format_bytes;
+use wasmtime_wasi_http::FieldMap;
+use wasmtime_wasi_http::p2::DEFAULT_OUTGOING_BODY_CHUNK_SIZE;
+use wasmtime_wasi_http::p2::bindings::http::types::{Method, Scheme};
+use wasmtime_wasi_http::p2::types::{
+    HostFutureIncomingResponse, HostIncomingResponse, HostOutgoingRequest, HostOutgoingResponse,
+};
+
+use super::Guest;
+use super::http::MAX_OWN_HEADERS;
+use super::keyvalue::Swap;
+use super::types::{MessageHandle, stop};
+use crate::classify::Stop;
+
+/// Ticks of a running guest from one weighing to the next.
+const TICKS_APART: u32 = 4;
+
+/// Headers that are added up; more of them count as the most that they can be.
+const COUNTED_HEADERS: usize = 32;
+
+/// The most that waits in a body which nobody reads yet, in bytes.
+const BODY_BUFFER: usize = DEFAULT_OUTGOING_BODY_CHUNK_SIZE;
+
+impl Guest {
+    /// At a tick: reports what the guest holds to its task, and ends it when that is too much.
+    pub(crate) fn report_held(&mut self) -> wasmtime::Result<()> {
+        self.ticks = self.ticks.wrapping_add(1);
+        let Some(session) = &self.session else {
+            return Ok(());
+        };
+        if !self.ticks.is_multiple_of(TICKS_APART) {
+            return Ok(());
+        }
+        let handles: u64 = self.table.iter_mut().map(|held| weigh(held)).sum();
+        if handles > session.byte_limit() {
+            let detail = format!(
+                "its open handles hold {} of the host's memory and may hold {}; drop messages, \
+                 headers and requests when it is done with them",
+                format_bytes(handles),
+                format_bytes(session.byte_limit())
+            );
+            return Err(Stop::limit(Outcome::OverMemory, detail).into());
+        }
+        let all = self.limiter.peak_memory() + self.kept_bytes + handles;
+        Ok(session.sandbox_holds(all).map_err(stop)?)
+    }
+}
+
+/// The bytes behind one handle; 0 for kinds of a small, fixed size.
+fn weigh(held: &dyn Any) -> u64 {
+    if let Some(MessageHandle(message)) = held.downcast_ref() {
+        // One that is still part of the open unit is counted there.
+        let is_last = Arc::strong_count(message) == 1;
+        return if is_last {
+            message.bytes_in_memory()
+        } else {
+            0
+        };
+    }
+    let bytes = if let Some(swap) = held.downcast_ref::<Swap>() {
+        swap.bytes()
+    } else if let Some(fields) = held.downcast_ref::<FieldMap>() {
+        headers(fields)
+    } else if let Some(outgoing) = held.downcast_ref::<HostOutgoingRequest>() {
+        request(outgoing)
+    } else if let Some(response) = held.downcast_ref::<HostOutgoingResponse>() {
+        headers(&response.headers) + response.body.as_ref().map_or(0, |_| BODY_BUFFER)
+    } else if let Some(response) = held.downcast_ref::<HostIncomingResponse>() {
+        headers(&response.headers)
+    } else if let Some(HostFutureIncomingResponse::Pending(_)) = held.downcast_ref() {
+        MAX_OWN_HEADERS
+    } else {
+        0
+    };
+    bytes as u64
+}
+
+fn request(request: &HostOutgoingRequest) -> usize {
+    let mut bytes = headers(&request.headers) + request.body.as_ref().map_or(0, |_| BODY_BUFFER);
+    if let Method::Other(method) = &request.method {
+        bytes += method.len();
+    }
+    if let Some(Scheme::Other(scheme)) = &request.scheme {
+        bytes += scheme.len();
+    }
+    let texts = request.authority.iter().chain(&request.path_with_query);
+    bytes + texts.map(String::len).sum::<usize>()
+}
+
+fn headers(fields: &FieldMap) -> usize {
+    if fields.len() > COUNTED_HEADERS {
+        return MAX_OWN_HEADERS;
+    }
+    let lengths = fields
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len());
+    lengths.sum()
+}
