@@ -277,7 +277,12 @@ impl Index {
         spot: Option<Spot>,
         looked_at: &mut usize,
     ) -> Result<Option<(Spot, bool)>, StoreError> {
-        let (start, end) = kind.range(number, spot, self.low_spot(number, kind));
+        let low = self.low_spot(number, kind);
+        if low.is_none() && !matches!(kind, Row::Place | Row::Parked) {
+            // The index is empty, and a scan would walk all that was ever deleted from it.
+            return Ok(None);
+        }
+        let (start, end) = kind.range(number, spot, low);
         let view = self.view.clone();
         for row in engine.scan(&view, kind.space(), &start, &end) {
             let (key, record) = row?;
