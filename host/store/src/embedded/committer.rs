@@ -8,7 +8,8 @@
 //! it shows whether the batch is in the journal. If it is, it is durable (opening syncs the
 //! journal) and is applied and answered; if not, nothing of it is there and the answer is
 //! [`CommitError::Full`]. When a *sync* fails nothing is tried again: the kernel may have dropped
-//! the pages while the page cache still shows them.
+//! the pages while the page cache still shows them. That holds for the syncs that the engine makes
+//! by itself too (`engine_log.rs`).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -190,15 +191,19 @@ impl Committer {
         true
     }
 
+    fn has_stopped(&self) -> bool {
+        self.shared.stop_reason() == Some(StopReason::SyncFailed)
+    }
+
     /// Does with all of them what can be done.
     fn process(&mut self, units: &mut VecDeque<Waiting>) {
-        if let Some(StopReason::SyncFailed) = self.shared.stop_reason() {
-            let why = "a sync failed; restart, so that what is on disk can be read back".to_owned();
-            self.refuse(units, &CommitError::Stopped(why));
-            return;
-        }
-        if !self.ensure_open() {
-            self.refuse(units, &CommitError::Full);
+        if self.has_stopped() || !self.ensure_open() {
+            let why = "a sync failed; restart, so that what is on disk can be read back";
+            let error = match self.has_stopped() {
+                true => CommitError::Stopped(why.to_owned()),
+                false => CommitError::Full,
+            };
+            self.refuse(units, &error);
             return;
         }
         let shared = self.shared.clone();
@@ -214,8 +219,10 @@ impl Committer {
             match open.write(prepared.batch.changes()) {
                 Ok(took) => self.shared.sync_times.record(took),
                 Err(fault) => {
+                    // The engine also refuses to write after a sync of its own has failed.
+                    let fault = open.check_syncs().err().unwrap_or(fault);
                     drop(engine);
-                    self.write_failed(fault, prepared);
+                    self.write_failed(&fault, prepared);
                     return;
                 }
             }
@@ -388,15 +395,11 @@ impl Committer {
         self.last = Some(prepared);
     }
 
-    fn write_failed(&mut self, fault: WriteFault, in_doubt: Prepared) {
+    fn write_failed(&mut self, fault: &WriteFault, in_doubt: Prepared) {
         match fault {
-            WriteFault::Sync(error) => {
-                tracing::error!(
-                    ?error,
-                    "a sync failed; the store stops writing until it is opened again"
-                );
-                self.shared.stop(StopReason::SyncFailed);
-                let why = format!("a sync failed ({error})");
+            WriteFault::Sync(_) => {
+                self.shared.stop_for_good(fault);
+                let why = format!("a sync failed ({fault})");
                 self.shared.refuse_early(&in_doubt.noted);
                 for (answer, _) in in_doubt.answers {
                     answer.send(Err(CommitError::Unknown(why.clone())));
@@ -409,7 +412,7 @@ impl Committer {
                 if !self.ensure_open()
                     && let Some(in_doubt) = &mut self.in_doubt
                 {
-                    let why = format!("a write failed ({error})");
+                    let why = format!("a write failed ({fault})");
                     for (answer, _) in in_doubt.answers.drain(..) {
                         answer.send(Err(CommitError::Unknown(why.clone())));
                     }
@@ -426,6 +429,12 @@ impl Committer {
         }
         let recovered = match self.shared.reopen() {
             Ok(commit) => commit,
+            Err(fault @ WriteFault::Sync(_)) => {
+                if let Some(in_doubt) = self.in_doubt.take() {
+                    self.write_failed(&fault, in_doubt);
+                }
+                return false;
+            }
             Err(error) => {
                 tracing::warn!(%error, "the engine cannot be opened again yet");
                 return false;

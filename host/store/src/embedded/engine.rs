@@ -15,6 +15,7 @@ use fjall::{
 };
 
 use super::codec::{Record, Row, RowKey};
+use super::engine_log::{SyncWatch, is_shortage};
 use super::layout::{Key, Space};
 use crate::StoreError;
 use crate::fail_point;
@@ -46,9 +47,49 @@ pub(super) enum WriteFault {
     /// The disk is full, or the engine closed itself because it was. Whether the batch is in the
     /// journal shows when the engine is opened again.
     Write(fjall::Error),
-    /// The batch is written; a sync of it failed. Nothing that the page cache says is to be
-    /// trusted.
+    /// A sync failed, or the disk itself. Nothing that the page cache says is to be trusted.
     Sync(fjall::Error),
+}
+
+impl WriteFault {
+    /// A failed sync that is known by its description only.
+    pub(super) fn sync(why: &str) -> Self {
+        Self::Sync(std::io::Error::other(why).into())
+    }
+}
+
+impl From<fjall::Error> for WriteFault {
+    fn from(error: fjall::Error) -> Self {
+        match &error {
+            fjall::Error::Poisoned | fjall::Error::Locked => Self::Write(error),
+            _ if io_error(&error).is_some_and(is_shortage) => Self::Write(error),
+            _ => Self::Sync(error),
+        }
+    }
+}
+
+impl From<std::io::Error> for WriteFault {
+    fn from(error: std::io::Error) -> Self {
+        fjall::Error::Io(error).into()
+    }
+}
+
+impl std::fmt::Display for WriteFault {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (Self::Write(error) | Self::Sync(error)) = self;
+        match io_error(error) {
+            Some(error) => error.fmt(f),
+            None => error.fmt(f),
+        }
+    }
+}
+
+/// The system's error behind one of the engine.
+pub(super) fn io_error(error: &fjall::Error) -> Option<&std::io::Error> {
+    match error {
+        fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error)) => Some(error),
+        _ => None,
+    }
 }
 
 /// An open engine.
@@ -56,6 +97,7 @@ pub(super) struct Engine {
     database: Database,
     spaces: Vec<Keyspace>,
     rows_read: Arc<AtomicU64>,
+    watch: Arc<SyncWatch>,
 }
 
 impl Engine {
@@ -64,6 +106,7 @@ impl Engine {
         path: &Path,
         cache_bytes: u64,
         rows_read: Arc<AtomicU64>,
+        watch: Arc<SyncWatch>,
     ) -> Result<Self, fjall::Error> {
         let database = Database::builder(path)
             .manual_journal_persist(true)
@@ -79,6 +122,7 @@ impl Engine {
             database,
             spaces,
             rows_read,
+            watch,
         })
     }
 
@@ -163,25 +207,36 @@ impl Engine {
         if batch.is_empty() {
             return Ok(Duration::ZERO);
         }
-        batch.commit().map_err(WriteFault::Write)?;
+        batch.commit()?;
         // Two steps, to tell them apart: handing over to the kernel may meet a full disk and can be
         // tried again after reopening; a failed sync leaves pages that look written and are not.
-        self.database
-            .persist(PersistMode::Buffer)
-            .map_err(WriteFault::Write)?;
+        self.database.persist(PersistMode::Buffer)?;
         fail_point::abort_at(fail_point::BEFORE_SYNC_ABORT);
         if fail_point::hit(fail_point::SYNC_FAIL) {
-            return Err(WriteFault::Sync(
-                std::io::Error::other("the fail point says so").into(),
-            ));
+            return Err(WriteFault::sync("the fail point says so"));
         }
         let begun = Instant::now();
         self.database
             .persist(PersistMode::SyncData)
             .map_err(WriteFault::Sync)?;
         let took = begun.elapsed();
+        self.check_syncs()?;
         fail_point::abort_at(fail_point::AFTER_SYNC_ABORT);
         Ok(took)
+    }
+
+    /// Fails when a sync has failed that the engine made by itself.
+    pub(super) fn check_syncs(&self) -> Result<(), WriteFault> {
+        if let Some(why) = self.watch.failure() {
+            return Err(WriteFault::sync(why));
+        }
+        // A worker that fails poisons its own engine.
+        if self.watch.has_worker_failed() && self.database.persist(PersistMode::Buffer).is_err() {
+            return Err(WriteFault::sync(
+                "the disk failed while tables were written",
+            ));
+        }
+        Ok(())
     }
 
     /// Bytes on disk.

@@ -114,7 +114,7 @@ impl Batch {
         let mut is_touched = [false; Space::ALL.len()];
         let shared = self.rows.keys().map(|(space, _)| *space);
         let own = self.own.iter().map(|(space, _, _)| *space);
-        for space in shared.chain(own).chain([Space::Meta]) {
+        for space in shared.chain(own) {
             if let Some(slot) = is_touched.get_mut(space as usize) {
                 *slot = true;
             }
@@ -123,11 +123,11 @@ impl Batch {
         let touched = touched.filter_map(|(space, is_touched)| is_touched.then_some(space));
         self.progress.spaces.resize(Space::ALL.len(), 0);
         for space in touched {
-            if let Some(slot) = self.progress.spaces.get_mut(space as usize) {
-                *slot = commit;
-            }
             if space == Space::Meta {
                 continue;
+            }
+            if let Some(slot) = self.progress.spaces.get_mut(space as usize) {
+                *slot = commit;
             }
             let (low, total) = match space {
                 Space::Due => (self.timed_low(space, index.due.low()), 0),
@@ -145,6 +145,10 @@ impl Batch {
         let Progress {
             spaces, next_queue, ..
         } = self.progress.clone();
+        // Only now: the row names the commit of the mark before it.
+        if let Some(slot) = self.progress.spaces.get_mut(Space::Meta as usize) {
+            *slot = commit;
+        }
         self.put_row(
             Space::Meta,
             layout::MARK_KEY.to_vec(),

@@ -8,19 +8,22 @@
 //! | `high-water` | two slots, written in turn: the last commit known as durable, the opening |
 //! | `ballast` | given up when the disk is full |
 //! | `engine/` | the engine's own |
+//! | `damaged-N/` | the journals as they were before a loss was accepted, and a report |
 //!
-//! The high-water file exists because the engine drops a damaged middle of its journal without a
-//! word: an engine that knows less than this file has lost something. It is written beside the
+//! The high-water file exists because a journal that has lost its end looks like one that ends
+//! there: an engine that knows less than this file has lost something. It is written beside the
 //! commits, about once a second, so it never claims too much.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use super::engine_log::SyncWatch;
 use super::options::{EmbeddedOptions, OpenError};
 use crate::lock_file;
 
@@ -79,7 +82,8 @@ pub(super) struct Home {
     high_water: Mutex<(File, usize)>,
     ballast_bytes: u64,
     reserve_bytes: u64,
-    free_bytes: Option<std::sync::Arc<AtomicU64>>,
+    free_bytes: Option<Arc<AtomicU64>>,
+    pub(super) watch: Arc<SyncWatch>,
 }
 
 /// What a directory was found to be.
@@ -107,16 +111,7 @@ impl Home {
         check_format(path)?;
         let lock = lock(path)?;
         // Asked again: only now nobody else can make it one.
-        let is_new = !check_format(path)?;
-        let engine = path.join(ENGINE_FOLDER);
-        if is_new && engine.exists() {
-            // It was left by a first opening that did not come to its end: nothing was ever
-            // acknowledged from it.
-            std::fs::remove_dir_all(&engine).map_err(disk)?;
-        }
-        let running = std::fs::read_to_string(path.join(RUNNING_FILE)).ok();
-        let unclean = running.is_some() && !is_new;
-        let sync_failed = running.is_some_and(|text| text == SYNC_FAILED);
+        let has_format = check_format(path)?;
         let mut file = OpenOptions::new()
             .read(true)
             .write(true)
@@ -125,6 +120,20 @@ impl Home {
             .open(path.join(HIGH_WATER_FILE))
             .map_err(disk)?;
         let (high_water, slot) = read_high_water(&mut file).map_err(disk)?;
+        // With commits it is a store that has lost its format file; the engine knows the format.
+        let is_new = !has_format && high_water.commit == 0;
+        let engine = path.join(ENGINE_FOLDER);
+        if is_new && engine.exists() {
+            // It was left by a first opening that did not come to its end: nothing was ever
+            // acknowledged from it.
+            std::fs::remove_dir_all(&engine).map_err(disk)?;
+        }
+        let running = match std::fs::read(path.join(RUNNING_FILE)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            read => Some(read.map_err(disk)?),
+        };
+        let unclean = running.is_some() && !is_new;
+        let sync_failed = running.is_some_and(|text| text == SYNC_FAILED.as_bytes());
         let home = Self {
             path: path.to_owned(),
             lock: Mutex::new(Some(lock)),
@@ -132,6 +141,7 @@ impl Home {
             ballast_bytes: options.ballast_bytes,
             reserve_bytes: options.reserve_bytes,
             free_bytes: options.free_bytes.clone(),
+            watch: SyncWatch::start(&engine).map_err(disk)?,
         };
         Ok(Arrival {
             home,

@@ -3,7 +3,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `layout`, `codec`, `body_row` | keys and rows |
-//! | `engine` | the only user of the engine |
+//! | `engine`, `engine_log` | the only user of the engine; failures that it only logs |
 //! | `window`, `index`, `group` | what is in memory: fronts of indexes, who holds what |
 //! | `warm`, `recent`, `hash` | what spares the hot path a read or a slow hash |
 //! | `select`, `look`, `browse` | takes, claims and looks |
@@ -11,6 +11,7 @@
 //! | `check`, `plan`, `group_plan`, `forget` | units of work become one batch |
 //! | `committer`, `prepared`, `apply` | the batch becomes durable, then visible |
 //! | `recovery`, `journal`, `rebuild` | opening, also after damage |
+//! | `journal_reader`, `journal_check` | journals are checked before the engine replays them |
 //! | `guard`, `shared`, `options` | the directory, the disk's room, the threads |
 //!
 //! A persistent message is on disk before its commit is answered. One that is not lives in memory,
@@ -30,6 +31,7 @@ mod committer;
 mod due;
 mod early;
 mod engine;
+mod engine_log;
 mod facts;
 mod fill;
 mod finish;
@@ -39,6 +41,8 @@ mod group_plan;
 mod guard;
 mod index;
 mod journal;
+mod journal_check;
+mod journal_reader;
 mod layout;
 mod look;
 mod message_plan;
@@ -68,7 +72,7 @@ use parking_lot::Mutex;
 pub use self::options::{EmbeddedOptions, OpenError};
 
 use self::committer::Committer;
-use self::engine::Engine;
+use self::engine::{Engine, WriteFault};
 use self::facts::Facts;
 use self::index::Index;
 use self::layout::QueueNo;
@@ -177,6 +181,21 @@ impl EmbeddedStore {
             tracing::error!("the disk guard has ended with a panic");
         }
         progress
+    }
+
+    /// Closes the engine, and notes the end as a clean one if all of it was synced.
+    fn end_cleanly(&self, engine: Engine, progress: Progress) -> Result<(), WriteFault> {
+        let home = &self.shared.home;
+        let written = write_last(&self.shared, &engine, progress);
+        drop(engine);
+        if let Some(why) = home.watch.failure() {
+            return Err(WriteFault::sync(why));
+        }
+        home.write_high_water(guard::HighWater {
+            commit: written?,
+            opening: self.opening,
+        })?;
+        Ok(home.mark_clean()?)
     }
 
     /// Takes messages; with a chain, after the durable ones also those that are not yet.
@@ -290,7 +309,7 @@ fn closed() -> StoreError {
 }
 
 /// Writes the queue rows whose cursors have moved since. Gives the last commit.
-fn write_last(shared: &Shared, engine: &Engine, progress: Progress) -> Result<u64, String> {
+fn write_last(shared: &Shared, engine: &Engine, progress: Progress) -> Result<u64, WriteFault> {
     let index = shared.index.lock();
     let mut batch = Batch::new(progress);
     for (number, queue) in &index.queues {
@@ -303,9 +322,7 @@ fn write_last(shared: &Shared, engine: &Engine, progress: Progress) -> Result<u6
         return Ok(durable);
     }
     batch.finish_last(&index);
-    engine
-        .write(batch.changes())
-        .map_err(|fault| format!("{fault:?}"))?;
+    engine.write(batch.changes())?;
     Ok(batch.progress.commit)
 }
 

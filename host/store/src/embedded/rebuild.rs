@@ -6,10 +6,10 @@
 //! does.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 
 use fjall::Snapshot;
 use oncue_core::message::Attempts;
-use oncue_core::queue::Counts;
 
 use super::body_row::BodyRow;
 use super::codec::{Home, MarkRow, MetaMarkRow, PlaceRow, QueueRow, TallyRow};
@@ -42,15 +42,22 @@ struct Rebuild<'a> {
 }
 
 /// Makes everything anew. The marks come last: until then the store is still found damaged.
+/// Describes each queue whose depth is not what it was counted as, and what was left out.
 ///
 /// # Errors
 /// A failed read or write; it can be tried again.
-pub(super) fn rebuild(engine: &Engine) -> Result<(), StoreError> {
+pub(super) fn rebuild(engine: &Engine) -> Result<Vec<String>, StoreError> {
     let view = engine.view();
+    let mut queues = read_queues(engine, &view)?;
+    let mut depths = Vec::with_capacity(queues.len());
+    for row in queues.values_mut() {
+        depths.push(std::mem::take(&mut row.counts).depth());
+        row.cursors.clear();
+    }
     let mut rebuild = Rebuild {
         engine,
-        places: read_places(engine, &view),
-        queues: read_queues(engine, &view),
+        places: read_places(engine, &view)?,
+        queues,
         tallies: HashMap::new(),
     };
     for space in DERIVED {
@@ -82,41 +89,64 @@ pub(super) fn rebuild(engine: &Engine) -> Result<(), StoreError> {
     }
     rebuild.write(batch)?;
     rebuild.finish(&view)?;
+    let mut changes = Vec::new();
+    for (row, counted) in rebuild.queues.values().zip(depths) {
+        let (name, depth) = (&row.name, row.counts.depth());
+        if depth != counted {
+            changes.push(format!(
+                "queue \"{name}\" has depth {depth}; its last readable count was {counted}"
+            ));
+        }
+    }
     if lost > 0 {
-        tracing::error!(
-            lost,
-            "messages could not be read, or their queues are gone; they are left out"
-        );
+        changes.push(format!(
+            "messages left out, being unreadable or of queues that are gone: {lost}"
+        ));
+    }
+    Ok(changes)
+}
+
+/// The rows of a range, but for damaged ones. A read that fails is no reason to give a row up.
+fn read_rows<T: serde::de::DeserializeOwned>(
+    engine: &Engine,
+    view: &Snapshot,
+    space: Space,
+    range: Range<Key>,
+    mut keep: impl FnMut(&[u8], T),
+) -> Result<(), StoreError> {
+    for row in engine.scan(view, space, &range.start, &range.end) {
+        match row.and_then(|(key, record)| Ok((record.decode(space, &key)?, key))) {
+            Ok((row, key)) => keep(&key, row),
+            Err(StoreError::Corrupt(why)) => tracing::error!(why, "a damaged row is left out"),
+            Err(error) => return Err(error),
+        }
     }
     Ok(())
 }
 
-fn read_places(engine: &Engine, view: &Snapshot) -> HashMap<u64, (QueueNo, PlaceRow)> {
-    let start = layout::place(0, u8::MAX, 0);
-    let end = layout::place(QueueNo::MAX, 0, u64::MAX);
-    let rows = engine.scan(view, Space::Place, &start, &end).flatten();
-    let rows = rows.filter_map(|(key, record)| {
-        let (queue, _, sequence) = layout::split_place(&key)?;
-        Some((sequence, (queue, record.decode(Space::Place, &key).ok()?)))
-    });
-    rows.collect()
+fn read_places(
+    engine: &Engine,
+    view: &Snapshot,
+) -> Result<HashMap<u64, (QueueNo, PlaceRow)>, StoreError> {
+    let all = layout::place(0, u8::MAX, 0)..layout::place(QueueNo::MAX, 0, u64::MAX);
+    let mut places = HashMap::new();
+    read_rows(engine, view, Space::Place, all, |key, row| {
+        places
+            .extend(layout::split_place(key).map(|(queue, _, sequence)| (sequence, (queue, row))));
+    })?;
+    Ok(places)
 }
 
-fn read_queues(engine: &Engine, view: &Snapshot) -> BTreeMap<QueueNo, QueueRow> {
-    let start = layout::queues_prefix();
-    let rows = engine
-        .scan(view, Space::Meta, &start, &layout::after_prefix(&start))
-        .flatten();
-    let rows = rows.filter_map(|(key, record)| {
-        let row: QueueRow = record.decode(Space::Meta, &key).ok()?;
-        let row = QueueRow {
-            counts: Counts::default(),
-            cursors: Vec::new(),
-            ..row
-        };
-        Some((layout::tagged_queue(&key)?, row))
-    });
-    rows.collect()
+fn read_queues(
+    engine: &Engine,
+    view: &Snapshot,
+) -> Result<BTreeMap<QueueNo, QueueRow>, StoreError> {
+    let all = layout::queues_prefix()..layout::after_prefix(&layout::queues_prefix());
+    let mut queues = BTreeMap::new();
+    read_rows(engine, view, Space::Meta, all, |key, row| {
+        queues.extend(layout::tagged_queue(key).map(|number| (number, row)));
+    })?;
+    Ok(queues)
 }
 
 fn clear(engine: &Engine, view: &Snapshot, space: Space) -> Result<(), StoreError> {
@@ -148,7 +178,10 @@ impl Rebuild<'_> {
             return Ok(false);
         }
         let letter = layout::dead_letter(sequence);
-        let dead = matches!(self.engine.get(view, Space::Place, &letter), Ok(Some(_)));
+        let dead = match self.engine.get(view, Space::Place, &letter) {
+            Err(StoreError::Corrupt(_)) => false,
+            read => read?.is_some(),
+        };
         let standing = match place {
             Some((_, PlaceRow { home, attempts, .. })) => Standing {
                 home: *home,

@@ -16,10 +16,11 @@ use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::RecordKind;
 
 use super::codec::{Cursors, FormatRow, MarkRow, MetaMarkRow, QueueRow, corrupt, encode};
-use super::engine::{Engine, WriteFault};
+use super::engine::{Engine, WriteFault, io_error};
 use super::guard::{Arrival, FORMAT, HighWater, Home};
 use super::index::{Index, Lane, Queue};
 use super::journal::Kept;
+use super::journal_check;
 use super::layout::{self, QueueNo, Space};
 use super::options::{EmbeddedOptions, OpenError};
 use super::plan::Progress;
@@ -29,6 +30,8 @@ use crate::{Recovered, StoreError};
 
 /// Each opening of the store has its own range of sequences, of two to the power of this.
 const SEQUENCE_BITS: u32 = 40;
+
+const NO_FORMAT_ROW: &str = "the engine has no format row: its first journal is missing";
 
 /// An open store, before its threads run.
 pub(super) struct Opened {
@@ -52,6 +55,9 @@ pub(super) fn open(path: &Path, options: &EmbeddedOptions) -> Result<(Home, Open
             Ok((arrival.home, opened))
         }
         Err(error) => {
+            if home.watch.failure().is_some() {
+                home.mark_sync_failed();
+            }
             if !arrival.is_new
                 && let Err(fault) = kept.put_back()
             {
@@ -93,15 +99,27 @@ fn open_engine(
     } = arrival;
     let (is_new, unclean, high_water) = (*is_new, *unclean, *high_water);
     let rows_read = Arc::new(AtomicU64::new(0));
-    let engine = open_journal(home, options, kept, &rows_read)?;
-    let mut found = read_meta(home, &engine, is_new)?;
-    if let Err(error) = check_loss(home, &engine, &found.mark, high_water) {
-        if !options.accept_loss {
-            return Err(error);
+    let cut = check_journals(home, options, kept)?;
+    let (path, watch) = (home.engine_path(), home.watch.clone());
+    let engine = Engine::open(&path, options.cache_bytes, rows_read.clone(), watch)
+        .map_err(|fault| engine_fault(home, &fault))?;
+    let may_lack_format = is_new || options.accept_loss;
+    let mut found = read_meta(home, &engine, may_lack_format)?;
+    let mut losses = Vec::from_iter(cut);
+    if !is_new && !found.had_format {
+        losses.push(NO_FORMAT_ROW.to_owned());
+    }
+    match check_loss(home, &engine, &found.mark, high_water.commit) {
+        Err(OpenError::Lost { what, .. } | OpenError::Damaged { what, .. })
+            if options.accept_loss =>
+        {
+            losses.push(what)
         }
-        tracing::error!(%error, "the loss is accepted; indexes and counts are made anew");
-        rebuild::rebuild(&engine).map_err(|error| damaged(home, &error))?;
-        found = read_meta(home, &engine, is_new)?;
+        checked => checked?,
+    }
+    if !losses.is_empty() {
+        accept_loss(home, &engine, kept, &losses.join("; "))?;
+        found = read_meta(home, &engine, may_lack_format)?;
     }
     let opening = found.opening.max(high_water.opening).saturating_add(1);
     let (mut index, recovered, progress) = read_index(home, &engine, options, &mut found, unclean)?;
@@ -135,66 +153,78 @@ fn open_engine(
     })
 }
 
-/// Opens the engine; when it finds a damaged batch in the journal, without that batch if it may go.
-fn open_journal(
+/// Leaves journals that the engine can replay to their ends, and says what that has cost.
+fn check_journals(
     home: &Home,
     options: &EmbeddedOptions,
     kept: &Kept,
-    rows_read: &Arc<AtomicU64>,
-) -> Result<Engine, OpenError> {
-    let path = home.engine_path();
-    let fault = match Engine::open(&path, options.cache_bytes, rows_read.clone()) {
-        Ok(engine) => return Ok(engine),
-        Err(fault @ (fjall::Error::JournalRecovery(_) | fjall::Error::InvalidTrailer)) => fault,
-        Err(fault) => return Err(engine_fault(home, &fault)),
-    };
-    tracing::warn!(?fault, "the journal has a damaged batch");
-    let mut opened = None;
-    let mut try_open = || {
-        // Only one engine may be open at a time.
-        opened = None;
-        opened = Engine::open(&path, options.cache_bytes, rows_read.clone()).ok();
-        opened.is_some()
-    };
-    let helped = kept
-        .cut(false, &mut try_open)
-        .and_then(|helped| match helped {
-            false if options.accept_loss => kept.cut(true, &mut try_open),
-            helped => Ok(helped),
-        });
-    helped.map_err(|error| disk(home, error))?;
-    match opened {
-        Some(engine) => {
-            tracing::warn!("the journal was cut before the damage");
-            Ok(engine)
+) -> Result<Option<String>, OpenError> {
+    let findings = journal_check::check(&home.engine_path()).map_err(|error| disk(home, error))?;
+    match findings.loss() {
+        Some(what) if !options.accept_loss => Err(OpenError::Lost {
+            path: home.path().to_owned(),
+            what,
+        }),
+        Some(_) if !kept.has_originals => {
+            let why = "there is no room to keep the damaged journals";
+            Err(disk(home, io::Error::new(io::ErrorKind::StorageFull, why)))
         }
-        None => Err(engine_fault(home, &fault)),
+        loss => findings
+            .cut()
+            .map(|()| loss)
+            .map_err(|error| disk(home, error)),
     }
 }
 
+/// Makes the store agree with what is left, keeps the journals as they were, and says so.
+fn accept_loss(home: &Home, engine: &Engine, kept: &Kept, what: &str) -> Result<(), OpenError> {
+    tracing::error!("the loss is accepted; indexes and counts are made anew: {what}");
+    let changes = rebuild::rebuild(engine).map_err(|error| damaged(home, &error))?;
+    for change in &changes {
+        tracing::error!("{change}");
+    }
+    let meaning = "messages, state and definitions that the lost commits wrote may be gone, and \
+                   messages that they removed may be back";
+    let report = format!("{what}\n{meaning}\n{}", changes.join("\n"));
+    let archive = kept.archive(&report).map_err(|error| disk(home, error))?;
+    let archive = archive.display();
+    tracing::error!("{meaning}; the original journals and a report are in \"{archive}\"");
+    Ok(())
+}
+
+/// The last commit of an engine that was opened again, if it has all up to `durable`.
+pub(super) fn last_commit(home: &Home, engine: &Engine, durable: u64) -> Result<u64, OpenError> {
+    let Found { mark, .. } = read_meta(home, engine, false)?;
+    check_loss(home, engine, &mark, durable)?;
+    Ok(mark.commit)
+}
+
 struct Found {
+    had_format: bool,
     format: FormatRow,
     opening: u32,
     mark: MetaMarkRow,
 }
 
-fn read_meta(home: &Home, engine: &Engine, is_new: bool) -> Result<Found, OpenError> {
+fn read_meta(home: &Home, engine: &Engine, may_lack_format: bool) -> Result<Found, OpenError> {
     let view = engine.view();
     let get = |key: &[u8]| {
         engine
             .get(&view, Space::Meta, key)
             .map_err(|error| damaged(home, &error))
     };
-    let format = match get(layout::FORMAT_KEY)? {
+    let format = get(layout::FORMAT_KEY)?;
+    let had_format = format.is_some();
+    let format = match format {
         Some(record) => record
             .decode::<FormatRow>(Space::Meta, layout::FORMAT_KEY)
             .map_err(|error| damaged(home, &error))?,
-        None if is_new => FormatRow {
+        None if may_lack_format => FormatRow {
             version: FORMAT,
             origin: random_origin(),
         },
         None => {
-            let what = "the engine has no format row: its first journal is missing".to_owned();
+            let what = NO_FORMAT_ROW.to_owned();
             return Err(OpenError::Damaged {
                 path: home.path().to_owned(),
                 what,
@@ -222,6 +252,7 @@ fn read_meta(home: &Home, engine: &Engine, is_new: bool) -> Result<Found, OpenEr
         None => MetaMarkRow::default(),
     };
     Ok(Found {
+        had_format,
         format,
         opening,
         mark,
@@ -233,13 +264,13 @@ fn check_loss(
     home: &Home,
     engine: &Engine,
     meta: &MetaMarkRow,
-    high_water: HighWater,
+    durable: u64,
 ) -> Result<(), OpenError> {
     let mut lost = Vec::new();
-    if meta.commit < high_water.commit {
+    if meta.commit < durable {
         lost.push(format!(
-            "commit {} is the last that the engine has, and commit {} was durable",
-            meta.commit, high_water.commit
+            "commit {} is the last that the engine has, and commit {durable} was durable",
+            meta.commit
         ));
     }
     for space in Space::ALL.into_iter().filter(|space| *space != Space::Meta) {
@@ -309,9 +340,12 @@ fn read_index(
     index.expiry = Window::unread_from(Some(expiry.low));
     let MetaMarkRow {
         commit,
-        spaces,
+        mut spaces,
         next_queue,
     } = found.mark.clone();
+    if let Some(slot) = spaces.get_mut(Space::Meta as usize) {
+        *slot = commit;
+    }
     let progress = Progress {
         commit,
         spaces,
@@ -415,8 +449,10 @@ fn damaged(home: &Home, error: &StoreError) -> OpenError {
 }
 
 fn engine_fault(home: &Home, error: &fjall::Error) -> OpenError {
+    if let Some(error) = io_error(error) {
+        return disk(home, io::Error::new(error.kind(), error.to_string()));
+    }
     match error {
-        fjall::Error::Io(error) => disk(home, io::Error::new(error.kind(), error.to_string())),
         fjall::Error::Locked => OpenError::InUse {
             path: home.path().to_owned(),
             process: "of unknown id".to_owned(),

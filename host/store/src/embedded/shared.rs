@@ -11,20 +11,20 @@ use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::OwnerId;
 use parking_lot::{Condvar, Mutex, RwLock};
 
-use super::codec::MetaMarkRow;
 use super::committer::Inbox;
 use super::early::Early;
-use super::engine::{Engine, unavailable};
+use super::engine::{Engine, WriteFault};
+use super::engine_log::is_shortage;
 use super::guard::{HighWater, Home};
 use super::index::Index;
-use super::layout::{self, Space};
 use super::options::EmbeddedOptions;
 use super::plan::{Batch, Effect, Progress};
 use super::sealed::Numbers;
+use super::{journal_check, recovery};
+use crate::StopReason;
 use crate::adaptive::AdaptiveMutex;
 use crate::fail_point;
 use crate::histogram::Histogram;
-use crate::{StopReason, StoreError};
 
 /// Shared by all threads of a store.
 pub(super) struct Shared {
@@ -143,26 +143,42 @@ impl Shared {
         }
     }
 
-    /// Closes the engine and opens it again. Gives the last commit that it holds.
-    pub(super) fn reopen(&self) -> Result<u64, StoreError> {
+    /// A sync has failed: nothing is written any more, and the engine is not opened again.
+    pub(super) fn stop_for_good(&self, error: &dyn std::fmt::Display) {
+        if self.stop_reason() != Some(StopReason::SyncFailed) {
+            tracing::error!(%error, "a sync failed and writing stops; check the disk, then restart");
+            self.stop(StopReason::SyncFailed);
+        }
+    }
+
+    /// Closes the engine and opens it again. Gives the last commit that it holds. After
+    /// [`WriteFault::Write`] it may be tried again.
+    pub(super) fn reopen(&self) -> Result<u64, WriteFault> {
+        let watch = &self.home.watch;
         let mut slot = self.engine.write();
-        // Only one may be open: the old one ends first.
+        slot.as_ref().map_or(Ok(()), Engine::check_syncs)?;
+        // Only one may be open: the old one ends first, and syncs as it does.
         *slot = None;
+        if let Some(why) = watch.failure() {
+            return Err(WriteFault::sync(why));
+        }
         if fail_point::hit(fail_point::REOPEN_FAIL) {
-            return Err(StoreError::Unavailable("a fail point".to_owned()));
+            return Err(std::io::Error::from(std::io::ErrorKind::StorageFull).into());
         }
         let path = self.home.engine_path();
-        let engine = Engine::open(&path, self.options.cache_bytes, self.rows_read.clone())
-            .map_err(|error| unavailable(&error))?;
-        let view = engine.view();
-        let mark = engine.get(&view, Space::Meta, layout::MARK_KEY)?;
-        let mark: MetaMarkRow = match mark {
-            Some(record) => record.decode(Space::Meta, layout::MARK_KEY)?,
-            None => MetaMarkRow::default(),
-        };
-        self.index.lock().view = view;
+        let findings = journal_check::check(&path)?;
+        if let Some(loss) = findings.loss() {
+            return Err(WriteFault::sync(&loss));
+        }
+        findings.cut()?;
+        let rows_read = self.rows_read.clone();
+        let engine = Engine::open(&path, self.options.cache_bytes, rows_read, watch.clone())?;
+        let durable = self.durable_commit.load(Ordering::Acquire);
+        let commit = recovery::last_commit(&self.home, &engine, durable)
+            .map_err(|error| WriteFault::sync(&error.to_string()))?;
+        self.index.lock().view = engine.view();
         *slot = Some(engine);
-        Ok(mark.commit)
+        Ok(commit)
     }
 
     /// Looks at the room on the disk, and stops or resumes puts by it.
@@ -201,6 +217,10 @@ impl Shared {
                 break;
             }
             drop(inbox);
+            let synced = self.engine.read().as_ref().map(Engine::check_syncs);
+            if let Some(Err(fault)) = synced {
+                self.stop_for_good(&fault);
+            }
             self.look_at_disk();
             let commit = self.durable_commit.load(Ordering::Acquire);
             if commit > written {
@@ -209,6 +229,7 @@ impl Shared {
                         written = commit;
                         trouble = false;
                     }
+                    Err(error) if !is_shortage(&error) => self.stop_for_good(&error),
                     Err(error) if !trouble => {
                         trouble = true;
                         tracing::warn!(%error, "the high-water file cannot be written");

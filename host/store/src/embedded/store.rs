@@ -11,12 +11,11 @@ use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, Revision, Unit};
 
 use super::codec::{self, Address};
 use super::committer::{Waiting, weight};
-use super::engine::Engine;
-use super::guard::HighWater;
+use super::engine::{Engine, WriteFault};
 use super::index::Index;
 use super::layout::{self, Space};
 use super::look::read_parts;
-use super::{EmbeddedStore, check, closed, sealed, write_last};
+use super::{EmbeddedStore, check, closed, sealed};
 use crate::{
     Browse, Browsed, ChangeSink, Commit, CommitError, Due, KnownKey, Page, Recovered, StopReason,
     Store, StoreError, StoreStatus, Take,
@@ -322,32 +321,18 @@ impl Store for EmbeddedStore {
         let Some(progress) = self.end_threads() else {
             return;
         };
-        let why = self.shared.stop_reason();
         let engine = self.shared.engine.write().take();
-        let ended = match engine {
-            Some(engine) if why != Some(StopReason::SyncFailed) => {
-                write_last(&self.shared, &engine, progress).map(Some)
+        let is_sound = self.shared.stop_reason() != Some(StopReason::SyncFailed);
+        if let Some(engine) = engine.filter(|_| is_sound) {
+            match self.end_cleanly(engine, progress) {
+                Ok(()) => {}
+                Err(fault @ WriteFault::Sync(_)) => self.shared.stop_for_good(&fault),
+                Err(error) => {
+                    tracing::warn!(%error, "the end of the store counts as an unclean one")
+                }
             }
-            _ => Ok(None),
-        };
-        let home = &self.shared.home;
-        let marked = ended.and_then(|commit| match commit {
-            Some(commit) => {
-                let high_water = HighWater {
-                    commit,
-                    opening: self.opening,
-                };
-                let written = home
-                    .write_high_water(high_water)
-                    .and_then(|()| home.mark_clean());
-                written.map_err(|error| error.to_string())
-            }
-            None => Ok(()),
-        });
-        if let Err(error) = marked {
-            tracing::warn!(error, "the end of the store counts as an unclean one");
         }
-        home.unlock();
+        self.shared.home.unlock();
         self.shared.stop(StopReason::Closed);
         // It knows the store, and neither would ever be dropped.
         self.shared.index.lock().sink = None;

@@ -16,6 +16,11 @@ mod crash;
 mod damage;
 mod disk;
 mod early;
+#[cfg(target_os = "linux")]
+mod failed_syncs;
+#[cfg(target_os = "linux")]
+mod failing_disk;
+mod journals;
 mod opening;
 mod together;
 mod windows;
@@ -32,6 +37,11 @@ fn options() -> EmbeddedOptions {
         guard_interval: Duration::from_millis(5),
         ..EmbeddedOptions::default()
     }
+}
+
+/// How often a test of damage or of a failing disk is repeated: `ONCUE_ROUNDS`, or `usual`.
+fn rounds(usual: u64) -> std::ops::Range<u64> {
+    0..std::env::var("ONCUE_ROUNDS").map_or(usual, |rounds| rounds.parse().unwrap())
 }
 
 /// Opens what a rig left, with the same options.
@@ -120,13 +130,14 @@ fn copy_sparse(from: &Path, to: &Path) {
     let mut source = std::fs::File::open(from).unwrap();
     let mut target = std::fs::File::create(to).unwrap();
     let mut buffer = vec![0; 64 * 1024];
+    let zeros = buffer.clone();
     let mut length = 0;
     loop {
         let read = source.read(&mut buffer).unwrap();
         if read == 0 {
             break;
         }
-        if buffer[..read].iter().any(|byte| *byte != 0) {
+        if buffer[..read] != zeros[..read] {
             target.seek(SeekFrom::Start(length)).unwrap();
             target.write_all(&buffer[..read]).unwrap();
         }

@@ -87,6 +87,25 @@ fn a_first_opening_that_did_not_come_to_its_end_is_begun_again() {
 }
 
 #[test]
+fn a_store_that_has_lost_its_format_file_keeps_its_messages() {
+    let (mut rig, path) = Embedded::rig(options());
+    let q = rig.define("q");
+    rig.put(&q);
+    rig.store().close();
+    std::fs::remove_file(path.join("format")).unwrap();
+    assert_eq!(open(&path).recovered().counts[0].1.depth(), 1);
+    assert!(path.join("format").exists());
+}
+
+#[test]
+fn an_opening_that_was_killed_while_it_copied_a_journal_is_begun_again() {
+    let (rig, path) = Embedded::rig(options());
+    rig.store().close();
+    std::fs::hard_link(path.join("engine/0.jnl"), path.join("engine/0.kept")).unwrap();
+    open(&path);
+}
+
+#[test]
 fn a_restart_reads_rows_by_the_number_of_queues() {
     const QUEUES: usize = 10;
     const MESSAGES: usize = 500;

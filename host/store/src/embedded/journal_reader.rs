@@ -1,0 +1,216 @@
+//! Reads one journal file of fjall 3.1, batch by batch, and changes nothing.
+//!
+//! | entry | bytes, numbers little-endian |
+//! |---|---|
+//! | start | 1, items (4), sequence number (8) |
+//! | item | 2, flags (2), keyspace (8), lengths of key (2) and value (4, 4), key, value |
+//! | end | 3, XXH3 of the items (8), `FJL\x03` |
+//!
+//! Behind the last batch the file may be filled with zeros.
+
+use std::fs::File;
+use std::io::{self, Read, Take};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::codec::{MetaMarkRow, Record};
+use super::layout::{MARK_KEY, Space};
+
+const START: u8 = 1;
+const ITEM: u8 = 2;
+const END: u8 = 3;
+const TRAILER: &[u8] = b"FJL\x03";
+
+/// Bytes read at once, unless a batch is longer.
+const READ_BYTES: usize = 256 * 1024;
+
+/// What a disk writes whole or not at all, in bytes.
+const SECTOR_BYTES: usize = 512;
+
+/// No store counts so far, and the engine panics at twice as much.
+const SEQUENCE_MAX: u64 = 1 << 62;
+
+/// A batch whose checksum is right.
+pub(super) struct Batch {
+    /// The engine's number, which the checksum does not cover.
+    pub(super) sequence: u64,
+    /// Absent when the batch holds no unit of work.
+    pub(super) mark: Option<MetaMarkRow>,
+    length: usize,
+}
+
+/// What stands at a reader's position.
+pub(super) enum Next {
+    Batch(Batch),
+    End,
+    /// A last batch that was never written whole, as a kill or a power cut leaves it.
+    Torn,
+    /// Bytes that are not what was written.
+    Damaged,
+}
+
+/// Holds one batch in memory; after damage, the rest of the file.
+pub(super) struct JournalReader {
+    file: Take<File>,
+    buffer: Vec<u8>,
+    consumed: usize,
+    position: u64,
+}
+
+impl JournalReader {
+    pub(super) fn open(path: &Path) -> io::Result<Self> {
+        let file = File::open(path)?;
+        let length = written_length(&file)?;
+        Ok(Self {
+            file: file.take(length),
+            buffer: Vec::new(),
+            consumed: 0,
+            position: 0,
+        })
+    }
+
+    /// The end of the last good batch.
+    pub(super) fn position(&self) -> u64 {
+        self.position
+    }
+
+    pub(super) fn read(&mut self) -> io::Result<Next> {
+        loop {
+            let fault = match parse(&self.buffer[self.consumed..]) {
+                Ok(batch) => {
+                    self.consumed += batch.length;
+                    self.position += batch.length as u64;
+                    return Ok(Next::Batch(batch));
+                }
+                Err(fault) => fault,
+            };
+            self.buffer.drain(..std::mem::take(&mut self.consumed));
+            let more = self.buffer.len().max(READ_BYTES) as u64;
+            if self
+                .file
+                .by_ref()
+                .take(more)
+                .read_to_end(&mut self.buffer)?
+                == 0
+            {
+                return Ok(self.classify_rest(fault));
+            }
+        }
+    }
+
+    /// A write that was interrupted lacks its end or whole sectors, and nothing follows it: each
+    /// batch is synced before the next is written.
+    fn classify_rest(&self, fault: Fault) -> Next {
+        let rest = self.buffer.as_slice();
+        if rest.is_empty() {
+            return Next::End;
+        }
+        let lacks_end = fault == Fault::Short && !rest.ends_with(TRAILER);
+        let in_first = SECTOR_BYTES - (self.position % SECTOR_BYTES as u64) as usize;
+        let (first, others) = rest.split_at(in_first.min(rest.len()));
+        let lacks_sector = is_zero(first) || others.chunks(SECTOR_BYTES).any(is_zero);
+        let starts_batch = |at: usize| rest[at] == START && parse(&rest[at..]).is_ok();
+        if (lacks_end || lacks_sector) && !(1..rest.len()).any(starts_batch) {
+            Next::Torn
+        } else {
+            Next::Damaged
+        }
+    }
+}
+
+pub(super) fn is_zero(bytes: &[u8]) -> bool {
+    static ZEROS: [u8; 4096] = [0; 4096];
+    bytes
+        .chunks(ZEROS.len())
+        .all(|chunk| ZEROS.starts_with(chunk))
+}
+
+/// The length of a file without the zeros at its end.
+fn written_length(file: &File) -> io::Result<u64> {
+    let mut buffer = vec![0; READ_BYTES];
+    let mut end = file.metadata()?.len();
+    while end > 0 {
+        let start = end.saturating_sub(READ_BYTES as u64);
+        let chunk = &mut buffer[..(end - start) as usize];
+        file.read_exact_at(chunk, start)?;
+        if !is_zero(chunk) {
+            let zeros = chunk.iter().rev().take_while(|byte| **byte == 0).count();
+            return Ok(end - zeros as u64);
+        }
+        end = start;
+    }
+    Ok(0)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    /// The bytes end within the batch.
+    Short,
+    Invalid,
+}
+
+struct Input<'a>(&'a [u8]);
+
+impl<'a> Input<'a> {
+    fn bytes(&mut self, length: usize) -> Result<&'a [u8], Fault> {
+        self.0.split_off(..length).ok_or(Fault::Short)
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Fault> {
+        self.bytes(N)?.first_chunk().copied().ok_or(Fault::Short)
+    }
+
+    fn literal(&mut self, wanted: &[u8]) -> Result<(), Fault> {
+        (self.bytes(wanted.len())? == wanted)
+            .then_some(())
+            .ok_or(Fault::Invalid)
+    }
+
+    /// The key and the value of an item.
+    fn item(&mut self) -> Result<(&'a [u8], &'a [u8]), Fault> {
+        self.literal(&[ITEM])?;
+        let _flags_and_keyspace = self.bytes(10)?;
+        let key = usize::from(u16::from_le_bytes(self.array()?));
+        let value = self.array()?;
+        // Nothing is compressed, so the length on disk is the same.
+        self.literal(&value)?;
+        Ok((
+            self.bytes(key)?,
+            self.bytes(u32::from_le_bytes(value) as usize)?,
+        ))
+    }
+}
+
+fn parse(bytes: &[u8]) -> Result<Batch, Fault> {
+    let mut input = Input(bytes);
+    input.literal(&[START])?;
+    let count = u32::from_le_bytes(input.array()?);
+    let sequence = u64::from_le_bytes(input.array()?);
+    let items = input.0;
+    let mut mark = None;
+    for _ in 0..count {
+        // Meta is the last keyspace, so its mark is the last one.
+        if let (MARK_KEY, value) = input.item()? {
+            mark = Some(value);
+        }
+    }
+    let items = &items[..items.len() - input.0.len()];
+    input.literal(&[END])?;
+    let checksum = u64::from_le_bytes(input.array()?);
+    input.literal(TRAILER)?;
+    if checksum != xxh3_64(items) || sequence > SEQUENCE_MAX {
+        return Err(Fault::Invalid);
+    }
+    Ok(Batch {
+        sequence,
+        mark: mark.and_then(meta_mark),
+        length: bytes.len() - input.0.len(),
+    })
+}
+
+fn meta_mark(value: &[u8]) -> Option<MetaMarkRow> {
+    let record = Record::open(Space::Meta, MARK_KEY, value.into()).ok()?;
+    record.decode(Space::Meta, MARK_KEY).ok()
+}

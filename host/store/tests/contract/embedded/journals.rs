@@ -1,0 +1,209 @@
+//! Damage in any journal, sealed or not: the start is refused, and an accepted loss is spelled out.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use oncue_core::message::MessageId;
+use oncue_core::unit_of_work::OwnerId;
+use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
+use oncue_store::{Store, Take};
+use tempfile::TempDir;
+
+use super::{Embedded, Home, copy, new_home, open, options, rounds};
+use crate::rig::{ids, next, queue};
+
+const JOURNALS: usize = 3;
+/// In each journal.
+const BATCHES: usize = 6;
+
+/// The batches of each journal.
+type Journals = Vec<Vec<Vec<u8>>>;
+
+/// A store that was killed before its high-water file knew of any commit. The engine seals a
+/// journal at 64 MB; here a short one is dealt out to three files.
+struct Killed {
+    home: Home,
+    journals: Journals,
+    /// What each batch puts.
+    puts: Vec<Option<MessageId>>,
+}
+
+impl Killed {
+    fn new() -> Self {
+        let (mut rig, home) = Embedded::rig(EmbeddedOptions {
+            guard_interval: Duration::from_secs(3600),
+            ..options()
+        });
+        let q = rig.define("q");
+        // The opening and the definition come first.
+        let mut puts = vec![None, None];
+        puts.resize_with(JOURNALS * BATCHES, || {
+            // It takes a commit number and leaves no batch, which is no gap.
+            rig.draft(&q).volatile().send();
+            Some(rig.put(&q))
+        });
+        drop(rig);
+        let first = home.join("engine/0.jnl");
+        let bytes = fs::read(&first).unwrap();
+        fs::remove_file(first).unwrap();
+        let mut rest = bytes.as_slice();
+        let mut batch = || {
+            let end = rest.windows(4).position(|it| it == b"FJL\x03").unwrap() + 4;
+            rest.split_off(..end).unwrap().to_vec()
+        };
+        let journals = (0..JOURNALS)
+            .map(|_| (0..BATCHES).map(|_| batch()).collect())
+            .collect();
+        Self {
+            home,
+            journals,
+            puts,
+        }
+    }
+
+    /// A copy with changed journals; one without batches has no file.
+    fn with(&self, change: impl FnOnce(&mut Journals)) -> TempDir {
+        let home = new_home();
+        copy(&self.home, home.path());
+        let mut journals = self.journals.clone();
+        change(&mut journals);
+        for (number, batches) in journals.iter().enumerate() {
+            if !batches.is_empty() {
+                fs::write(
+                    home.path().join(format!("engine/{number}.jnl")),
+                    batches.concat(),
+                )
+                .unwrap();
+            }
+        }
+        home
+    }
+
+    fn puts_without(&self, lost: std::ops::Range<usize>) -> Vec<MessageId> {
+        let kept = self.puts[..lost.start].iter().chain(&self.puts[lost.end..]);
+        kept.flatten().copied().collect()
+    }
+}
+
+fn journals_in(folder: PathBuf) -> Vec<Option<Vec<u8>>> {
+    (0..JOURNALS)
+        .map(|number| fs::read(folder.join(format!("{number}.jnl"))).ok())
+        .collect()
+}
+
+/// All that can be taken, which must be all that is counted.
+fn messages(store: &EmbeddedStore) -> Vec<MessageId> {
+    let taken = store
+        .take(&Take {
+            max: 100,
+            ..next(&queue("q"), OwnerId(1))
+        })
+        .unwrap();
+    assert_eq!(store.recovered().counts[0].1.depth(), taken.len() as i64);
+    ids(&taken)
+}
+
+/// The way of an operator: refused, accepted, started as usual. Gives what is left and the report.
+fn refuse_then_accept(home: &TempDir, cause: &str) -> (Vec<MessageId>, String) {
+    let home = home.path();
+    let originals = journals_in(home.join("engine"));
+    let Err(error @ OpenError::Lost { .. }) = EmbeddedStore::open(home, options()) else {
+        panic!("not refused for: {cause}");
+    };
+    let text = error.to_string();
+    assert!(
+        text.contains(cause) && text.contains("--accept-loss"),
+        "{cause}: {text}"
+    );
+    assert!(journals_in(home.join("engine")) == originals);
+
+    let accepting = EmbeddedOptions {
+        accept_loss: true,
+        ..options()
+    };
+    let left = messages(&EmbeddedStore::open(home, accepting).unwrap());
+    assert_eq!(messages(&open(home)), left);
+    assert!(journals_in(home.join("damaged-1")) == originals);
+    let report = fs::read_to_string(home.join("damaged-1/report.txt")).unwrap();
+    assert!(report.contains(cause), "{report}");
+    (left, report)
+}
+
+/// Changes the byte that `choose` names by its batch's length, in another batch each round.
+fn check_changed_bytes(choose: impl Fn(&mut fastrand::Rng, usize) -> usize) {
+    let killed = Killed::new();
+    for round in rounds(4) {
+        let mut random = fastrand::Rng::with_seed(round);
+        // The very first, one in a sealed journal, and in time all the others.
+        let number = round as usize * 7 % (JOURNALS * BATCHES);
+        let journal = number / BATCHES;
+        let home = killed.with(|journals| {
+            let batch = &mut journals[journal][number % BATCHES];
+            let at = choose(&mut random, batch.len());
+            batch[at] ^= random.u8(4..);
+        });
+        let (left, _) = refuse_then_accept(&home, &format!("\"{journal}.jnl\" is unreadable"));
+        assert_eq!(
+            left,
+            killed.puts_without(number..(journal + 1) * BATCHES),
+            "round {round}"
+        );
+    }
+}
+
+#[test]
+fn a_changed_tag_in_any_journal_refuses_the_start_and_deletes_nothing() {
+    check_changed_bytes(|_, _| 0);
+}
+
+#[test]
+fn an_accepted_loss_cuts_whichever_journal_has_a_wrong_checksum_and_keeps_the_originals() {
+    check_changed_bytes(|random, length| random.usize(13..length));
+}
+
+#[test]
+fn a_changed_batch_number_is_noticed_although_no_checksum_covers_it() {
+    let killed = Killed::new();
+    for (batch, sequence) in [(0, 0), (2, 0), (2, 1_u64 << 40), (BATCHES - 1, 1 << 40)] {
+        let home = killed
+            .with(|journals| journals[1][batch][5..13].copy_from_slice(&sequence.to_le_bytes()));
+        let (left, _) = refuse_then_accept(&home, "\"1.jnl\" is unreadable");
+        assert_eq!(left, killed.puts_without(BATCHES + batch..2 * BATCHES));
+    }
+}
+
+#[test]
+fn batches_and_journals_that_are_missing_whole_are_noticed() {
+    let killed = Killed::new();
+    let shortened = killed.with(|journals| journals[0].truncate(4));
+    let (left, report) = refuse_then_accept(&shortened, "commits 6 to 9 cannot be replayed");
+    assert_eq!(left, killed.puts_without(4..BATCHES));
+    assert!(
+        report.contains("\"q\" has depth 14; its last readable count was 16"),
+        "{report}"
+    );
+    let deleted = killed.with(|journals| journals[1].clear());
+    let (left, _) = refuse_then_accept(&deleted, "\"1.jnl\" is missing");
+    assert_eq!(left, killed.puts_without(BATCHES..2 * BATCHES));
+}
+
+#[test]
+fn only_the_end_of_the_newest_journal_may_be_torn() {
+    let killed = Killed::new();
+    let (all, last) = (JOURNALS * BATCHES, BATCHES - 1);
+    for round in rounds(2) {
+        let length = fastrand::Rng::with_seed(round).usize(1..killed.journals[2][last].len());
+        let torn = killed.with(|journals| journals[2][last][length..].fill(0));
+        assert_eq!(
+            messages(&open(torn.path())),
+            killed.puts_without(all - 1..all)
+        );
+    }
+    let sealed = killed.with(|journals| journals[1][last].truncate(40));
+    refuse_then_accept(&sealed, "\"1.jnl\" is unreadable");
+    let hole = killed.with(|journals| journals[2][2] = vec![0; 4096]);
+    refuse_then_accept(&hole, "\"2.jnl\" is unreadable");
+    let written_whole = killed.with(|journals| journals[2][last][40] ^= 1);
+    refuse_then_accept(&written_whole, "\"2.jnl\" is unreadable");
+}
