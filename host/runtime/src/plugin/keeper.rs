@@ -60,7 +60,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         tell: T,
         unload: Box<dyn FnMut(&Digest) + Send>,
     ) -> Self {
-        let kept = Kept::open(kept);
+        let mut kept = Kept::open(kept);
         let records = kept.read_records();
         Self {
             directory,

@@ -62,6 +62,8 @@ pub(crate) struct Kept {
     held: BTreeMap<Digest, Arc<[u8]>>,
     /// Whether the last write failed: warned of on the edge.
     failing: bool,
+    /// A record could not be read, so it is not known which components are wanted.
+    lacks_records: bool,
 }
 
 impl Kept {
@@ -73,6 +75,7 @@ impl Kept {
             folder,
             held: BTreeMap::new(),
             failing: false,
+            lacks_records: false,
         }
     }
 
@@ -156,12 +159,17 @@ impl Kept {
 
     /// Reads all records. One that cannot be read is warned of and passed over: its plugin is
     /// served from the plugins directory as if it were new.
-    pub(crate) fn read_records(&self) -> BTreeMap<PluginName, Record> {
+    pub(crate) fn read_records(&mut self) -> BTreeMap<PluginName, Record> {
         let mut records = BTreeMap::new();
-        let Ok(entries) = fs::read_dir(self.folder.join("records")) else {
-            return records;
-        };
-        for entry in entries.flatten().take(MAX_RECORDS) {
+        let folder = self.folder.join("records");
+        let entries = fs::read_dir(&folder).and_then(|all| all.take(MAX_RECORDS).collect());
+        let entries: Vec<_> = entries.unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                self.pass_over(&folder, &error);
+            }
+            Vec::new()
+        });
+        for entry in entries {
             let name = entry.file_name();
             let Some(name) = name.to_str().and_then(|name| name.strip_suffix(".json")) else {
                 continue;
@@ -173,15 +181,24 @@ impl Kept {
                 Ok(record) => {
                     records.insert(plugin, record);
                 }
-                Err(error) => warn!("\"{}\" is passed over ({error})", entry.path().display()),
+                Err(error) => self.pass_over(&entry.path(), &error),
             }
         }
         records
     }
 
+    /// What the disk does not give now it may give at the next start; damage stays.
+    fn pass_over(&mut self, path: &Path, error: &io::Error) {
+        warn!("\"{}\" is passed over ({error})", path.display());
+        self.lacks_records |= error.raw_os_error().is_some();
+    }
+
     /// Removes every component that is not wanted.
     pub(crate) fn collect(&mut self, wanted: &BTreeSet<Digest>) {
         self.held.retain(|digest, _| wanted.contains(digest));
+        if self.lacks_records {
+            return;
+        }
         let Ok(entries) = fs::read_dir(&self.folder) else {
             return;
         };
@@ -317,9 +334,20 @@ mod tests {
     }
 
     #[test]
+    fn no_version_is_deleted_while_a_record_cannot_be_read() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut kept = Kept::open(folder.path().to_path_buf());
+        let pinned = kept.keep(b"pinned".to_vec()).expect("kept");
+        fs::create_dir_all(kept.record(&name())).expect("a folder in the file's place");
+        assert!(kept.read_records().is_empty());
+        kept.collect(&BTreeSet::new());
+        assert!(kept.source(&pinned).read(&pinned).is_ok());
+    }
+
+    #[test]
     fn records_survive_and_damaged_ones_are_passed_over() {
         let folder = tempfile::tempdir().expect("a folder");
-        let kept = Kept::open(folder.path().to_path_buf());
+        let mut kept = Kept::open(folder.path().to_path_buf());
         let version = KeptVersion {
             component: Digest::of(b"one"),
             file: "orders.wasm".to_owned(),
