@@ -76,6 +76,15 @@ impl Manager {
                 RecordKind::Control | RecordKind::Plugin | RecordKind::Host => {}
             }
         }
+        // An accepted loss may take a definition and leave the messages that were put after it.
+        for (queue, counts) in counts {
+            tracing::error!(%queue, "its definition is lost; define and resume the queue");
+            let row = QueueRow {
+                paused: true,
+                ..QueueRow::default()
+            };
+            self.recover_queue(queue, row, None, counts);
+        }
         Ok(())
     }
 
