@@ -28,6 +28,7 @@ mod rig;
 mod scheduler;
 mod schedules;
 mod steps;
+mod stored_data;
 mod threads;
 mod trigger_types;
 mod units;
