@@ -8,7 +8,8 @@ use oncue_core::unit_of_work::Disposition;
 use oncue_store::Browsed;
 
 use super::Handle;
-use super::messages::{MAX_CLEAR_PAGES, MAX_PAGE};
+use super::bulk::{BULK_PAGE, MAX_BULK_PAGES, interrupted};
+use super::messages::MAX_PAGE;
 use crate::error::ApiError;
 use crate::status::{DeadLetterGroup, DeadLettersView};
 
@@ -183,8 +184,9 @@ impl Handle {
         let mut left = filter.max();
         let mut answer = DeadLettersDone::default();
         let mut cursor = None;
-        for _ in 0..MAX_CLEAR_PAGES {
-            let page = self.browse(queue, cursor, MAX_PAGE, false)?;
+        for _ in 0..MAX_BULK_PAGES {
+            let page = self.browse(queue, cursor, BULK_PAGE, false);
+            let page = page.map_err(|error| interrupted(error, queue, answer.done))?;
             let wanted = page.messages.iter().filter(|browsed| filter.wants(browsed));
             let meant: Vec<_> = wanted.take(left).collect();
             left -= meant.len();
@@ -192,13 +194,16 @@ impl Handle {
                 let record = browsed.message.dead_letter.as_ref()?;
                 Some((*browsed, decide(record)?))
             });
-            let done = self.settle_page(queue, settles).await?;
+            let done = self.settle_page(queue, settles).await;
+            let done = done.map_err(|error| interrupted(error, queue, answer.done))?;
             answer.done += done;
             answer.stayed += meant.len() as u64 - done;
             cursor = page.next;
             if cursor.is_none() || left == 0 {
                 break;
             }
+            let goes_on = self.give_way().await;
+            goes_on.map_err(|error| interrupted(error, queue, answer.done))?;
         }
         Ok(answer)
     }

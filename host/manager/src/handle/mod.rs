@@ -27,6 +27,7 @@ use crate::status::{
     StatusView,
 };
 
+mod bulk;
 mod dead_letters;
 mod failures;
 mod leases;
@@ -41,6 +42,9 @@ pub use leases::{DEFAULT_LEASE, GetRequest, Leased, MAX_GET, MAX_LEASE, MIN_LEAS
 pub use messages::{MAX_PAGE, MAX_UNIT_PUTS};
 pub use oncue_store::{Browsed, MessageState, Page};
 pub use tasks::{MAX_TASKS, TaskFilter};
+
+/// How often a forced delete clears, each time what was put during the clear before.
+const CLEARS_OF_A_DELETE: usize = 8;
 
 /// A queue manager to talk to. Cheap to clone.
 #[derive(Clone)]
@@ -153,8 +157,15 @@ impl Handle {
                 ),
             ));
         }
-        let removed = self.clear(&name).await?;
-        delete(name).await?.map(|()| removed)
+        let mut removed = 0;
+        for _ in 0..CLEARS_OF_A_DELETE {
+            match self.clear(&name).await? {
+                0 => break,
+                more => removed += more,
+            }
+        }
+        let deleted = delete(name.clone()).await?.map(|()| removed);
+        deleted.map_err(|error| bulk::interrupted(error, &name, removed))
     }
 
     /// Makes a process definition, or alters one that is there; true when it was made.

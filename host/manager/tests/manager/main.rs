@@ -7,6 +7,7 @@ mod alarms;
 mod at_hand;
 mod batches;
 mod change;
+mod clearing;
 mod consumers;
 mod counting;
 mod early;
