@@ -29,6 +29,7 @@ use crate::asked::{Asked, note};
 use crate::audit::Told;
 use crate::auth::rights::{self, Found};
 use crate::auth::{Caller, login, not_permitted};
+use crate::bulk;
 use crate::console::{self, LIVE_PATH, PageError, Viewer};
 use crate::error::Problem;
 use crate::listener::Work;
@@ -91,11 +92,16 @@ impl Service<Request> for Api {
 
     fn call(&mut self, request: Request) -> Self::Future {
         let api = self.clone();
-        Box::pin(async move {
+        let is_bulk = bulk::is_bulk(request.method(), request.uri().path());
+        let answered = Box::pin(async move {
             // Waiting for the answer is not idleness.
             let _counted = api.work.map(Work::count);
             Ok(answer(&api.app, api.routes, api.peer, request).await)
-        })
+        });
+        if is_bulk {
+            return Box::pin(bulk::detached(answered));
+        }
+        answered
     }
 }
 

@@ -30,6 +30,7 @@ mod app;
 mod asked;
 mod audit;
 pub mod auth;
+mod bulk;
 mod console;
 mod content;
 mod doctor;

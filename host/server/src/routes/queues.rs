@@ -276,7 +276,8 @@ async fn delete_queue(
     Ok((Extension(Told::messages(removed)), StatusCode::NO_CONTENT))
 }
 
-/// Removes all messages of a queue, but for those in a task's or a consumer's hand.
+/// Removes all messages of a queue, but for those in a task's or a consumer's hand and those
+/// put meanwhile. It goes on when the client leaves; the queue's depth shows its progress.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/clear", tag = "queues",
     params(("queue" = String, Path, description = "The queue")),

@@ -3,6 +3,7 @@
 
 mod audit;
 mod auth;
+mod bulk;
 mod console;
 mod console_rights;
 mod dead_letters;

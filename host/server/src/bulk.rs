@@ -1,0 +1,32 @@
+//! Requests that work through a whole queue: clear, delete, redrive, discard.
+//!
+//! Any other request ends with its connection. These would stop half way, so each runs as a task of
+//! its own, from admission to its line in the audit log. It keeps its place among the admitted
+//! requests until then, which bounds how many there are.
+
+use std::convert::Infallible;
+
+use axum::http::{Method, StatusCode};
+use axum::response::{IntoResponse, Response};
+
+/// Whether a request of `/v1` or of the console is one of them.
+pub(crate) fn is_bulk(method: &Method, path: &str) -> bool {
+    match *method {
+        Method::POST => {
+            path.ends_with("/clear") || path.ends_with("/redrive") || path.ends_with("/discard")
+        }
+        Method::DELETE => path
+            .strip_prefix("/v1/queues/")
+            .is_some_and(|queue| !queue.contains('/')),
+        _ => false,
+    }
+}
+
+/// Waits for an answer that is worked out to its end even when nobody waits.
+pub(crate) async fn detached(
+    answer: impl Future<Output = Result<Response, Infallible>> + Send + 'static,
+) -> Result<Response, Infallible> {
+    // A route's panic is answered within the task; it only fails when the runtime shuts down.
+    let ended = tokio::spawn(answer).await;
+    ended.unwrap_or_else(|_| Ok(StatusCode::SERVICE_UNAVAILABLE.into_response()))
+}
