@@ -8,6 +8,7 @@
 
 mod alarms;
 mod auth;
+mod bulk;
 mod chance;
 mod console;
 mod dev;

@@ -5,10 +5,11 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use oncue_core::message::MessageId;
+use oncue_manager::handle::MAX_REDRIVE;
 use serde_json::{Map, Value, json};
 
 use super::browse::{self, DETAIL_LENGTH};
-use super::{Context, done, message, messages};
+use super::{Context, bulk, done, message, messages};
 use crate::args::dead_letters::{
     DeadLetterCommand, DiscardArgs, ExportArgs, FilterArgs, ListArgs, MeantArgs, RedriveArgs,
 };
@@ -25,10 +26,6 @@ const LISTED: usize = 100;
 
 /// Messages of one page that is asked for.
 const PAGE: usize = 1_000;
-
-/// A redrive or discard goes through a whole queue: the host may take so much longer, in
-/// milliseconds.
-const PATIENCE: u64 = 600_000;
 
 /// Runs a command about dead letters.
 pub(super) fn run(context: &Context, command: &DeadLetterCommand) -> Result<(), Failure> {
@@ -253,10 +250,8 @@ pub(super) fn redrive_plainly(context: &Context, args: &PlainRedriveArgs) -> Res
 
 fn redrive_by(context: &Context, queue: &str, filter: &Value) -> Result<(), Failure> {
     let request = Request::post(&["queues", queue, "redrive"]).json(filter);
-    context
-        .screen
-        .progress(|| format!("redriving queue \"{queue}\" ..."));
-    let answer = context.client.ask(request.wait(PATIENCE))?;
+    let answer = bulk::ask(context, request, "redriving", queue)?;
+    context.screen.say(&at_the_limit(&answer, "redriven"));
     let count = messages(at(&answer, "redriven"));
     done(
         context,
@@ -283,6 +278,18 @@ fn still_compiling(plugin: &str) -> String {
     )
 }
 
+/// What to say when the host has stopped at the most that one request may mean; else nothing.
+fn at_the_limit(answer: &Value, done: &str) -> String {
+    let meant: u64 = [done, "stayed"]
+        .iter()
+        .filter_map(|field| at(answer, field).as_u64())
+        .sum();
+    if meant < MAX_REDRIVE as u64 {
+        return String::new();
+    }
+    format!("one command takes {MAX_REDRIVE} dead letters at most; repeat it for the rest")
+}
+
 /// Says how many are still there, and why.
 fn stayed(context: &Context, answer: &Value, why: &str) {
     let stayed = at(answer, "stayed");
@@ -302,13 +309,9 @@ fn discard(context: &Context, args: &DiscardArgs) -> Result<(), Failure> {
         format!("discarding those dead letters of queue \"{queue}\"")
     };
     context.screen.confirm(&what, queue, args.yes)?;
-    let request = Request::post(&["queues", queue, "discard"])
-        .json(&body(&args.meant))
-        .wait(PATIENCE);
-    context
-        .screen
-        .progress(|| format!("discarding dead letters of queue \"{queue}\" ..."));
-    let answer = context.client.ask(request)?;
+    let request = Request::post(&["queues", queue, "discard"]).json(&body(&args.meant));
+    let answer = bulk::ask(context, request, "discarding from", queue)?;
+    context.screen.say(&at_the_limit(&answer, "discarded"));
     let count = messages(at(&answer, "discarded"));
     done(
         context,
@@ -422,6 +425,18 @@ mod tests {
 
     use super::*;
     use crate::args::dead_letters::HolderArgs;
+
+    #[test]
+    fn a_redrive_that_stops_at_its_limit_says_so() {
+        let said = |stayed: u64| {
+            at_the_limit(
+                &serde_json::json!({"redriven": MAX_REDRIVE - 1, "stayed": stayed}),
+                "redriven",
+            )
+        };
+        assert_eq!(said(0), "");
+        assert!(said(1).contains("repeat it"));
+    }
 
     #[test]
     fn a_group_is_a_line_with_its_cause() {

@@ -7,6 +7,7 @@
 mod alarms;
 mod audit;
 mod browse;
+mod bulk;
 pub(crate) mod check;
 mod component;
 mod config;

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Context, attributes, done, messages};
+use super::{Context, attributes, bulk, done, messages};
 use crate::args::definitions::{
     AlterQueueArgs, ClearQueueArgs, DefineQueueArgs, DeleteQueueArgs, ListQueuesArgs, Order,
     QueueArg, QueueCommand,
@@ -196,10 +196,8 @@ fn delete(context: &Context, args: &DeleteQueueArgs) -> Result<(), Failure> {
         let what = format!("deleting queue \"{name}\" with all its messages");
         context.screen.confirm(&what, name, args.yes)?;
     }
-    let request = Request::delete(&["queues", name]);
-    let answer = context
-        .client
-        .ask(request.query("force", args.force.then_some(true)))?;
+    let request = Request::delete(&["queues", name]).query("force", args.force.then_some(true));
+    let answer = bulk::ask(context, request, "deleting", name)?;
     done(context, &answer, &format!("queue \"{name}\" is deleted"))
 }
 
@@ -207,12 +205,8 @@ fn clear(context: &Context, args: &ClearQueueArgs) -> Result<(), Failure> {
     let name = args.queue.as_str();
     let what = format!("removing all messages of queue \"{name}\"");
     context.screen.confirm(&what, name, args.yes)?;
-    context
-        .screen
-        .progress(|| format!("clearing queue \"{name}\" ..."));
-    let answer = context
-        .client
-        .ask(Request::post(&["queues", name, "clear"]))?;
+    let request = Request::post(&["queues", name, "clear"]);
+    let answer = bulk::ask(context, request, "clearing", name)?;
     let count = messages(at(&answer, "cleared"));
     done(
         context,

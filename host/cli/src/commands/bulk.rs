@@ -1,0 +1,83 @@
+//! Waiting for work on a whole queue, which the host finishes whether or not anybody waits.
+//!
+//! The timeout holds for the questions after its progress, not for the work: the command waits for
+//! as long as the host answers them.
+
+use std::io::IsTerminal;
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use serde_json::Value;
+
+use super::{Context, messages};
+use crate::client::Request;
+use crate::exit::{Exit, Failure};
+use crate::render::values::at;
+
+/// The longest wait for the work.
+const WORK_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+
+/// Between two looks at the queue.
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Looks for each line of progress, where stderr is no terminal.
+const LOOKS_A_LINE: u64 = 10;
+
+/// Sends `request`, and shows how many messages `queue` has left until it is answered. `doing` is
+/// a word like "clearing".
+pub(super) fn ask(
+    context: &Context,
+    request: Request,
+    doing: &str,
+    queue: &str,
+) -> Result<Value, Failure> {
+    let (sender, answer) = sync_channel(1);
+    let client = context.client.waiting(WORK_TIMEOUT);
+    std::thread::Builder::new()
+        .spawn(move || drop(sender.send(client.ask(request))))
+        .context("start a thread")?;
+    let doing = format!("{doing} queue \"{queue}\"");
+    context.screen.progress(|| format!("{doing} ..."));
+    let mut may_see_queue = true;
+    let mut looks = 0;
+    loop {
+        match answer.recv_timeout(LOOK_INTERVAL) {
+            Err(RecvTimeoutError::Timeout) => looks += 1,
+            ended => {
+                context.screen.end_progress();
+                return ended.context("wait for the host's answer")?;
+            }
+        }
+        let look = match may_see_queue {
+            true => Request::get(&["queues", queue]),
+            false => Request::of_host("livez"),
+        };
+        match context.client.ask(look) {
+            Ok(view) if may_see_queue => {
+                let left = messages(at(&view, "depth"));
+                show(context, looks, format!("{doing}: {left} left"));
+            }
+            Err(failure) if failure.exit == Exit::Unreachable => {
+                return answer
+                    .try_recv()
+                    .unwrap_or_else(|_| Err(lost_sight(failure, &doing, queue)));
+            }
+            _ => may_see_queue = false,
+        }
+    }
+}
+
+fn show(context: &Context, looks: u64, line: String) {
+    if std::io::stderr().is_terminal() {
+        context.screen.progress(|| line);
+    } else if looks % LOOKS_A_LINE == 1 {
+        context.screen.say(&line);
+    }
+}
+
+fn lost_sight(failure: Failure, doing: &str, queue: &str) -> Failure {
+    failure.with_faults(vec![format!(
+        "if the host runs, it goes on {doing}; \"oncue queue show {queue}\" says what is left"
+    )])
+}
