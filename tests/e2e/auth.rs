@@ -14,7 +14,11 @@ use crate::wait::until;
 use crate::work::sample;
 
 /// Runs the command line with an environment; answers exit code, standard output, standard error.
-fn run(home: &Home, arguments: &[&str], environment: &[(&str, &str)]) -> (i32, String, String) {
+pub(crate) fn run(
+    home: &Home,
+    arguments: &[&str],
+    environment: &[(&str, &str)],
+) -> (i32, String, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_oncue"))
         .args(arguments)
         .envs(environment.iter().copied())
@@ -46,7 +50,7 @@ pub(crate) fn token(home: &Home, arguments: &[&str]) -> String {
     token
 }
 
-fn ask(host: &Host, token: &str, method: &str, path: &str) -> Answer {
+pub(crate) fn ask(host: &Host, token: &str, method: &str, path: &str) -> Answer {
     let bearer = format!("Bearer {token}");
     let headers = [("authorization", bearer.as_str())];
     host.request(method, path, &headers, &[])

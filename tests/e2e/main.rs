@@ -33,6 +33,7 @@ mod samples;
 mod sandbox;
 mod shutdown;
 mod traces;
+mod users;
 mod wait;
 mod web;
 mod work;

@@ -6,6 +6,8 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use oncue_core::code::Code;
+use oncue_server::Owner;
 
 use crate::config::Config;
 use crate::exit::Failure;
@@ -20,12 +22,13 @@ impl Home {
     /// Makes its directories.
     ///
     /// # Errors
-    /// One of them cannot be made.
+    /// One of them cannot be made, or the data directory is another user's.
     pub(crate) fn make(config: &Config) -> Result<Self, Failure> {
         let home = Self {
             data: PathBuf::from(config.text("data-dir")),
             plugins: PathBuf::from(config.text("plugins-dir")),
         };
+        check_user(&home.data)?;
         let plugins = DirBuilder::new().recursive(true).create(&home.plugins);
         for (what, path, made) in [
             ("data", &home.data, make_data(&home.data)),
@@ -36,6 +39,24 @@ impl Home {
             })?;
         }
         Ok(home)
+    }
+}
+
+/// Refuses a start as root on another user's directory: that user's next start would meet journals
+/// and caches that it cannot open. Other users are held back by the files' permissions.
+fn check_user(data: &Path) -> Result<(), Failure> {
+    let me = rustix::process::geteuid();
+    match Owner::of(data) {
+        Ok(owner) if me.is_root() && owner.is_shut_out_by(me.as_raw()) => {
+            let (data, user) = (data.display(), owner.user);
+            let message = format!(
+                "data directory \"{data}\" belongs to user {user}, who could not open the files \
+                 that root would leave there; run this as that user (sudo -u '#{user}'), or take \
+                 the directory over (chown -R root)"
+            );
+            Err(Failure::coded(Code::InvalidConfiguration, message))
+        }
+        _ => Ok(()),
     }
 }
 

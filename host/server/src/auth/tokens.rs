@@ -2,7 +2,7 @@
 //!
 //! A token is `oncue_` and 32 bytes of the system's randomness, so one round of SHA-256 is enough:
 //! there is nothing to guess. The file is written whole and renamed into place, mode 0600, under a
-//! lock; a host reads it again when it changes.
+//! lock, and belongs to the host's user whoever writes it; a host reads it again when it changes.
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt::Write as _;
@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use super::identity::{Grants, Identity, LOCAL, Role};
+use crate::Owner;
 
 /// The file's name within the data directory.
 pub const FILE: &str = "tokens.toml";
@@ -58,6 +59,19 @@ pub enum TokensError {
         /// Why.
         source: io::Error,
     },
+    /// This user may not read or write it.
+    #[error(
+        "tokens file \"{path}\" cannot be {what}: permission denied. It must belong to the host's \
+         user, {user} (chown {user}, chmod 600); \"oncue token\" runs as that user or as root"
+    )]
+    Denied {
+        /// Which file.
+        path: PathBuf,
+        /// `read` or `written`.
+        what: &'static str,
+        /// The id of the user that the host runs as.
+        user: u32,
+    },
     /// Others may write it.
     #[error("tokens file \"{0}\" can be written by others (mode {1:o}); run chmod 600 on it")]
     Writable(PathBuf, u32),
@@ -67,6 +81,23 @@ pub enum TokensError {
     /// The change is not possible.
     #[error("token \"{0}\" {1}")]
     Refused(String, &'static str),
+}
+
+impl TokensError {
+    fn io(path: &Path, what: &'static str, source: io::Error) -> Self {
+        let owner = Owner::of(directory_of(path));
+        let path = path.to_owned();
+        match (source.kind(), owner) {
+            (io::ErrorKind::PermissionDenied, Ok(Owner { user, .. })) => {
+                Self::Denied { path, what, user }
+            }
+            _ => Self::Io { path, what, source },
+        }
+    }
+}
+
+fn directory_of(path: &Path) -> &Path {
+    path.parent().unwrap_or(Path::new("."))
 }
 
 /// The hash of a token.
@@ -201,11 +232,7 @@ impl Tokens {
     /// # Errors
     /// It cannot be read, others may write it, or it has a fault.
     pub fn read(path: &Path) -> Result<Option<Self>, TokensError> {
-        let failed = |source| TokensError::Io {
-            path: path.to_owned(),
-            what: "read",
-            source,
-        };
+        let failed = |source| TokensError::io(path, "read", source);
         let file = match std::fs::File::open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             opened => opened.map_err(failed)?,
@@ -392,18 +419,11 @@ fn change<T>(
     path: &Path,
     edit: impl FnOnce(&mut Tokens) -> Result<T, TokensError>,
 ) -> Result<T, TokensError> {
-    let failed = |source| TokensError::Io {
-        path: path.to_owned(),
-        what: "written",
-        source,
-    };
-    let private = |path: &Path| {
-        let mut options = std::fs::OpenOptions::new();
-        options.write(true).create(true).truncate(false).mode(0o600);
-        options.open(path)
-    };
-    let lock = private(&path.with_extension("lock")).map_err(failed)?;
-    lock.lock().map_err(failed)?;
+    let failed = |source| TokensError::io(path, "written", source);
+    let owner = Owner::of(directory_of(path)).map_err(failed)?;
+    // The directory is the lock: a lock file would belong to whoever came first.
+    let directory = std::fs::File::open(directory_of(path)).map_err(failed)?;
+    directory.lock().map_err(failed)?;
     let mut tokens = Tokens::read(path)?.unwrap_or_default();
     let done = edit(&mut tokens)?;
     let new = path.with_extension("new");
@@ -412,11 +432,20 @@ fn change<T>(
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
         _ => {}
     }
-    let mut file = private(&new).map_err(failed)?;
-    let written = file
-        .write_all(tokens.write().as_bytes())
+    // Never through a link: root must not give away a file that lies elsewhere.
+    let mut options = std::fs::OpenOptions::new();
+    options.write(true).create_new(true).mode(0o600);
+    let mut file = options.open(&new).map_err(failed)?;
+    let written = owner
+        .adopt(&file)
+        .and_then(|()| file.write_all(tokens.write().as_bytes()))
         .and_then(|()| file.sync_all())
-        .and_then(|()| std::fs::rename(&new, path));
+        .and_then(|()| std::fs::rename(&new, path))
+        .and_then(|()| directory.sync_all());
+    if written.is_err() {
+        // The first error is the one to report; the next change removes what this leaves.
+        let _ = std::fs::remove_file(&new);
+    }
     written.map_err(failed)?;
     Ok(done)
 }

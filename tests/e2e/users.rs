@@ -1,0 +1,83 @@
+//! A host that runs as a user of its own, and commands that others run on its directory.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt as _, chown};
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+
+use crate::auth::{ask, run, token};
+use crate::host::{Home, Host};
+use crate::wait::until;
+
+const SERVICE: u32 = 61_001;
+const COLLEAGUE: u32 = 61_002;
+
+/// A home whose data directory belongs to [`SERVICE`]. `None`, loudly, unless this is root.
+fn home_of_the_service() -> Option<Home> {
+    if !rustix::process::geteuid().is_root() {
+        eprintln!("\nWARNING: only root can act as other users; this test shows nothing\n");
+        return None;
+    }
+    let home = Home::new();
+    fs::set_permissions(home.path(), Permissions::from_mode(0o755)).unwrap();
+    fs::create_dir(home.data()).unwrap();
+    chown(home.data(), Some(SERVICE), Some(SERVICE)).unwrap();
+    // The checkout may be closed to other users. A child copies, so that no thread of this process
+    // has the program open for writing when it is run.
+    let mut copy = Command::new("install");
+    copy.arg(env!("CARGO_BIN_EXE_oncue")).arg(home.path());
+    assert!(copy.status().unwrap().success());
+    Some(home)
+}
+
+fn as_user(home: &Home, user: u32, line: &str) -> Command {
+    let mut command = Command::new(home.path().join("oncue"));
+    command.args(line.split(' ')).args(["--data-dir", "data"]);
+    command.uid(user).gid(user).current_dir(home.path());
+    command
+}
+
+fn serve(home: &Home) -> Result<Host, String> {
+    Host::of(as_user(home, SERVICE, "serve --listen 127.0.0.1:0"))
+}
+
+#[test]
+fn tokens_that_root_makes_and_revokes_reach_a_host_of_another_user() {
+    let Some(home) = home_of_the_service() else {
+        return;
+    };
+    let early = token(&home, &["early", "--role", "admin"]);
+    let host = serve(&home).unwrap();
+    ask(&host, &early, "GET", "/v1/status").expect(200);
+    // As a volume of Kubernetes: root's, and writable for the host's group.
+    fs::set_permissions(home.data(), Permissions::from_mode(0o770)).unwrap();
+    chown(home.data(), Some(0), None).unwrap();
+    let late = token(&home, &["late", "--role", "admin"]);
+    let revoke = ["token", "revoke", "early", "--data-dir", "data"];
+    assert_eq!(run(&home, &revoke, &[]).0, 0);
+    ask(&host, &early, "GET", "/v1/status").expect(401);
+    ask(&host, &late, "GET", "/v1/status").expect(200);
+    let own = as_user(&home, SERVICE, "token revoke late")
+        .output()
+        .unwrap();
+    assert!(own.status.success(), "{own:?}");
+}
+
+#[test]
+fn commands_that_would_leave_files_closed_to_the_host_refuse_and_name_its_user() {
+    let Some(home) = home_of_the_service() else {
+        return;
+    };
+    assert_eq!(serve(&home).unwrap().stop(), 0);
+    let refused = home.try_start(&[], &[]).err().expect("root is refused");
+    assert!(refused.contains("sudo -u '#61001'"), "{refused}");
+    fs::set_permissions(home.data(), Permissions::from_mode(0o777)).unwrap();
+    let made = as_user(&home, COLLEAGUE, "token create ops --role admin")
+        .output()
+        .unwrap();
+    assert_eq!((made.status.code(), made.stdout.len()), (Some(2), 0));
+    assert!(String::from_utf8_lossy(&made.stderr).contains("user, 61001"));
+    for name in ["tokens.toml", "tokens.new"] {
+        assert!(!home.data().join(name).exists(), "{name}");
+    }
+}
