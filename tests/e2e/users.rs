@@ -81,3 +81,42 @@ fn commands_that_would_leave_files_closed_to_the_host_refuse_and_name_its_user()
         assert!(!home.data().join(name).exists(), "{name}");
     }
 }
+
+#[test]
+fn a_host_that_cannot_read_its_tokens_is_closed_and_alarmed_until_it_can() {
+    let Some(home) = home_of_the_service() else {
+        return;
+    };
+    let admin = token(&home, &["ops", "--role", "admin"]);
+    let (file, aside) = (home.data().join("tokens.toml"), home.path().join("aside"));
+    chown(&file, Some(0), None).unwrap();
+    let refused = serve(&home).err().expect("no start");
+    assert!(refused.contains("chown 61001"), "{refused}");
+    fs::rename(&file, &aside).unwrap();
+    let host = serve(&home).unwrap();
+    host.get("/v1/status").expect(200);
+    fs::rename(&aside, &file).unwrap();
+    until("the alarm", || host.log().contains("tokens-unusable"));
+    let refusal = host.get("/v1/status").expect(401).json().to_string();
+    assert!(refusal.contains("cannot use its tokens file"), "{refusal}");
+    host.get("/readyz").expect(503);
+    host.get("/livez").expect(200);
+    chown(&file, Some(SERVICE), None).unwrap();
+    until("the alarm to end", || {
+        ask(&host, &admin, "GET", "/v1/alarms").expect(200).json()["active"] == 0
+    });
+    // What it cannot read may be a revocation.
+    chown(&file, Some(0), None).unwrap();
+    ask(&host, &admin, "GET", "/v1/status").expect(401);
+}
+
+#[test]
+fn a_malformed_tokens_file_closes_an_open_host() {
+    let home = Home::new();
+    let host = home.start();
+    let draft = home.path().join("draft");
+    fs::write(&draft, "[[token").unwrap();
+    fs::rename(draft, home.data().join("tokens.toml")).unwrap();
+    until("the alarm", || host.log().contains("tokens-unusable"));
+    host.get("/v1/status").expect(401);
+}

@@ -83,6 +83,9 @@ alarms! {
     /// The store does not write.
     StoreStopped = "store-stopped",
         "free disk space; after a failed sync look at the disk and restart the host";
+    /// The tokens file is there and cannot be used.
+    TokensUnusable = "tokens-unusable",
+        "mend the owner, mode or text of tokens.toml; the host reads it again by itself";
 }
 
 /// In the text of a cure, the queue or the plugin that the alarm is about.
@@ -101,7 +104,11 @@ impl Alarm {
     pub const fn needs_a_person(self) -> bool {
         matches!(
             self,
-            Self::HeldByError | Self::ParkedMessage | Self::Quarantined | Self::StoreStopped
+            Self::HeldByError
+                | Self::ParkedMessage
+                | Self::Quarantined
+                | Self::StoreStopped
+                | Self::TokensUnusable
         )
     }
 

@@ -180,6 +180,11 @@ impl Manager {
         );
     }
 
+    /// The tokens file cannot be used, for that reason, or can again.
+    pub(crate) fn judge_tokens(&mut self, fault: Option<String>, now: Timestamp) {
+        self.turn_listed(Subject::Host, Alarm::TokensUnusable, fault, now);
+    }
+
     /// The store stopped writing, for the reason of that name, or writes again.
     pub(crate) fn judge_store(&mut self, stopped: Option<&str>, now: Timestamp) {
         let detail = stopped.map(|why| format!("the store does not write: {why}"));

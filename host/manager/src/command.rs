@@ -58,6 +58,8 @@ pub enum Command {
     Plugin(Box<PluginUpdate>, Answer<Result<(), PluginRefusal>>),
     /// The plugins directory has been read for the first time.
     PluginsRead(Answer<()>),
+    /// Why the tokens file cannot be used; `None` when it can again.
+    TokensFault(Option<String>, Answer<()>),
     /// Some of the queues.
     Queues(QueueFilter, Answer<QueuePage>),
     /// One queue.

@@ -53,12 +53,13 @@ impl Security {
     /// Looks after files that change, and after what happens without a request; until it is
     /// dropped.
     pub(crate) async fn keep(self, handle: Handle) {
-        let files = self.clone().watch_files();
+        let files = self.clone().watch_files(handle.clone());
         let events = self.note_events(handle);
         tokio::join!(files, events);
     }
 
-    async fn watch_files(self) {
+    async fn watch_files(self, handle: Handle) {
+        let mut reported = None;
         let mut ticks = tokio::time::interval(LOOK);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -71,11 +72,16 @@ impl Security {
             if looked.is_err() {
                 tracing::error!("a look at tokens and certificates panicked");
             }
+            let fault = self.access.fault();
+            if fault != reported && handle.report_tokens(fault.clone()).await.is_ok() {
+                reported = fault;
+            }
         }
     }
 
     fn look(&self, always: bool) {
-        self.look_at_tokens(always);
+        // A failure to read may pass without a change of the file.
+        self.look_at_tokens(always || self.access.fault().is_some());
         self.look_at_certificate(always);
     }
 

@@ -85,6 +85,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "schedule-refused",
             "quarantined",
             "store-stopped",
+            "tokens-unusable",
         ]
     );
     for alarm in Alarm::ALL {

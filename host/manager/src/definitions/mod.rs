@@ -68,6 +68,10 @@ impl Manager {
                 self.plugins_read();
                 let _ = answer.send(());
             }
+            Command::TokensFault(fault, answer) => {
+                self.judge_tokens(fault, now);
+                let _ = answer.send(());
+            }
             question => self.answer(question, now),
         }
     }

@@ -435,6 +435,14 @@ impl Handle {
         self.ask(Command::Alarms).await
     }
 
+    /// Raises the alarm `tokens-unusable` with that reason, or clears it.
+    ///
+    /// # Errors
+    /// Only when the manager has ended.
+    pub async fn report_tokens(&self, fault: Option<String>) -> Result<(), ApiError> {
+        self.ask(|answer| Command::TokensFault(fault, answer)).await
+    }
+
     /// Every alarm in numbers, without asking the loop: for metrics.
     #[must_use]
     pub fn alarm_counts(&self) -> Vec<AlarmCount> {

@@ -2,14 +2,15 @@
 //!
 //! A host without a tokens file is as open as its loopback address: whoever reaches it is `local`
 //! and may do everything. Once there is one, every request needs an identity, until the host ends:
-//! a file that goes away leaves nobody, not everybody. [`crate::guard`] asks here before any route;
-//! [`rights`] says what each route needs. A route that looks at queues which are not in its path
-//! asks [`Who`].
+//! a file that goes away or cannot be read leaves nobody, not everybody. [`crate::guard`] asks here
+//! before any route; [`rights`] says what each route needs. A route that looks at queues which are
+//! not in its path asks [`Who`].
 
 mod extract;
 pub mod identity;
 mod limits;
 pub(crate) mod login;
+mod reload;
 pub(crate) mod rights;
 mod sessions;
 pub(crate) mod sight;
@@ -22,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use axum::http::{HeaderMap, HeaderValue, Method, header};
 use governor::DefaultDirectRateLimiter;
 use oncue_core::code::Code;
@@ -79,6 +80,8 @@ struct Shared {
     is_enforced: AtomicBool,
     held: ArcSwap<Held>,
     stamp: Mutex<Option<Stamp>>,
+    /// Why the file could not be used when it was read last.
+    fault: ArcSwapOption<String>,
     rate: Option<NonZeroU32>,
     local: Arc<Identity>,
     local_limit: Option<DefaultDirectRateLimiter>,
@@ -145,6 +148,7 @@ impl Access {
             is_enforced: AtomicBool::new(false),
             held: ArcSwap::default(),
             stamp: Mutex::new(None),
+            fault: ArcSwapOption::empty(),
             rate,
             local: Arc::new(Identity::local()),
             local_limit: rate.map(limits::of_identity),
@@ -238,52 +242,6 @@ impl Access {
         self.0.changes.subscribe()
     }
 
-    /// Reads the file again if it has changed, or in any case. A file that cannot be used changes
-    /// nothing, and one that has gone leaves no token. True when something was read. Costs a look
-    /// at the file's state; whoever comes while it is read waits, and sees what was read.
-    pub fn reload(&self, always: bool) -> bool {
-        let Some(path) = self
-            .0
-            .path
-            .as_deref()
-            .filter(|_path| self.0.mode != Mode::Off)
-        else {
-            return false;
-        };
-        let now = self.stamp();
-        let mut read = self.stamp_read();
-        if *read == now && !always {
-            return false;
-        }
-        // Another may have read it meanwhile; what changes from here on is read the next time.
-        let now = self.stamp();
-        if *read == now && !always {
-            return false;
-        }
-        *read = now;
-        match Tokens::read(path) {
-            Ok(Some(tokens)) => {
-                tracing::info!(tokens = tokens.all().len(), "the tokens were read again");
-                self.take(tokens);
-                true
-            }
-            Ok(None) if self.is_enforced() => {
-                let path = path.display();
-                tracing::warn!(
-                    "tokens file \"{path}\" is gone: nobody has access; make a token, or restart \
-                     the host to go without"
-                );
-                self.take(Tokens::default());
-                true
-            }
-            Ok(None) => false,
-            Err(error) => {
-                tracing::warn!("{error}; the tokens read before hold");
-                false
-            }
-        }
-    }
-
     /// Whoever asks a host without tokens.
     pub(crate) fn local(&self) -> &Arc<Identity> {
         &self.0.local
@@ -368,7 +326,7 @@ impl Access {
     /// Counts a failure of an address; too many are answered otherwise, and not told.
     fn failed(&self, address: Option<IpAddr>, problem: Problem) -> Problem {
         if address.is_none_or(|address| self.0.failures.count(address)) {
-            return problem;
+            return self.why_closed().map_or(problem, refused);
         }
         let detail = "too many requests without a valid token came from this address; wait";
         Problem::new(Code::RateLimited, detail)

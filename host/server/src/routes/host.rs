@@ -170,6 +170,9 @@ async fn readyz(State(app): State<App>, query: Query) -> Answer<(StatusCode, Jso
     app.handle
         .is_ready()
         .map_err(|why| Problem::new(not_ready(&app), why))?;
+    if let Some(why) = app.options.security.access.why_closed() {
+        return Err(Problem::new(Code::Unhealthy, why));
+    }
     let checks = if verbose {
         Some(checks(&app).await?)
     } else {

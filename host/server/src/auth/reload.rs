@@ -1,0 +1,92 @@
+//! Following the tokens file while the host runs, and what holds when it cannot be used.
+
+use std::sync::Arc;
+
+use super::tokens::{Tokens, TokensError};
+use super::{Access, Mode};
+
+impl Access {
+    /// Reads the file again if it has changed, or in any case. True when something was read. Costs
+    /// a look at the file's state; whoever comes while it is read waits, and sees what was read.
+    pub fn reload(&self, always: bool) -> bool {
+        let Some(path) = self
+            .0
+            .path
+            .as_deref()
+            .filter(|_path| self.0.mode != Mode::Off)
+        else {
+            return false;
+        };
+        let now = self.stamp();
+        let mut read = self.stamp_read();
+        if *read == now && !always {
+            return false;
+        }
+        // Another may have read it meanwhile; what changes from here on is read the next time.
+        let now = self.stamp();
+        if *read == now && !always {
+            return false;
+        }
+        *read = now;
+        let tokens = Tokens::read(path);
+        if tokens.is_ok() {
+            self.0.fault.store(None);
+        }
+        match tokens {
+            Ok(Some(tokens)) => {
+                tracing::info!(tokens = tokens.all().len(), "the tokens were read again");
+                self.take(tokens);
+                true
+            }
+            Ok(None) if self.is_enforced() => {
+                let path = path.display();
+                tracing::warn!(
+                    "tokens file \"{path}\" is gone: nobody has access; make a token, or restart \
+                     the host to go without"
+                );
+                self.take(Tokens::default());
+                true
+            }
+            Ok(None) => false,
+            // Running out of file descriptors does not close a host that has no such file.
+            Err(_) if now.is_none() && !self.is_enforced() => false,
+            Err(error) => {
+                self.cannot_use(&error);
+                false
+            }
+        }
+    }
+
+    /// A file that cannot be read may revoke any token, so none holds. A slip in its text or mode
+    /// leaves the tokens as they were. Either way an open host closes.
+    fn cannot_use(&self, error: &TokensError) {
+        let is_unreadable = matches!(error, TokensError::Io { .. } | TokensError::Denied { .. });
+        let closes = is_unreadable || self.has_no_tokens();
+        let effect = if closes {
+            "nobody has access"
+        } else {
+            "the tokens read before hold"
+        };
+        self.0
+            .fault
+            .store(Some(Arc::new(format!("{effect}: {error}"))));
+        if closes {
+            self.take(Tokens::default());
+        }
+    }
+
+    fn has_no_tokens(&self) -> bool {
+        self.0.held.load().tokens.all().is_empty()
+    }
+
+    /// Why the file could not be used when it was read last, for operators.
+    pub(crate) fn fault(&self) -> Option<String> {
+        self.0.fault.load().as_deref().cloned()
+    }
+
+    /// What anybody is told while a fault of the file keeps everybody out.
+    pub(crate) fn why_closed(&self) -> Option<&'static str> {
+        let is_closed = self.0.fault.load().is_some() && self.has_no_tokens();
+        is_closed.then_some("the host cannot use its tokens file and lets nobody in; see its log")
+    }
+}
