@@ -11,6 +11,7 @@ use tokio::sync::broadcast::error::RecvError;
 
 use crate::audit::{self, Audit, Entry};
 use crate::auth::Access;
+use crate::auth::identity::PLUGINS_DIRECTORY;
 use crate::tls::Tls;
 
 /// How often files are looked at, whether they have changed.
@@ -124,7 +125,7 @@ impl Security {
                 }) => {
                     let mut entry = Entry::new(&format!("plugin-{state}"), &name, audit::DONE);
                     entry.digest = digest;
-                    audit.note(&entry.by(Some("plugins-directory"), None));
+                    audit.note(&entry.by(Some(PLUGINS_DIRECTORY), None));
                 }
                 Ok(_) => {}
                 Err(RecvError::Lagged(missed)) => {

@@ -175,7 +175,7 @@ impl Audit {
 
     /// Notes that the host did something itself.
     pub fn note_host(&self, action: &str, object: &str) {
-        self.note(&Entry::new(action, object, DONE).by(Some("host"), None));
+        self.note(&Entry::new(action, object, DONE).by(Some(crate::auth::identity::HOST), None));
     }
 
     /// Writes an entry. One that cannot be written is warned of, and what was asked for goes on.

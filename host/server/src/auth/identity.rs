@@ -11,6 +11,12 @@ use serde::{Deserialize, Serialize};
 /// The name of whoever asks a host that has no tokens.
 pub const LOCAL: &str = "local";
 
+/// In the audit log, the host itself.
+pub(crate) const HOST: &str = "host";
+
+/// In the audit log, whoever changed a file of the plugins directory.
+pub(crate) const PLUGINS_DIRECTORY: &str = "plugins-directory";
+
 /// Something that an identity may do. All but the last two are given for all queues by a role, or
 /// for some queues by a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

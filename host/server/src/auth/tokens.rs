@@ -14,11 +14,11 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use oncue_core::definition::Pattern;
-use oncue_core::names::PluginName;
+use oncue_core::names::{PluginName, RESERVED_PREFIX};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::identity::{Grants, Identity, LOCAL, Role};
+use super::identity::{Grants, HOST, Identity, LOCAL, PLUGINS_DIRECTORY, Role};
 use crate::Owner;
 
 /// The file's name within the data directory.
@@ -353,6 +353,21 @@ fn check_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// A new token must not pass for the host in the audit log or as a message's putter. Tokens that
+/// are in a file already keep their names.
+fn check_new_name(name: &str) -> Result<(), &'static str> {
+    let lower = name.to_ascii_lowercase();
+    if [LOCAL, HOST, PLUGINS_DIRECTORY].contains(&lower.as_str())
+        || lower.starts_with(RESERVED_PREFIX)
+    {
+        return Err(
+            "has a name that the host uses itself (local, host, plugins-directory, oncue.*); \
+                    choose another",
+        );
+    }
+    check_name(name).map_err(|_| "needs a name of 1 to 128 letters, digits, dots, - and _")
+}
+
 /// What a new token is to be.
 #[derive(Clone, Debug)]
 pub struct NewToken {
@@ -371,7 +386,7 @@ pub struct NewToken {
 /// The name is taken or malformed, there are too many, or the file cannot be read or written.
 pub fn create(path: &Path, new: NewToken) -> Result<String, TokensError> {
     let name = new.identity.name.clone();
-    check_name(&name).map_err(|fact| TokensError::Malformed(path.to_owned(), fact))?;
+    check_new_name(&name).map_err(|fact| TokensError::Refused(name.clone(), fact))?;
     let mut random = [0; TOKEN_BYTES];
     getrandom::fill(&mut random).expect("the operating system gives random bytes");
     let token = format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(random));

@@ -102,3 +102,26 @@ fn a_file_that_others_can_write_is_refused() {
         "{error}"
     );
 }
+
+#[test]
+fn names_of_the_host_are_refused_for_new_tokens_and_kept_for_old_ones() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let path = Tokens::path(folder.path());
+    for name in [
+        "local",
+        "host",
+        "Host",
+        "plugins-directory",
+        "oncue.schedule",
+    ] {
+        let error = create(&path, new(name, Role::Admin)).expect_err(name);
+        assert!(
+            error.to_string().contains("the host uses itself"),
+            "{error}"
+        );
+    }
+    create(&path, new("hostel", Role::Admin)).expect("created");
+    let text = std::fs::read_to_string(&path).expect("the file");
+    std::fs::write(&path, text.replace("hostel", "host")).expect("written");
+    assert_eq!(revoke(&path, "host").expect("revoked"), 0);
+}
