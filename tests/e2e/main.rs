@@ -32,6 +32,7 @@ mod restart;
 mod samples;
 mod sandbox;
 mod shutdown;
+mod signals;
 mod traces;
 mod users;
 mod wait;

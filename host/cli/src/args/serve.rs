@@ -14,7 +14,8 @@ When the host serves it prints one line on stdout: \"oncue: ready on http://HOST
 The log is on stderr.
 
 SIGTERM or SIGINT: the host takes no new work, lets tasks end within --shutdown-deadline, and \
-ends with exit code 0. A second signal ends it at once; nothing acknowledged is lost.";
+ends with exit code 0. Signals within a second of the first count as one; a later one ends it \
+at once, and nothing acknowledged is lost.";
 
 pub(crate) const DOCTOR: &str = "\
 Examples:

@@ -1,15 +1,21 @@
-//! SIGTERM and SIGINT: the first one asks for an end, the second one demands it. SIGHUP has tokens,
+//! SIGTERM and SIGINT: the first one asks for an end, a later one demands it. SIGHUP has tokens,
 //! certificates and the log's filter read again.
 
 use std::io;
+use std::time::{Duration, Instant};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// Signals this soon after the first are the same request: `timeout` signals its child and then the
+/// whole group, and wrappers pass on what the terminal has sent already.
+const SAME_REQUEST: Duration = Duration::from_secs(1);
 
 /// The signals that are caught.
 pub(crate) struct Signals {
     hang_up: Signal,
     terminate: Signal,
     interrupt: Signal,
+    first: Option<Instant>,
 }
 
 impl Signals {
@@ -22,6 +28,7 @@ impl Signals {
             hang_up: signal(SignalKind::hangup())?,
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
+            first: None,
         })
     }
 
@@ -29,10 +36,20 @@ impl Signals {
     /// is done meanwhile.
     pub(crate) async fn next(&mut self, reload: impl Fn()) -> &'static str {
         loop {
-            tokio::select! {
-                _ = self.terminate.recv() => return "SIGTERM",
-                _ = self.interrupt.recv() => return "SIGINT",
-                _ = self.hang_up.recv() => reload(),
+            let name = tokio::select! {
+                _ = self.terminate.recv() => "SIGTERM",
+                _ = self.interrupt.recv() => "SIGINT",
+                _ = self.hang_up.recv() => {
+                    reload();
+                    continue;
+                }
+            };
+            if self
+                .first
+                .is_none_or(|first| first.elapsed() >= SAME_REQUEST)
+            {
+                self.first.get_or_insert_with(Instant::now);
+                return name;
             }
         }
     }

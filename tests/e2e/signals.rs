@@ -1,0 +1,45 @@
+//! Which signals are one request to stop, and which demand the end.
+
+use crate::host::{Home, Host};
+use crate::ledger::browse;
+use crate::wait::until;
+use crate::work::sample;
+
+/// A host with a task that holds up its end until the deadline.
+fn busy_host(home: &Home, deadline: &str) -> Host {
+    let manifest = "[process]\ndeadline = \"10m\"\ntask-deadline = \"20m\"\n[queue.sleeps]\n";
+    std::fs::write(home.plugins().join("sleeps.toml"), manifest).unwrap();
+    home.copy(sample("sleeps").component.as_ref(), "sleeps.wasm");
+    let host = home.start_with(&["--shutdown-deadline", deadline], &[]);
+    host.wait_for_plugin("sleeps", "ready");
+    host.put("sleeps", b"get");
+    until("the message in hand", || {
+        browse(&host, "sleeps")[0]["state"] == "in-unit"
+    });
+    host
+}
+
+#[test]
+fn signals_that_arrive_together_are_one_orderly_stop() {
+    let home = Home::new();
+    let host = busy_host(&home, "300ms");
+    host.freeze();
+    for signal in ["TERM", "INT", "CONT"] {
+        host.signal(signal);
+    }
+    let (code, log) = host.wait();
+    assert_eq!(code, 0, "{log}");
+}
+
+#[test]
+fn signals_that_keep_coming_end_the_host_at_once() {
+    let home = Home::new();
+    let mut host = busy_host(&home, "10m");
+    until("the end", || {
+        host.signal("INT");
+        !host.is_running()
+    });
+    let (code, log) = host.wait();
+    assert!(code == 1 && log.contains("ended at once"), "{code}: {log}");
+    assert_eq!(home.start().depth("sleeps"), 1);
+}
