@@ -120,3 +120,23 @@ fn a_malformed_tokens_file_closes_an_open_host() {
     until("the alarm", || host.log().contains("tokens-unusable"));
     host.get("/v1/status").expect(401);
 }
+
+#[test]
+fn a_token_in_a_directory_that_no_host_has_used_comes_with_a_warning() {
+    let home = Home::new();
+    let is_warned = |name| {
+        let line = [
+            "token",
+            "create",
+            name,
+            "--role",
+            "admin",
+            "--data-dir",
+            "data",
+        ];
+        run(&home, &line, &[]).2.contains("no host has run on")
+    };
+    assert!(is_warned("before"));
+    let _host = home.start();
+    assert!(!is_warned("after"));
+}

@@ -114,7 +114,7 @@ pub(crate) struct Globals {
         help_heading = "Options of every command"
     )]
     ca_file: Option<String>,
-    /// Read settings from this file [default: oncue.toml, if it is there]
+    /// Read settings from this file [default: ./oncue.toml, else /etc/oncue/oncue.toml]
     #[arg(
         long,
         global = true,

@@ -33,7 +33,7 @@ pub(crate) enum TokenCommand {
 /// Where the tokens are.
 #[derive(Args, Debug)]
 pub(crate) struct DataArgs {
-    /// The host's data directory [default: ./data]
+    /// The host's data directory [default: data-dir of the settings, else ./data]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
 }

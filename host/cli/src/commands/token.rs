@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use oncue_core::code::Code;
 use oncue_manager::{Clock as _, SystemClock};
+use oncue_server::Owner;
 use oncue_server::auth::identity::{Grants, Identity, Role};
 use oncue_server::auth::tokens::{self, NewToken, Token, Tokens, TokensError};
 use serde_json::{Value, json};
@@ -78,6 +79,14 @@ fn create(context: &Context, args: &CreateArgs, path: &Path) -> Result<(), Failu
     } else {
         context.screen.line(&token)?;
         say_where(context, args, path);
+    }
+    if !Owner::of(data).is_ok_and(|owner| owner.has_served) {
+        let data = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
+        context.screen.say(&format!(
+            "no host has run on \"{}\" yet, and a host on another directory does not know this \
+             token; for that one, make it again with --data-dir",
+            data.display()
+        ));
     }
     if is_first {
         warn(context, args.role);

@@ -21,6 +21,9 @@ pub(crate) use settings::SETTINGS;
 /// The file that is read when no other is named and it is there.
 pub(crate) const DEFAULT_FILE: &str = "oncue.toml";
 
+/// The settings of an installed host: read when the working directory has no [`DEFAULT_FILE`].
+const SYSTEM_FILE: &str = "/etc/oncue/oncue.toml";
+
 /// Before a setting's name in the environment.
 const ENVIRONMENT_PREFIX: &str = "ONCUE_";
 
@@ -116,7 +119,8 @@ impl File {
             Ok(text) => Ok(Some(Self { path, text })),
             Err(error) => {
                 let message = format!(
-                    "settings file \"{}\" cannot be read: {error}",
+                    "settings file \"{}\" cannot be read: {error}; name another with --config \
+                     (/dev/null for none)",
                     path.display()
                 );
                 Err(Failure::coded(Code::InvalidConfiguration, message))
@@ -131,6 +135,16 @@ impl Config {
     /// # Errors
     /// Everything that is wrong, at once.
     pub(crate) fn load(flags: Flags, named: Option<&Path>) -> Result<Self, Failure> {
+        let system = Path::new(SYSTEM_FILE);
+        let applies = !Path::new(DEFAULT_FILE).exists() && system.exists();
+        Self::load_local(flags, named.or(applies.then_some(system)))
+    }
+
+    /// The same for a host that has nothing to do with an installed one.
+    ///
+    /// # Errors
+    /// Everything that is wrong, at once.
+    pub(crate) fn load_local(flags: Flags, named: Option<&Path>) -> Result<Self, Failure> {
         let file = File::find(named)?;
         Self::resolve(flags, |name| std::env::var(name).ok(), file.as_ref())
     }

@@ -63,7 +63,8 @@ impl HostProcess {
                 "--listen",
                 listen,
             ])
-            // Neither ./oncue.toml nor ONCUE_* of whoever runs the demo belong to it.
+            // No oncue.toml and no ONCUE_* of whoever runs the demo belong to it.
+            .args(["--config", "/dev/null"])
             .current_dir(home)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

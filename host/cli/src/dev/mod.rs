@@ -164,7 +164,7 @@ fn settings(globals: &Globals, args: &DevArgs, place: &Place) -> Result<Config, 
     ]);
     let own = OWN_SETTINGS.iter();
     flags.extend(own.map(|(name, value)| (*name, (*value).to_owned())));
-    Config::load(flags, globals.config.as_deref())
+    Config::load_local(flags, globals.config.as_deref())
 }
 
 /// What the loop has at hand.
