@@ -78,10 +78,19 @@ pub(super) fn plugins(path: &Path, config: &Config) -> Vec<Line> {
     let there = nearest(path);
     let rescan = format_duration(config.number("plugin-rescan").unwrap_or_default());
     vec![
-        directory("plugins directory", path, &there),
+        plugins_directory(path, &there),
         kind("plugins file system", &there, false),
         watching(&rescan),
     ]
+}
+
+/// A host only reads its plugins: a directory that it cannot write to is in order.
+fn plugins_directory(path: &Path, there: &Path) -> Line {
+    const NAME: &str = "plugins directory";
+    match fs::read_dir(path).and_then(|_| fs::metadata(path)) {
+        Ok(found) => judge_mode(NAME, &path.display().to_string(), found.mode(), found.uid()),
+        Err(_) => directory(NAME, path, there),
+    }
 }
 
 /// The path itself, or what is there of it: the host makes the rest.
