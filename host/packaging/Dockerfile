@@ -35,9 +35,10 @@ ENV ONCUE_DATA_DIR=/var/lib/oncue \
 VOLUME /var/lib/oncue
 EXPOSE 7373
 USER 65532:65532
-# Within the container the host is asked on loopback; the exit codes 1 to 3 all mean "unhealthy".
-HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=3 \
-    CMD ["/usr/bin/oncue", "check", "ready"]
+# Not "ready": orchestrators end what is unhealthy, and a full disk is no reason to. A store that was
+# not closed checks itself first.
+HEALTHCHECK --interval=10s --timeout=5s --start-period=10m --retries=3 \
+    CMD ["/usr/bin/oncue", "check", "live"]
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/usr/bin/oncue"]
 CMD ["serve"]

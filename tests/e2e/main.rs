@@ -26,6 +26,7 @@ mod main_job;
 mod metrics;
 mod mount;
 mod operate;
+mod packaging;
 mod plugins;
 mod pressure;
 mod restart;

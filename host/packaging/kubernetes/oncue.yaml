@@ -2,8 +2,10 @@
 # components), or from a volume: see the two places marked "plugins".
 #
 # The host listens on loopback as long as it has no tokens: the probes ask it from within the
-# container, and "kubectl port-forward pod/oncue-0 7373" reaches it. To open it to others, see the
-# README's section on access.
+# container, and "kubectl port-forward pod/oncue-0 7373" reaches it. To open it to others, make a token
+# ("kubectl exec oncue-0 -- oncue token create ops --role admin"), then set ONCUE_LISTEN to
+# 0.0.0.0:7373, and ONCUE_TLS_CERT and ONCUE_TLS_KEY to the files of a mounted Secret. The probes stay
+# as they are.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -20,6 +22,8 @@ metadata:
   labels: { app.kubernetes.io/name: oncue }
 spec:
   clusterIP: None
+  # There is no other replica to turn to, and a host whose disk is full must be reached to be drained.
+  publishNotReadyAddresses: true
   selector: { app.kubernetes.io/name: oncue }
   ports:
     - { name: http, port: 7373, targetPort: http }
@@ -67,9 +71,10 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: ["ALL"] }
-          # A store that was not closed checks itself first: up to ten minutes.
+          # A store that was not closed checks itself first: up to ten minutes. The host answers only
+          # when that is done.
           startupProbe:
-            exec: { command: ["/usr/bin/oncue", "check", "ready"] }
+            exec: { command: ["/usr/bin/oncue", "check", "live"] }
             periodSeconds: 5
             timeoutSeconds: 5
             failureThreshold: 120

@@ -12,7 +12,10 @@ Examples:
 
 For Nagios, Icinga and their like: one line with performance data behind a bar, and their exit \
 codes, which are NOT those of the other commands: 0 ok, 1 warning, 2 critical, 3 unknown (wrong \
-usage, or the queue is not there).";
+usage, or the queue is not there).
+
+Without a url, live and ready ask where the setting listen says, with or without TLS; they need no \
+token and do not verify the certificate. With a url the certificate is verified.";
 
 /// What to check.
 #[derive(Debug, Subcommand)]

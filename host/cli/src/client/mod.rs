@@ -5,6 +5,7 @@
 
 mod events;
 mod pages;
+mod probe;
 mod problem;
 mod request;
 pub(crate) mod tls;

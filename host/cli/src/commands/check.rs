@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::Context;
 use crate::args::check::{CheckCommand, CheckQueueArgs};
-use crate::client::Request;
+use crate::client::{Client, Request};
 use crate::exit::{Exit, Failure};
 use crate::render::text::escape_line;
 use crate::render::time::{format_duration, number_of};
@@ -137,10 +137,14 @@ fn failed(failure: &Failure) -> Verdict {
 }
 
 fn ready(context: &Context) -> Verdict {
-    let answer = context.client.send(Request::of_host("readyz"));
-    let status = context.client.ask(Request::get(&["status"]));
-    match (answer, status) {
-        (Ok(_), Ok(status)) => Verdict {
+    let answered = context.client.probe(&context.config, "readyz");
+    // Another client has no token, and each refusal would be a line of the audit log.
+    let status = |client: Client| {
+        let is_ours = client.base() == context.client.base();
+        is_ours.then(|| client.ask(Request::get(&["status"])))?.ok()
+    };
+    match answered.map(status) {
+        Ok(Some(status)) => Verdict {
             state: State::Ok,
             text: format!(
                 "{} {} takes work, {}, {} running",
@@ -161,12 +165,12 @@ fn ready(context: &Context) -> Verdict {
                 .collect(),
         },
         // Not ready is critical, whatever the reason's code is.
-        (Err(failure), _) => Verdict {
+        Err(failure) => Verdict {
             state: State::Critical,
             ..failed(&failure)
         },
         // Ready, but it does not tell us more: we may not ask.
-        (Ok(_), Err(_)) => Verdict {
+        Ok(None) => Verdict {
             state: State::Ok,
             text: "the host takes work".to_owned(),
             data: Vec::new(),
@@ -175,7 +179,7 @@ fn ready(context: &Context) -> Verdict {
 }
 
 fn live(context: &Context) -> Verdict {
-    match context.client.send(Request::of_host("livez")) {
+    match context.client.probe(&context.config, "livez") {
         Ok(_) => Verdict {
             state: State::Ok,
             text: "the host's process answers".to_owned(),

@@ -1,0 +1,77 @@
+//! What the files of `host/packaging` rely on. `tests/install/run` installs them.
+
+use serde_json::Value;
+
+use crate::auth::{run, token};
+use crate::host::{Home, Host};
+use crate::wait::until;
+
+const DOCKERFILE: &str = include_str!("../../host/packaging/Dockerfile");
+const KUBERNETES: &str = include_str!("../../host/packaging/kubernetes/oncue.yaml");
+
+fn after<'a>(text: &'a str, mark: &str) -> &'a str {
+    text.split_once(mark).expect(mark).1
+}
+
+/// The arguments of the first command in list form behind `mark`.
+fn probe<'a>(file: &'a str, mark: &str) -> Vec<&'a str> {
+    let list = after(after(file, mark), "[").split(']').next().unwrap();
+    list.split('"').skip(3).step_by(2).collect()
+}
+
+/// A host whose certificate names a service, and not this machine.
+fn host_with_tls(home: &Home, environment: &[(&str, &str)]) -> Host {
+    let made = rcgen::generate_simple_self_signed(["queues.test".to_owned()]).unwrap();
+    let file = home.path().join("host.pem");
+    std::fs::write(&file, made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
+    let file = file.to_str().unwrap();
+    home.start_with(&["--tls-cert", file, "--tls-key", file], environment)
+}
+
+#[test]
+fn probes_that_restart_the_host_pass_with_tls_tokens_and_a_full_disk() {
+    let home = Home::new();
+    token(&home, &["ops", "--role", "admin"]);
+    let host = host_with_tls(&home, &[("ONCUE_STORE_RESERVE", "1000000 GiB")]);
+    let listen = format!("0.0.0.0:{}", host.url.rsplit(':').next().unwrap());
+    let settings = [
+        ("ONCUE_LISTEN", listen.as_str()),
+        ("ONCUE_TLS_CERT", "host.pem"),
+    ];
+    // The certificate is a flag of the host alone, or a setting that the probe sees.
+    for environment in [&settings[..1], &settings[..]] {
+        until("the full disk to show", || {
+            let (code, out, _) = run(&home, &probe(KUBERNETES, "readinessProbe"), environment);
+            code == 2 && out.contains("[store-full]")
+        });
+        for line in [
+            probe(KUBERNETES, "startupProbe"),
+            probe(KUBERNETES, "livenessProbe"),
+            probe(DOCKERFILE, "HEALTHCHECK"),
+        ] {
+            let (code, out, _) = run(&home, &line, environment);
+            assert_eq!(code, 0, "{line:?}: {out}");
+        }
+    }
+    let named = run(&home, &["check", "live", "--url", &host.url], &settings);
+    assert_eq!(named.0, 2, "a url's certificate is verified: {named:?}");
+    host.freeze();
+    let hung = run(&home, &["check", "live", "--timeout", "100ms"], &settings);
+    assert_eq!(hung.0, 2, "{hung:?}");
+}
+
+#[test]
+fn a_probe_sends_no_token_to_a_host_that_it_has_not_verified() {
+    let home = Home::new();
+    let admin = token(&home, &["ops", "--role", "admin"]);
+    let host = host_with_tls(&home, &[]);
+    let environment = [
+        ("ONCUE_LISTEN", after(&host.url, "://")),
+        ("ONCUE_TOKEN", &admin),
+    ];
+    let (code, out, _) = run(&home, &["check", "ready"], &environment);
+    // With the token the host would have told its numbers.
+    assert_eq!((code, out.trim()), (0, "ONCUE OK - the host takes work"));
+    let audit = std::fs::read_to_string(home.data().join("audit/audit.jsonl")).unwrap();
+    assert!(!audit.contains("not-authorized"), "{audit}");
+}
