@@ -75,3 +75,21 @@ fn a_probe_sends_no_token_to_a_host_that_it_has_not_verified() {
     let audit = std::fs::read_to_string(home.data().join("audit/audit.jsonl")).unwrap();
     assert!(!audit.contains("not-authorized"), "{audit}");
 }
+
+#[test]
+fn with_a_json_log_the_ready_line_and_a_refused_start_are_json_too() {
+    let home = Home::new();
+    let flags = ["--log-format", "json"];
+    let host = home.start_with(&flags, &[]);
+    let ready: Value = serde_json::from_str(&host.out()).expect("JSON");
+    assert_eq!(ready["fields"]["url"], host.url);
+    let second = home.command(&flags, &[]).output().unwrap();
+    assert!(!second.status.success());
+    let log = String::from_utf8(second.stderr).unwrap();
+    let lines: Vec<Value> = log
+        .lines()
+        .map(|line| serde_json::from_str(line).expect(line))
+        .collect();
+    assert_eq!(lines.last().unwrap()["level"], "ERROR");
+    assert!(log.contains("store-in-use"), "{log}");
+}

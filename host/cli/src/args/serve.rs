@@ -11,7 +11,7 @@ Examples:
   oncue serve --listen 127.0.0.1:0 --volatile      any free port, nothing kept
 
 When the host serves it prints one line on stdout: \"oncue: ready on http://HOST:PORT (...)\". \
-The log is on stderr.
+With --log-format json that is the message of a JSON line. The log is on stderr.
 
 SIGTERM or SIGINT: the host takes no new work, lets tasks end within --shutdown-deadline, and \
 ends with exit code 0. Signals within a second of the first count as one; a later one ends it \

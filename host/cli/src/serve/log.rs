@@ -1,12 +1,15 @@
 //! The log: on stderr, as text for people or JSON for programs, filtered by the setting `log`,
 //! which may change while the host runs.
 
-use std::io::{self, IsTerminal};
+use std::io::{self, IsTerminal, Write as _};
 
 use oncue_core::code::Code;
 use oncue_server::Audit;
 use parking_lot::Mutex;
+use serde_json::{Value, json};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 use tracing_subscriber::reload::{Error, Handle};
 
 use crate::config::Config;
@@ -35,7 +38,7 @@ pub(crate) fn start(config: &Config) -> Result<Log, Failure> {
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter(written)?)
         .with_writer(io::stderr);
-    let (started, replace) = if config.text("log-format") == "json" {
+    let (started, replace) = if is_json(config) {
         let builder = builder.json().with_filter_reloading();
         let replace = replacing(builder.reload_handle());
         (builder.try_init(), replace)
@@ -56,6 +59,31 @@ pub(crate) fn start(config: &Config) -> Result<Log, Failure> {
         replace,
         written: Mutex::new(written.to_owned()),
     })
+}
+
+pub(super) fn is_json(config: &Config) -> bool {
+    config.text("log-format") == "json"
+}
+
+/// A line in the form of the JSON log, for what is said whatever the filter is. Journals and
+/// container logs mix both outputs, and their readers parse every line.
+pub(super) fn json_line(level: &str, fields: &Value) -> String {
+    let mut timestamp = String::new();
+    // Writing to a string does not fail.
+    let _ = SystemTime.format_time(&mut Writer::new(&mut timestamp));
+    json!({ "timestamp": timestamp, "level": level, "fields": fields, "target": "oncue" })
+        .to_string()
+}
+
+/// Writes why the host ends into a JSON log; answers with what is left to print as text.
+pub(super) fn last_words(config: &Config, failure: Failure) -> Failure {
+    if !is_json(config) {
+        return failure;
+    }
+    let fields = json!({ "message": failure.message, "faults": failure.faults });
+    // With nowhere left to say it, the exit code still tells.
+    let _ = writeln!(io::stderr(), "{}", json_line("ERROR", &fields));
+    Failure::new(failure.exit, "")
 }
 
 fn replacing<S: 'static>(handle: Handle<EnvFilter, S>) -> Replace {

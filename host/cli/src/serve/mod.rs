@@ -36,6 +36,7 @@ use oncue_server::{Doctor, Security, ServerOptions, Stopped};
 use oncue_store::Store;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
 use oncue_store::memory::MemoryStore;
+use serde_json::json;
 use tokio::sync::oneshot;
 
 use crate::args::Globals;
@@ -66,8 +67,17 @@ pub(crate) fn run(globals: &Globals, args: &ServeArgs) -> Result<(), Failure> {
     let config = Config::load(flags.clone(), globals.config.as_deref())?;
     let log = log::start(&config)?;
     let settings = || Config::load(flags.clone(), globals.config.as_deref());
-    let home = Home::make(&config)?;
-    let security = security::of(&config, &home.data)?;
+    run_host(&config, &log, &settings).map_err(|failure| log::last_words(&config, failure))
+}
+
+/// `settings` reads them anew, for a reload.
+fn run_host(
+    config: &Config,
+    log: &log::Log,
+    settings: &impl Fn() -> Result<Config, Failure>,
+) -> Result<(), Failure> {
+    let home = Home::make(config)?;
+    let security = security::of(config, &home.data)?;
     let listener = listen(config.text("listen"), &security)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -80,8 +90,8 @@ pub(crate) fn run(globals: &Globals, args: &ServeArgs) -> Result<(), Failure> {
         Signals::catch().context("catch signals")?
     };
     // Not from within the runtime: opening a host waits for the disk.
-    let otlp = Otlp::make(&config)?;
-    let host = start_host(&config, &home, otlp.as_ref().map(Otlp::config))?;
+    let otlp = Otlp::make(config)?;
+    let host = start_host(config, &home, otlp.as_ref().map(Otlp::config))?;
     let done = runtime.block_on(async {
         let security = match security::audited(security, &home.data) {
             Ok(security) => security,
@@ -96,7 +106,7 @@ pub(crate) fn run(globals: &Globals, args: &ServeArgs) -> Result<(), Failure> {
             known.reload();
             log.follow(settings(), known.audit.as_ref());
         };
-        let done = serve(&config, &home, host, listener, security, signals, &reload).await;
+        let done = serve(config, &home, host, listener, security, signals, &reload).await;
         // What tasks did until their end is sent, too. After an end at once nobody waits.
         if let (Some(sending), Ok(())) = (sending, &done) {
             sending.finish().await;
@@ -370,7 +380,7 @@ async fn serve(
         // A dropped sender means the end too.
         let _ = stopping.await;
     }));
-    announce(address, scheme, home)?;
+    announce(config, address, scheme, home)?;
     notify::ready(address);
     let alive = tokio::spawn(notify::alive(host.manager.handle()));
     let ended = tokio::select! {
@@ -425,13 +435,22 @@ pub(crate) fn server_options(
 }
 
 /// The ready line: scripts wait for it, and learn the port from it.
-fn announce(address: SocketAddr, scheme: &str, home: &Home) -> Result<(), Failure> {
+fn announce(
+    config: &Config,
+    address: SocketAddr,
+    scheme: &str,
+    home: &Home,
+) -> Result<(), Failure> {
     let shown = |path: &Path| path.display().to_string();
     let (data, plugins) = (shown(&home.data), shown(&home.plugins));
     tracing::info!(%address, data, plugins, "ready");
-    let line = format!("oncue: ready on {scheme}://{address} (data {data}, plugins {plugins})\n");
+    let url = format!("{scheme}://{address}");
+    let mut line = format!("oncue: ready on {url} (data {data}, plugins {plugins})");
+    if log::is_json(config) {
+        line = log::json_line("INFO", &json!({ "message": line, "url": url }));
+    }
     let mut out = io::stdout().lock();
-    let written = out.write_all(line.as_bytes()).and_then(|()| out.flush());
+    let written = writeln!(out, "{line}").and_then(|()| out.flush());
     match written {
         // Whoever started the host may not want to read.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
