@@ -93,3 +93,17 @@ fn with_a_json_log_the_ready_line_and_a_refused_start_are_json_too() {
     assert_eq!(lines.last().unwrap()["level"], "ERROR");
     assert!(log.contains("store-in-use"), "{log}");
 }
+
+#[test]
+fn a_certificate_that_systemd_copied_is_warned_of() {
+    let home = Home::new();
+    for (copies, is_warned) in [(home.path(), true), (&home.plugins(), false)] {
+        let host = host_with_tls(
+            &home,
+            &[("CREDENTIALS_DIRECTORY", copies.to_str().unwrap())],
+        );
+        host.signal("TERM");
+        let (_, log) = host.wait();
+        assert_eq!(log.contains("after a renewal"), is_warned, "{log}");
+    }
+}

@@ -75,7 +75,24 @@ fn tls(config: &Config) -> Result<Option<Tls>, Failure> {
         (Some(certificate), Some(key)) => {
             let loaded = Tls::load(Path::new(certificate), Path::new(key));
             let loaded = loaded.map_err(|error| Failure::new(Exit::Usage, error.to_string()))?;
+            warn_of_copies([certificate, key]);
             Ok(Some(loaded))
         }
+    }
+}
+
+/// systemd copies credentials when a service starts, so a renewal of the original goes unseen.
+fn warn_of_copies(files: [&str; 2]) {
+    let Some(copies) = std::env::var_os("CREDENTIALS_DIRECTORY") else {
+        return;
+    };
+    if let Some(file) = files
+        .iter()
+        .find(|file| Path::new(file).starts_with(&copies))
+    {
+        tracing::warn!(
+            "\"{file}\" is a copy that systemd made at the start (LoadCredential): restart the \
+             service after a renewal, or name the original in tls-cert and tls-key"
+        );
     }
 }
