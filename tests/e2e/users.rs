@@ -1,13 +1,14 @@
 //! A host that runs as a user of its own, and commands that others run on its directory.
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::{PermissionsExt as _, chown};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use crate::auth::{ask, run, token};
 use crate::host::{Home, Host};
 use crate::wait::until;
+use crate::work::sample;
 
 const SERVICE: u32 = 61_001;
 const COLLEAGUE: u32 = 61_002;
@@ -139,4 +140,18 @@ fn a_token_in_a_directory_that_no_host_has_used_comes_with_a_warning() {
     assert!(is_warned("before"));
     let _host = home.start();
     assert!(!is_warned("after"));
+}
+
+#[test]
+fn a_plugin_that_root_packs_keeps_its_owner() {
+    let Some(home) = home_of_the_service() else {
+        return;
+    };
+    home.drop_sample(sample("echo"));
+    let plugin = home.plugins().join("echo.wasm");
+    chown(&plugin, Some(SERVICE), Some(SERVICE)).unwrap();
+    let (code, _, err) = run(&home, &["plugin", "pack", "plugins/echo.wasm"], &[]);
+    assert_eq!(code, 0, "{err}");
+    let packed = fs::metadata(plugin).unwrap();
+    assert_eq!((packed.uid(), packed.gid()), (SERVICE, SERVICE));
 }

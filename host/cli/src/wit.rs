@@ -7,6 +7,7 @@
 
 use std::fs;
 use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use crate::exit::{Exit, Failure};
@@ -105,6 +106,10 @@ pub(crate) fn replace(to: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = builder.tempfile_in(folder)?;
     file.write_all(bytes)?;
     if let Ok(metadata) = fs::metadata(&to) {
+        // A plugin that root packs stays readable for the host. Only root may give a file away.
+        if rustix::process::geteuid().is_root() {
+            fchown(file.as_file(), Some(metadata.uid()), Some(metadata.gid()))?;
+        }
         file.as_file().set_permissions(metadata.permissions())?;
     }
     file.as_file().sync_all()?;
