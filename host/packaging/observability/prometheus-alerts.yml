@@ -73,7 +73,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $value | humanizePercentage }} of the tasks of {{ $labels.process }} on {{ $labels.instance }} fail"
-          description: "`oncue task list --failed` has their traps and logs."
+          description: "`oncue tasks --failed` has their traps and logs."
       - alert: OncuePluginQuarantined
         expr: max by (instance) (oncue_plugins{state="quarantined"}) > 0
         for: 1m

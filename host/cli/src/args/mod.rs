@@ -285,3 +285,6 @@ mod tests;
 
 #[cfg(test)]
 mod help_tests;
+
+#[cfg(test)]
+mod mention_tests;
