@@ -71,8 +71,7 @@ fn main() {
     );
     println!("cargo::rerun-if-changed=build.rs");
 
-    demand_target(TARGET);
-    demand_target(CORE_TARGET);
+    set_up(root);
     let target_dir = target_dir(&out);
     let cores = folders(&guests.join(CORE));
     let all = ["--workspace".to_owned()].into_iter();
@@ -100,18 +99,13 @@ fn variable(name: &str) -> String {
     env::var(name).unwrap_or_else(|_| panic!("cargo sets {name} for a build script"))
 }
 
-/// Says what to do before cargo fails with "can't find crate for `std`".
-fn demand_target(target: &str) {
-    let rustc = env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-    let answer = Command::new(rustc)
-        .args(["--print", "target-libdir", "--target", target])
-        .output()
-        .expect("run rustc");
-    let folder = String::from_utf8_lossy(&answer.stdout);
-    assert!(
-        answer.status.success() && Path::new(folder.trim()).is_dir(),
-        "the sample plugins need the target {target}; run: rustup target add {target}"
-    );
+/// Adds the guests' targets, for builds that `.cargo/rustc-wrapper` has not done it for.
+fn set_up(root: &Path) {
+    let status = Command::new(root.join(".cargo/set-up"))
+        .arg(variable("RUSTC"))
+        .status()
+        .expect("run .cargo/set-up");
+    assert!(status.success(), "this machine lacks what is named above");
 }
 
 /// Where the nested cargo builds: beside the outer profile's folder, so that all profiles share

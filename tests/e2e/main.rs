@@ -15,6 +15,7 @@ mod dev;
 mod disk;
 mod document;
 mod export;
+mod first_build;
 mod host;
 mod hostile;
 mod http;
