@@ -107,3 +107,34 @@ fn a_certificate_that_systemd_copied_is_warned_of() {
         assert_eq!(log.contains("after a renewal"), is_warned, "{log}");
     }
 }
+
+#[test]
+fn every_packaging_waits_longer_than_the_host_takes_to_stop() {
+    const DOCKER_GRACE: u32 = 10;
+    let seconds = |text: &str, mark: &str| -> u32 {
+        let number = after(text, mark).split(['s', '\n']).next().unwrap();
+        number.parse().expect(mark)
+    };
+    let unit = include_str!("../../host/packaging/systemd/oncue.service");
+    let file = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/host/packaging/debian/oncue.toml"
+    );
+    let line = ["config", "show", "-o", "json", "--config", file];
+    let settings: Value = serde_json::from_str(&run(&Home::new(), &line, &[]).1).unwrap();
+    let packaged = settings["shutdown-deadline"]["value"].as_str().unwrap();
+    for (deadline, grace) in [
+        (seconds(packaged, ""), seconds(unit, "TimeoutStopSec=")),
+        (
+            seconds(DOCKERFILE, "ONCUE_SHUTDOWN_DEADLINE="),
+            DOCKER_GRACE,
+        ),
+        (
+            seconds(KUBERNETES, "ONCUE_SHUTDOWN_DEADLINE, value: "),
+            seconds(KUBERNETES, "terminationGracePeriodSeconds: "),
+        ),
+    ] {
+        // The store is closed after the deadline.
+        assert!(deadline + 3 <= grace, "{deadline} s of {grace} s");
+    }
+}

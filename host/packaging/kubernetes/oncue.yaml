@@ -43,7 +43,7 @@ spec:
     metadata:
       labels: { app.kubernetes.io/name: oncue }
     spec:
-      # Longer than "shutdown-deadline" (30s).
+      # Longer than ONCUE_SHUTDOWN_DEADLINE below.
       terminationGracePeriodSeconds: 45
       automountServiceAccountToken: false
       securityContext:
@@ -61,6 +61,7 @@ spec:
             - { name: ONCUE_DATA_DIR, value: /var/lib/oncue }
             - { name: ONCUE_PLUGINS_DIR, value: /etc/oncue/plugins }
             - { name: ONCUE_LOG_FORMAT, value: json }
+            - { name: ONCUE_SHUTDOWN_DEADLINE, value: 30s }
           ports:
             - { name: http, containerPort: 7373 }
           # Half of the memory limit is for tasks, unless "memory" says otherwise.
