@@ -317,6 +317,15 @@ fn tests_do_not_sleep() {
 }
 
 #[test]
+fn the_time_limits_of_ci_fit_its_ninety_minutes() {
+    let script = std::fs::read_to_string(root().join(".ci/run")).expect(".ci/run");
+    let steps = script.lines().filter(|line| line.starts_with("step "));
+    let limits = steps.map(|line| line.split(' ').nth(2)?.parse::<u32>().ok());
+    let minutes = limits.sum::<Option<u32>>().expect("each step has a limit");
+    assert!((1..90).contains(&minutes), "{minutes} minutes");
+}
+
+#[test]
 fn every_cargo_manifest_is_one() {
     // `cargo install --git` reads each file of this name in the tree, and reports what it cannot.
     let filled_in_later = sources(&["Cargo.toml"])
