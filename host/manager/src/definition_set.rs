@@ -108,7 +108,7 @@ impl Manager {
         };
         for (name, layer) in set.processes {
             let known = self.processes.get(&name).map(|entry| &entry.definition);
-            let wanted = with_layer(known, &layer);
+            let wanted = with_layer(known, || self.process_of_manifest(&name), &layer);
             if known.is_none_or(|known| *known != wanted) {
                 let layers = Layers {
                     what: Defined::Process,
@@ -122,7 +122,7 @@ impl Manager {
         }
         for (name, layer) in set.queues {
             let known = self.queues.get(&name).map(|entry| &entry.definition);
-            let wanted = with_layer(known, &layer);
+            let wanted = with_layer(known, || self.queue_of_manifest(&name), &layer);
             if known.is_none_or(|known| *known != wanted) {
                 let layers = Layers {
                     what: Defined::Queue,
@@ -217,15 +217,15 @@ impl Manager {
     }
 }
 
-/// A definition with exactly this layer of the operator's.
-fn with_layer<P: Patch>(known: Option<&Layered<P>>, layer: &P) -> Layered<P> {
-    let made = Layered::from_operator(layer);
-    match known {
-        Some(known) => Layered {
-            base: known.base.clone(),
-            ..made
-        },
-        None => made,
+/// A definition with exactly this layer of the operator's, over what a manifest says.
+fn with_layer<P: Patch>(
+    known: Option<&Layered<P>>,
+    of_manifest: impl FnOnce() -> Layered<P>,
+    layer: &P,
+) -> Layered<P> {
+    Layered {
+        base: known.map_or_else(|| of_manifest().base, |known| known.base.clone()),
+        ..Layered::from_operator(layer)
     }
 }
 

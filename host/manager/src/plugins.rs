@@ -268,6 +268,26 @@ impl Manager {
         Ok(())
     }
 
+    /// What the manifests of the loaded plugins say of a queue; nothing when none names it.
+    pub(crate) fn queue_of_manifest(&self, queue: &QueueName) -> QueueDefinition {
+        let base = self.plugins.values().find_map(|plugin| {
+            let mut queues = plugin.definitions.as_ref()?.queues.iter();
+            let (_, patch) = queues.find(|(name, _)| name == queue)?;
+            Some(bound(patch, &ProcessName::from(&plugin.name)))
+        });
+        base.map(QueueDefinition::from_manifest).unwrap_or_default()
+    }
+
+    /// What the manifest of the plugin of that name says of its process.
+    pub(crate) fn process_of_manifest(&self, process: &ProcessName) -> ProcessDefinition {
+        let mut plugins = self.plugins.values();
+        plugins
+            .find(|plugin| plugin.name.as_str() == process.as_str())
+            .and_then(|plugin| plugin.definitions.as_ref())
+            .map(|manifest| ProcessDefinition::from_manifest(manifest.process.clone()))
+            .unwrap_or_default()
+    }
+
     /// The plugin whose component a process definition names: the plugin of its own name, else the
     /// one whose file it is.
     pub(crate) fn plugin_of(&self, process: &ProcessName) -> Option<&PluginUpdate> {

@@ -28,7 +28,7 @@ impl Manager {
             .get(&name)
             .map(|entry| entry.definition.clone());
         let made = known.is_none();
-        let mut definition = known.unwrap_or_default();
+        let mut definition = known.unwrap_or_else(|| self.process_of_manifest(&name));
         definition.alter(patch);
         let faults = definition.check();
         if !faults.is_empty() {

@@ -43,9 +43,11 @@ impl Manager {
         answer: Answer<Result<(QueueView, bool), ApiError>>,
         now: Timestamp,
     ) {
-        let definition = QueueDefinition::from_operator(patch);
+        let mut definition = self.queue_of_manifest(&name);
+        definition.alter(patch);
         // Two that are to be made may not depend on each other.
         if definition.overlay.backout_queue.is_some()
+            || definition.base.backout_queue.is_some()
             || self.gathered.iter().any(|other| other.name == name)
         {
             self.make_gathered(now);

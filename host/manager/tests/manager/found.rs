@@ -26,7 +26,7 @@ fn a_queue_defined_again_starts_from_nothing() {
     let handle = rig.handle.clone();
     let mut ack = Box::pin(handle.ack(leased[0].token));
     let mut delete = Box::pin(handle.delete_queue(name("in"), false));
-    let patch = queue_patch(&[("process", "in")]);
+    let patch = queue_patch(&[("trigger-control", "on"), ("process", "in")]);
     let mut define = Box::pin(handle.define_queue(name("in"), patch));
     assert!(rig.poll(&mut ack).is_none(), "the store stalls");
     assert!(rig.poll(&mut delete).is_none(), "the loop has not turned");

@@ -10,6 +10,7 @@ mod change;
 mod clearing;
 mod consumers;
 mod counting;
+mod defined_again;
 mod early;
 mod explain;
 mod failures;
