@@ -132,6 +132,22 @@ fn a30_killed_in_a_task_the_message_is_a_suspect_and_charged_only_when_alone_aga
 }
 
 #[test]
+fn killed_at_the_end_of_a_grace_period_the_message_is_back_as_it_was() {
+    let home = Home::new();
+    drop_with(&home, "sleeps", SLEEPS);
+    let host = home.start();
+    host.wait_for_plugin("sleeps", "ready");
+    host.put("sleeps", b"get");
+    wait_for_sleeper(&home, &host);
+    host.signal("TERM");
+    until("the signal heard", || host.log().contains("stopping"));
+    host.kill();
+    let host = home.start();
+    check_counts(&wait_for_sleeper(&home, &host), 0, 0);
+    host.kill();
+}
+
+#[test]
 fn a30_outputs_of_a_dead_task_are_never_seen_and_its_messages_are_back_once() {
     const MESSAGES: usize = 6;
     let home = Home::new();

@@ -36,6 +36,8 @@ pub struct InHand(Option<Mutex<Slots>>);
 struct Slots {
     map: MmapMut,
     free: Vec<u32>,
+    /// False once the host was asked to stop: a mark then leaves its used flag down.
+    accuses: bool,
 }
 
 impl InHand {
@@ -71,13 +73,21 @@ impl InHand {
             slot.fill(0);
         }
         let free = (0..SLOTS as u32).rev().collect();
-        Ok((Self(Some(Mutex::new(Slots { map, free }))), found))
+        Ok((
+            Self(Some(Mutex::new(Slots {
+                map,
+                free,
+                accuses: true,
+            }))),
+            found,
+        ))
     }
 
     /// Marks a message as in hand; answers its slot.
     pub fn mark(&self, queue: &QueueName, id: MessageId) -> Option<u32> {
         let mut slots = self.0.as_ref()?.lock();
         let number = slots.free.pop()?;
+        let used = u8::from(slots.accuses);
         let start = number as usize * SLOT;
         let slot = slots.map.get_mut(start..start + SLOT)?;
         let name = queue.as_str().as_bytes();
@@ -88,8 +98,18 @@ impl InHand {
             .copy_from_slice(&id.origin.to_le_bytes());
         *slot.get_mut(NAME_LENGTH)? = u8::try_from(name.len()).ok()?;
         // The flag last: a process that dies in between leaves an empty slot.
-        *slot.get_mut(USED)? = 1;
+        *slot.get_mut(USED)? = used;
         Some(number)
+    }
+
+    /// The host was asked to stop: however it ends from here on, no message is the cause. Voids
+    /// the marks that are there and those to come.
+    pub fn excuse_all(&self) {
+        let Some(slots) = &self.0 else { return };
+        let mut slots = slots.lock();
+        slots.accuses = false;
+        let flags = slots.map.iter_mut().skip(USED).step_by(SLOT);
+        flags.filter(|used| **used != 0).for_each(|used| *used = 0);
     }
 
     /// True when no message can be marked before another mark is taken away.

@@ -385,6 +385,7 @@ async fn serve(
     let alive = tokio::spawn(notify::alive(host.manager.handle()));
     let ended = tokio::select! {
         signal = signals.next(reload) => {
+            host.manager.handle().stop_was_asked();
             tracing::info!(signal, ?deadline, "stopping");
             notify::stopping();
             None

@@ -298,6 +298,12 @@ impl Handle {
         flows
     }
 
+    /// Somebody asked the host to stop. Should it be killed before it has, the messages that
+    /// handlers work on come back as they were.
+    pub fn stop_was_asked(&self) {
+        self.shared.in_hand.excuse_all();
+    }
+
     /// The manager's time.
     #[must_use]
     pub fn now(&self) -> Timestamp {

@@ -367,6 +367,9 @@ impl Shared {
             Phase::Draining => 1,
             Phase::Cancelling => 2,
         };
+        if phase != Phase::Running {
+            self.in_hand.excuse_all();
+        }
         self.stopping.fetch_max(value, Ordering::SeqCst);
         self.stop.notify_waiters();
     }

@@ -164,6 +164,27 @@ fn a30_with_several_units_pending_at_a_kill_each_message_is_back_once_as_a_suspe
 }
 
 #[test]
+fn a_kill_after_a_stop_was_asked_for_charges_nobody() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut rig = Rig::with(config(&directory));
+    rig.define("echo", &[]);
+    rig.put("echo", "slow");
+    for asked_before_the_get in [false, true, false] {
+        rig.trigger_plugin("echo", &[], &[("echo", &[])]);
+        let task = rig.next_task();
+        if asked_before_the_get {
+            rig.handle.stop_was_asked();
+        }
+        assert_eq!(rig.got(&task), "slow");
+        if !asked_before_the_get {
+            rig.manager.drain();
+        }
+        rig = rig.reopen(config(&directory), vec![task]);
+        assert_eq!(rig.attempts("echo"), (0, 0));
+    }
+}
+
+#[test]
 fn what_was_settled_before_the_kill_is_no_suspect() {
     let directory = tempfile::tempdir().unwrap();
     let mut rig = Rig::with(config(&directory));
