@@ -202,7 +202,8 @@ pub fn after_failure(case: &Case<'_>, trouble: &Trouble) -> Decision {
             }
             let reason = DeadLetterReason::Backout(Outcome::Interrupted);
             let detail = "the host ended uncleanly again while this message was in hand";
-            charge(case, attempts, reason, (detail, None), Delay::Retry(None))
+            // A delay would let the messages behind it pass, and its handler has not failed.
+            charge(case, attempts, reason, (detail, None), Delay::AtOnce)
         }
     }
 }

@@ -33,6 +33,7 @@ mod rows;
 pub mod schedules;
 pub mod shared;
 pub mod status;
+mod suspects;
 pub mod sweep;
 mod task_ends;
 pub mod tasks;

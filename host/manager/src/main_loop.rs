@@ -6,7 +6,7 @@
 //! its own.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, VecDeque};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -88,6 +88,8 @@ pub struct Manager {
     pub(crate) waits: BTreeMap<TaskId, QueueName>,
     /// Tasks whose reply is there and that want their slot back, in order.
     pub(crate) resuming: VecDeque<(TaskId, Option<Answer<()>>)>,
+    /// Queues whose next message is a suspect while another suspect is in hand.
+    pub(crate) behind_suspect: BTreeSet<QueueName>,
     pub(crate) ready: Fairness,
     pub(crate) notes: HashMap<QueueName, Note>,
     pub(crate) timers: BinaryHeap<Reverse<Timer>>,
@@ -155,6 +157,7 @@ impl Manager {
             self.ready.push(queue);
         }
         self.shared.inbox.give_back(events, ring);
+        self.admit_next_suspect();
         self.ring_timers(now);
         self.put_scheduled(now);
         let swept = self.sweep(now);
@@ -184,6 +187,9 @@ impl Manager {
         }
         if let Some(look) = self.schedules.next_look() {
             next = next.min(look);
+        }
+        if !self.behind_suspect.is_empty() {
+            next = next.min(now.after(crate::suspects::LOOK_PERIOD));
         }
         match due {
             Some(due) if !self.host.store_stopped => next.min(due),

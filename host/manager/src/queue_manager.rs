@@ -144,6 +144,7 @@ impl Manager {
             running: std::collections::BTreeMap::new(),
             waits: std::collections::BTreeMap::new(),
             resuming: std::collections::VecDeque::new(),
+            behind_suspect: std::collections::BTreeSet::new(),
             ready: Fairness::default(),
             notes: std::collections::HashMap::new(),
             timers: std::collections::BinaryHeap::new(),

@@ -131,6 +131,10 @@ impl Manager {
         let Some(entry) = self.queues.get_mut(&cell.name) else {
             return;
         };
+        if entry.counts.counted(0) > 0 && (entry.waiting_inputs > 0 || entry.gate.running() > 0) {
+            // A get may wait behind a suspect whose turn has come, and no arrival tells it.
+            cell.arrivals.notify_waiters();
+        }
         if entry.is_idle() {
             entry.counts.trim();
             cell.rest();

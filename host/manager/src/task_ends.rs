@@ -47,6 +47,9 @@ impl Manager {
             // Nothing counts, or others were quicker: then the queue as a whole goes on.
             let others_did = cell.is_some_and(|cell| cell.removals() != running.removals);
             gate_end.found_nothing = others_did || entry.counted() == 0;
+            if !gate_end.found_nothing {
+                self.wait_if_behind_suspect(&running.queue);
+            }
         }
         match self.queues.get_mut(&running.queue) {
             Some(entry) => {

@@ -278,7 +278,12 @@ impl Manager {
             Verdict::Hold { reason, until } => (reason, until),
         };
         let mut sentence = format!("queue \"{name}\" is held: {reason}");
-        if matches!(
+        if self.behind_suspect.contains(name) {
+            sentence.push_str(
+                " (its next message was interrupted by an unclean end of the host; those run one \
+                 at a time, and another runs now)",
+            );
+        } else if matches!(
             reason,
             HoldReason::RetryDelay(_) | HoldReason::BackingOff { .. }
         ) {

@@ -232,6 +232,10 @@ impl Store for Faulty {
         self.readable()?.claim_due(owner, now, max)
     }
 
+    fn has_suspect_in_hand(&self) -> bool {
+        self.behind.has_suspect_in_hand()
+    }
+
     fn next_due(&self) -> Option<Timestamp> {
         self.behind.next_due()
     }

@@ -86,6 +86,12 @@ pub trait Store: Send + Sync + 'static {
         false
     }
 
+    /// Whether an owner holds a suspect: a message that was in hand at an unclean end. Meanwhile a
+    /// take ends before any other suspect.
+    fn has_suspect_in_hand(&self) -> bool {
+        false
+    }
+
     /// Gives taken messages back as they were, where they were. Nothing is written. Those that
     /// `owner` does not hold are passed over, so a second release is harmless.
     fn release(&self, owner: OwnerId, messages: &[(QueueName, Sequence)]);

@@ -217,6 +217,10 @@ impl Store for MemoryStore {
         Ok(due.collect())
     }
 
+    fn has_suspect_in_hand(&self) -> bool {
+        self.look(Model::has_suspect_in_hand)
+    }
+
     fn next_due(&self) -> Option<Timestamp> {
         self.look(Model::next_due)
     }

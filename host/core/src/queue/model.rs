@@ -32,8 +32,8 @@
 //! - Claims, `take_leased` and `take_any` heed no group; what they take is in hand like any other.
 //!
 //! **Suspects.** A message with interruptions. While one is in hand of an owner, by whatever call,
-//! `take` with `skip_suspects` unset gives no other; with it, none at all. The other calls do not
-//! care.
+//! `take` gives no other, and nothing that stands behind another: a crash changes no order. With
+//! `skip_suspects` it passes over them all. The other calls do not care.
 //!
 //! **Due.** A message not in hand of an owner is due at the earlier of its expiry and its wait's
 //! end; when leased, at the lease's end alone. A claim says `Expiry` when it has expired, else what

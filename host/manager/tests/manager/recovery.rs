@@ -1,10 +1,15 @@
 //! Restarts: what is durable, what is owed, and messages that were in hand at an unclean end.
 
+use std::sync::Arc;
+
 use oncue_core::outcome::CallEnd;
 use oncue_manager::ManagerConfig;
+use oncue_manager::tasks::TaskSession;
+use oncue_manager::tasks::port::Got;
 
 use crate::gated::{Run, gated, kill, plainly, start_again};
 use crate::rig::Rig;
+use crate::trigger_types::outside_get;
 use crate::values::{Pairs, plain, trapped};
 
 fn serve(rig: &mut Rig, attributes: Pairs<'_>) {
@@ -66,8 +71,6 @@ fn a30_a_message_in_hand_at_a_kill_is_back_once_and_shown_as_interrupted() {
         let (backout, interrupted) = rig.attempts("echo");
         assert_eq!((backout, interrupted), (charged, kills));
         rig.trigger_plugin("echo", process, queues);
-        // The charged one waits its retry delay, the other one does not.
-        rig.advance(2_000);
         assert_eq!(rig.waiting(), 1, "its start follows");
     }
     // The third kill with it as the only suspect in hand is its second charge: the threshold.
@@ -101,21 +104,93 @@ fn a30_among_several_in_hand_only_the_one_suspect_is_charged_and_the_others_beco
         .map(|one| one.message.attempts)
         .map(|attempts| (attempts.backout_count, attempts.interrupted_count))
         .collect();
-    // Ready ones first: `b` is ready, `a` waits its retry delay.
-    assert_eq!(counts, [(0, 1), (1, 2)]);
-    // Both are suspects now: one at a time, with a message that is none beside it.
+    assert_eq!(counts, [(1, 2), (0, 1)]);
+    // Both are suspects now: one at a time, with a message that is none beside the last.
     rig.put("echo", "c");
     rig.trigger_plugin("echo", &[], queues);
-    rig.advance(2_000);
     let tasks = [rig.next_task(), rig.next_task()];
-    assert_eq!(
-        (rig.got(&tasks[0]), rig.got(&tasks[1])),
-        ("a".to_owned(), "c".to_owned())
-    );
+    assert_eq!(rig.got(&tasks[0]), "a");
+    assert!(matches!(rig.get(&tasks[1]), Got::Empty));
+    rig.drive(tasks[0].commit()).unwrap();
+    assert_eq!([rig.got(&tasks[0]), rig.got(&tasks[1])], ["b", "c"]);
     for task in &tasks {
         rig.end(task, CallEnd::Ok);
     }
-    assert_eq!(rig.bodies("echo"), ["b"]);
+    assert_eq!(rig.depth("echo"), 0);
+}
+
+fn serve_east_and_west(rig: &mut Rig) {
+    let queues: &[(&str, Pairs<'_>)] = &[("east", &[]), ("west", &[("delivery", "fifo")])];
+    rig.trigger_plugin("both", &[("grants.put", "west")], queues);
+}
+
+/// Two queues of 1, 2, 3 after a kill with each one's first in hand. The task of `east` has its
+/// first in hand again.
+fn killed_at_work(directory: &tempfile::TempDir) -> (Rig, Arc<TaskSession>) {
+    let mut rig = Rig::with(config(directory));
+    serve_east_and_west(&mut rig);
+    let tasks = ["east", "west"].map(|queue| {
+        rig.put_all(["1", "2", "3"].map(|body| plain(queue, body)).into())
+            .unwrap();
+        let task = rig.task_of(queue);
+        rig.got(&task);
+        task
+    });
+    let mut rig = rig.reopen(config(directory), tasks.into());
+    serve_east_and_west(&mut rig);
+    let east = rig.task_of("east");
+    assert_eq!(rig.got(&east), "1");
+    (rig, east)
+}
+
+fn work_off(rig: &mut Rig, queue: &str) -> Vec<String> {
+    let task = rig.task_of(queue);
+    rig.run_session(&task, |_, _| CallEnd::Ok)
+}
+
+#[test]
+fn after_a_kill_each_queue_keeps_its_order_and_goes_on_when_its_turn_comes() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut rig, east) = killed_at_work(&directory);
+    assert_eq!(work_off(&mut rig, "west"), [""; 0]);
+    assert!(rig.explain("west").sentence.contains("one at a time"));
+    rig.drive(east.commit()).unwrap();
+    assert_eq!(work_off(&mut rig, "west"), ["1", "2", "3"]);
+}
+
+#[test]
+fn a_message_that_a_second_kill_charges_keeps_its_place() {
+    let directory = tempfile::tempdir().unwrap();
+    let (rig, east) = killed_at_work(&directory);
+    let mut rig = rig.reopen(config(&directory), vec![east]);
+    serve_east_and_west(&mut rig);
+    assert_eq!(work_off(&mut rig, "east"), ["1", "2", "3"]);
+}
+
+#[test]
+fn a_consumer_that_waits_behind_a_suspect_gets_it_when_its_turn_comes() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut rig, east) = killed_at_work(&directory);
+    let handle = rig.handle.clone();
+    let mut get = Box::pin(handle.get(outside_get("west")));
+    assert!(rig.poll(&mut get).is_none());
+    rig.drive(east.commit()).unwrap();
+    rig.advance(1_000);
+    let leased = rig.poll(&mut get).expect("it was woken").unwrap();
+    assert_eq!(handle.body(&leased[0].message.body).unwrap(), "1");
+}
+
+#[test]
+fn a_suspect_that_asks_a_queue_which_waits_for_it_gives_way() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut rig, east) = killed_at_work(&directory);
+    let mut asking = Box::pin(east.request(plain("west", "question"), 60_000));
+    assert!(rig.poll(&mut asking).is_none());
+    assert_eq!(work_off(&mut rig, "west"), [""; 0]);
+    assert!(rig.ask(asking).is_err());
+    rig.end(&east, CallEnd::HostFailed("it gave way".to_owned()));
+    assert_eq!(work_off(&mut rig, "west"), ["1", "2", "3", "question"]);
+    assert_eq!(rig.browse("east")[0].message.attempts.backout_count, 0);
 }
 
 #[test]

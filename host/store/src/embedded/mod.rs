@@ -206,14 +206,12 @@ impl EmbeddedStore {
         let chosen = index.take(engine, take);
         let number = index.number(&take.queue);
         let early = match (&chosen, chain) {
-            (Ok(chosen), Some(chain)) => {
-                self.take_young(&index, take, chain, take.max.saturating_sub(chosen.len()))
-            }
+            (Ok((_, more)), Some(chain)) => self.take_young(&index, take, chain, *more),
             _ => Vec::new(),
         };
         index.tell();
         drop(index);
-        let (chosen, Some(number)) = (chosen?, number) else {
+        let ((chosen, _), Some(number)) = (chosen?, number) else {
             return Ok(early);
         };
         let mut messages = match self.read_chosen(engine, take.owner, number, chosen) {

@@ -32,6 +32,8 @@ struct Sieve {
     now: Timestamp,
     skip_suspects: bool,
     suspects: usize,
+    /// It met a suspect that has to wait for another; nothing behind that may be taken.
+    blocked: bool,
 }
 
 impl Sieve {
@@ -41,6 +43,7 @@ impl Sieve {
         }
         if is_suspect {
             if self.skip_suspects || self.suspects > 0 {
+                self.blocked = !self.skip_suspects;
                 return false;
             }
             self.suspects += 1;
@@ -50,11 +53,16 @@ impl Sieve {
 }
 
 impl Index {
-    /// Chooses and holds messages. Those without a message are to be read without the lock.
+    /// Chooses and holds messages. Those without a message are to be read without the lock. Also
+    /// answers how many more may be taken behind them.
     ///
     /// # Errors
     /// [`StoreError::UnknownQueue`], or a failed read; nothing is held then.
-    pub(super) fn take(&mut self, engine: &Engine, take: &Take) -> Result<Vec<Chosen>, StoreError> {
+    pub(super) fn take(
+        &mut self,
+        engine: &Engine,
+        take: &Take,
+    ) -> Result<(Vec<Chosen>, usize), StoreError> {
         let number = self
             .number(&take.queue)
             .ok_or_else(|| StoreError::UnknownQueue(take.queue.clone()))?;
@@ -72,6 +80,7 @@ impl Index {
             now: take.now,
             skip_suspects: take.skip_suspects,
             suspects: self.suspects_in_hand,
+            blocked: false,
         };
         let chosen: Vec<(Facts, Chosen)> = match &take.select {
             Select::Next => self.choose_next(engine, take, number, &own, &mut sieve)?,
@@ -85,7 +94,7 @@ impl Index {
                 sequences.sort_unstable_by_key(key);
                 let mut chosen = Vec::new();
                 for (_, sequence) in sequences {
-                    if chosen.len() >= take.max {
+                    if chosen.len() >= take.max || sieve.blocked {
                         break;
                     }
                     let found = self.locate(engine, number, sequence)?;
@@ -107,7 +116,12 @@ impl Index {
             }
             done.push(one);
         }
-        Ok(done)
+        let more = if sieve.blocked {
+            0
+        } else {
+            take.max.saturating_sub(done.len())
+        };
+        Ok((done, more))
     }
 
     fn choose_next(
@@ -125,7 +139,7 @@ impl Index {
             fifo: take.fifo,
         };
         for _ in 0..PASSED_OVER_MAX.saturating_add(take.max) {
-            if chosen.len() >= take.max {
+            if chosen.len() >= take.max || sieve.blocked {
                 break;
             }
             let Some(step) = walk.next(self, engine, number)? else {

@@ -122,6 +122,10 @@ impl Store for EmbeddedStore {
         })
     }
 
+    fn has_suspect_in_hand(&self) -> bool {
+        self.shared.index.lock().suspects_in_hand > 0
+    }
+
     fn next_due(&self) -> Option<Timestamp> {
         let first = self.with(|engine, index| index.first_due(engine, None));
         match first {

@@ -8,7 +8,7 @@ use oncue_store::Take;
 
 use crate::rig::{END, Rig, ids, lease, next, remove};
 
-const SUSPECT: Attempts = Attempts {
+pub const SUSPECT: Attempts = Attempts {
     backout_count: 0,
     interrupted_count: 1,
     deferred_since: None,
@@ -31,9 +31,11 @@ pub fn one_suspect_is_in_hand_at_a_time(rig: &mut Rig) {
     let there = suspects(rig, &other, 1);
     let plain = rig.put(&q);
     let owner = rig.owner();
-    assert_eq!(
-        rig.take_ids(&q, owner, 9),
-        [here[0], plain],
+    assert!(!rig.store().has_suspect_in_hand());
+    assert_eq!(rig.take_ids(&q, owner, 9), [here[0]], "nothing overtakes");
+    assert!(rig.store().has_suspect_in_hand());
+    assert!(
+        rig.take_id(&q, owner, plain).is_some(),
         "others run beside it"
     );
     assert_eq!(rig.take_ids(&q, owner, 9), []);

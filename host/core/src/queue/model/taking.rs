@@ -40,14 +40,23 @@ impl Model {
                 continue;
             }
             if entry.is_suspect() {
-                if want.skip_suspects || suspects > 0 {
+                if want.skip_suspects {
                     continue;
+                }
+                if suspects > 0 {
+                    break;
                 }
                 suspects += 1;
             }
             chosen.push(sequence);
         }
         Some(chosen)
+    }
+
+    /// Whether an owner holds a suspect.
+    #[must_use]
+    pub fn has_suspect_in_hand(&self) -> bool {
+        self.suspects_in_hand > 0
     }
 
     /// Gives one message back as it was. Does nothing unless `owner` holds it.

@@ -569,3 +569,24 @@ fn any_order_of_early_takes_leaves_what_it_should() {
         }
     }
 }
+
+#[test]
+fn nothing_is_taken_early_past_a_suspect_that_waits() {
+    let case = Case::new();
+    case.pause(false);
+    let [here, there] = [&case.q, &case.out].map(|queue| {
+        case.rig.put(queue);
+        case.rig
+            .take_and(queue, Disposition::Requeue(crate::suspects::SUSPECT))
+    });
+    let (other, _) = case.rig.take_one(&case.out);
+    case.pause(true);
+    let (young, put) = case.put();
+    assert_eq!(case.take(9), []);
+    case.rig
+        .store()
+        .release(other, &[(case.out.clone(), there.sequence)]);
+    assert_eq!(case.take(9), [here, young]);
+    case.pause(false);
+    put.wait().expect("it is put");
+}

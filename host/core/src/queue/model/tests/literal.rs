@@ -62,12 +62,12 @@ pub(super) fn literal_take(model: &Model, want: &Want<'_>) -> Vec<Sequence> {
         (level, entry.sequence())
     });
     let mut suspects = model.suspects_in_hand;
-    takeable.retain(|entry| {
-        suspects += usize::from(entry.is_suspect());
-        !entry.is_suspect() || suspects == 1
-    });
     takeable
         .into_iter()
+        .take_while(|entry| {
+            suspects += usize::from(entry.is_suspect());
+            !entry.is_suspect() || suspects == 1
+        })
         .map(Entry::sequence)
         .take(want.max)
         .collect()
