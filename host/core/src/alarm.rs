@@ -86,6 +86,9 @@ alarms! {
     /// The tokens file is there and cannot be used.
     TokensUnusable = "tokens-unusable",
         "mend the owner, mode or text of tokens.toml; the host reads it again by itself";
+    /// The wall clock was set within the last hour.
+    ClockStepped = "clock-stepped",
+        "check that the clock is right, and have a time service slew it; over after an hour";
 }
 
 /// In the text of a cure, the queue or the plugin that the alarm is about.
@@ -438,7 +441,8 @@ fn dead_letter(seen: &Seen<'_>) -> Option<String> {
 }
 
 /// A time of which nobody wants the last digits.
-fn coarse(millis: Millis) -> String {
+#[must_use]
+pub fn coarse(millis: Millis) -> String {
     const UNITS: [Millis; 3] = [3_600_000, 60_000, 1_000];
     let unit = UNITS.into_iter().find(|unit| millis >= 10 * unit);
     let unit = unit.unwrap_or(1);

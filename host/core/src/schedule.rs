@@ -15,6 +15,10 @@ use croner::parser::{CronParser, Seconds, Year};
 
 use crate::time::{Millis, Timestamp};
 
+mod position;
+
+pub use position::Position;
+
 /// Times counted one by one of those that were missed; more are said to be as many.
 pub const MAX_MISSED: u64 = 1_000;
 

@@ -191,7 +191,8 @@ impl Manager {
         self.turn_listed(Subject::Host, Alarm::StoreStopped, detail, now);
     }
 
-    fn turn_listed(
+    /// An alarm of a plugin or the host is raised, with what is, or cleared.
+    pub(crate) fn turn_listed(
         &mut self,
         subject: Subject,
         alarm: Alarm,
@@ -267,7 +268,7 @@ impl Manager {
                     alarm: alarm.as_str(),
                     queue,
                     plugin,
-                    since: listed.since,
+                    since: self.shared.to_wall(listed.since),
                     detail: listed.detail.clone(),
                     cure: alarm.cure(subject.name()),
                     needs_a_person: alarm.needs_a_person(),

@@ -8,6 +8,7 @@
 //! Refuses to do: know wasmtime, HTTP, or files other than the in-hand file.
 
 pub mod alarms;
+mod checkpoint;
 pub mod clock;
 pub mod command;
 pub mod commits;
@@ -37,6 +38,7 @@ mod suspects;
 pub mod sweep;
 mod task_ends;
 pub mod tasks;
+pub mod time;
 pub mod traces;
 pub mod trigger_process;
 pub mod views;

@@ -20,6 +20,7 @@ use oncue_core::trigger::process::HostState;
 use oncue_core::trigger::{TaskId, Trace};
 
 use crate::alarms::Alarms;
+use crate::checkpoint::CheckpointDue;
 use crate::command::Answer;
 use crate::commits::Pending;
 use crate::definitions::Definition;
@@ -98,6 +99,7 @@ pub struct Manager {
     pub(crate) sweep: Sweep,
     pub(crate) alarms: Alarms,
     pub(crate) schedules: Schedules,
+    pub(crate) checkpoint: CheckpointDue,
     pub(crate) retention: Retention,
     /// When old task records are looked for.
     pub(crate) records_looked: Timestamp,
@@ -128,10 +130,9 @@ impl Drop for Manager {
 }
 
 impl Manager {
-    /// One turn. Answers with the time at which the next one is wanted, events aside.
+    /// One turn. Answers with the steady time at which the next one is wanted, events aside.
     pub fn turn(&mut self) -> Timestamp {
-        let now = self.shared.now();
-        self.ran = self.shared.clock.ran();
+        let now = self.read_clocks();
         self.host.draining = self.shared.phase() != Phase::Running;
         self.poll_commits();
         // First what time alone has changed, so that the rule sees the state as it is now.
@@ -163,6 +164,8 @@ impl Manager {
         let swept = self.sweep(now);
         if swept {
             self.retain_records(now);
+            self.judge_clock(now);
+            self.checkpoint_if_due(now);
         }
         while let Some(queue) = self.ready.next() {
             self.ask(&queue, now);
@@ -186,7 +189,7 @@ impl Manager {
             next = next.min(timer.at);
         }
         if let Some(look) = self.schedules.next_look() {
-            next = next.min(look);
+            next = next.min(self.shared.time.skew().to_steady(look));
         }
         if !self.behind_suspect.is_empty() {
             next = next.min(now.after(crate::suspects::LOOK_PERIOD));
@@ -309,6 +312,12 @@ impl Manager {
                 session.stop_at_boundary();
             }
         }
+    }
+
+    /// Steady time now, which [`Self::turn`] answers in.
+    #[must_use]
+    pub fn now(&self) -> Timestamp {
+        self.shared.now()
     }
 
     /// How often the rule was asked since the start.

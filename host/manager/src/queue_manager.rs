@@ -23,6 +23,7 @@ use oncue_core::trigger::process::HostState;
 use oncue_store::Store;
 use tokio::sync::mpsc;
 
+use crate::checkpoint::{Checkpoint, CheckpointDue};
 use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::handle::Handle;
@@ -129,6 +130,8 @@ impl Manager {
             (config.traces.map(Tracer::new), config.probe),
             (task_host.workers(), task_host.begins_in()),
         );
+        let checkpoint = Checkpoint::of(&recovered)?;
+        shared.time.resume(checkpoint.time, shared.clock.as_ref());
         let now = shared.now();
         let (plugins, plugin_commands) = mpsc::channel(PLUGIN_COMMANDS);
         let handle = Handle::new(Arc::clone(&shared), plugins);
@@ -153,6 +156,7 @@ impl Manager {
             sweep: Sweep::new(config.sweep_period, now),
             alarms: crate::alarms::Alarms::default(),
             schedules: crate::schedules::Schedules::default(),
+            checkpoint: CheckpointDue::default(),
             retention: config.retention,
             records_looked: now,
             gathered: Vec::new(),
@@ -169,11 +173,7 @@ impl Manager {
             quiet: Vec::new(),
             headroom: config.headroom,
         };
-        manager.recover(&recovered)?;
-        manager.refresh_components();
-        crate::recovery::attach(&manager);
-        manager.prepare(&recovered)?;
-        manager.suspect(&suspects)?;
+        manager.take_over(&recovered, &suspects)?;
         Ok((manager, handle, plugin_commands))
     }
 }
@@ -289,4 +289,7 @@ fn run(manager: &mut Manager) {
         let sleep = next.since(shared.now());
         shared.inbox.wait(sleep);
     }
+    // Closing the store waits for it.
+    let now = manager.read_clocks();
+    manager.checkpoint_with(Vec::new(), now);
 }

@@ -11,7 +11,7 @@ use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::process_table::ProcessEntry;
 use oncue_core::queue::Counts;
 use oncue_core::queue_table::QueueEntry;
-use oncue_core::time::Timestamp;
+use oncue_core::schedule::Position;
 use oncue_core::trigger::{ControlRecord, TaskId};
 use oncue_core::unit_of_work::{RecordKind, Settle, Unit};
 use oncue_store::Recovered;
@@ -25,6 +25,20 @@ use crate::shared::QueueCell;
 const MAX_KNOWN_ROWS: usize = 1000;
 
 impl Manager {
+    /// Everything between the opening of the store and the first turn.
+    pub(crate) fn take_over(
+        &mut self,
+        recovered: &Recovered,
+        in_hand: &[(QueueName, MessageId)],
+    ) -> Result<(), ApiError> {
+        self.recover(recovered)?;
+        self.refresh_components();
+        attach(self);
+        self.suspect(in_hand)?;
+        self.follow_wall_clock();
+        self.prepare(recovered)
+    }
+
     /// Takes over what stood in the store. The caller has not attached the sink yet.
     pub(crate) fn recover(&mut self, recovered: &Recovered) -> Result<(), ApiError> {
         let mut counts: HashMap<QueueName, Counts> = recovered
@@ -89,11 +103,12 @@ impl Manager {
     }
 
     /// A queue's schedule goes on where it was; without a note of that, from now on.
-    fn recover_schedule(&mut self, queue: &QueueName, last: Option<Timestamp>) {
+    fn recover_schedule(&mut self, queue: &QueueName, last: Option<Position>) {
         let entry = self.queues.get(queue);
         if let Some(schedule) = entry.and_then(|entry| entry.attributes.schedule.as_deref()) {
-            let last = last.unwrap_or_else(|| self.shared.now());
-            self.schedules.restore(queue, schedule, last);
+            let wall = self.shared.wall();
+            let last = last.unwrap_or(Position::at(wall));
+            self.schedules.restore(queue, schedule, last, wall);
         }
     }
 
@@ -135,7 +150,8 @@ impl Manager {
         host.starts += 1;
         self.host.paused = host.paused;
         self.next_task = TaskId(host.starts * TASKS_PER_START + 1);
-        self.write_rows(vec![row(RecordKind::Host, HOST_ROW, &host)])
+        let checkpoint = self.checkpoint_row(self.shared.now());
+        self.write_rows(vec![row(RecordKind::Host, HOST_ROW, &host), checkpoint])
     }
 
     /// Messages that were in hand at an unclean end: each becomes a suspect, and is charged only
@@ -216,7 +232,7 @@ fn own_definition() -> QueueDefinition {
     QueueDefinition::from_manifest(patch)
 }
 
-fn find<'a>(recovered: &'a Recovered, kind: RecordKind, name: &str) -> Option<&'a [u8]> {
+pub(crate) fn find<'a>(recovered: &'a Recovered, kind: RecordKind, name: &str) -> Option<&'a [u8]> {
     recovered
         .records
         .iter()
@@ -224,7 +240,7 @@ fn find<'a>(recovered: &'a Recovered, kind: RecordKind, name: &str) -> Option<&'
         .map(|(_, _, bytes)| bytes.as_ref())
 }
 
-fn read<T: serde::de::DeserializeOwned>(
+pub(crate) fn read<T: serde::de::DeserializeOwned>(
     kind: RecordKind,
     name: &str,
     bytes: &[u8],

@@ -4,6 +4,8 @@
 //! The put and the note of its time are one unit of work, so a crash can neither double nor lose
 //! it; after a restart the note says from where on times were missed. A put that is refused is
 //! tried again until the next time is due, which then takes its place.
+//!
+//! Schedules alone go by the wall clock: every moment that [`Schedules`] keeps or takes is of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -15,11 +17,10 @@ use bytes::Bytes;
 use oncue_core::alarm::Alarm;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::names::QueueName;
-use oncue_core::schedule::{DueTime, IN_TIME, Missed, Schedule, Timetable};
+use oncue_core::schedule::{DueTime, IN_TIME, Missed, Position, Schedule, Timetable};
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{IdempotencyKey, Put, RecordChange, RecordKind, Unit};
 use oncue_store::Commit;
-use serde::{Deserialize, Serialize};
 
 use crate::error::ApiError;
 use crate::event::Nudge;
@@ -48,19 +49,12 @@ const MAX_PUTS: usize = 100;
 /// How long a put's key is remembered at least, milliseconds.
 const KEY_WINDOW: Millis = 86_400_000;
 
-/// The durable form: which time was done last.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct ScheduleRow {
-    last: Timestamp,
-}
-
 /// One queue's schedule.
 #[derive(Debug)]
 struct Entry {
     cron: String,
     timetable: Timetable,
-    /// The last time that was done, or when it was defined.
-    last: Timestamp,
+    position: Position,
     /// When it is looked at; `None` while a put is under way.
     look: Option<Timestamp>,
 }
@@ -82,7 +76,7 @@ impl Schedules {
     /// When the queue's next put is due.
     pub(crate) fn next(&self, queue: &QueueName, now: Timestamp) -> Option<Timestamp> {
         let entry = self.entries.get(queue)?;
-        entry.timetable.next(entry.last.max(now))
+        entry.timetable.next(entry.position.last.max(now))
     }
 
     /// What becomes durable with a queue's definition.
@@ -94,11 +88,7 @@ impl Schedules {
     ) -> Option<RecordChange> {
         match (schedule, self.entries.get(queue)) {
             (Some(schedule), known) if known.is_none_or(|known| !known.is_of(schedule)) => {
-                Some(row(
-                    RecordKind::Host,
-                    &row_name(queue),
-                    &ScheduleRow { last: now },
-                ))
+                Some(row(RecordKind::Host, &row_name(queue), &Position::at(now)))
             }
             (None, Some(_)) => Some(RecordChange {
                 kind: RecordKind::Host,
@@ -124,24 +114,48 @@ impl Schedules {
         let known = self.entries.get(queue);
         let goes_on = known.is_some_and(|known| known.is_of(schedule));
         if !goes_on {
-            self.restore(queue, schedule, now);
+            self.restore(queue, schedule, Position::at(now), now);
         }
         goes_on
     }
 
     /// Takes a schedule in whose last time is known.
-    pub(crate) fn restore(&mut self, queue: &QueueName, schedule: &Schedule, last: Timestamp) {
+    pub(crate) fn restore(
+        &mut self,
+        queue: &QueueName,
+        schedule: &Schedule,
+        position: Position,
+        now: Timestamp,
+    ) {
         self.forget(queue);
         let timetable = schedule.timetable();
-        let first = timetable.next(last);
+        let position = position.resumed(&timetable, now, 0);
+        let first = timetable.next(position.last);
         let entry = Entry {
             cron: format!("{} {}", schedule.cron, schedule.zone),
             timetable,
-            last,
+            position,
             look: None,
         };
         self.entries.insert(queue.clone(), entry);
         self.look_at(queue, first);
+    }
+
+    /// The clock was set by `by` milliseconds and shows `now`. Answers the rows that changed.
+    pub(crate) fn clock_stepped(&mut self, by: i64, now: Timestamp) -> Vec<RecordChange> {
+        let mut rows = Vec::new();
+        // One whose put is under way is not among them; it follows when that is answered.
+        for (_, queue) in std::mem::take(&mut self.looks) {
+            let Some(entry) = self.entries.get_mut(&queue) else {
+                continue;
+            };
+            let position = entry.position.resumed(&entry.timetable, now, by);
+            if std::mem::replace(&mut entry.position, position) != position {
+                rows.push(row(RecordKind::Host, &row_name(&queue), &position));
+            }
+            self.look_at(&queue, Some(now));
+        }
+        rows
     }
 
     fn forget(&mut self, queue: &QueueName) {
@@ -163,14 +177,21 @@ impl Schedules {
     }
 
     /// A time is done: the next one is waited for.
-    fn done(&mut self, queue: &QueueName, at: Timestamp) {
+    fn done(&mut self, queue: &QueueName, at: Timestamp, now: Timestamp) {
         let Some(entry) = self.entries.get_mut(queue) else {
             return;
         };
-        entry.last = entry.last.max(at);
-        // A clock that went back brings no time again.
-        let next = entry.timetable.next(entry.last);
+        entry.position = entry.position.done(at).resumed(&entry.timetable, now, 0);
+        let next = entry.timetable.next(entry.position.last);
         self.look_at(queue, next);
+    }
+
+    /// A put was refused: it is tried again soon.
+    fn refused(&mut self, queue: &QueueName, now: Timestamp) {
+        if let Some(entry) = self.entries.get_mut(queue) {
+            entry.position = entry.position.resumed(&entry.timetable, now, 0);
+        }
+        self.look_at(queue, Some(now.after(AGAIN)));
     }
 }
 
@@ -186,14 +207,13 @@ fn row_name(queue: &QueueName) -> String {
 }
 
 /// The times that were done last, by queue, from the rows that stood in the store.
-pub(crate) fn recovered(records: &[(RecordKind, String, Bytes)]) -> BTreeMap<&str, Timestamp> {
+pub(crate) fn recovered(records: &[(RecordKind, String, Bytes)]) -> BTreeMap<&str, Position> {
     let rows = records
         .iter()
         .filter(|(kind, _, _)| *kind == RecordKind::Host);
     rows.filter_map(|(_, name, bytes)| {
         let queue = name.strip_prefix(ROW_PREFIX)?;
-        let row: ScheduleRow = serde_json::from_slice(bytes).ok()?;
-        Some((queue, row.last))
+        Some((queue, serde_json::from_slice(bytes).ok()?))
     })
     .collect()
 }
@@ -206,8 +226,8 @@ enum Step {
     Skip(Timestamp),
     /// The put cannot be made now, for this reason.
     Refused(String),
-    /// The put, and the time that it is for.
-    Put(Box<Put>, Timestamp),
+    /// The put, and where the schedule is with it.
+    Put(Box<Put>, Position),
 }
 
 impl Manager {
@@ -220,43 +240,42 @@ impl Manager {
     }
 
     fn submit_scheduled(&mut self, now: Timestamp) {
+        let wall = self.shared.to_wall(now);
         for _ in 0..MAX_PUTS {
             let due = self
                 .schedules
                 .looks
                 .first()
-                .filter(|(look, _)| *look <= now);
+                .filter(|(look, _)| *look <= wall);
             let Some((_, queue)) = due.cloned() else {
                 return;
             };
-            let step = self.scheduled_step(&queue, now);
+            let step = self.scheduled_step(&queue, wall);
             match step {
                 Step::Wait(look) => self.schedules.look_at(&queue, look),
                 Step::Skip(at) => {
                     tracing::info!(%queue, missed = at.0, "a scheduled put was missed and skipped");
-                    self.schedules.done(&queue, at);
+                    self.schedules.done(&queue, at, wall);
                     if self.could_put(&queue) {
                         // Else it would stand until the next time, with nothing wrong any more.
                         self.turn_alarm(&queue, Alarm::ScheduleRefused, None, now);
                     }
                 }
                 Step::Refused(why) => {
-                    self.schedules.look_at(&queue, Some(now.after(AGAIN)));
+                    self.schedules.refused(&queue, wall);
                     self.turn_alarm(&queue, Alarm::ScheduleRefused, Some(why), now);
                 }
-                Step::Put(put, at) => {
-                    let done = row(
-                        RecordKind::Host,
-                        &row_name(&queue),
-                        &ScheduleRow { last: at },
-                    );
+                Step::Put(put, position) => {
+                    let done = row(RecordKind::Host, &row_name(&queue), &position);
                     let commit = self.shared.store.commit(Unit {
                         puts: vec![*put],
                         records: vec![done],
                         ..Unit::default()
                     });
                     self.schedules.look_at(&queue, None);
-                    self.schedules.under_way.push((queue, at, commit));
+                    self.schedules
+                        .under_way
+                        .push((queue, position.last, commit));
                 }
             }
         }
@@ -285,8 +304,8 @@ impl Manager {
         if host.paused || entry.paused || host.draining || host.store_stopped {
             return Step::Wait(Some(now.after(AGAIN)));
         }
-        let Some(due) = known.timetable.due(known.last, now) else {
-            return Step::Wait(known.timetable.next(known.last.max(now)));
+        let Some(due) = known.timetable.due(known.position.last, now) else {
+            return Step::Wait(known.timetable.next(known.position.last.max(now)));
         };
         if schedule.missed == Missed::Skip && now.since(due.at) > IN_TIME {
             return Step::Skip(due.at);
@@ -298,7 +317,7 @@ impl Manager {
             ));
         }
         match self.scheduled_put(queue, &entry.attributes, schedule, &known.timetable, due) {
-            Ok(put) => Step::Put(Box::new(put), due.at),
+            Ok(put) => Step::Put(Box::new(put), known.position.done(due.at)),
             Err(error) => Step::Refused(format!(
                 "queue \"{queue}\": the scheduled put is not valid: {}",
                 error.message
@@ -333,9 +352,14 @@ impl Manager {
         let id = self.shared.store.next_id();
         let mut put = crate::put::build(request, attributes, now, id, Some(PUT_BY.to_owned()))?;
         put.max_depth = Some(attributes.max_depth);
-        // Should the note be lost with the store's answer, the key still knows.
+        // Should the note be lost with the store's answer, the key still knows. A time that comes
+        // again because the clock was set is another put.
+        let key = match self.shared.time.skew().0 {
+            0 => format!("{PUT_BY}/{}", due.at.0),
+            skew => format!("{PUT_BY}/{}{skew:+}", due.at.0),
+        };
         put.key = Some(IdempotencyKey {
-            key: format!("{PUT_BY}/{}", due.at.0),
+            key,
             body_digest: None,
             until: now.after(KEY_WINDOW.max(attributes.idempotency_window)),
         });
@@ -359,14 +383,15 @@ impl Manager {
                 }
             }
         });
+        let wall = self.shared.to_wall(now);
         for (queue, at, answer) in answered {
             match answer {
                 Ok(_) => {
-                    self.schedules.done(&queue, at);
+                    self.schedules.done(&queue, at, wall);
                     self.turn_alarm(&queue, Alarm::ScheduleRefused, None, now);
                 }
                 Err(error) => {
-                    self.schedules.look_at(&queue, Some(now.after(AGAIN)));
+                    self.schedules.refused(&queue, wall);
                     self.shared.note_refusal(&error);
                     let why = format!("queue \"{queue}\": the scheduled put was refused: {error}");
                     self.turn_alarm(&queue, Alarm::ScheduleRefused, Some(why), now);

@@ -46,6 +46,7 @@ pub(crate) fn message(length: usize) -> Arc<Delivered> {
             body: Body::Whole(Bytes::from(vec![b'x'; length])),
             dead_letter: None,
         },
+        skew: oncue_core::time::Skew::default(),
         attempts_left: 5,
         fresh: true,
     })

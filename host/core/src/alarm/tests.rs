@@ -86,6 +86,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "quarantined",
             "store-stopped",
             "tokens-unusable",
+            "clock-stepped",
         ]
     );
     for alarm in Alarm::ALL {

@@ -125,7 +125,10 @@ impl Manager {
             let mut entry = QueueEntry::new(name.clone(), definition);
             self.queues.share(&mut entry);
             let schedule = entry.attributes.schedule.as_deref();
-            rows.extend(self.schedules.change(&name, schedule, now));
+            rows.extend(
+                self.schedules
+                    .change(&name, schedule, self.shared.to_wall(now)),
+            );
             let cell = QueueCell::new(name, Arc::clone(&entry.attributes), &Counts::default());
             // It is asked below, and nothing is on it.
             cell.rest();
@@ -147,7 +150,8 @@ impl Manager {
     pub(crate) fn queues_in_force(&mut self, made: Vec<NewQueue>, now: Timestamp) {
         for (entry, cell) in made {
             let schedule = entry.attributes.schedule.as_deref();
-            self.schedules.define(&entry.name, schedule, now);
+            self.schedules
+                .define(&entry.name, schedule, self.shared.to_wall(now));
             self.sweep.add(cell);
             self.ready.push(&entry.name);
             self.queues.insert(entry);
@@ -205,7 +209,10 @@ impl Manager {
         let attributes = definition.resolve();
         let schedule = attributes.schedule.as_deref();
         let mut rows = vec![row(RecordKind::Queue, name.as_str(), &row_of)];
-        rows.extend(self.schedules.change(name, schedule, now));
+        rows.extend(
+            self.schedules
+                .change(name, schedule, self.shared.to_wall(now)),
+        );
         rows
     }
 
@@ -220,9 +227,11 @@ impl Manager {
         let before = self.queues.get(name);
         let before = before.map(|entry| Arc::clone(&entry.attributes));
         self.queues.define(name, definition);
-        let goes_on = self
-            .schedules
-            .define(name, attributes.schedule.as_deref(), now);
+        let goes_on = self.schedules.define(
+            name,
+            attributes.schedule.as_deref(),
+            self.shared.to_wall(now),
+        );
         if !goes_on {
             // What could not be put is not to be put any more.
             self.turn_alarm(name, Alarm::ScheduleRefused, None, now);

@@ -90,7 +90,7 @@ impl Handle {
             scanned: 0,
             without_record: 0,
             more: false,
-            now: self.shared.now(),
+            now: self.shared.wall(),
         };
         let mut cursor = None;
         loop {

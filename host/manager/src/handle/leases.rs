@@ -240,7 +240,7 @@ impl Handle {
             step.tell(&self.shared);
         }
         unanswered.tokens.clear();
-        Ok(leased)
+        Ok(self.shared.to_wall(leased))
     }
 
     /// Settles a leased message for good.
@@ -292,7 +292,7 @@ impl Handle {
             attempts: message.attempts,
         })
         .await?;
-        Ok(until)
+        Ok(self.shared.to_wall(until))
     }
 
     async fn settle_lease(

@@ -175,7 +175,7 @@ impl Handle {
             now,
             ready_only,
         };
-        Ok(self.shared.store.browse(&browse)?)
+        Ok(self.shared.to_wall(self.shared.store.browse(&browse)?))
     }
 
     /// Looks at one message.
@@ -187,6 +187,7 @@ impl Handle {
         self.shared
             .store
             .find(queue, id)?
+            .map(|found| self.shared.to_wall(found))
             .ok_or_else(|| unknown_message(queue, id))
     }
 

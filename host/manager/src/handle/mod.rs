@@ -304,10 +304,16 @@ impl Handle {
         self.shared.in_hand.excuse_all();
     }
 
-    /// The manager's time.
+    /// The wall clock, by which every moment is given that a handle answers.
     #[must_use]
     pub fn now(&self) -> Timestamp {
-        self.shared.now()
+        self.shared.wall()
+    }
+
+    /// The last time that the wall clock was set under this data directory.
+    #[must_use]
+    pub fn last_clock_step(&self) -> Option<crate::time::ClockStep> {
+        self.shared.to_wall(self.shared.time.last_step())
     }
 
     /// One queue.

@@ -94,7 +94,8 @@ impl Handle {
             tokio::task::yield_now().await;
         }
         let found = found.into_values().take(max);
-        Ok(found.map(Arc::unwrap_or_clone).collect())
+        let records = found.map(Arc::unwrap_or_clone).collect();
+        Ok(self.shared.to_wall(records))
     }
 
     /// One task's record.
@@ -102,6 +103,11 @@ impl Handle {
     /// # Errors
     /// `unknown-task`.
     pub async fn task(&self, id: TaskId) -> Result<TaskRecord, ApiError> {
+        let record = self.find_task(id).await?;
+        Ok(self.shared.to_wall(record))
+    }
+
+    async fn find_task(&self, id: TaskId) -> Result<TaskRecord, ApiError> {
         if let Some(record) = self.shared.records.find(id) {
             return Ok((*record).clone());
         }

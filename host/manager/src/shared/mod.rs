@@ -18,7 +18,7 @@ use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
 use oncue_core::quick_hash::QuickMap;
-use oncue_core::time::Timestamp;
+use oncue_core::time::{Skew, Timestamp};
 use oncue_core::unit_of_work::OwnerId;
 use oncue_store::{ChangeSink, CommitError, StopReason, Store};
 use parking_lot::{Mutex, RwLock};
@@ -35,6 +35,7 @@ use crate::tasks::failures::Failures;
 use crate::tasks::probe::Probe;
 use crate::tasks::record::Records;
 use crate::tasks::{at_hand, linger};
+use crate::time::{SteadyTime, ToWall};
 use crate::traces::Tracer;
 use cell::{CLEAN, WAITS, WANTED};
 
@@ -51,8 +52,10 @@ const MAX_COMPARED_NAMES: usize = 10_000;
 pub struct Shared {
     /// Where messages are.
     pub store: Arc<dyn Store>,
-    /// What time it is.
+    /// The machine's clocks.
     pub clock: Arc<dyn Clock>,
+    /// The host's own time, made of them.
+    pub(crate) time: SteadyTime,
     /// The queue manager's name, in trigger messages.
     pub name: String,
     /// Where the loop waits.
@@ -140,6 +143,7 @@ impl Shared {
         Arc::new(Self {
             store,
             clock,
+            time: SteadyTime::default(),
             name,
             inbox: Arc::new(Inbox::default()),
             records: Records::new(record_bytes),
@@ -333,7 +337,7 @@ impl Shared {
     pub fn tell(&self, event: impl FnOnce() -> HostEvent) {
         if self.events.receiver_count() > 0 {
             // The last one may just have gone.
-            let _ = self.events.send(event());
+            let _ = self.events.send(self.to_wall(event()));
         }
     }
 
@@ -412,14 +416,34 @@ impl Shared {
 
     /// Now by the clock of spans, in microseconds since the Unix epoch; 0 when nobody traces.
     pub(crate) fn trace_time(&self) -> u64 {
-        let time = |tracer: &Tracer| tracer.time(self.metrics.micros(), self.now());
+        let time = |tracer: &Tracer| tracer.time(self.metrics.micros(), self.wall());
         self.tracer.as_ref().map_or(0, time)
     }
 
-    /// The time now.
+    /// Steady time now: see [`crate::time`].
     #[must_use]
     pub fn now(&self) -> Timestamp {
-        self.clock.now()
+        self.time.at(self.clock.ran())
+    }
+
+    /// The wall clock now, as far as the loop has followed it.
+    pub(crate) fn wall(&self) -> Timestamp {
+        self.to_wall(self.now())
+    }
+
+    /// A value as it leaves the manager: its moments by the wall clock.
+    pub(crate) fn to_wall<T: ToWall>(&self, mut value: T) -> T {
+        self.shift_to_wall(&mut value);
+        value
+    }
+
+    /// [`Self::to_wall`] in place; answers what was added.
+    pub(crate) fn shift_to_wall(&self, value: &mut impl ToWall) -> Skew {
+        let skew = self.time.skew();
+        if skew.0 != 0 {
+            value.shift(skew);
+        }
+        skew
     }
 }
 

@@ -468,13 +468,15 @@ fn failed_call(
 impl TaskSession {
     /// A message as the drain hands it to its call. Message style asks of none whether the task
     /// had it before.
-    fn deliver_first(&self, message: Message) -> Arc<Delivered> {
+    fn deliver_first(&self, mut message: Message) -> Arc<Delivered> {
+        let skew = self.shared.shift_to_wall(&mut message);
         let threshold = self.cell.attributes.load().backout_threshold;
         let failed = message.attempts.backout_count;
         Arc::new(Delivered {
             queue: self.spec.queue.clone(),
             attempts_left: threshold.saturating_sub(failed).max(1),
             message,
+            skew,
             fresh: true,
         })
     }

@@ -318,7 +318,7 @@ impl TaskSession {
             attributes: Arc::clone(&self.spec.attributes),
             trigger: self.spec.trigger.clone(),
             outcome,
-            time: self.shared.now(),
+            time: self.shared.wall(),
             bytes: UNIT_OVERHEAD
                 + detail.len()
                 + parts * PART_OVERHEAD

@@ -111,8 +111,10 @@ pub trait Handler: Send {
 pub struct Delivered {
     /// Where it was taken from.
     pub queue: QueueName,
-    /// The message.
+    /// The message, with its moments by the wall clock.
     pub message: Message,
+    /// What was added to them for that; the clock may be set while the message is in hand.
+    pub skew: oncue_core::time::Skew,
     /// Attempts left before it is moved to the backout queue, this one included.
     pub attempts_left: u32,
     /// True when this task has not had it before: a fresh message renews fuel and deadline in

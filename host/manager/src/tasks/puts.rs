@@ -223,7 +223,7 @@ impl TaskSession {
     pub fn forward(&self, message: &Delivered, queue: &QueueName) -> Result<MessageId, PortError> {
         let header = &message.message.header;
         let body = self.read_body(message, 0, header.size)?;
-        let now = self.shared.now();
+        let now = message.skew.to_wall(self.shared.now());
         let options = super::port::PutOptions {
             correlation_id: header.correlation_id.clone(),
             reply_to: header.reply_to.clone(),

@@ -104,6 +104,7 @@ impl TaskSession {
     pub fn new(shared: Arc<Shared>, cell: Arc<QueueCell>, mut spec: TaskSpec) -> Arc<Self> {
         // Each message that it has bears the name.
         spec.queue = spec.queue.apart();
+        shared.shift_to_wall(&mut spec.trigger);
         let owner = shared.new_owner();
         let started = shared.now();
         shared.running.fetch_add(1, Ordering::SeqCst);
@@ -417,7 +418,8 @@ impl TaskSession {
         }
     }
 
-    pub(crate) fn deliver(&self, cell: &QueueCell, message: Message) -> Arc<Delivered> {
+    pub(crate) fn deliver(&self, cell: &QueueCell, mut message: Message) -> Arc<Delivered> {
+        let skew = self.shared.shift_to_wall(&mut message);
         let threshold = cell.attributes.load().backout_threshold;
         let mut progress = self.progress.lock();
         let fresh = progress.seen(message.header.id);
@@ -427,6 +429,7 @@ impl TaskSession {
                 .saturating_sub(message.attempts.backout_count)
                 .max(1),
             message,
+            skew,
             fresh,
         })
     }
@@ -467,6 +470,7 @@ impl TaskSession {
         self.shared
             .store
             .browse(&browse)
+            .map(|page| self.shared.to_wall(page))
             .map_err(|error| PortError::Other(error.to_string()))
     }
 

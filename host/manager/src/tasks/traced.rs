@@ -30,7 +30,7 @@ impl TaskSession {
 
     fn begin_trace(&self, tracer: &Tracer, delivered: &Delivered, input: TraceContext) -> Begin {
         let micros = self.shared.metrics.micros();
-        let now = tracer.time(micros, self.shared.now());
+        let now = tracer.time(micros, self.shared.wall());
         let mut first = false;
         let mut traced = self.traced.lock();
         let trigger = traced.get_or_insert_with(|| {

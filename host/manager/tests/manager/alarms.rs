@@ -358,7 +358,7 @@ fn a_refused_schedule_that_is_altered_is_no_alarm_any_more() {
 }
 
 #[test]
-fn a_clock_that_is_set_rings_for_nothing_and_stops_no_alarm() {
+fn a_clock_that_is_set_rings_for_nothing_else_and_stops_no_alarm() {
     const DAY: u64 = 86_400_000;
     for forward in [true, false] {
         let mut rig = Rig::new();
@@ -372,7 +372,7 @@ fn a_clock_that_is_set_rings_for_nothing_and_stops_no_alarm() {
         let time = if forward { now + DAY } else { now - DAY };
         rig.clock.set(Timestamp(time));
         rig.advance(1_000);
-        assert_eq!(told(&mut events), [""; 0], "{forward}");
+        assert_eq!(told(&mut events), ["clock-stepped"], "{forward}");
         rig.advance(4_000);
         rig.advance(1_000);
         assert_eq!(told(&mut events), ["service-interval"], "{forward}");

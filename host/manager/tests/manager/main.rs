@@ -8,6 +8,7 @@ mod at_hand;
 mod batches;
 mod change;
 mod clearing;
+mod clock_steps;
 mod consumers;
 mod counting;
 mod defined_again;

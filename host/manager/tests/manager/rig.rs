@@ -14,14 +14,14 @@ use oncue_core::outcome::CallEnd;
 use oncue_core::time::Timestamp;
 use oncue_manager::handle::{Browsed, TaskFilter};
 use oncue_manager::reload::{PluginState, PluginUpdate};
-use oncue_manager::status::{Explanation, QueueView};
+use oncue_manager::status::{AlarmView, Explanation, QueueView};
 use oncue_manager::tasks::port::{GetOptions, Got, PutOptions, PutRequest};
 use oncue_manager::tasks::record::TaskRecord;
 use oncue_manager::tasks::{
     CallReport, ComponentVersion, Delivered, Handler, StartError, TaskCost, TaskHost, TaskSession,
     drain, trigger_style,
 };
-use oncue_manager::{ApiError, Clock, Handle, Manager, ManagerConfig, ManualClock};
+use oncue_manager::{ApiError, Handle, Manager, ManagerConfig, ManualClock};
 use oncue_store::Store;
 use oncue_store::faulty::Faulty;
 use oncue_store::memory::MemoryStore;
@@ -186,7 +186,7 @@ impl Rig {
     /// Turns until nothing more happens at this moment.
     pub(crate) fn settle(&mut self) {
         for _ in 0..100 {
-            let now = self.clock.now();
+            let now = self.manager.now();
             if self.manager.turn() > now && !self.manager.wants_turn() {
                 return;
             }
@@ -428,6 +428,13 @@ impl Rig {
         let handle = self.handle.clone();
         self.ask(async move { handle.explain(name(queue)).await })
             .expect("the queue is there")
+    }
+
+    /// The alarm of that name, if it is raised.
+    pub(crate) fn alarm(&mut self, alarm: &str) -> Option<AlarmView> {
+        let handle = self.handle.clone();
+        let view = self.ask(handle.alarms()).expect("the alarms");
+        view.alarms.into_iter().find(|one| one.alarm == alarm)
     }
 
     pub(crate) fn depth(&mut self, queue: &str) -> u64 {

@@ -37,8 +37,7 @@ fn times(rig: &Rig, queue: &str) -> Vec<String> {
 /// A queue that is put to at every full hour, at half past the first one (UTC).
 fn hourly(more: crate::values::Pairs<'_>) -> Rig {
     let mut rig = Rig::new();
-    rig.clock.set(Timestamp(30 * MINUTE));
-    rig.advance(0);
+    rig.advance(30 * MINUTE - rig.handle.now().0);
     let mut attributes = vec![("trigger", "none"), ("schedule", "0 * * * *")];
     attributes.extend_from_slice(more);
     rig.define("q", &attributes);
