@@ -130,6 +130,12 @@ pub(crate) struct Caller {
 #[derive(Clone, Debug)]
 pub(crate) struct Csrf(pub(crate) Arc<str>);
 
+/// The monotonic clock in milliseconds, by which sessions end.
+fn ran() -> u64 {
+    SystemClock.ran()
+}
+
+/// The wall clock in milliseconds, by which tokens end: their file names a date.
 fn now() -> u64 {
     SystemClock.now().0
 }
@@ -286,7 +292,7 @@ impl Access {
         let session = self
             .0
             .sessions
-            .of(headers, now(), is_secure)
+            .of(headers, ran(), is_secure)
             .ok_or_else(|| {
                 refused("the request has no token; send the header \"authorization: Bearer TOKEN\"")
             })?;
@@ -390,7 +396,7 @@ impl Access {
         let hash = hash_of(token);
         let identity = self.identity(&hash);
         let identity = identity.map_err(|problem| self.failed(address, problem))?;
-        Ok((self.0.sessions.begin(hash, now(), is_secure), identity))
+        Ok((self.0.sessions.begin(hash, ran(), is_secure), identity))
     }
 
     /// Ends the request's console session; answers with the `set-cookie` header.

@@ -12,7 +12,7 @@ use oncue_core::code::Code;
 use tokio::time::timeout;
 
 use super::tokens::Hash;
-use super::{Access, now};
+use super::{Access, now, ran};
 use crate::app::App;
 use crate::error::Problem;
 
@@ -86,7 +86,11 @@ impl Access {
             Proof::None if self.is_enforced() => return None,
             Proof::None => return Some(u64::MAX),
             Proof::Token(token) => (token, u64::MAX),
-            Proof::Session { id, token } => (token, self.0.sessions.ends(id, now)?),
+            Proof::Session { id, token } => {
+                let ran = ran();
+                let left = self.0.sessions.ends(id, ran)?.saturating_sub(ran);
+                (token, now.saturating_add(left))
+            }
         };
         let held = self.0.held.load();
         let expires = held.tokens.find(token)?.expires.unwrap_or(u64::MAX);

@@ -154,10 +154,16 @@ pub(crate) async fn sample(app: App) {
     let mut clock = tokio::time::interval(PERIOD);
     clock.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut stopped = std::pin::pin!(app.stopped());
+    let mut step = app.handle.last_clock_step();
     loop {
         tokio::select! {
             _ = clock.tick() => {}
             () = &mut stopped => return,
+        }
+        let before = std::mem::replace(&mut step, app.handle.last_clock_step());
+        if before != step {
+            // Samples from both sides of a step give no rate and share no axis.
+            *app.console.rates.0.lock() = Kept::default();
         }
         app.console
             .rates
