@@ -4,6 +4,9 @@
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use oncue_core::time::{Millis, Timestamp};
+use oncue_manager::time::ClockStep;
+
 use super::Line;
 use crate::render::time::{format_duration, format_timestamp};
 
@@ -12,6 +15,14 @@ const WRITTEN: u64 = 1_767_225_600;
 
 /// The two clocks may drift apart by so much while the other checks run.
 const STEADY: Duration = Duration::from_millis(50);
+
+/// How long a step that a host has noticed is warned of, milliseconds: a day.
+const RECENT: Millis = 86_400_000;
+
+const NAME: &str = "clock";
+
+const STEP_CURE: &str = "Something sets the clock in steps. Check that it is right, and have it \
+                         slewed (chrony, ntpd): schedules and the ends of tokens go by it.";
 
 /// Where systemd's time service says that the clock is right.
 const SYNCHRONISED: &str = "/run/systemd/timesync/synchronized";
@@ -42,22 +53,34 @@ pub(super) fn begin() -> Begun {
 }
 
 impl Begun {
-    /// Compares them with what they say now.
-    pub(super) fn end(&self) -> Line {
+    /// Compares them with what they say now. `step` is the last one that a host has noticed.
+    pub(super) fn end(&self, step: Option<ClockStep>) -> Line {
         let now = begin();
         let steady = now.steady.saturating_duration_since(self.steady);
         let wall = now.wall.duration_since(self.wall).ok();
         let since_epoch = now.wall.duration_since(UNIX_EPOCH).unwrap_or_default();
-        judge(steady, wall, since_epoch)
+        let line = judge(steady, wall, since_epoch);
+        let now = Timestamp(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX));
+        let stepped = step.and_then(|step| recent(step, now));
+        stepped
+            .filter(|stepped| stepped.state > line.state)
+            .unwrap_or(line)
     }
 }
 
+fn recent(step: ClockStep, now: Timestamp) -> Option<Line> {
+    let ago = now.since(step.at);
+    (ago < RECENT).then(|| {
+        let (shown, ago) = (format_timestamp(now.0), format_duration(ago));
+        Line::warn(NAME, format!("{shown}, {step}, {ago} ago"), STEP_CURE)
+    })
+}
+
 fn judge(steady: Duration, wall: Option<Duration>, since_epoch: Duration) -> Line {
-    const NAME: &str = "clock";
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let shown = format_timestamp(millis(since_epoch));
     if since_epoch.as_secs() < WRITTEN {
-        let cure = "Set the clock: delays, expiry, retries and schedules go by it.";
+        let cure = "Set the clock: schedules and the ends of tokens go by it.";
         return Line::fail(
             NAME,
             format!("{shown}, before this program was written"),
@@ -72,9 +95,7 @@ fn judge(steady: Duration, wall: Option<Duration>, since_epoch: Duration) -> Lin
                 Some(apart) => format!("jumped by {}", format_duration(millis(apart))),
                 None => "went backwards".to_owned(),
             };
-            let cure = "Something sets the clock in steps. Have it slewed (chrony, ntpd); a step \
-                        makes delays and expiries that much too long or too short.";
-            Line::warn(NAME, format!("{shown}, {by} during this check"), cure)
+            Line::warn(NAME, format!("{shown}, {by} during this check"), STEP_CURE)
         }
     }
 }
@@ -131,6 +152,18 @@ mod tests {
         check(1_000, Some(3_600_000), WRITTEN + 1, State::Warn);
         check(1_000, None, WRITTEN + 1, State::Warn);
         check(1_000, Some(1_000), 0, State::Fail);
+    }
+
+    #[test]
+    fn a_step_that_the_host_noticed_is_a_warning_for_a_day() {
+        let step = ClockStep {
+            by: -3_599_999,
+            at: Timestamp(5_000),
+        };
+        let line = recent(step, step.at.after(RECENT - 1)).expect("it is recent");
+        assert_eq!(line.state, State::Warn);
+        assert!(line.fact.contains("set back by 1h"), "{line:?}");
+        assert!(recent(step, step.at.after(RECENT)).is_none());
     }
 
     #[test]

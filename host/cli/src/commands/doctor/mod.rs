@@ -16,7 +16,6 @@ use std::path::Path;
 use oncue_manager::Handle;
 use oncue_runtime::SandboxLimits;
 use oncue_server::{Doctor, Finding, Standing};
-use oncue_store::histogram::Distribution;
 use serde_json::{Value, json};
 
 use super::Context;
@@ -204,7 +203,8 @@ fn own(config: &Config) -> Vec<Line> {
 }
 
 /// Looks at this process, its machine and its directories.
-fn process(config: &Config, pool: Line, syncs: Option<&Distribution>) -> Vec<Line> {
+fn process(config: &Config, pool: Line, host: Option<&Handle>) -> Vec<Line> {
+    let syncs = host.map(|host| host.store_status().sync_times);
     let clock = clock::begin();
     let mut lines = vec![
         machine::open_files(),
@@ -216,10 +216,10 @@ fn process(config: &Config, pool: Line, syncs: Option<&Distribution>) -> Vec<Lin
     lines.extend(disk::data(
         Path::new(config.text("data-dir")),
         config,
-        syncs,
+        syncs.as_ref(),
     ));
     lines.extend(disk::plugins(Path::new(config.text("plugins-dir")), config));
-    lines.push(clock.end());
+    lines.push(clock.end(host.and_then(Handle::last_clock_step)));
     lines.push(clock::synchronised());
     lines
 }
@@ -228,8 +228,7 @@ fn process(config: &Config, pool: Line, syncs: Option<&Distribution>) -> Vec<Lin
 pub(crate) fn within(config: Config, limits: SandboxLimits, handle: Handle) -> Doctor {
     Doctor::new(move || {
         let pool = machine::pool_of(config.number("slots"), limits);
-        let syncs = handle.store_status().sync_times;
-        let lines = process(&config, pool, Some(&syncs));
+        let lines = process(&config, pool, Some(&handle));
         lines.into_iter().map(Finding::from).collect()
     })
 }
