@@ -89,6 +89,10 @@ alarms! {
     /// The wall clock was set within the last hour.
     ClockStepped = "clock-stepped",
         "check that the clock is right, and have a time service slew it; over after an hour";
+    /// A schedule puts to a queue for which no task could be started.
+    ScheduleUnserved = "schedule-unserved",
+        "ask oncue explain {name}; bind a process, or set trigger to none if applications get \
+         its messages";
 }
 
 /// In the text of a cure, the queue or the plugin that the alarm is about.
@@ -112,6 +116,7 @@ impl Alarm {
                 | Self::Quarantined
                 | Self::StoreStopped
                 | Self::TokensUnusable
+                | Self::ScheduleUnserved
         )
     }
 

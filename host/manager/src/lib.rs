@@ -41,6 +41,7 @@ pub mod tasks;
 pub mod time;
 pub mod traces;
 pub mod trigger_process;
+mod unserved;
 pub mod views;
 
 pub use clock::{Clock, ManualClock, SystemClock};

@@ -165,6 +165,7 @@ impl Manager {
         if swept {
             self.retain_records(now);
             self.judge_clock(now);
+            self.judge_schedules(now);
             self.checkpoint_if_due(now);
         }
         while let Some(queue) = self.ready.next() {

@@ -73,6 +73,11 @@ impl Schedules {
         self.looks.first().map(|(look, _)| *look)
     }
 
+    /// The queues that have a schedule.
+    pub(crate) fn queues(&self) -> impl Iterator<Item = &QueueName> {
+        self.entries.keys()
+    }
+
     /// When the queue's next put is due.
     pub(crate) fn next(&self, queue: &QueueName, now: Timestamp) -> Option<Timestamp> {
         let entry = self.entries.get(queue)?;

@@ -54,6 +54,8 @@ pub struct QueueView {
     pub attributes: QueueAttributes,
     /// Where each attribute's value comes from, when not the default.
     pub origins: BTreeMap<String, Origin>,
+    /// What is accepted and probably not meant.
+    pub warnings: Vec<String>,
 }
 
 type Sees = dyn Fn(&QueueName) -> bool + Send + Sync;

@@ -92,7 +92,7 @@ fn show(context: &Context, args: &ProcessArg) -> Result<(), Failure> {
 }
 
 /// Says what is accepted and probably not meant.
-fn warn(context: &Context, view: &Value) {
+pub(super) fn warn(context: &Context, view: &Value) {
     for warning in at(view, "warnings").as_array().into_iter().flatten() {
         context.screen.say(&format!("warning: {}", plain(warning)));
     }

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use super::process::warn;
 use super::{Context, attributes, bulk, done, messages};
 use crate::args::definitions::{
     AlterQueueArgs, ClearQueueArgs, DefineQueueArgs, DeleteQueueArgs, ListQueuesArgs, Order,
@@ -102,6 +103,7 @@ fn show(context: &Context, args: &QueueArg) -> Result<(), Failure> {
     if context.screen.is_json() {
         return context.screen.json(&view);
     }
+    warn(context, &view);
     context.screen.headline(&headline(&view))?;
     context.screen.table(&counts(&view), "")?;
     context.screen.line("")?;
@@ -172,11 +174,9 @@ fn define(context: &Context, args: &DefineQueueArgs) -> Result<(), Failure> {
     } else {
         "was defined; it is as asked now"
     };
-    done(
-        context,
-        &answer.json()?,
-        &format!("queue \"{name}\" {what}"),
-    )
+    let view = answer.json()?;
+    warn(context, &view);
+    done(context, &view, &format!("queue \"{name}\" {what}"))
 }
 
 fn alter(context: &Context, args: &AlterQueueArgs) -> Result<(), Failure> {
@@ -187,6 +187,7 @@ fn alter(context: &Context, args: &AlterQueueArgs) -> Result<(), Failure> {
     let answer = context
         .client
         .ask(Request::patch(&["queues", name], &patch))?;
+    warn(context, &answer);
     done(context, &answer, &format!("queue \"{name}\" is altered"))
 }
 

@@ -232,6 +232,9 @@ impl Manager {
             attributes.schedule.as_deref(),
             self.shared.to_wall(now),
         );
+        if attributes.schedule.is_none() {
+            self.turn_alarm(name, Alarm::ScheduleUnserved, None, now);
+        }
         if !goes_on {
             // What could not be put is not to be put any more.
             self.turn_alarm(name, Alarm::ScheduleRefused, None, now);

@@ -35,4 +35,5 @@ mod stored_data;
 mod threads;
 mod trigger_types;
 mod units;
+mod unserved;
 mod values;

@@ -80,6 +80,7 @@ fn said(name: &str) -> String {
         "starts-owed" => "A start is owed",
         "depth-reached" => "The depth is reached",
         "below-max-tasks" => "One more task is allowed",
+        "process-serves" => "A process serves it",
         "resources" => "The resources are there",
         "not-in-process-elsewhere" => "No other host starts it",
         other => return other.replace('-', " "),

@@ -116,6 +116,8 @@ pub(crate) struct QueueSchema {
     counts: CountsSchema,
     /// The attributes that hold.
     attributes: QueueAttributesSchema,
+    /// What is accepted and probably not meant, such as a schedule that no process serves.
+    warnings: Vec<String>,
     /// Where each attribute's value comes from, when it is not the default.
     origins: BTreeMap<String, String>,
 }

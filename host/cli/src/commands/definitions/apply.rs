@@ -45,7 +45,22 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
         .map(|change| (plain(at(change, "what")), plain(at(change, "name"))))
         .collect();
     screen.say(&summary(wanted.len(), changed.len(), args.dry_run));
+    if !args.dry_run && !changed.is_empty() {
+        warn_of_queues(context, &changed);
+    }
     Ok(())
+}
+
+/// Says the warnings of the changed queues. The file is applied, whether or not they can be read.
+fn warn_of_queues(context: &Context, changed: &BTreeSet<(String, String)>) {
+    let Ok(queues) = context.client.list("queues", &[], None) else {
+        return;
+    };
+    for queue in items(&queues) {
+        if changed.contains(&(What::Queue.word().to_owned(), plain(at(queue, "name")))) {
+            crate::commands::process::warn(context, queue);
+        }
+    }
 }
 
 /// A failure that says what has become of the host's definitions.
