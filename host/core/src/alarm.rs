@@ -132,6 +132,8 @@ const _: () = assert!(Alarm::ALL.len() <= u16::BITS as usize);
 pub enum News {
     /// It is raised; the text says what is.
     Raised(String),
+    /// It stays raised; the text says what is now.
+    Stands(String),
     /// It is over.
     Cleared,
     /// It was told and is over at once.
@@ -161,6 +163,10 @@ pub struct Now {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Watch {
     raised: u16,
+    /// Its messages waited when the host started, and that time is not yet in `carried`.
+    inherited: bool,
+    /// How long they had waited by then, milliseconds; known once the queue is seen to be stuck.
+    carried: Millis,
     /// When a message was last got, or the queue last held none that counts, as [`Now::ran`]; zero
     /// before the first look.
     got: Millis,
@@ -179,6 +185,8 @@ pub struct Seen<'a> {
     pub oldest: Option<Timestamp>,
     /// A put was refused for want of room since the last look.
     pub refused: bool,
+    /// Why the process table could not serve a start now, whether or not one was tried.
+    pub unserved: Option<&'a HoldReason>,
 }
 
 impl Watch {
@@ -189,6 +197,7 @@ impl Watch {
         self.removals = removals;
         if taken || counts.counted(0) <= 0 {
             self.got = ran;
+            (self.inherited, self.carried) = (false, 0);
         }
     }
 
@@ -216,20 +225,30 @@ impl Watch {
         all.filter(|alarm| raised & alarm.bit() != 0).collect()
     }
 
-    /// Notes that an alarm of another rule is raised or not; true when that is news.
-    pub fn set(&mut self, alarm: Alarm, raised: bool) -> bool {
+    /// Notes that an alarm is raised, with what is, or is not. Also for those of other rules.
+    pub fn turn(&mut self, alarm: Alarm, raised: Option<String>) -> Option<Change> {
         let was = self.raised & alarm.bit() != 0;
-        if raised {
-            self.raised |= alarm.bit();
-        } else {
-            self.raised &= !alarm.bit();
+        if was != raised.is_some() {
+            self.raised ^= alarm.bit();
         }
-        was != raised
+        let news = match (raised, was) {
+            (Some(text), false) => News::Raised(text),
+            (Some(text), true) => News::Stands(text),
+            (None, true) => News::Cleared,
+            (None, false) => return None,
+        };
+        Some(Change { alarm, news })
     }
 
     /// True when [`Seen::oldest`] matters. A healthy queue's is never looked for.
     #[must_use]
-    pub fn wants_oldest(&self, facts: &Facts<'_>, now: Now) -> bool {
+    pub fn wants_oldest(&self, seen: &Seen<'_>, now: Now) -> bool {
+        ((self.got == 0 || self.inherited) && is_stuck(seen, now.time))
+            || self.is_overdue(&seen.facts, now)
+    }
+
+    /// Whether nothing serves the queue, and nothing was got for longer than `alarm-oldest`.
+    fn is_overdue(&self, facts: &Facts<'_>, now: Now) -> bool {
         let Some(limit) = facts.attributes.alarm_oldest else {
             return false;
         };
@@ -238,35 +257,43 @@ impl Watch {
 
     /// How long no message was got.
     fn idle(&self, now: Now) -> Millis {
-        now.ran.saturating_sub(self.got)
+        now.ran
+            .saturating_sub(self.got)
+            .saturating_add(self.carried)
     }
 
-    /// The rule. Costs the same whatever the queue holds; answers with nothing when nothing is new.
+    /// The rule. Costs the same whatever the queue holds; answers with nothing while all is well.
     pub fn judge(&mut self, seen: &Seen<'_>, now: Now) -> Vec<Change> {
         // A queue that is full when the host starts was so before: who puts there is refused.
         let mut refused = seen.refused;
         if self.got == 0 {
             self.got = now.ran;
+            self.inherited = true;
             let depth = unsigned(seen.facts.counts.depth());
             refused |= depth >= seen.facts.attributes.max_depth;
+        }
+        // A queue that can be served is given its time after a start; one that cannot counts on.
+        if let Some(put) = seen.oldest
+            && self.inherited
+            && is_stuck(seen, now.time)
+        {
+            self.carried = now.time.since(put).saturating_sub(self.idle(now));
+            self.inherited = false;
         }
         let was_high = self.raised & Alarm::DepthHigh.bit() != 0;
         let was_full = self.raised & Alarm::QueueFull.bit() != 0;
         let now_raised = [
             (Alarm::OldestWaiting, self.oldest_waiting(seen, now)),
-            (Alarm::ServiceInterval, self.unserved(seen, now)),
+            (Alarm::ServiceInterval, self.none_got(seen, now)),
             (Alarm::DepthHigh, depth_high(seen, was_high)),
             (Alarm::QueueFull, queue_full(seen, refused, was_full)),
-            (Alarm::HeldByError, held_by_error(seen, now.time)),
+            (Alarm::HeldByError, self.held_by_error(seen, now)),
             (Alarm::ParkedMessage, parked(seen)),
             (Alarm::DeadLetter, dead_letter(seen)),
         ];
         let mut changes = Vec::new();
         for (alarm, raised) in now_raised {
-            if self.set(alarm, raised.is_some()) {
-                let news = raised.map_or(News::Cleared, News::Raised);
-                changes.push(Change { alarm, news });
-            }
+            changes.extend(self.turn(alarm, raised));
         }
         let is_high = self.raised & Alarm::DepthHigh.bit() != 0;
         if was_high && !is_high {
@@ -280,7 +307,7 @@ impl Watch {
 
     fn oldest_waiting(&self, seen: &Seen<'_>, now: Now) -> Option<String> {
         let limit = seen.facts.attributes.alarm_oldest?;
-        if !self.wants_oldest(&seen.facts, now) {
+        if !self.is_overdue(&seen.facts, now) {
             return None;
         }
         let put = seen.oldest?;
@@ -301,7 +328,29 @@ impl Watch {
         })
     }
 
-    fn unserved(&self, seen: &Seen<'_>, now: Now) -> Option<String> {
+    fn held_by_error(&self, seen: &Seen<'_>, now: Now) -> Option<String> {
+        let held = seen.facts.held.filter(|held| is_error(&held.reason));
+        let reason = if self.raised & Alarm::HeldByError.bit() != 0 {
+            // Any change has the start tried afresh; that alone is no cure.
+            held.map(|held| &held.reason).or(seen.unserved)?
+        } else {
+            let held = held?;
+            let lasted = now.time.since(held.since).saturating_add(self.carried);
+            // Of a hold that began later than now, nobody knows for how long.
+            (held.since > now.time || lasted >= ERROR_GRACE).then_some(&held.reason)?
+        };
+        let counted = seen.facts.counted();
+        (counted > 0).then(|| {
+            format!(
+                "queue \"{}\": {} and no task can be started: {reason} [{}]",
+                seen.queue,
+                waiting(counted),
+                reason.as_str()
+            )
+        })
+    }
+
+    fn none_got(&self, seen: &Seen<'_>, now: Now) -> Option<String> {
         let interval = seen.facts.attributes.service_interval;
         let counted = seen.facts.counted();
         let idle = self.idle(now);
@@ -397,27 +446,26 @@ fn queue_full(seen: &Seen<'_>, refused: bool, was: bool) -> Option<String> {
     })
 }
 
-fn held_by_error(seen: &Seen<'_>, now: Timestamp) -> Option<String> {
-    let held = seen.facts.held?;
-    let is_error = matches!(
-        held.reason,
+/// Whether a reason to hold a start does not go away by itself.
+fn is_error(reason: &HoldReason) -> bool {
+    matches!(
+        reason,
         HoldReason::NoProcess(_)
             | HoldReason::ComponentMissing(_)
             | HoldReason::ComponentQuarantined(_)
             | HoldReason::StartFailed(_)
-    );
-    let counted = seen.facts.counted();
-    // Where the clock was set back since, nobody knows for how long.
-    let long = held.since > now || now.since(held.since) >= ERROR_GRACE;
-    (is_error && long && counted > 0).then(|| {
-        format!(
-            "queue \"{}\": {} and no task can be started: {} [{}]",
-            seen.queue,
-            waiting(counted),
-            held.reason,
-            held.reason.as_str()
-        )
-    })
+    )
+}
+
+/// Whether messages wait for a task that will not start until a person acts.
+fn is_stuck(seen: &Seen<'_>, now: Timestamp) -> bool {
+    let facts = &seen.facts;
+    let is_off = facts.control != Control::On && !facts.start_owed;
+    let is_stopped = is_off || facts.paused.is_some() || !facts.attributes.get;
+    let fails = facts
+        .held
+        .is_some_and(|held| matches!(held.reason, HoldReason::StartFailed(_)));
+    (is_stopped || fails || seen.unserved.is_some_and(is_error)) && nothing_serves(facts, now)
 }
 
 fn parked(seen: &Seen<'_>) -> Option<String> {

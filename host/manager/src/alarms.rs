@@ -1,15 +1,16 @@
 //! Alarms on the loop: who is asked when, the list of those that are raised, and who is told.
 //!
 //! What an alarm is, core says ([`oncue_core::alarm`]). A queue is asked when its counts change in
-//! a way that may matter, and by the sweep; nothing is kept over a restart, since every alarm is
-//! computed from what is there. Each is told of once: as an event, in the log, in the counts.
+//! a way that may matter, and by the sweep. Every alarm is computed from what is there; only when
+//! it was raised is kept over a restart. Each is told of once: as an event, in the log, in the
+//! counts.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use oncue_core::alarm::{Alarm, Change, News, Now, Seen};
 use oncue_core::names::{PluginName, QueueName};
-use oncue_core::time::Timestamp;
+use oncue_core::time::{Millis, Timestamp};
 
 use crate::main_loop::Manager;
 use crate::reload::PluginState;
@@ -17,6 +18,12 @@ use crate::status::{AlarmView, AlarmsView, HostEvent};
 
 /// Raised alarms that are listed; those beyond are only counted.
 pub const MAX_LISTED: usize = 10_000;
+
+/// Raised alarms whose time is kept over a restart.
+const MAX_STORED: usize = 1_000;
+
+/// An alarm of the last run that is not raised so long after the start is over, milliseconds.
+const RAISED_AGAIN_WITHIN: Millis = 60_000;
 
 /// How many alarms there are, readable without asking the loop.
 #[derive(Debug, Default)]
@@ -108,12 +115,40 @@ struct Listed {
 #[derive(Debug, Default)]
 pub(crate) struct Alarms {
     listed: BTreeMap<(Subject, Alarm), Listed>,
+    /// Those of the last run that this one has not raised yet.
+    before: RaisedTimes,
+}
+
+/// When alarms were raised, by [`stored_name`]. Durable.
+pub(crate) type RaisedTimes = BTreeMap<String, Timestamp>;
+
+fn stored_name((subject, alarm): &(Subject, Alarm)) -> String {
+    format!("{}/{}", alarm.as_str(), subject.name())
+}
+
+impl Alarms {
+    /// None is raised yet; one of `before` that is raised soon has stood since then.
+    pub(crate) fn after(before: RaisedTimes) -> Self {
+        Self {
+            listed: BTreeMap::new(),
+            before,
+        }
+    }
+
+    /// What the next start is to know.
+    pub(crate) fn raised_times(&self) -> RaisedTimes {
+        let listed = self
+            .listed
+            .iter()
+            .map(|(key, listed)| (stored_name(key), listed.since));
+        listed.chain(self.before.clone()).take(MAX_STORED).collect()
+    }
 }
 
 impl Manager {
     /// Asks the alarms of a queue: after a change that may matter, and in the sweep.
     pub(crate) fn judge(&mut self, queue: &QueueName, now: Timestamp) {
-        let Some(entry) = self.queues.get_mut(queue) else {
+        let Some(entry) = self.queues.get(queue) else {
             return;
         };
         let both = Now {
@@ -121,19 +156,27 @@ impl Manager {
             ran: self.ran,
         };
         let mut watch = entry.watch;
-        let facts = entry.facts(&self.host, &self.processes);
-        let wants = watch.wants_oldest(&facts, both);
-        let priority = entry.attributes.trigger_priority;
-        let oldest = wants.then(|| self.shared.store.oldest(queue, priority));
+        // Until the plugins are read, what is missing may be there.
+        let is_known = entry.counted() > 0 && !self.plugins_awaited;
+        let unserved = is_known.then(|| self.unserved(entry)).flatten();
         let cell = self.shared.cell(queue);
-        let seen = Seen {
+        let mut seen = Seen {
             queue,
-            facts,
-            oldest: oldest.flatten(),
+            facts: entry.facts(&self.host, &self.processes),
+            oldest: None,
             refused: cell.is_some_and(|cell| cell.take_refused()),
+            unserved: unserved.as_ref(),
         };
+        if watch.wants_oldest(&seen, both) {
+            seen.oldest = self
+                .shared
+                .store
+                .oldest(queue, entry.attributes.trigger_priority);
+        }
         let changes = watch.judge(&seen, both);
-        entry.watch = watch;
+        if let Some(entry) = self.queues.get_mut(queue) {
+            entry.watch = watch;
+        }
         for change in changes {
             self.alarm_changed(Subject::Queue(queue.clone()), change, now);
         }
@@ -150,9 +193,8 @@ impl Manager {
         let Some(entry) = self.queues.get_mut(queue) else {
             return;
         };
-        if entry.watch.set(alarm, raised.is_some()) {
-            let news = raised.map_or(News::Cleared, News::Raised);
-            self.alarm_changed(Subject::Queue(queue.clone()), Change { alarm, news }, now);
+        if let Some(change) = entry.watch.turn(alarm, raised) {
+            self.alarm_changed(Subject::Queue(queue.clone()), change, now);
         }
     }
 
@@ -161,6 +203,14 @@ impl Manager {
         for alarm in raised {
             let news = News::Cleared;
             self.alarm_changed(Subject::Queue(queue.clone()), Change { alarm, news }, now);
+        }
+    }
+
+    /// Forgets the alarms of the last run that have not come back in time.
+    pub(crate) fn forget_past_alarms(&mut self, now: Timestamp) {
+        if !self.alarms.before.is_empty() && now.since(self.started) >= RAISED_AGAIN_WITHIN {
+            self.alarms.before.clear();
+            self.checkpoint.is_stale = true;
         }
     }
 
@@ -200,13 +250,9 @@ impl Manager {
         now: Timestamp,
     ) {
         let key = (subject, alarm);
-        let was = self.alarms.listed.get_mut(&key);
+        let was = self.alarms.listed.get(&key);
         let news = match (raised, was) {
-            (Some(detail), Some(listed)) => {
-                // Told once; who asks hears what is now.
-                listed.detail = detail;
-                return;
-            }
+            (Some(detail), Some(_)) => News::Stands(detail),
             (Some(detail), None) => News::Raised(detail),
             (None, Some(_)) => News::Cleared,
             (None, None) => return,
@@ -219,17 +265,25 @@ impl Manager {
         let counts = &self.shared.alarm_counts;
         let key = (subject, alarm);
         let (since, detail, cleared) = match news {
+            News::Stands(detail) => {
+                // Told once; who asks hears what is now.
+                if let Some(listed) = self.alarms.listed.get_mut(&key) {
+                    listed.detail = detail;
+                }
+                return;
+            }
             News::Raised(detail) => {
                 counts.raise(alarm);
+                let since = self.alarms.before.remove(&stored_name(&key)).unwrap_or(now);
                 let is_queue = matches!(key.0, Subject::Queue(_));
                 if !is_queue || self.alarms.listed.len() < MAX_LISTED {
                     let listed = Listed {
-                        since: now,
+                        since,
                         detail: detail.clone(),
                     };
                     self.alarms.listed.insert(key.clone(), listed);
                 }
-                (now, detail, false)
+                (since, detail, false)
             }
             News::Told(detail) => {
                 counts.tell(alarm);
@@ -245,6 +299,7 @@ impl Manager {
                 (since, detail, true)
             }
         };
+        self.checkpoint.is_stale = true;
         log(alarm, &key.0, &detail, cleared);
         let (queue, plugin) = parts(&key.0);
         self.shared.tell(|| HostEvent::Alarm {

@@ -8,6 +8,7 @@ use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_store::Recovered;
 use serde::{Deserialize, Serialize};
 
+use crate::alarms::RaisedTimes;
 use crate::main_loop::Manager;
 use crate::rows::row;
 use crate::time::TimeNote;
@@ -26,6 +27,7 @@ const IDLE_LOOK: Millis = 5_000;
 #[serde(default)]
 pub(crate) struct Checkpoint {
     pub(crate) time: TimeNote,
+    pub(crate) alarms: RaisedTimes,
 }
 
 impl Checkpoint {
@@ -57,6 +59,7 @@ impl Manager {
         };
         let checkpoint = Checkpoint {
             time: self.shared.time.note(self.shared.clock.as_ref()),
+            alarms: self.alarms.raised_times(),
         };
         row(RecordKind::Host, ROW, &checkpoint)
     }

@@ -166,6 +166,7 @@ impl Manager {
             self.retain_records(now);
             self.judge_clock(now);
             self.judge_schedules(now);
+            self.forget_past_alarms(now);
             self.checkpoint_if_due(now);
         }
         while let Some(queue) = self.ready.next() {

@@ -48,7 +48,7 @@ impl Manager {
         if changed {
             self.stop_tasks(|running| running.process == process);
         }
-        self.after_plugin_change();
+        self.refresh_components();
         Ok(())
     }
 
@@ -79,27 +79,15 @@ impl Manager {
             };
             self.write_rows(vec![record]).map_err(refused)?;
             self.processes.remove(process);
+            self.cure_bound(process);
         } else {
             self.redefine_process(process, left).map_err(refused)?;
         }
         self.stop_tasks(|running| running.process == *process);
         self.tell_plugin(update, now);
         self.judge_plugin(&update.name, now);
-        self.after_plugin_change();
-        Ok(())
-    }
-
-    /// Components may have come, gone or changed: every queue that a process binds is asked.
-    fn after_plugin_change(&mut self) {
         self.refresh_components();
-        for entry in self.queues.iter_mut() {
-            if entry.attributes.process.is_some() {
-                entry.gate.cure();
-                if !entry.is_idle() {
-                    self.ready.push(&entry.name);
-                }
-            }
-        }
+        Ok(())
     }
 
     fn tell_plugin(&self, update: &PluginUpdate, now: Timestamp) {
@@ -134,7 +122,7 @@ impl Manager {
     /// there.
     pub(crate) fn plugins_read(&mut self) {
         if std::mem::take(&mut self.plugins_awaited) {
-            self.after_plugin_change();
+            self.refresh_components();
         }
     }
 

@@ -154,7 +154,7 @@ impl Manager {
             pending: Vec::new(),
             next_task: TaskId(1),
             sweep: Sweep::new(config.sweep_period, now),
-            alarms: crate::alarms::Alarms::default(),
+            alarms: crate::alarms::Alarms::after(checkpoint.alarms),
             schedules: crate::schedules::Schedules::default(),
             checkpoint: CheckpointDue::default(),
             retention: config.retention,

@@ -388,7 +388,7 @@ pub struct AlarmView {
     pub plugin: Option<String>,
     /// When it was raised.
     pub since: Timestamp,
-    /// What was then, in a sentence.
+    /// What is now, in a sentence.
     pub detail: String,
     /// What to do.
     pub cure: String,
@@ -492,7 +492,7 @@ pub enum HostEvent {
         plugin: Option<String>,
         /// When it was raised.
         since: Timestamp,
-        /// What was then, in a sentence.
+        /// What was last seen, in a sentence.
         detail: String,
         /// It is over.
         cleared: bool,

@@ -23,7 +23,7 @@ impl Manager {
     }
 
     /// Whether a hold may be over once the plugins are read and compiled.
-    pub(crate) fn may_pass(&self, reason: &HoldReason) -> bool {
+    fn may_pass(&self, reason: &HoldReason) -> bool {
         self.plugins_awaited || matches!(reason, HoldReason::ComponentCompiling(_))
     }
 

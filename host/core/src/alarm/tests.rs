@@ -42,22 +42,24 @@ impl Case {
             facts: self.scene.facts(),
             oldest: self.oldest,
             refused: std::mem::take(&mut self.refused),
+            unserved: None,
         };
         let now = Now {
             time: Timestamp(later(millis).0.saturating_add_signed(self.set)),
             ran: ran(millis),
         };
         let changes = self.watch.judge(&seen, now);
-        let named = changes.into_iter().map(|change| {
+        let named = changes.into_iter().filter_map(|change| {
             let name = change.alarm.as_str();
-            match change.news {
+            Some(match change.news {
+                News::Stands(_) => return None,
                 News::Raised(text) => {
                     assert!(text.starts_with("queue \""), "{text}");
                     name.to_owned()
                 }
                 News::Cleared => format!("-{name}"),
                 News::Told(_) => format!(".{name}"),
-            }
+            })
         });
         named.collect()
     }

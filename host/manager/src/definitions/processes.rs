@@ -1,5 +1,6 @@
 //! Process definitions are made, altered and deleted, and the queues bound to them hear of it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use oncue_core::admission::Demand;
@@ -129,8 +130,12 @@ impl Manager {
 
     /// Something about a process changed: its queues are asked as if it had never held them.
     pub(crate) fn cure_bound(&mut self, process: &ProcessName) {
+        self.cure_queues_of(|bound| bound == process);
+    }
+
+    fn cure_queues_of(&mut self, is_meant: impl Fn(&ProcessName) -> bool) {
         for entry in self.queues.iter_mut() {
-            if entry.attributes.process.as_ref() == Some(process) {
+            if entry.attributes.process.as_ref().is_some_and(&is_meant) {
                 entry.gate.cure();
                 if !entry.is_idle() {
                     self.ready.push(&entry.name);
@@ -139,13 +144,15 @@ impl Manager {
         }
     }
 
-    /// Looks up every process definition's component anew.
+    /// Looks up every process definition's component anew. The queues of those that changed are
+    /// asked afresh; all others keep their holds, back-offs and alarms.
     pub(crate) fn refresh_components(&mut self) {
         let names: Vec<ProcessName> = self
             .processes
             .iter()
             .map(|(name, _)| name.clone())
             .collect();
+        let mut changed = BTreeSet::new();
         for name in names {
             let Some(entry) = self.processes.get(&name) else {
                 continue;
@@ -156,9 +163,13 @@ impl Manager {
                 None if self.plugins_awaited => ComponentState::Compiling,
                 None => ComponentState::Missing,
             };
-            if let Some(entry) = self.processes.get_mut(&name) {
+            if let Some(entry) = self.processes.get_mut(&name)
+                && entry.component != component
+            {
                 entry.component = component;
+                changed.insert(name);
             }
         }
+        self.cure_queues_of(|process| changed.contains(process));
     }
 }

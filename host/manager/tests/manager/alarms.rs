@@ -378,3 +378,51 @@ fn a_clock_that_is_set_rings_for_nothing_else_and_stops_no_alarm() {
         assert_eq!(told(&mut events), ["service-interval"], "{forward}");
     }
 }
+
+#[test]
+fn a_held_start_rings_once_while_plugins_come_and_its_queue_is_altered() {
+    let mut rig = Rig::new();
+    let mut events = rig.handle.events();
+    rig.define("q", &[("process", "absent")]);
+    rig.put("q", "m");
+    for second in 0..30 {
+        rig.plugin(&format!("other-{second}"), &[], &[]);
+        rig.advance(1_000);
+    }
+    assert_eq!(told(&mut events), ["held-by-error"]);
+    alter(&mut rig, &[("max-tasks", "2")]);
+    wait(&mut rig, 1);
+    assert_eq!(told(&mut events), [""; 0]);
+}
+
+#[test]
+fn the_wait_of_a_stuck_queue_counts_on_over_restarts_and_its_alarms_keep_their_time() {
+    let causes: [(Pairs<'_>, &str); 3] = [
+        (&[("trigger-control", "off")], "oldest-waiting"),
+        (&[("service-interval", "5m")], "service-interval"),
+        (&[("process", "absent")], "held-by-error"),
+    ];
+    for (attributes, alarm) in causes {
+        let mut rig = Rig::new();
+        rig.define("q", attributes);
+        rig.put("q", "m");
+        wait(&mut rig, 4);
+        let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+        wait(&mut rig, 3);
+        let since = rig.alarm(alarm).expect(alarm).since;
+        let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+        rig.advance(1_000);
+        assert_eq!(rig.alarm(alarm).expect(alarm).since, since);
+    }
+}
+
+#[test]
+fn an_alarm_says_the_numbers_of_now() {
+    let mut rig = Rig::new();
+    rig.define("q", &[]);
+    rig.put("q", "m");
+    wait(&mut rig, 1);
+    rig.put_all(vec![plain("q", "m"), plain("q", "m")]).unwrap();
+    let detail = rig.alarm("held-by-error").unwrap().detail;
+    assert!(detail.contains("3 messages wait"), "{detail}");
+}

@@ -337,7 +337,7 @@ pub(crate) struct AlarmSchema {
     plugin: Option<String>,
     /// When it was raised.
     since: u64,
-    /// What was then, in a sentence.
+    /// What is now, in a sentence.
     detail: String,
     /// What to do.
     cure: String,
