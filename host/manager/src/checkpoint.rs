@@ -3,13 +3,18 @@
 //! Written at the start, at a step of the clock, at the end, and once a minute while something
 //! happens. An idle host writes none.
 
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_store::Recovered;
 use serde::{Deserialize, Serialize};
 
 use crate::alarms::RaisedTimes;
+use crate::error::ApiError;
 use crate::main_loop::Manager;
+use crate::recovery;
 use crate::rows::row;
 use crate::time::TimeNote;
 
@@ -31,12 +36,23 @@ pub(crate) struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// The last run's; an empty one where the store has none.
-    pub(crate) fn of(recovered: &Recovered) -> Result<Self, crate::ApiError> {
-        let bytes = crate::recovery::find(recovered, RecordKind::Host, ROW);
-        let read = bytes.map(|bytes| crate::recovery::read(RecordKind::Host, ROW, bytes));
-        Ok(read.transpose()?.unwrap_or_default())
+    /// The last run's. Where that left none, the in-hand file, not yet opened, says how late it
+    /// was at least: a start without a clock must not leave stored dues decades ahead for good.
+    pub(crate) fn of(recovered: &Recovered, in_hand: Option<&Path>) -> Result<Self, ApiError> {
+        match recovery::find(recovered, RecordKind::Host, ROW) {
+            Some(bytes) => recovery::read(RecordKind::Host, ROW, bytes),
+            None => Ok(Self {
+                time: TimeNote::not_before(in_hand.and_then(modified).unwrap_or_default()),
+                ..Self::default()
+            }),
+        }
     }
+}
+
+fn modified(file: &Path) -> Option<Timestamp> {
+    let time = file.metadata().ok()?.modified().ok()?;
+    let millis = time.duration_since(UNIX_EPOCH).ok()?.as_millis();
+    u64::try_from(millis).ok().map(Timestamp)
 }
 
 /// When the next one is written.

@@ -120,6 +120,7 @@ impl Manager {
         task_host: Arc<dyn TaskHost>,
     ) -> Result<(Self, Handle, mpsc::Receiver<PluginCommand>), ApiError> {
         let recovered = store.take_recovered();
+        let checkpoint = Checkpoint::of(&recovered, config.in_hand.as_deref())?;
         let (in_hand, suspects) = open_in_hand(config.in_hand.as_deref())?;
         let shared = Shared::new(
             store,
@@ -130,7 +131,6 @@ impl Manager {
             (config.traces.map(Tracer::new), config.probe),
             (task_host.workers(), task_host.begins_in()),
         );
-        let checkpoint = Checkpoint::of(&recovered)?;
         shared.time.resume(checkpoint.time, shared.clock.as_ref());
         let now = shared.now();
         let (plugins, plugin_commands) = mpsc::channel(PLUGIN_COMMANDS);

@@ -54,6 +54,14 @@ pub(crate) struct TimeNote {
 }
 
 impl TimeNote {
+    /// The note of a host of which only this is known.
+    pub(crate) fn not_before(steady: Timestamp) -> Self {
+        Self {
+            steady,
+            ..Self::default()
+        }
+    }
+
     /// Steady time at a later reading, if that is of the same boot.
     fn steady_by_uptime(&self, reading: &Reading) -> Option<Timestamp> {
         let passed = reading.uptime.as_ref()?.since(self.uptime.as_ref()?)?;

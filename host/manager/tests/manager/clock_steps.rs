@@ -145,6 +145,19 @@ fn lengths_hold_over_a_boot_without_a_clock_and_its_correction() {
 }
 
 #[test]
+fn a_directory_without_a_note_of_the_time_goes_on_from_its_last_use() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let used = std::time::UNIX_EPOCH + std::time::Duration::from_millis(YEAR);
+    file.as_file().set_modified(used).unwrap();
+    let mut rig = Rig::with(ManagerConfig {
+        in_hand: Some(file.path().to_owned()),
+        ..ManagerConfig::default()
+    });
+    assert_eq!(rig.manager.now(), Timestamp(YEAR));
+    assert!(rig.alarm("clock-stepped").is_some());
+}
+
+#[test]
 fn time_in_which_the_machine_is_suspended_counts_and_is_no_step() {
     check_lengths(|mut rig| {
         rig.clock.suspend(10_000);
