@@ -208,9 +208,8 @@ impl Manager {
 
     /// Forgets the alarms of the last run that have not come back in time.
     pub(crate) fn forget_past_alarms(&mut self, now: Timestamp) {
-        if !self.alarms.before.is_empty() && now.since(self.started) >= RAISED_AGAIN_WITHIN {
+        if now.since(self.started) >= RAISED_AGAIN_WITHIN {
             self.alarms.before.clear();
-            self.checkpoint.is_stale = true;
         }
     }
 
@@ -299,7 +298,6 @@ impl Manager {
                 (since, detail, true)
             }
         };
-        self.checkpoint.is_stale = true;
         log(alarm, &key.0, &detail, cleared);
         let (queue, plugin) = parts(&key.0);
         self.shared.tell(|| HostEvent::Alarm {

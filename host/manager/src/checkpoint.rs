@@ -1,7 +1,7 @@
 //! What the loop notes now and then for its next start, beside definitions.
 //!
-//! Written at the start, at a step of the clock, at the end, and once a minute while something
-//! happens. An idle host writes none.
+//! Written at the start, at a step of the clock, at the end, and once a minute: by so much at most
+//! a wait is longer after a power cut and a boot without a clock.
 
 use std::path::Path;
 use std::time::UNIX_EPOCH;
@@ -21,11 +21,8 @@ use crate::time::TimeNote;
 /// Name of its row.
 const ROW: &str = "checkpoint";
 
-/// Time between two of a busy host, milliseconds.
+/// Time between two, milliseconds.
 const PERIOD: Millis = 60_000;
-
-/// How often an idle host looks whether it still is, milliseconds.
-const IDLE_LOOK: Millis = 5_000;
 
 /// The durable form.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -55,24 +52,10 @@ fn modified(file: &Path) -> Option<Timestamp> {
     u64::try_from(millis).ok().map(Timestamp)
 }
 
-/// When the next one is written.
-#[derive(Debug, Default)]
-pub(crate) struct CheckpointDue {
-    not_before: Timestamp,
-    /// The store's commits with the last one; more mean that something has happened since.
-    commits: u64,
-    /// It has news, whatever the store did.
-    pub(crate) is_stale: bool,
-}
-
 impl Manager {
     /// The row as of now, which the caller commits.
     pub(crate) fn checkpoint_row(&mut self, now: Timestamp) -> RecordChange {
-        self.checkpoint = CheckpointDue {
-            not_before: now.after(PERIOD),
-            commits: self.shared.store.status().commits + 1,
-            is_stale: self.host.store_stopped,
-        };
+        self.next_checkpoint = now.after(PERIOD);
         let checkpoint = Checkpoint {
             time: self.shared.time.note(self.shared.clock.as_ref()),
             alarms: self.alarms.raised_times(),
@@ -94,16 +77,10 @@ impl Manager {
         }
     }
 
-    /// Submits one when the period is over and something has happened in it.
+    /// Submits one when the period is over.
     pub(crate) fn checkpoint_if_due(&mut self, now: Timestamp) {
-        if now < self.checkpoint.not_before {
-            return;
-        }
-        if self.checkpoint.is_stale || self.shared.store.status().commits != self.checkpoint.commits
-        {
+        if now >= self.next_checkpoint {
             self.checkpoint_with(Vec::new(), now);
-        } else {
-            self.checkpoint.not_before = now.after(IDLE_LOOK);
         }
     }
 }

@@ -20,7 +20,6 @@ use oncue_core::trigger::process::HostState;
 use oncue_core::trigger::{TaskId, Trace};
 
 use crate::alarms::Alarms;
-use crate::checkpoint::CheckpointDue;
 use crate::command::Answer;
 use crate::commits::Pending;
 use crate::definitions::Definition;
@@ -99,7 +98,7 @@ pub struct Manager {
     pub(crate) sweep: Sweep,
     pub(crate) alarms: Alarms,
     pub(crate) schedules: Schedules,
-    pub(crate) checkpoint: CheckpointDue,
+    pub(crate) next_checkpoint: Timestamp,
     pub(crate) retention: Retention,
     /// When old task records are looked for.
     pub(crate) records_looked: Timestamp,

@@ -23,7 +23,7 @@ use oncue_core::trigger::process::HostState;
 use oncue_store::Store;
 use tokio::sync::mpsc;
 
-use crate::checkpoint::{Checkpoint, CheckpointDue};
+use crate::checkpoint::Checkpoint;
 use crate::clock::Clock;
 use crate::error::ApiError;
 use crate::handle::Handle;
@@ -156,7 +156,7 @@ impl Manager {
             sweep: Sweep::new(config.sweep_period, now),
             alarms: crate::alarms::Alarms::after(checkpoint.alarms),
             schedules: crate::schedules::Schedules::default(),
-            checkpoint: CheckpointDue::default(),
+            next_checkpoint: now,
             retention: config.retention,
             records_looked: now,
             gathered: Vec::new(),

@@ -251,15 +251,6 @@ fn a_step_is_an_alarm_for_an_hour_and_a_leap_second_is_none() {
     assert!(rig.alarm("clock-stepped").is_none());
 }
 
-#[test]
-fn an_idle_host_does_not_write_down_the_time() {
-    let mut rig = at_midnight();
-    rig.advance(HOUR);
-    let commits = rig.memory_commits();
-    rig.advance(HOUR);
-    assert_eq!(rig.memory_commits(), commits);
-}
-
 fn scheduled(cron: &str) -> Rig {
     let mut rig = at_midnight();
     rig.define("q", &[("schedule", cron)]);
