@@ -144,8 +144,8 @@ pub trait Store: Send + Sync + 'static {
         id: MessageId,
     ) -> Result<Option<Message>, StoreError>;
 
-    /// Looks at committed messages in the order they would be taken, ready ones first, then the
-    /// others by state.
+    /// Looks at committed messages by priority and arrival, whatever their groups: ready ones
+    /// first, then the others by state.
     ///
     /// # Errors
     /// [`StoreError::UnknownQueue`], [`StoreError::BadCursor`], or a failed read.

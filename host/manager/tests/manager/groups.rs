@@ -1,10 +1,11 @@
 //! Groups and priorities across tasks.
 
 use oncue_core::outcome::CallEnd;
+use oncue_manager::ManagerConfig;
 use oncue_manager::tasks::port::{Got, PutOptions};
 
 use crate::rig::Rig;
-use crate::values::{Pairs, retry};
+use crate::values::{Pairs, on_disk, retry};
 
 fn member(group: &str, priority: u8) -> PutOptions {
     PutOptions {
@@ -87,4 +88,19 @@ fn a_task_takes_by_priority_and_then_arrival_or_by_arrival_alone() {
         }
         assert_eq!(rig.run_all(), order);
     }
+}
+
+#[test]
+fn a_group_on_disk_is_handled_by_arrival_although_a_browse_lists_it_by_priority() {
+    let (_home, store) = on_disk();
+    let Rig { memory, clock, .. } = Rig::new();
+    let mut rig = Rig::over(ManagerConfig::default(), store, memory, clock);
+    rig.plugin("work", &[("batch", "2")], &[("in", &[])]);
+    let handle = rig.handle.clone();
+    for (body, priority) in [("first", 0), ("second", 9), ("third", 5)] {
+        let put = crate::values::request("in", body, member("g", priority));
+        rig.drive(handle.put(vec![put], None)).unwrap();
+    }
+    assert_eq!(rig.bodies("in"), ["second", "third", "first"]);
+    assert_eq!(rig.run_all(), ["first", "second", "third"]);
 }

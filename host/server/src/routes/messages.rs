@@ -191,7 +191,8 @@ fn put_code(faults: &[Fault]) -> Code {
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct PageJson {
-    /// The messages, in the order in which they would be got; those that wait come last.
+    /// The messages, by priority and then arrival; those that wait come last. Gets differ: they
+    /// take the members of a group, and all of a `fifo` queue, by arrival alone.
     messages: Vec<MessageJson>,
     /// Where the next page starts; absent at the end.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -55,7 +55,7 @@ typedef struct oncue_handler_types_metadata_t {
   // is in hand. The answer carries the question's correlation id, else its id.
   message_handler_option_string_t   reply_to;
   // The group the message belongs to. Members of one group are handled one after another, in
-  // the order they arrived, and never in two tasks at once.
+  // the order they arrived whatever their priorities, and never in two tasks at once.
   message_handler_option_string_t   group;
   // The position in the group that the putter gave. Information only: order is by arrival.
   message_handler_option_u32_t   group_sequence;
@@ -308,7 +308,7 @@ typedef struct {
   size_t len;
 } oncue_handler_queues_list_metadata_t;
 
-// A page of a queue, in the order the messages would be got.
+// A page of a queue, by priority and then arrival, whatever the groups and `delivery`.
 typedef struct oncue_handler_queues_page_t {
   // The messages of this page.
   oncue_handler_queues_list_metadata_t   messages;
