@@ -1,25 +1,44 @@
-//! Text as the value or the end of the name of an HTTP header: any text goes in and comes out as it
-//! was.
+//! Text as the value or the end of the name of an HTTP header, or as a part of a URL: any text goes
+//! in and comes out as it was.
 //!
 //! A header holds visible ASCII. Everything else, and `%` itself, is written as `%` and two
 //! hexadecimal digits of a byte of the UTF-8 form, as the HTTP binding of CloudEvents does. Which
 //! headers there are is not known here.
 
-use std::fmt::Write as _;
+use std::borrow::Cow;
+
+use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_decode, utf8_percent_encode};
+
+/// What is escaped in a header's value.
+const VALUE: &AsciiSet = &CONTROLS.add(b'%');
+
+/// All but letters, digits and the punctuation that is safe in URLs and header names alike.
+const PUNCTUATION: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+/// What is escaped in a path segment or a query value: all that RFC 3986 does not call unreserved.
+const URL_PART: &AsciiSet = &PUNCTUATION.remove(b'~');
+
+/// What is escaped in a header's name.
+const NAME: &AsciiSet = &{
+    let mut set = PUNCTUATION.add(b'A');
+    let mut capital = b'B';
+    while capital <= b'Z' {
+        set = set.add(capital);
+        capital += 1;
+    }
+    set
+};
 
 /// Writes a text as a header value: visible ASCII and inner spaces.
 #[must_use]
 pub fn encode(text: &str) -> String {
-    let last = text.len().saturating_sub(1);
-    let mut value = String::with_capacity(text.len());
-    for (index, byte) in text.bytes().enumerate() {
-        // A space at an end would be trimmed on the way.
-        let inner_space = byte == b' ' && index != 0 && index != last;
-        if inner_space || (byte.is_ascii_graphic() && byte != b'%') {
-            value.push(char::from(byte));
-        } else {
-            write_escape(&mut value, byte);
-        }
+    let mut value = escape(text, VALUE);
+    // A space at an end would be trimmed on the way.
+    if value.ends_with(' ') {
+        value.replace_range(value.len() - 1.., "%20");
+    }
+    if value.starts_with(' ') {
+        value.replace_range(..1, "%20");
     }
     value
 }
@@ -28,20 +47,26 @@ pub fn encode(text: &str) -> String {
 /// are escaped too.
 #[must_use]
 pub fn encode_name(text: &str) -> String {
-    let mut name = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'_' | b'.')
-        {
-            name.push(char::from(byte));
-        } else {
-            write_escape(&mut name, byte);
-        }
-    }
-    name
+    escape(text, NAME)
 }
 
-fn write_escape(text: &mut String, byte: u8) {
-    write!(text, "%{byte:02x}").expect("writing to a String cannot fail");
+/// Writes a text as one segment of a URL's path, or as a value of its query.
+#[must_use]
+pub fn encode_url_part(text: &str) -> String {
+    escape(text, URL_PART)
+}
+
+/// Escapes with lower-case digits, the only ones that a header's name can hold.
+fn escape(text: &str, set: &'static AsciiSet) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for part in utf8_percent_encode(text, set) {
+        if part.starts_with('%') {
+            escaped.extend(part.chars().map(|digit| digit.to_ascii_lowercase()));
+        } else {
+            escaped.push_str(part);
+        }
+    }
+    escaped
 }
 
 /// Reads a header value. A `%` that no two hexadecimal digits follow stands for itself.
@@ -49,31 +74,10 @@ fn write_escape(text: &mut String, byte: u8) {
 /// # Errors
 /// The fact and the cure, when the bytes are not UTF-8.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
-    let mut decoded = Vec::with_capacity(bytes.len());
-    let mut rest = bytes;
-    while let Some((first, after)) = rest.split_first() {
-        if *first == b'%'
-            && let Some((digits, after)) = after.split_at_checked(2)
-            && let Some(byte) = from_hex(digits)
-        {
-            decoded.push(byte);
-            rest = after;
-        } else {
-            decoded.push(*first);
-            rest = after;
-        }
-    }
-    String::from_utf8(decoded)
+    percent_decode(bytes)
+        .decode_utf8()
+        .map(Cow::into_owned)
         .map_err(|_bytes| "is not UTF-8; write other bytes as % and two digits".to_owned())
-}
-
-fn from_hex(digits: &[u8]) -> Option<u8> {
-    let mut value = 0_u8;
-    for digit in digits {
-        let digit = char::from(*digit).to_digit(16)?;
-        value = value << 4 | u8::try_from(digit).ok()?;
-    }
-    Some(value)
 }
 
 #[cfg(test)]
@@ -93,6 +97,7 @@ mod tests {
         check("", "");
         check("order 66", "order 66");
         check(" order ", "%20order%20");
+        check(" ", "%20");
         check("100%", "100%25");
         check("%41", "%2541");
         check("Größe\n", "Gr%c3%b6%c3%9fe%0a");

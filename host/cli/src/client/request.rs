@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use oncue_core::escape::{encode, encode_name, encode_url_part};
+use percent_encoding::percent_decode;
 use serde_json::Value;
 use ureq::http;
 
@@ -22,7 +24,7 @@ impl Request {
         let mut written = String::from("/v1");
         for step in path {
             written.push('/');
-            written.push_str(&encode(step, is_unreserved));
+            written.push_str(&encode_url_part(step));
         }
         Self {
             method,
@@ -80,7 +82,7 @@ impl Request {
 
     /// Adds a header; text that a header cannot hold is encoded.
     pub(crate) fn header(mut self, name: &str, value: &str) -> Self {
-        self.headers.push((name.to_owned(), encode_header(value)));
+        self.headers.push((name.to_owned(), encode(value)));
         self
     }
 
@@ -119,70 +121,20 @@ impl Request {
             url.push(if index == 0 { '?' } else { '&' });
             url.push_str(name);
             url.push('=');
-            url.push_str(&encode(value, is_unreserved));
+            url.push_str(&encode_url_part(value));
         }
         url
     }
 }
 
-fn is_unreserved(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~')
-}
-
-/// Percent-encodes all bytes but those that may stay.
-fn encode(text: &str, may_stay: fn(u8) -> bool) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if may_stay(byte) {
-            encoded.push(char::from(byte));
-        } else {
-            encoded.push_str(&format!("%{byte:02x}"));
-        }
-    }
-    encoded
-}
-
-/// A text as a header's value: visible ASCII and inner spaces stay, `%` and all else is encoded.
-fn encode_header(text: &str) -> String {
-    if text.starts_with(' ') || text.ends_with(' ') {
-        return encode(text, |byte| byte.is_ascii_graphic() && byte != b'%');
-    }
-    encode(text, |byte| {
-        byte == b' ' || (byte.is_ascii_graphic() && byte != b'%')
-    })
-}
-
 /// The header that carries a property. Header names know no capitals, so those are encoded.
 pub(crate) fn property_header(name: &str) -> String {
-    let plain = |byte: u8| {
-        byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'-' | b'.' | b'_')
-    };
-    format!("oncue-property-{}", encode(name, plain))
+    format!("oncue-property-{}", encode_name(name))
 }
 
 /// Reads what a header or a property's name encodes; what is no encoding stands for itself.
 pub(crate) fn decode_header(bytes: &[u8]) -> String {
-    let mut decoded = Vec::with_capacity(bytes.len());
-    let mut rest = bytes;
-    while let Some((first, after)) = rest.split_first() {
-        let digits = after
-            .get(..2)
-            .and_then(|digits| std::str::from_utf8(digits).ok());
-        let byte = digits
-            .filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
-            .and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        match byte {
-            Some(byte) if *first == b'%' => {
-                decoded.push(byte);
-                rest = &after[2..];
-            }
-            _ => {
-                decoded.push(*first);
-                rest = after;
-            }
-        }
-    }
-    String::from_utf8_lossy(&decoded).into_owned()
+    percent_decode(bytes).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]
@@ -199,7 +151,7 @@ mod tests {
             "http://h/v1/queues/a%2fb%3fc/messages?cursor=x%26y%20z"
         );
         for text in ["order 66", " edge ", "100%", "Größe\n", "%41"] {
-            let encoded = encode_header(text);
+            let encoded = encode(text);
             assert!(
                 encoded.bytes().all(|b| b.is_ascii_graphic() || b == b' '),
                 "{encoded}"

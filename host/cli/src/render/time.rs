@@ -1,36 +1,19 @@
 //! Points in time and durations as people read them.
 
+use chrono::DateTime;
+
 const MILLIS_PER_DAY: u64 = 86_400_000;
 
 /// A point in time in UTC: `2026-02-03 04:05:06.789Z`.
 pub(crate) fn format_timestamp(millis: u64) -> String {
-    let (year, month, day) = civil_date(millis / MILLIS_PER_DAY);
-    let rest = millis % MILLIS_PER_DAY;
-    let (hours, minutes) = (rest / 3_600_000, rest / 60_000 % 60);
-    let (seconds, millis) = (rest / 1_000 % 60, rest % 1_000);
-    format!("{year:04}-{month:02}-{day:02} {hours:02}:{minutes:02}:{seconds:02}.{millis:03}Z")
-}
-
-/// Year, month and day of a number of days since 1970-01-01, in the Gregorian calendar.
-///
-/// Counts in eras of 400 years that begin on a first of March, so that the leap day is the last
-/// day of a year.
-fn civil_date(days: u64) -> (u64, u64, u64) {
-    let days = days + 719_468;
-    let era = days / 146_097;
-    let day_of_era = days % 146_097;
-    let year_of_era =
-        (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 {
-        shifted_month + 3
-    } else {
-        shifted_month - 9
-    };
-    let year = era * 400 + year_of_era + u64::from(month <= 2);
-    (year, month, day)
+    match i64::try_from(millis)
+        .ok()
+        .and_then(DateTime::from_timestamp_millis)
+    {
+        Some(time) => time.format("%Y-%m-%d %H:%M:%S%.3fZ").to_string(),
+        // Past the end of the calendar, where sums of times saturate.
+        None => "never".to_owned(),
+    }
 }
 
 /// A duration to about two digits: `850ms`, `4.2s`, `3m 10s`, `5h 2m`, `12d 3h`.
@@ -85,6 +68,7 @@ mod tests {
     #[test]
     fn timestamps_are_written_in_utc() {
         let check = |millis: u64, wanted: &str| assert_eq!(format_timestamp(millis), wanted);
+        check(u64::MAX, "never");
         check(0, "1970-01-01 00:00:00.000Z");
         check(951_782_399_999, "2000-02-28 23:59:59.999Z");
         check(951_782_400_000, "2000-02-29 00:00:00.000Z");
