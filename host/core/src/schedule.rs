@@ -4,6 +4,9 @@
 //! When a clock is turned forward, a fixed time in the hour that is left out falls on its end; when
 //! it is turned back, a fixed time in the hour that comes twice falls on the first. Expressions
 //! that repeat within the hour or every hour go by elapsed time and run in both.
+//!
+//! Days follow Vixie cron: when day of month or day of week begins with `*`, a day must match both
+//! fields; otherwise either is enough.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -90,7 +93,9 @@ impl Schedule {
         match zone(last) {
             Ok(zone) if !before.is_empty() => Self::new(&before.join(" "), zone),
             // What cannot be a field must be meant as a zone.
-            Err(why) if last.contains('/') && last.contains(char::is_lowercase) => Err(why),
+            Err(why) if last.contains('/') && last.contains(char::is_lowercase) => {
+                Self::new(text, Tz::UTC).or(Err(why))
+            }
             Err(why) if fields.len() > MAX_FIELDS || (nickname && fields.len() > 1) => Err(why),
             _ => Self::new(text.trim(), Tz::UTC),
         }
@@ -134,8 +139,16 @@ pub fn zone(name: &str) -> Result<Tz, String> {
     })
 }
 
-fn parser(year: Year) -> CronParser {
+/// Which of the fields day of month and day of week a day has to match.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Days {
+    Both,
+    Either,
+}
+
+fn parser(year: Year, days: Days) -> CronParser {
     CronParser::builder()
+        .dom_and_dow(days == Days::Both)
         .seconds(Seconds::Optional)
         .year(year)
         .build()
@@ -152,13 +165,17 @@ const FIELDS: [(&str, &str); MAX_FIELDS] = [
 ];
 
 /// Words that stand for a whole expression.
-const NICKNAMES: &str = "@yearly, @monthly, @weekly, @daily or @hourly";
+const NICKNAMES: &str = "@yearly, @annually, @monthly, @weekly, @daily, @midnight or @hourly";
 
 /// Why an expression cannot be read: which of its fields, where it is one alone.
 fn fault(text: &str) -> String {
     const CURE: &str = "write minute, hour, day of month, month and day of week, such as \
                         0 6 * * MON-FRI, and a time zone behind them unless it is UTC";
     let fields: Vec<&str> = text.split_whitespace().collect();
+    if text.eq_ignore_ascii_case("@reboot") {
+        return "names no time of the calendar; have what starts the host put the message"
+            .to_owned();
+    }
     if text.starts_with('@') {
         return format!("is no cron expression (\"{text}\" is not known); use {NICKNAMES}");
     }
@@ -176,7 +193,9 @@ fn fault(text: &str) -> String {
             _ => "*",
         });
         let alone: Vec<&str> = alone.collect();
-        parser(Year::Disallowed).parse(&alone.join(" ")).is_err()
+        parser(Year::Disallowed, Days::Either)
+            .parse(&alone.join(" "))
+            .is_err()
     });
     match wrong.and_then(|(place, name)| Some((name, fields.get(place)?))) {
         Some(((name, range), field)) => format!(
@@ -188,8 +207,25 @@ fn fault(text: &str) -> String {
 }
 
 fn parse_cron(text: &str) -> Result<Cron, String> {
+    if text.eq_ignore_ascii_case("@midnight") {
+        return parse_with("@daily", Days::Either);
+    }
+    let fields: Vec<&str> = text.split_whitespace().collect();
+    match fields[..] {
+        [.., of_month, _, of_week] if of_month.starts_with('*') || of_week.starts_with('*') => {
+            // Where no day can match both, either counts: a store may hold such a schedule, and a
+            // stored definition that cannot be read keeps its host from starting.
+            parse_with(text, Days::Both).or_else(|_never| parse_with(text, Days::Either))
+        }
+        _ => parse_with(text, Days::Either),
+    }
+}
+
+fn parse_with(text: &str, days: Days) -> Result<Cron, String> {
     let refused = |_said| fault(text);
-    let cron = parser(Year::Disallowed).parse(text).map_err(refused)?;
+    let cron = parser(Year::Disallowed, days)
+        .parse(text)
+        .map_err(refused)?;
     let seconds = match text.split_whitespace().count() {
         // A nickname, such as @daily.
         1 => return Ok(cron),
@@ -197,7 +233,7 @@ fn parse_cron(text: &str) -> Result<Cron, String> {
         _ => "0 ",
     };
     // Within some years: the search for a day that never comes would be a long one.
-    let bounded = parser(Year::Required)
+    let bounded = parser(Year::Required, days)
         .parse(&format!("{seconds}{text} {YEARS}"))
         .map_err(refused)?;
     let start = DateTime::UNIX_EPOCH.with_timezone(&Tz::UTC);

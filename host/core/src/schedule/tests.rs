@@ -83,6 +83,34 @@ fn the_night_that_the_clock_is_turned_back() {
 }
 
 #[test]
+fn a_day_field_that_begins_with_a_star_narrows_the_other() {
+    let days = |schedule: &str, wanted: [&str; 2]| {
+        let [first, second] = wanted.map(|day| format!("2026-{day}T09:00:00+00:00"));
+        check(schedule, "2026-01-01T12:00:00Z", &[&first, &second]);
+    };
+    days("0 9 */2 * MON", ["01-05", "01-19"]);
+    days("0 0 9 */2 * MON", ["01-05", "01-19"]);
+    days("0 9 1-7 * */7", ["01-04", "02-01"]);
+    days("0 9 */2 * *", ["01-03", "01-05"]);
+    days("0 9 1-31/2 * MON", ["01-03", "01-05"]);
+    days("0 9 * * mon-fri/2", ["01-02", "01-05"]);
+    // No day matches both fields.
+    days("0 9 30 2 */7", ["02-01", "02-08"]);
+}
+
+#[test]
+fn the_nicknames_of_crontab_are_known() {
+    let after = "2026-01-01T12:00:00Z";
+    check(
+        "@midnight Asia/Tokyo",
+        after,
+        &["2026-01-02T00:00:00+09:00"],
+    );
+    check("@annually", after, &["2027-01-01T00:00:00+00:00"]);
+    refused("@reboot", "have what starts the host put the message");
+}
+
+#[test]
 fn a_leap_day_comes_when_it_comes() {
     check(
         "0 0 29 2 *",
