@@ -72,6 +72,24 @@ fn with_input(host: &Host, arguments: &[&str], input: &str) -> (i32, String, Str
 }
 
 #[test]
+fn neither_redrive_command_takes_all_dead_letters_unasked() {
+    let (_home, host) = with_queues();
+    dead_letter(&host, "q", "no", b"x");
+    for line in [
+        "redrive",
+        "redrive oncue.dead-letter",
+        "redrive --max 5",
+        "dlq redrive",
+    ] {
+        let (code, _, talk) = oncue(&host, &line.split(' ').collect::<Vec<_>>());
+        assert!(code == 2 && talk.contains("--all"), "{line}: {talk}");
+    }
+    assert_eq!(host.depth("q"), 0);
+    done(&host, &["redrive", "--all"]);
+    assert_eq!(host.depth("q"), 1);
+}
+
+#[test]
 fn dead_letters_are_listed_kept_redriven_and_discarded() {
     let (home, host) = with_queues();
     let one = dead_letter(&host, "q", "broken", b"one");
@@ -579,7 +597,7 @@ fn every_command_that_prints_data_prints_json() {
     case(&["dlq", "export"], "/body");
     case(&["dlq", "redrive", &dead], "/redriven");
     case(&["dlq", "discard", "--all", "--yes"], "/discarded");
-    case(&["redrive"], "/redriven");
+    case(&["redrive", "--all"], "/redriven");
     case(&["export"], "/queue/s/trigger");
     case(&["wit", wit.to_str().expect("a path")], "");
     let file = home.path().join("definitions.toml");

@@ -32,7 +32,7 @@ back on its queue when the lease ends. With --keep a line \"lease TOKEN\" stands
 
 const REDRIVE_EXAMPLES: &str = "\
 Examples:
-  oncue redrive                          all of oncue.dead-letter
+  oncue redrive --all                    all of oncue.dead-letter
   oncue redrive --from orders --detail 'not an order' --max 100";
 
 /// What can be said of a message that is put.
@@ -260,6 +260,9 @@ pub(crate) struct RedriveArgs {
     /// Which.
     #[command(flatten)]
     pub(crate) filter: FilterArgs,
+    /// All of them
+    #[arg(long, conflicts_with_all = ["id", "from", "reason", "detail"])]
+    pub(crate) all: bool,
 }
 
 /// Reads a header: `NAME=VALUE`, or `NAME: VALUE` as other tools have it.

@@ -11,7 +11,8 @@ use serde_json::{Map, Value, json};
 use super::browse::{self, DETAIL_LENGTH};
 use super::{Context, bulk, done, message, messages};
 use crate::args::dead_letters::{
-    DeadLetterCommand, DiscardArgs, ExportArgs, FilterArgs, ListArgs, MeantArgs, RedriveArgs,
+    DeadLetterCommand, DiscardArgs, ExportArgs, FilterArgs, HolderArgs, ListArgs, MeantArgs,
+    RedriveArgs,
 };
 use crate::args::messages::RedriveArgs as PlainRedriveArgs;
 use crate::client::Request;
@@ -242,10 +243,22 @@ fn redrive(context: &Context, args: &RedriveArgs) -> Result<(), Failure> {
     )
 }
 
-/// `redrive`: all of them, unless something else is asked for.
+/// `redrive`: `dlq redrive` with the queue as its argument.
 pub(super) fn redrive_plainly(context: &Context, args: &PlainRedriveArgs) -> Result<(), Failure> {
-    let filter = filter(&args.id, &args.filter);
-    redrive_by(context, args.queue.as_str(), &filter)
+    let meant = MeantArgs {
+        id: args.id.clone(),
+        holder: HolderArgs {
+            queue: args.queue.clone(),
+        },
+        filter: args.filter.clone(),
+    };
+    redrive(
+        context,
+        &RedriveArgs {
+            meant,
+            all: args.all,
+        },
+    )
 }
 
 fn redrive_by(context: &Context, queue: &str, filter: &Value) -> Result<(), Failure> {
@@ -424,7 +437,6 @@ mod tests {
     use oncue_core::names::QueueName;
 
     use super::*;
-    use crate::args::dead_letters::HolderArgs;
 
     #[test]
     fn a_redrive_that_stops_at_its_limit_says_so() {
