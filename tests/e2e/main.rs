@@ -35,6 +35,7 @@ mod samples;
 mod sandbox;
 mod shutdown;
 mod signals;
+mod text_files;
 mod traces;
 mod users;
 mod wait;

@@ -13,6 +13,12 @@ use oncue_core::code::{Class, Code};
 
 use crate::render::text::escape_text;
 
+/// Most faults that are printed; the rest are counted.
+const MAX_FAULTS: usize = 200;
+
+/// Longest message or fault that is printed whole, in bytes.
+const MAX_SENTENCE: usize = 8 << 10;
+
 /// How the program ends. The numbers are a promise to scripts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
@@ -119,17 +125,31 @@ impl Failure {
         if self.message.is_empty() {
             return;
         }
-        let mut text = format!("oncue: {}\n", escape_text(&self.message));
-        for fault in &self.faults {
+        let mut text = format!("oncue: {}\n", printable(&self.message));
+        for fault in self.faults.iter().take(MAX_FAULTS) {
             // A fault with a look at the input has several lines.
-            let shown = escape_text(fault).replace('\n', "\n  ");
+            let shown = printable(fault).replace('\n', "\n  ");
             text.push_str("  ");
             text.push_str(&shown);
             text.push('\n');
         }
+        if self.faults.len() > MAX_FAULTS {
+            let more = self.faults.len() - MAX_FAULTS;
+            text.push_str(&format!("  and {more} more; correct these first\n"));
+        }
         // With nowhere left to say it, the exit code still tells.
         let _ = talk.write_all(text.as_bytes());
     }
+}
+
+/// A sentence for a terminal. One that quotes much input loses its middle: the cure is at its end.
+fn printable(sentence: &str) -> String {
+    if sentence.len() <= MAX_SENTENCE {
+        return escape_text(sentence);
+    }
+    let head = &sentence[..sentence.floor_char_boundary(MAX_SENTENCE / 2)];
+    let tail = &sentence[sentence.floor_char_boundary(sentence.len() - MAX_SENTENCE / 2)..];
+    escape_text(&format!("{head} ... {tail}"))
 }
 
 impl fmt::Display for Failure {

@@ -14,6 +14,7 @@
 //! | `render` | tables, JSON, untrusted text; stdout and stderr |
 //! | `config` | settings and their origins |
 //! | `exit` | exit codes, and the one printer of errors |
+//! | `input` | files that commands are given, within limits |
 //! | `offline` | `plugin inspect` and `plugin check` |
 //! | `templates` | the projects that `oncue new` makes |
 //! | `project` | `oncue-project.toml` |
@@ -32,6 +33,7 @@ mod config;
 mod demo;
 mod dev;
 mod exit;
+mod input;
 mod offline;
 mod project;
 mod render;

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use oncue_core::code::Code;
 use oncue_core::definition::{Raw, nearest};
 use oncue_core::names::PluginName;
+use oncue_core::text::read_text;
 
 use crate::exit::{Exit, Failure};
 
@@ -61,7 +62,7 @@ impl Project {
                 let message = format!("\"{shown}\" has {} bytes of {MAX_FILE}", metadata.len());
                 return Err(Failure::new(Exit::Usage, message));
             }
-            _ => fs::read_to_string(&path),
+            _ => fs::File::open(&path).and_then(|file| read_text(file, MAX_FILE)),
         };
         let text = text.map_err(|error| match error.kind() {
             std::io::ErrorKind::NotFound => Failure::new(
@@ -141,8 +142,8 @@ impl Reader<'_> {
 }
 
 fn parse(folder: &Path, text: &str) -> Result<Project, Vec<String>> {
-    let raw = toml::from_str::<Raw>(text)
-        .map_err(|error| vec![format!("it is no TOML: {}", error.to_string().trim_end())])?;
+    let raw =
+        crate::input::parse_toml(text).map_err(|error| vec![format!("it is no TOML: {error}")])?;
     let Some(Raw::Table(table)) = raw.get(TABLE) else {
         return Err(vec![format!("it has no table [{TABLE}]; add one")]);
     };

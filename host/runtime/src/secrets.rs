@@ -5,8 +5,10 @@
 //! eight bytes, as it is. A handler that wants to give a secret away can: it may put it where it
 //! may put at all.
 
-use std::io::{self, Read as _};
+use std::io;
 use std::path::PathBuf;
+
+use oncue_core::text::read_text;
 
 /// Before a secret's name in the environment.
 const VARIABLE: &str = "ONCUE_SECRET_";
@@ -60,11 +62,7 @@ impl Secrets {
     fn find(&self, name: &str) -> Result<String, String> {
         for directory in &self.directories {
             let path = directory.join(name);
-            let read = std::fs::File::open(&path).and_then(|file| {
-                let mut value = String::new();
-                file.take(MAX_VALUE).read_to_string(&mut value)?;
-                Ok(value)
-            });
+            let read = std::fs::File::open(&path).and_then(|file| read_text(file, MAX_VALUE));
             match read {
                 Ok(value) => return usable(name, value),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}

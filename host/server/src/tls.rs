@@ -125,11 +125,8 @@ impl Tls {
 }
 
 fn read_file(what: &'static str, path: &Path) -> Result<Vec<u8>, TlsError> {
-    let read = std::fs::File::open(path).and_then(|file| {
-        let mut bytes = Vec::new();
-        io::Read::read_to_end(&mut io::Read::take(file, MAX_FILE), &mut bytes)?;
-        Ok(bytes)
-    });
+    let read =
+        std::fs::File::open(path).and_then(|file| oncue_core::text::read_pem(file, MAX_FILE));
     read.map_err(|source| TlsError::Io {
         what,
         path: path.to_owned(),

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use oncue_core::code::Code;
+use oncue_core::text::read_pem;
 use tokio_rustls::rustls::crypto::ring;
 use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, TlsProvider, parse_pem};
 
@@ -41,11 +42,7 @@ fn of_file(path: &Path) -> Result<Vec<Certificate<'static>>, Failure> {
         let message = format!("certificates file \"{}\" {fact}", path.display());
         Failure::coded(Code::InvalidConfiguration, message)
     };
-    let read = std::fs::File::open(path).and_then(|file| {
-        let mut bytes = Vec::new();
-        std::io::Read::read_to_end(&mut std::io::Read::take(file, MAX_FILE), &mut bytes)?;
-        Ok(bytes)
-    });
+    let read = std::fs::File::open(path).and_then(|file| read_pem(file, MAX_FILE));
     let bytes = read.map_err(|error| wrong(format!("cannot be read: {error}")))?;
     let mut found = Vec::new();
     for item in parse_pem(&bytes) {

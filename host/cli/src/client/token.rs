@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use oncue_core::code::Code;
+use oncue_core::text::read_text;
 use ureq::http::HeaderValue;
 
 use crate::config::TOKEN_VARIABLE;
@@ -36,11 +37,7 @@ impl Token {
 
     fn read(path: &Path) -> Result<Self, Failure> {
         let shown = path.display();
-        let text = std::fs::File::open(path).and_then(|file| {
-            let mut text = String::new();
-            std::io::Read::read_to_string(&mut std::io::Read::take(file, MAX_FILE), &mut text)?;
-            Ok(text)
-        });
+        let text = std::fs::File::open(path).and_then(|file| read_text(file, MAX_FILE));
         let text = text.map_err(|error| {
             let message = format!("token file \"{shown}\" cannot be read: {error}");
             Failure::coded(Code::InvalidConfiguration, message)

@@ -5,6 +5,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use oncue_core::text::read_bytes;
 use oncue_runtime::plugin::{self, World};
 use serde_json::json;
 
@@ -109,7 +110,8 @@ fn file_name(path: &Path) -> &str {
 }
 
 fn read(path: &PathBuf) -> Result<Vec<u8>, Failure> {
-    fs::read(path).map_err(|error| {
+    let read = fs::File::open(path).and_then(|file| read_bytes(file, plugin::MAX_COMPONENT_BYTES));
+    read.map_err(|error| {
         let shown = path.display();
         match error.kind() {
             io::ErrorKind::NotFound => {

@@ -6,6 +6,7 @@ use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::Path;
 
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
+use oncue_core::text::utf8_start;
 use serde_json::{Map, Value, json};
 
 use super::Context;
@@ -251,6 +252,7 @@ impl Putter<'_> {
 
     fn lines(&mut self, args: &PutArgs) -> Result<(), Failure> {
         let mut reader = open_lines(args)?;
+        skip_byte_order_mark(&mut *reader)?;
         let (mut batch, mut bytes) = (Vec::new(), 0);
         while let Some(line) = next_line(&mut *reader)? {
             bytes += line.len();
@@ -330,6 +332,20 @@ fn open_lines(args: &PutArgs) -> Result<Box<dyn BufRead>, Failure> {
         }
         _ => Ok(Box::new(BufReader::new(io::stdin()))),
     }
+}
+
+/// The mark belongs to the file, not to its first message.
+fn skip_byte_order_mark(reader: &mut dyn BufRead) -> Result<(), Failure> {
+    let start = reader
+        .fill_buf()
+        .map_err(|error| unreadable("the lines", &error))?;
+    let mark = utf8_start(start).ok_or_else(|| {
+        let message = "the lines are in UTF-16, and bodies are put byte for byte; save them as \
+                       UTF-8, or pipe them through \"iconv -f UTF-16 -t UTF-8\"";
+        Failure::new(Exit::Usage, message)
+    })?;
+    reader.consume(mark);
+    Ok(())
 }
 
 /// The next line that is not empty, without its end.

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use oncue_core::code::Code;
 use oncue_core::definition::{Raw, nearest};
+use oncue_core::text::read_text;
 
 use crate::exit::Failure;
 use settings::{Setting, Value, read};
@@ -109,11 +110,7 @@ impl File {
             }
             opened => opened,
         };
-        let read = opened.and_then(|file| {
-            let mut text = String::new();
-            std::io::Read::read_to_string(&mut std::io::Read::take(file, MAX_FILE), &mut text)?;
-            Ok(text)
-        });
+        let read = opened.and_then(|file| read_text(file, MAX_FILE));
         let path = path.to_owned();
         match read {
             Ok(text) => Ok(Some(Self { path, text })),
@@ -281,14 +278,11 @@ pub(crate) fn unknown_variables(names: impl Iterator<Item = String>) -> Vec<Stri
 fn read_file(file: &File, faults: &mut Vec<String>) -> std::collections::BTreeMap<String, String> {
     let mut found = std::collections::BTreeMap::new();
     let path = file.path.display();
-    let entries = match toml::from_str::<Raw>(&file.text) {
+    let entries = match crate::input::parse_toml(&file.text) {
         Ok(Raw::Table(entries)) => entries,
         Ok(_) => return found,
         Err(error) => {
-            faults.push(format!(
-                "{path} is not TOML: {}",
-                error.to_string().trim_end()
-            ));
+            faults.push(format!("{path} is not TOML: {error}"));
             return found;
         }
     };

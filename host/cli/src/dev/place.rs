@@ -165,8 +165,8 @@ fn read(path: &Path, what: &str) -> Result<Vec<u8>, Failure> {
 
 /// The file that a manifest names as its component.
 fn component_of(manifest: &[u8]) -> Option<String> {
-    let text = std::str::from_utf8(manifest).ok()?;
-    let raw = toml::from_str::<Raw>(text).ok()?;
+    let text = oncue_core::text::decode(manifest).ok()?;
+    let raw = toml::from_str::<Raw>(&text).ok()?;
     match raw.get("process")?.get("component")? {
         // What is no plain file name is refused by the host, at its place.
         Raw::Text(name) if !name.is_empty() && !name.contains('/') => Some(name.clone()),

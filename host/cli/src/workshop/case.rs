@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use oncue_core::definition::Raw;
 use oncue_core::names::QueueName;
+use oncue_core::text::decode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -320,8 +321,9 @@ fn read<T: DeserializeOwned + Serialize>(path: &Path) -> Result<T, Vec<String>> 
     let fault = |text: String| vec![format!("\"{shown}\" {text}")];
     let bytes = whole_file(path, MAX_FILE);
     let bytes = bytes.map_err(|error| fault(format!("cannot be read: {error}")))?;
+    let text = decode(&bytes).map_err(|error| fault(format!("cannot be read: {error}")))?;
     let value: Value =
-        serde_json::from_slice(&bytes).map_err(|error| fault(format!("is not JSON: {error}")))?;
+        serde_json::from_str(&text).map_err(|error| fault(format!("is not JSON: {error}")))?;
     let read: T = serde_json::from_value(value.clone())
         .map_err(|error| fault(format!("is not a case: {error}")))?;
     let again = serde_json::to_value(&read).expect("what was read can be written");

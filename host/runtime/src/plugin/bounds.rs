@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 /// Largest component that is read, bytes.
-pub(super) const MAX_COMPONENT_BYTES: u64 = 256 << 20;
+pub const MAX_COMPONENT_BYTES: u64 = 256 << 20;
 /// Largest manifest that is read, bytes.
 pub(super) const MAX_MANIFEST_BYTES: u64 = 1 << 20;
 /// Most entries of the directory that one look takes in; those past it, in the order the system

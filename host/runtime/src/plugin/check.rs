@@ -214,7 +214,7 @@ impl Found {
             if length > kind.max_bytes() {
                 return Err(std::io::ErrorKind::FileTooLarge.into());
             }
-            fs::read(&path)
+            oncue_core::text::read_bytes(fs::File::open(&path)?, kind.max_bytes())
         };
         let signed = read()
             .map_err(|error| format!("cannot be read ({error})"))

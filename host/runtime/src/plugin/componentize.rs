@@ -86,7 +86,9 @@ fn binary<'a>(bytes: &'a [u8], file: &str) -> Result<Cow<'a, [u8]>, String> {
     if bytes.starts_with(MAGIC) || !is_text {
         return Ok(Cow::Borrowed(bytes));
     }
-    wat::parse_bytes(bytes).map_err(|mut error| {
+    let text = oncue_core::text::decode(bytes)
+        .map_err(|error| format!("\"{file}\" is not WebAssembly text: {error}"))?;
+    wat::parse_str(text).map(Cow::Owned).map_err(|mut error| {
         error.set_path(file);
         format!("\"{file}\" is not WebAssembly text: {error}")
     })

@@ -141,7 +141,9 @@ pub fn inspect(
     if length > Kind::Component.max_bytes() {
         return Err(cannot(&"it is too large"));
     }
-    let bytes = fs::read(path).map_err(|error| cannot(&error))?;
+    let bytes = fs::File::open(path)
+        .and_then(|file| oncue_core::text::read_bytes(file, Kind::Component.max_bytes()))
+        .map_err(|error| cannot(&error))?;
     let file = path.file_name().and_then(OsStr::to_str).unwrap_or(&shown);
     let digest = Digest::of(&bytes);
     let loader = loader(sandbox, compiler)?;

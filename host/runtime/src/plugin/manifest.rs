@@ -83,20 +83,23 @@ pub(crate) struct Manifest {
 
 /// Reads a manifest. `file` is its name for messages.
 pub(crate) fn parse(bytes: &[u8], file: &str, plugin: &PluginName) -> Manifest {
-    let text = match std::str::from_utf8(bytes) {
+    let text = match oncue_core::text::decode(bytes) {
         Ok(text) => text,
         Err(error) => {
-            let before = String::from_utf8_lossy(&bytes[..error.valid_up_to()]);
-            let places = Places::new(file, &before);
-            let fault = places.fault(before.len(), "is not UTF-8; save it as UTF-8".to_owned());
+            let fault = ManifestFault {
+                file: file.to_owned(),
+                line: error.line,
+                column: error.column,
+                message: error.fact.to_owned(),
+            };
             return Manifest {
                 component: None,
                 definitions: Err(vec![fault]),
             };
         }
     };
-    let mut places = Places::new(file, text);
-    let (table, errors) = DeTable::parse_recoverable(text);
+    let mut places = Places::new(file, &text);
+    let (table, errors) = DeTable::parse_recoverable(&text);
     let raw = places.convert_table(table.get_ref(), "");
     let component = component_of(&raw);
     // After a fault of syntax the values are guesses: their faults would mislead.

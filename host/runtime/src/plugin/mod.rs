@@ -45,6 +45,7 @@ mod single;
 mod storage;
 mod watch;
 
+pub use bounds::MAX_COMPONENT_BYTES;
 pub use catalog::Capacity;
 pub use check::{CheckReport, check};
 pub use compile::{CompileBounds, CompileCommand, Compiler, SUBCOMMAND, compile_child};

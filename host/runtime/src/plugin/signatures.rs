@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use minisign_verify::{PublicKey, Signature};
 use oncue_core::code::Code;
+use oncue_core::text::read_text;
 
 /// Behind a file's name, that of its signature.
 const SUFFIX: &str = ".minisig";
@@ -43,11 +44,7 @@ impl PluginKeys {
     /// What is no key, or a file that cannot be read.
     pub fn parse(setting: &str) -> Result<Self, String> {
         let text = if Path::new(setting).is_file() {
-            let read = fs::File::open(setting).and_then(|file| {
-                let mut text = String::new();
-                io::Read::read_to_string(&mut io::Read::take(file, MAX_KEYS_FILE), &mut text)?;
-                Ok(text)
-            });
+            let read = fs::File::open(setting).and_then(|file| read_text(file, MAX_KEYS_FILE));
             read.map_err(|error| format!("file \"{setting}\" cannot be read: {error}"))?
         } else {
             setting.replace(',', "\n")
@@ -129,10 +126,7 @@ fn read(path: &Path) -> io::Result<String> {
     if !fs::metadata(path)?.is_file() {
         return Err(io::Error::other("is no file"));
     }
-    let mut text = String::new();
-    let file = fs::File::open(path)?;
-    io::Read::read_to_string(&mut io::Read::take(file, MAX_SIGNATURE), &mut text)?;
-    Ok(text)
+    read_text(fs::File::open(path)?, MAX_SIGNATURE)
 }
 
 #[cfg(test)]

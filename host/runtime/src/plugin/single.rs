@@ -284,7 +284,7 @@ fn read(path: &Path, kind: Kind) -> Result<Vec<u8>, SingleFault> {
         if fs::metadata(path)?.len() > kind.max_bytes() {
             return Err(io::ErrorKind::FileTooLarge.into());
         }
-        fs::read(path)
+        oncue_core::text::read_bytes(fs::File::open(path)?, kind.max_bytes())
     };
     whole().map_err(|error| {
         SingleFault::Host(format!("\"{}\" cannot be read ({error})", path.display()))

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt::Write as _;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -241,10 +241,7 @@ impl Tokens {
         if mode & WRITABLE_BY_OTHERS != 0 {
             return Err(TokensError::Writable(path.to_owned(), mode));
         }
-        let mut text = String::new();
-        file.take(MAX_FILE)
-            .read_to_string(&mut text)
-            .map_err(failed)?;
+        let text = oncue_core::text::read_text(file, MAX_FILE).map_err(failed)?;
         let read = Self::parse(&text);
         read.map(Some)
             .map_err(|fault| TokensError::Malformed(path.to_owned(), fault))

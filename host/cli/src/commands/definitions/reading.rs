@@ -1,7 +1,5 @@
 //! A file of definitions: read whole, or refused with every fault.
 
-use std::fs;
-use std::io::{self, Read};
 use std::path::Path;
 
 use oncue_core::code::Code;
@@ -9,9 +7,11 @@ use oncue_core::definition::{
     Fault, Patch, ProcessPatch, QueueDefinition, QueuePatch, Raw, limits, nearest,
 };
 use oncue_core::names::{ProcessName, QueueName};
+use oncue_core::text::decode;
 
 use super::{Entry, What};
-use crate::exit::{Exit, Failure};
+use crate::exit::Failure;
+use crate::input;
 use crate::render::values::at;
 
 /// Longest file, in bytes.
@@ -28,23 +28,9 @@ pub(super) struct Wanted {
 
 /// Reads the file that is named; `-` is stdin.
 pub(super) fn file(path: &Path) -> Result<Vec<Wanted>, Failure> {
-    let read = |from: &mut dyn Read| {
-        let mut text = String::new();
-        from.take(MAX_FILE).read_to_string(&mut text).map(|_| text)
-    };
-    let text = if path == Path::new("-") {
-        read(&mut io::stdin().lock())
-    } else {
-        fs::File::open(path).and_then(|mut file| read(&mut file))
-    };
+    let bytes = input::read(path, MAX_FILE)?;
+    let text = decode(&bytes).map_err(|error| input::unreadable(path, error))?;
     let shown = path.display();
-    let text = text.map_err(|error| {
-        let exit = match error.kind() {
-            io::ErrorKind::NotFound => Exit::NotFound,
-            _ => Exit::Failed,
-        };
-        Failure::new(exit, format!("file \"{shown}\" cannot be read: {error}"))
-    })?;
     definitions(&text).map_err(|faults| {
         let message = format!("file \"{shown}\" has faults; nothing was changed");
         Failure::coded(Code::InvalidDefinition, message).with_faults(faults)
@@ -56,7 +42,7 @@ pub(super) fn definitions(text: &str) -> Result<Vec<Wanted>, Vec<String>> {
     let raw = if text.trim_start().starts_with('{') {
         serde_json::from_str::<Raw>(text).map_err(|error| format!("it is no JSON: {error}"))
     } else {
-        toml::from_str::<Raw>(text).map_err(|error| format!("it is no TOML: {error}"))
+        input::parse_toml(text).map_err(|error| format!("it is no TOML: {error}"))
     };
     let raw = raw.map_err(|fault| vec![fault.trim_end().to_owned()])?;
     let Raw::Table(tables) = raw else {
