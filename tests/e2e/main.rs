@@ -10,6 +10,7 @@ mod alarms;
 mod auth;
 mod bulk;
 mod chance;
+mod client;
 mod console;
 mod dev;
 mod disk;

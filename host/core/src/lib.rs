@@ -18,6 +18,7 @@ pub mod fairness;
 pub mod message;
 pub mod names;
 pub mod outcome;
+pub mod printable;
 pub mod process_table;
 pub mod quantity;
 pub mod queue;

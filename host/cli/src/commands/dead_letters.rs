@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use oncue_core::message::MessageId;
+use oncue_core::printable::escape_json;
 use oncue_manager::handle::MAX_REDRIVE;
 use serde_json::{Map, Value, json};
 
@@ -401,7 +402,7 @@ fn write_all(
         let is_named = wanted.is_empty() || wanted.contains(&id);
         if is_named && is_meant(at(&message, "dead-letter"), &meant.filter) {
             if let Some(whole) = whole(context, queue, &id)? {
-                line(&serde_json::to_string(&whole).expect("a JSON value can be written"))?;
+                line(&escape_json(&whole.to_string()))?;
                 exported += 1;
             }
             context

@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use oncue_core::printable::escape_json;
 use serde_json::Value;
 
 use super::Context;
@@ -119,7 +120,7 @@ fn take_long_bodies(input: &mut Value) -> Vec<(PathBuf, Vec<u8>)> {
 fn put_json(path: &Path, value: &Value) -> Result<(), Failure> {
     let mut text = serde_json::to_string_pretty(value).expect("a JSON value can be written");
     text.push('\n');
-    put_file(path, text.as_bytes())
+    put_file(path, escape_json(&text).as_bytes())
 }
 
 fn put_file(path: &Path, bytes: &[u8]) -> Result<(), Failure> {

@@ -107,7 +107,7 @@ fn print(context: &Context, args: &GetArgs, message: &Value) -> Result<(), Failu
         if args.raw {
             screen.say(&format!("message {id}: lease {token} until {until}"));
         } else {
-            screen.line(&format!("lease {token}"))?;
+            screen.text(&format!("lease {token}"))?;
             screen.say(&format!("message {id}: yours until {until}"));
         }
     }

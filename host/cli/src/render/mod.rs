@@ -14,6 +14,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
+use oncue_core::printable::escape_json;
 use serde_json::Value;
 
 use crate::exit::{Exit, Failure};
@@ -92,8 +93,7 @@ impl Screen {
         } else {
             serde_json::to_string(value)
         };
-        // The indented form escapes control characters as JSON demands, so it needs no other care.
-        self.line(&text.expect("a JSON value can be written"))
+        self.line(&escape_json(&text.expect("a JSON value can be written")))
     }
 
     /// Prints a table, or the sentence when it has no rows.

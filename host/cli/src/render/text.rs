@@ -7,14 +7,7 @@ use std::fmt::Write as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-
-/// Characters that turn the direction of what follows, so that a reader sees another text.
-fn turns_direction(character: char) -> bool {
-    matches!(
-        character,
-        '\u{200e}' | '\u{200f}' | '\u{061c}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
-    )
-}
+use oncue_core::printable::is_active;
 
 /// Before the end of a guest's standard error in a detail.
 const LAST_WORDS: &str = "; its last words: ";
@@ -25,8 +18,7 @@ const PANICKED: &str = " panicked at ";
 fn escape(text: &str, keep: &[char]) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
-        let is_plain = !character.is_control() && !turns_direction(character);
-        if is_plain || keep.contains(&character) {
+        if !is_active(character) || keep.contains(&character) {
             escaped.push(character);
         } else if character == '\n' {
             escaped.push_str("\\n");

@@ -1,9 +1,10 @@
 //! The log: on stderr, as text for people or JSON for programs, filtered by the setting `log`,
 //! which may change while the host runs.
 
-use std::io::{self, IsTerminal, Write as _};
+use std::io::{self, IsTerminal, Write};
 
 use oncue_core::code::Code;
+use oncue_core::printable::escape_json;
 use oncue_server::Audit;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -29,6 +30,21 @@ pub(crate) struct Log {
     written: Mutex<String>,
 }
 
+/// Escapes what the formatters let stand of users' text. Each write is one whole entry.
+struct Escaping(io::Stderr);
+
+impl Write for Escaping {
+    fn write(&mut self, entry: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(entry);
+        self.0.write_all(escape_json(&text).as_bytes())?;
+        Ok(entry.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
 /// Starts the log of this process; first of all it says which variables are misspelt.
 ///
 /// # Errors
@@ -37,7 +53,7 @@ pub(crate) fn start(config: &Config) -> Result<Log, Failure> {
     let written = config.text("log");
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter(written)?)
-        .with_writer(io::stderr);
+        .with_writer(|| Escaping(io::stderr()));
     let (started, replace) = if is_json(config) {
         let builder = builder.json().with_filter_reloading();
         let replace = replacing(builder.reload_handle());
@@ -71,8 +87,9 @@ pub(super) fn json_line(level: &str, fields: &Value) -> String {
     let mut timestamp = String::new();
     // Writing to a string does not fail.
     let _ = SystemTime.format_time(&mut Writer::new(&mut timestamp));
-    json!({ "timestamp": timestamp, "level": level, "fields": fields, "target": "oncue" })
-        .to_string()
+    let entry =
+        json!({ "timestamp": timestamp, "level": level, "fields": fields, "target": "oncue" });
+    escape_json(&entry.to_string()).into_owned()
 }
 
 /// Writes why the host ends into a JSON log; answers with what is left to print as text.

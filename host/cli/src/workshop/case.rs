@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use oncue_core::definition::Raw;
 use oncue_core::names::QueueName;
+use oncue_core::printable::escape_json;
 use oncue_core::text::decode;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -241,7 +242,7 @@ pub(super) fn write_case(folder: &Path, input: &Input, expected: &Expected) -> R
 fn write(path: &Path, value: &impl Serialize) -> Result<(), Failure> {
     let mut text = serde_json::to_string_pretty(value).expect("a case can be written as JSON");
     text.push('\n');
-    fs::write(path, text).map_err(|error| unwritable(path, &error))
+    fs::write(path, escape_json(&text).as_bytes()).map_err(|error| unwritable(path, &error))
 }
 
 fn unwritable(path: &Path, error: &std::io::Error) -> Failure {

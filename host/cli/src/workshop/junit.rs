@@ -9,6 +9,7 @@ use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 use super::report::trial_name;
 use super::suite::{CaseReport, Trial, shown};
 use crate::exit::{Exit, Failure};
+use crate::render::text::escape_text;
 
 /// Writes a report.
 ///
@@ -35,8 +36,8 @@ fn test_case(plugin: &str, case: &CaseReport, trial: &Trial) -> TestCase {
         None => TestCaseStatus::success(),
         Some((first, _)) => {
             let mut status = TestCaseStatus::non_success(NonSuccessKind::Failure);
-            status.set_message(first.clone());
-            status.set_description(trial.wrong.join("\n"));
+            status.set_message(escape_text(first));
+            status.set_description(escape_text(&trial.wrong.join("\n")));
             status
         }
     };

@@ -370,10 +370,10 @@ async fn write(
             };
             let mut left = MAX_JSON_BODIES;
             let json = as_json(app, &row.message, place, &mut left).await?;
-            let Ok(mut line) = serde_json::to_string(&json) else {
+            let Ok(line) = serde_json::to_string(&json) else {
                 return Err(Problem::internal().into());
             };
-            line.push('\n');
+            let line = format!("{}\n", oncue_core::printable::escape_json(&line));
             if sender.send(Ok(line)).await.is_err() {
                 return Ok(());
             }

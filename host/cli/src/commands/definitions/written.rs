@@ -1,5 +1,6 @@
 //! Definitions as TOML, always in the same order and form.
 
+use oncue_core::printable::escape_json;
 use serde_json::{Map, Value};
 
 use super::{Defined, Entry};
@@ -55,9 +56,9 @@ pub(super) fn toml_of(value: &Value) -> String {
     }
 }
 
-/// A text on one line. What JSON escapes TOML reads the same way, and one character more.
+/// A text on one line. What JSON escapes TOML reads the same way.
 fn text(text: &str) -> String {
-    Value::from(text).to_string().replace('\u{7f}', "\\u007f")
+    escape_json(&Value::from(text).to_string()).into_owned()
 }
 
 fn inline(entries: &Map<String, Value>) -> String {

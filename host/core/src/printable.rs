@@ -1,0 +1,51 @@
+//! Text on its way to a terminal, a log or an export: nothing in it acts, and no password shows.
+
+use std::borrow::Cow;
+
+/// Whether a terminal would obey the character instead of showing it: controls, line separators,
+/// and those that turn the direction of what follows, so that a reader sees another text.
+#[must_use]
+pub fn is_active(character: char) -> bool {
+    character.is_control()
+        || matches!(
+            character,
+            '\u{200e}' | '\u{200f}' | '\u{061c}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
+        )
+}
+
+/// Escapes the active characters that JSON lets stand. They occur inside strings only, so a parser
+/// reads the same value from the result.
+#[must_use]
+pub fn escape_json(json: &str) -> Cow<'_, str> {
+    // Below the space there is only the layout: inside strings the serializer escapes those.
+    let needs_escape = |character: char| character > '~' && is_active(character);
+    if !json.contains(needs_escape) {
+        return Cow::Borrowed(json);
+    }
+    let mut escaped = String::with_capacity(json.len());
+    for character in json.chars() {
+        if needs_escape(character) {
+            escaped.push_str(&format!("\\u{:04x}", u32::from(character)));
+        } else {
+            escaped.push(character);
+        }
+    }
+    Cow::Owned(escaped)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn escaped_json_is_the_same_value_without_active_characters() {
+        let text: String = ('\0'..'\u{2100}').flat_map(|it| ['\\', it]).collect();
+        let json = serde_json::to_string(&text).expect("JSON");
+        let escaped = escape_json(&json);
+        assert!(!escaped.contains(is_active) && escaped.contains('ö'));
+        assert_eq!(
+            serde_json::from_str::<String>(&escaped).expect("JSON"),
+            text
+        );
+    }
+}
