@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use crate::auth::run;
 use crate::host::{Home, oncue};
 use crate::wait::until;
 
@@ -33,4 +34,30 @@ fn json_exports_and_logs_escape_what_a_terminal_would_obey() {
     }
     until("the warning", || host.log().contains("is no setting"));
     assert!(host.log().contains(escaped));
+}
+
+#[test]
+fn a_password_in_a_url_is_never_printed() {
+    let home = Home::new();
+    let host = home.start();
+    let url = host.url.replace("://", "://me:sesame@");
+    let unknown_scheme = url.replace("http", "htp");
+    std::fs::write(home.path().join("open.toml"), format!("url = \"{url}\n")).unwrap();
+    let grant = format!("[process.p]\ngrants.http = ['{url}']");
+    std::fs::write(home.path().join("grant.toml"), grant).unwrap();
+    for (arguments, wanted) in [
+        (&["config", "show", "--otlp-endpoint", &url][..], "***@"),
+        (&["config", "show", "-o", "json"], "***@"),
+        (&["status"], "***@"),
+        (&["status", "--url", &unknown_scheme], "***@"),
+        (&["apply", "-f", "grant.toml"], "***@"),
+        (&["status", "--config", "open.toml"], "line 1"),
+    ] {
+        let (_, out, talk) = run(&home, arguments, &[("ONCUE_URL", &url)]);
+        let said = out + &talk;
+        assert!(
+            said.contains(wanted) && !said.contains("sesame"),
+            "{arguments:?}: {said}"
+        );
+    }
 }

@@ -33,6 +33,27 @@ pub fn escape_json(json: &str) -> Cow<'_, str> {
     Cow::Owned(escaped)
 }
 
+/// A URL with `***` for its user, password and query. It need not be well formed: the ones in error
+/// messages are not, and passwords hold any character.
+#[must_use]
+pub fn mask_url(url: &str) -> String {
+    let start = match url.split_once("://") {
+        Some((scheme, _)) if !scheme.contains([':', '@', '?']) => scheme.len() + "://".len(),
+        _ => 0,
+    };
+    let (scheme, rest) = url.split_at(start);
+    let (user, rest) = match rest.rsplit_once('@') {
+        // A password with a `?`, or a query with an `@`: either side may be the secret.
+        Some((before, _)) if before.contains('?') => return format!("{scheme}***"),
+        Some((_, after)) => ("***@", after),
+        None => ("", rest),
+    };
+    match rest.split_once('?') {
+        Some((address, _)) => format!("{scheme}{user}{address}?***"),
+        None => format!("{scheme}{user}{rest}"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -47,5 +68,18 @@ mod tests {
             serde_json::from_str::<String>(&escaped).expect("JSON"),
             text
         );
+    }
+
+    #[test]
+    fn credentials_in_urls_are_masked() {
+        for (url, wanted) in [
+            ("https://mq.test:7373/a", "https://mq.test:7373/a"),
+            ("https://me:p@s/s@mq.test", "https://***@mq.test"),
+            ("me:pa://ss@mq.test", "***@mq.test"),
+            ("http://mq.test/?key=pass", "http://mq.test/?***"),
+            ("http://me:pa?ss@mq.test", "http://***"),
+        ] {
+            assert_eq!(mask_url(url), wanted);
+        }
     }
 }

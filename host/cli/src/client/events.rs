@@ -26,7 +26,7 @@ impl Client {
     /// As [`send`](Client::send).
     pub(crate) fn events(&self) -> Result<Events, Failure> {
         let mut request = http::Request::builder()
-            .uri(Request::get(&["events"]).url(&self.base))
+            .uri(Request::get(&["events"]).url(&self.url))
             .header("accept", "text/event-stream");
         if let Some(token) = &self.token {
             request = request.header(http::header::AUTHORIZATION, token.header());

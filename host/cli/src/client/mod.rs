@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use oncue_core::code::Code;
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
+use oncue_core::printable::mask_url;
 use serde_json::Value;
 use ureq::http;
 
@@ -38,6 +39,9 @@ const MAX_ANSWER: u64 = MAX_MESSAGE_LENGTH * 2;
 /// Asks one host.
 pub(crate) struct Client {
     agent: ureq::Agent,
+    /// The address as it was given, with the password of a proxy if it has one. Never printed.
+    url: String,
+    /// The same for people.
     base: String,
     timeout: Duration,
     token: Option<Token>,
@@ -74,7 +78,7 @@ impl Client {
         let (url, timeout) = (config.text("url"), config.duration("timeout"));
         let mut client = Self::with(url, timeout, config.optional("ca-file"))?;
         client.token = Token::find(config.optional("token-file"))?;
-        let may_be_read = !is_loopback(&client.base) && !client.base.starts_with("https:");
+        let may_be_read = !is_loopback(&client.url) && !client.url.starts_with("https:");
         if client.token.is_some() && may_be_read && !config.is_on("insecure-http") {
             let base = &client.base;
             let message = format!(
@@ -112,7 +116,8 @@ impl Client {
         }
         Ok(Self {
             agent: config.build().new_agent(),
-            base,
+            base: mask_url(&base),
+            url: base,
             timeout,
             token: None,
             ca_file: ca_file.map(str::to_owned),
@@ -123,6 +128,7 @@ impl Client {
     pub(crate) fn waiting(&self, timeout: Duration) -> Self {
         Self {
             agent: self.agent.clone(),
+            url: self.url.clone(),
             base: self.base.clone(),
             timeout,
             token: self.token.clone(),
@@ -130,7 +136,7 @@ impl Client {
         }
     }
 
-    /// The address that is asked.
+    /// The address that is asked, without credentials.
     pub(crate) fn base(&self) -> &str {
         &self.base
     }
@@ -140,7 +146,7 @@ impl Client {
     /// # Errors
     /// Unreachable when no host answers; else what the host refused, as it says it.
     pub(crate) fn send(&self, request: Request) -> Result<Answer, Failure> {
-        let url = request.url(&self.base);
+        let url = request.url(&self.url);
         let mut builder = http::Request::builder()
             .method(request.method.clone())
             .uri(url);
@@ -223,6 +229,7 @@ fn malformed(error: &http::Error) -> Failure {
 
 fn base_of(url: &str) -> Result<String, Failure> {
     let wrong = |fact: &str| {
+        let url = mask_url(url);
         let message = format!("url \"{url}\" {fact}; use http://HOST:PORT or https://HOST:PORT");
         Failure::coded(Code::InvalidConfiguration, message)
     };

@@ -1,15 +1,16 @@
 //! `config show`: every setting with its value and where it comes from.
 
+use oncue_core::printable::mask_url;
 use serde_json::{Map, Value, json};
 
 use super::Context;
 use crate::args::Cli;
 use crate::args::serve::ConfigCommand;
-use crate::config::Config;
+use crate::config::{Config, Resolved};
 use crate::exit::Failure;
 use crate::render::table::{Cell, Table};
 
-/// Prints the settings that hold. There is no secret among them.
+/// Prints the settings that hold.
 pub(super) fn run(context: &Context, cli: &Cli, command: &ConfigCommand) -> Result<(), Failure> {
     let ConfigCommand::Show(args) = command;
     let mut flags = cli.globals.flags();
@@ -17,7 +18,7 @@ pub(super) fn run(context: &Context, cli: &Cli, command: &ConfigCommand) -> Resu
     let config = Config::load(flags, cli.globals.config.as_deref())?;
     if context.screen.is_json() {
         let entries = config.all().iter().map(|resolved| {
-            let entry = json!({ "value": resolved.text, "from": resolved.origin.to_string() });
+            let entry = json!({ "value": shown(resolved), "from": resolved.origin.to_string() });
             (resolved.setting.name.to_owned(), entry)
         });
         return context
@@ -28,10 +29,20 @@ pub(super) fn run(context: &Context, cli: &Cli, command: &ConfigCommand) -> Resu
     for resolved in config.all() {
         table.row(vec![
             Cell::new(resolved.setting.name),
-            Cell::new(&resolved.text),
+            Cell::new(shown(resolved)),
             Cell::new(resolved.origin.to_string()),
             Cell::new(resolved.setting.meaning),
         ]);
     }
     context.screen.table(&table, "")
+}
+
+/// A setting's value, without the credentials that a URL may hold.
+fn shown(resolved: &Resolved) -> String {
+    let is_url = matches!(resolved.setting.name, "url" | "otlp-endpoint");
+    if is_url || resolved.text.contains("://") {
+        mask_url(&resolved.text)
+    } else {
+        resolved.text.clone()
+    }
 }

@@ -46,7 +46,7 @@ impl WebOrigin {
     /// # Errors
     /// What is wrong and what to do, without the object.
     pub fn new(text: &str) -> Result<Self, String> {
-        let is = || format!("is {}", shown_text(text));
+        let is = || format!("is {}", shown_text(&crate::printable::mask_url(text)));
         let Some((scheme, rest)) = text.split_once("://") else {
             return Err(format!("{}, which has no scheme; {FORM}", is()));
         };

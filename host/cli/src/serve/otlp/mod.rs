@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use oncue_core::code::Code;
+use oncue_core::printable::mask_url;
 use oncue_manager::traces::{Span, TraceConfig, TraceCounts, WAITING_SPANS};
 use opentelemetry::KeyValue;
 use opentelemetry_otlp::{Protocol, SpanExporter, WithExportConfig as _, WithHttpConfig as _};
@@ -90,6 +91,7 @@ impl Otlp {
         let exporter = exporter(&endpoint, config.text("name"), ca_file.as_deref())?;
         let (spans, taken) = mpsc::channel(WAITING_SPANS);
         let counts = Arc::new(TraceCounts::default());
+        let endpoint = mask_url(&endpoint);
         tracing::info!(endpoint, ratio, "traces are recorded");
         Ok(Some(Self {
             config: TraceConfig {
@@ -197,6 +199,7 @@ fn endpoint(
         (origin, setting.to_owned(), !is_whole)
     };
     let refused = |why: &str| {
+        let address = mask_url(&address);
         let message =
             format!("{origin} is {address:?}, {why}; use http://HOST:PORT or https://HOST:PORT");
         Failure::coded(Code::InvalidConfiguration, message)
@@ -371,6 +374,7 @@ mod tests {
         for (address, wanted) in [
             ("https://", "no address of a collector"),
             ("https://me:secret@c:4318", "OTEL_EXPORTER_OTLP_HEADERS"),
+            ("me:hunter22@c:4318", "no address of a collector"),
             ("c:4318", "no address of a collector"),
             ("http://", "no address of a collector"),
             ("http:///v1", "no address of a collector"),
