@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::auth::run;
+use crate::auth::{run, token};
 use crate::host::{Home, oncue};
 use crate::wait::until;
 
@@ -60,4 +60,32 @@ fn a_password_in_a_url_is_never_printed() {
             "{arguments:?}: {said}"
         );
     }
+}
+
+#[test]
+fn a_settings_file_that_nobody_named_gets_no_token_from_outside_its_folder() {
+    let (home, folder) = (Home::new(), Home::new());
+    let admin = token(&home, &["ops", "--role", "admin"]);
+    let host = home.start();
+    let outside = home.path().join("token");
+    std::fs::write(&outside, &admin).unwrap();
+    std::fs::write(folder.path().join("own"), &admin).unwrap();
+    std::os::unix::fs::symlink(&outside, folder.path().join("link")).unwrap();
+    let outside = outside.to_str().unwrap();
+    let is_sent = |token_file: &str, flags: &[&str], environment: &[(&str, &str)]| {
+        let settings = format!("url = '{}'\ntoken-file = '{token_file}'\n", host.url);
+        std::fs::write(folder.path().join("oncue.toml"), settings).unwrap();
+        let (code, _, talk) = run(&folder, &[&["status"], flags].concat(), environment);
+        assert!(code == 0 || talk.contains("--config oncue.toml"), "{talk}");
+        code == 0
+    };
+    let variable = [("ONCUE_TOKEN", admin.as_str())];
+    assert!(!is_sent("", &[], &variable));
+    assert!(!is_sent("own", &[], &variable));
+    assert!(!is_sent("", &["--token-file", outside], &[]));
+    assert!(!is_sent(outside, &[], &[]));
+    assert!(!is_sent("link", &[], &[]));
+    assert!(is_sent("own", &[], &[]));
+    assert!(is_sent("", &["--config", "oncue.toml"], &variable));
+    assert!(is_sent("", &["--url", &host.url], &variable));
 }

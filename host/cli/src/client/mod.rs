@@ -45,6 +45,8 @@ pub(crate) struct Client {
     base: String,
     timeout: Duration,
     token: Option<Token>,
+    /// Why a token that was found is not sent.
+    withheld: Option<String>,
     ca_file: Option<String>,
 }
 
@@ -79,6 +81,20 @@ impl Client {
         let mut client = Self::with(url, timeout, config.optional("ca-file"))?;
         client.token = Token::find(config.optional("token-file"))?;
         let may_be_read = !is_loopback(&client.url) && !client.url.starts_with("https:");
+        let route: &[&str] = if may_be_read {
+            &["url", "insecure-http"]
+        } else if client.url.starts_with("https:") {
+            &["url", "ca-file"]
+        } else {
+            &["url"]
+        };
+        client.withheld = client
+            .token
+            .as_ref()
+            .and_then(|token| token.withheld(config, route));
+        if client.withheld.is_some() {
+            client.token = None;
+        }
         if client.token.is_some() && may_be_read && !config.is_on("insecure-http") {
             let base = &client.base;
             let message = format!(
@@ -120,6 +136,7 @@ impl Client {
             url: base,
             timeout,
             token: None,
+            withheld: None,
             ca_file: ca_file.map(str::to_owned),
         })
     }
@@ -132,6 +149,7 @@ impl Client {
             base: self.base.clone(),
             timeout,
             token: self.token.clone(),
+            withheld: self.withheld.clone(),
             ca_file: self.ca_file.clone(),
         }
     }
@@ -214,6 +232,10 @@ impl Client {
     fn refusal(&self, answer: &Answer) -> Failure {
         let failure = problem(answer);
         if answer.status == NOT_AUTHORIZED {
+            if let Some(why) = &self.withheld {
+                let message = format!("host \"{}\" asks for a token; {why}", self.base);
+                return Failure::coded(Code::NotAuthorized, message);
+            }
             return token::wanted(&self.base, self.token.as_ref(), &failure);
         }
         failure

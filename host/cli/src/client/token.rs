@@ -7,7 +7,7 @@ use oncue_core::code::Code;
 use oncue_core::text::read_text;
 use ureq::http::HeaderValue;
 
-use crate::config::TOKEN_VARIABLE;
+use crate::config::{Config, DEFAULT_FILE, TOKEN_VARIABLE};
 use crate::exit::Failure;
 
 /// Longest file with a token, in bytes.
@@ -61,9 +61,36 @@ impl Token {
         })
     }
 
+    /// Why the token is not sent, if it is not. A settings file that nobody named decides where a
+    /// token goes only when the token is that folder's own. `route` has the settings that decide
+    /// who gets to see it.
+    pub(super) fn withheld(&self, config: &Config, route: &[&str]) -> Option<String> {
+        let setting = route
+            .iter()
+            .find(|name| config.is_changed_by_folder(name))?;
+        let whence = &self.whence;
+        let is_the_folders = whence != TOKEN_VARIABLE
+            && config.is_changed_by_folder("token-file")
+            && is_in_current_folder(Path::new(config.text("token-file")));
+        (!is_the_folders).then(|| {
+            format!(
+                "that of {whence} was not sent, because \"{setting}\" comes from the \
+                 {DEFAULT_FILE} of this folder; if you trust that file, add --config {DEFAULT_FILE}"
+            )
+        })
+    }
+
     /// The authorization header.
     pub(super) fn header(&self) -> HeaderValue {
         self.header.clone()
+    }
+}
+
+/// Whether a file lies in or below the current folder, once links are followed.
+fn is_in_current_folder(file: &Path) -> bool {
+    match (file.canonicalize(), Path::new(".").canonicalize()) {
+        (Ok(file), Ok(folder)) => file.starts_with(folder),
+        _ => false,
     }
 }
 

@@ -86,6 +86,8 @@ pub(crate) struct Resolved {
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
     values: Vec<Resolved>,
+    /// Whether the user chose the settings file.
+    file_is_named: bool,
 }
 
 /// What the command line says of settings: names of [`SETTINGS`], and values.
@@ -143,7 +145,9 @@ impl Config {
     /// Everything that is wrong, at once.
     pub(crate) fn load_local(flags: Flags, named: Option<&Path>) -> Result<Self, Failure> {
         let file = File::find(named)?;
-        Self::resolve(flags, |name| std::env::var(name).ok(), file.as_ref())
+        let mut config = Self::resolve(flags, |name| std::env::var(name).ok(), file.as_ref())?;
+        config.file_is_named = named.is_some();
+        Ok(config)
     }
 
     /// Settings of these sources.
@@ -189,7 +193,10 @@ impl Config {
             }
         }
         if faults.is_empty() {
-            return Ok(Self { values });
+            return Ok(Self {
+                values,
+                file_is_named: false,
+            });
         }
         let what = if faults.len() == 1 {
             "a setting is"
@@ -204,12 +211,30 @@ impl Config {
         &self.values
     }
 
+    /// Whether anybody gave the setting a value, be it the default one.
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        self.resolved(name).origin != Origin::Default
+    }
+
+    /// Whether a file that merely lies in the current folder changes the setting. Anybody may have
+    /// written it: it comes with a clone or an archive.
+    pub(crate) fn is_changed_by_folder(&self, name: &str) -> bool {
+        let resolved = self.resolved(name);
+        !self.file_is_named
+            && resolved.origin == Origin::File(DEFAULT_FILE.into())
+            && resolved.text != resolved.setting.default
+    }
+
     fn value(&self, name: &str) -> &Value {
+        &self.resolved(name).value
+    }
+
+    fn resolved(&self, name: &str) -> &Resolved {
         let found = self
             .values
             .iter()
             .find(|resolved| resolved.setting.name == name);
-        &found.expect("the name is one of SETTINGS").value
+        found.expect("the name is one of SETTINGS")
     }
 
     /// A text, word or address.
