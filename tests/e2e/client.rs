@@ -1,5 +1,8 @@
 //! What the command line lets out: to a terminal, and to the host that it is pointed at.
 
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+
 use serde_json::json;
 
 use crate::auth::{run, token};
@@ -88,4 +91,30 @@ fn a_settings_file_that_nobody_named_gets_no_token_from_outside_its_folder() {
     assert!(is_sent("own", &[], &[]));
     assert!(is_sent("", &["--config", "oncue.toml"], &variable));
     assert!(is_sent("", &["--url", &host.url], &variable));
+}
+
+/// What `queue list` says of a server that gives these answers on one connection.
+fn listing_of(answers: impl Iterator<Item = String> + Send + 'static) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = listener.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        let (stream, _) = listener.accept().unwrap();
+        let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+        for (answer, _end_of_request) in answers.zip(lines.filter(String::is_empty)) {
+            (&stream).write_all(answer.as_bytes()).unwrap();
+        }
+    });
+    run(&Home::new(), &["queue", "list", "--url", &url], &[]).2
+}
+
+#[test]
+fn answers_and_lists_without_an_end_are_given_up() {
+    let head = |length: usize| format!("HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n\r\n");
+    let talk = listing_of(std::iter::once(head(1 << 30)));
+    assert!(talk.contains("answers with more than 256 MiB"), "{talk}");
+    let talk = listing_of((0..3_000).map(move |page| {
+        let body = json!({ "queues": [], "next": format!("page-{page}") }).to_string();
+        head(body.len()) + &body
+    }));
+    assert!(talk.contains("lists queues without an end"), "{talk}");
 }

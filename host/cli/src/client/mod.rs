@@ -4,6 +4,7 @@
 //! retry: whether a repeat is harmless is known by the caller alone.
 
 mod events;
+mod limits;
 mod pages;
 mod probe;
 mod problem;
@@ -15,7 +16,6 @@ mod unanswered;
 use std::time::Duration;
 
 use oncue_core::code::Code;
-use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::printable::mask_url;
 use serde_json::Value;
 use ureq::http;
@@ -32,9 +32,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The status of a request without a token that the host knows.
 const NOT_AUTHORIZED: u16 = 401;
-
-/// Longest answer that is read, in bytes: the longest body, in base64 and with a header.
-const MAX_ANSWER: u64 = MAX_MESSAGE_LENGTH * 2;
 
 /// Asks one host.
 pub(crate) struct Client {
@@ -182,11 +179,7 @@ impl Client {
         };
         let response = sent?.map_err(|error| self.unanswered(&error, when_unknown))?;
         let status = response.status().as_u16();
-        let body = response
-            .into_body()
-            .into_with_config()
-            .limit(MAX_ANSWER)
-            .read_to_vec()
+        let body = limits::read(response.into_body(), request.answer_limit)
             .map_err(|error| self.unanswered(&error, when_unknown))?;
         let answer = Answer { status, body };
         if (200..300).contains(&status) {

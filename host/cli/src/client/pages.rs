@@ -5,13 +5,19 @@ use std::collections::HashSet;
 use serde_json::Value;
 
 use super::{Client, Request};
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 
 /// Entries of one page: the most that a host gives.
 const PAGE: usize = 1_000;
 
 /// Most entries that are read of one list.
 const MOST: usize = 1_000_000;
+
+/// Most pages that are read of one list: twice what [`MOST`] entries fill.
+const MAX_PAGES: usize = 2 * MOST / PAGE;
+
+/// Most bytes of all pages of one list together.
+const MAX_BYTES: usize = 512 << 20;
 
 impl Client {
     /// All entries of a list below `/v1`, or the first `most`, in one answer that has the form of
@@ -27,13 +33,30 @@ impl Client {
         most: Option<usize>,
     ) -> Result<Value, Failure> {
         let most = most.unwrap_or(MOST).min(MOST);
+        let (mut pages, mut bytes) = (0, 0);
         collect(list, most, |cursor, max| {
             let mut request = Request::get(&[list]).query("max", Some(max));
             for (name, value) in query {
                 request = request.query(name, *value);
             }
-            self.ask(request.query("cursor", cursor))
+            let answer = self.send(request.query("cursor", cursor))?;
+            pages += 1;
+            bytes += answer.body.len();
+            if pages > MAX_PAGES || bytes > MAX_BYTES {
+                return Err(self.endless(list));
+            }
+            answer.json()
         })
+    }
+
+    /// The failure for a list whose pages go on and on.
+    pub(crate) fn endless(&self, list: &str) -> Failure {
+        let message = format!(
+            "host \"{}\" lists {list} without an end; ask for fewer, or see whether --url names an \
+             oncue host",
+            self.base
+        );
+        Failure::new(Exit::Failed, message)
     }
 }
 

@@ -3,10 +3,13 @@
 
 use std::time::Duration;
 
+use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::escape::{encode, encode_name, encode_url_part};
 use percent_encoding::percent_decode;
 use serde_json::Value;
 use ureq::http;
+
+use super::limits::MAX_DOCUMENT;
 
 /// What is asked.
 pub(crate) struct Request {
@@ -16,6 +19,8 @@ pub(crate) struct Request {
     pub(super) headers: Vec<(String, String)>,
     pub(super) body: Option<Vec<u8>>,
     pub(super) wait: Duration,
+    /// Longest answer, in bytes.
+    pub(super) answer_limit: u64,
     pub(super) when_unknown: Option<String>,
 }
 
@@ -33,6 +38,7 @@ impl Request {
             headers: Vec::new(),
             body: None,
             wait: Duration::ZERO,
+            answer_limit: MAX_DOCUMENT,
             when_unknown: None,
         }
     }
@@ -98,6 +104,12 @@ impl Request {
         self.headers
             .push(("content-type".to_owned(), "application/json".to_owned()));
         self.body = Some(body);
+        self
+    }
+
+    /// The answer is a message's body as it is, which may be longer than any document.
+    pub(crate) fn raw_answer(mut self) -> Self {
+        self.answer_limit = MAX_MESSAGE_LENGTH;
         self
     }
 

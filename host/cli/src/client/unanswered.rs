@@ -4,10 +4,11 @@
 use std::io;
 
 use oncue_core::code::Code;
+use oncue_core::quantity::format_bytes;
 use tokio_rustls::rustls::{self, CertificateError};
 use ureq::Timeout;
 
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 
 /// Whom a request was for.
 pub(super) struct Asked<'a> {
@@ -26,6 +27,19 @@ impl Asked<'_> {
         if let Some(distrust) = distrusted(error) {
             let message = format!("host \"{base}\" {}", self.distrust(distrust));
             return Failure::coded(Code::Unreachable, message);
+        }
+        if let ureq::Error::BodyExceedsLimit(limit) = error {
+            let fact = format!(
+                "host \"{base}\" answers with more than {}",
+                format_bytes(*limit)
+            );
+            return match self.when_unknown {
+                Some(unknown) => Failure::coded(Code::CommitUnknown, format!("{fact}: {unknown}")),
+                None => {
+                    let cure = "ask for less, or see whether --url names an oncue host";
+                    Failure::new(Exit::Failed, format!("{fact}; {cure}"))
+                }
+            };
         }
         let fact = match error {
             _ if !may_have_arrived(error) => {

@@ -195,6 +195,9 @@ fn each(
                 return Ok(());
             }
         }
+        if next.is_some() && next == cursor {
+            return Err(context.client.endless("messages"));
+        }
         cursor = next;
         if cursor.is_none() {
             return Ok(());
@@ -424,7 +427,7 @@ fn whole(context: &Context, queue: &str, id: &str) -> Result<Option<Value>, Fail
     };
     if at(&message, "body-omitted").as_bool() == Some(true) {
         // Too long for JSON: it comes as it is.
-        let body = context.client.send(Request::get(&path))?.body;
+        let body = context.client.send(Request::get(&path).raw_answer())?.body;
         if let Some(fields) = message.as_object_mut() {
             fields.shift_remove("body-omitted");
             fields.insert("body-base64".to_owned(), to_base64(&body).into());

@@ -94,7 +94,7 @@ fn print(context: &Context, args: &GetArgs, message: &Value) -> Result<(), Failu
     let body = if at(message, "body-omitted").as_bool() == Some(true) {
         // The list was too long; the message is ours under its lease, and can be read alone.
         let path = ["queues", args.queue.as_str(), "messages", &id];
-        context.client.send(Request::get(&path))?.body
+        context.client.send(Request::get(&path).raw_answer())?.body
     } else {
         body_of(message)?
     };

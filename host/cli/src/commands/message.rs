@@ -42,7 +42,9 @@ fn show(context: &Context, args: &ShowMessageArgs) -> Result<(), Failure> {
 pub(super) fn show_one(context: &Context, queue: &str, id: &str, raw: bool) -> Result<(), Failure> {
     let request = Request::get(&["queues", queue, "messages", id]);
     if raw {
-        return context.screen.raw(&context.client.send(request)?.body);
+        return context
+            .screen
+            .raw(&context.client.send(request.raw_answer())?.body);
     }
     let message = context
         .client
