@@ -118,3 +118,28 @@ fn answers_and_lists_without_an_end_are_given_up() {
     }));
     assert!(talk.contains("lists queues without an end"), "{talk}");
 }
+
+#[test]
+fn a_certificate_with_the_defaults_of_openssl_is_answered_with_the_command_that_cures_it() {
+    let authority = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    for (is_ca, cause) in [
+        (authority, "CA:TRUE"),
+        (rcgen::IsCa::ExplicitNoCa, "no subjectAltName"),
+    ] {
+        let home = Home::new();
+        let key = rcgen::KeyPair::generate().unwrap();
+        let mut wanted = rcgen::CertificateParams::default();
+        wanted.is_ca = is_ca;
+        let certificate = wanted.self_signed(&key).unwrap();
+        std::fs::write(home.path().join("cert.pem"), certificate.pem()).unwrap();
+        std::fs::write(home.path().join("key.pem"), key.serialize_pem()).unwrap();
+        let host = home.start_with(&["--tls-cert", "cert.pem", "--tls-key", "key.pem"], &[]);
+        let status = ["status", "--url", &host.url, "--ca-file", "cert.pem"];
+        let (code, _, talk) = run(&home, &status, &[]);
+        assert!(code == 5 && talk.contains(cause), "{talk}");
+        assert!(
+            talk.contains("-addext subjectAltName=IP:127.0.0.1"),
+            "{talk}"
+        );
+    }
+}

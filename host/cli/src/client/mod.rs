@@ -26,6 +26,7 @@ use problem::problem;
 pub(crate) use request::{Request, decode_header, property_header};
 use token::Token;
 use unanswered::Asked;
+pub(crate) use unanswered::unfit_certificate;
 
 /// How long a connection may take to come about.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -2,11 +2,13 @@
 //! is not believed, or the connection ended while the answer was awaited.
 
 use std::io;
+use std::net::IpAddr;
 
 use oncue_core::code::Code;
 use oncue_core::quantity::format_bytes;
 use tokio_rustls::rustls::{self, CertificateError};
 use ureq::Timeout;
+use ureq::http::Uri;
 
 use crate::exit::{Exit, Failure};
 
@@ -24,6 +26,9 @@ impl Asked<'_> {
     /// The failure: no answer came, because of `error`.
     pub(super) fn failure(&self, error: &ureq::Error) -> Failure {
         let base = self.base;
+        if let Some(fault) = unfit_certificate(error, base) {
+            return Failure::coded(Code::Unreachable, format!("host \"{base}\" {fault}"));
+        }
         if let Some(distrust) = distrusted(error) {
             let message = format!("host \"{base}\" {}", self.distrust(distrust));
             return Failure::coded(Code::Unreachable, message);
@@ -84,6 +89,34 @@ impl Asked<'_> {
             _ => format!("has a certificate that cannot be believed ({why})"),
         }
     }
+}
+
+/// Cause and cure, if the server at `url` has a certificate that no file can vouch for. The
+/// defaults of `openssl req` and `openssl x509` make such ones.
+pub(crate) fn unfit_certificate(error: &ureq::Error, url: &str) -> Option<String> {
+    let fact = match distrusted(error)? {
+        CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
+            "has no subjectAltName (its CN does not count)"
+        }
+        CertificateError::Other(other) => match other.0.downcast_ref::<webpki::Error>()? {
+            webpki::Error::CaUsedAsEndEntity => "is an authority's (CA:TRUE), not a server's",
+            webpki::Error::UnsupportedCertVersion => "is of version 1, without subjectAltName",
+            _ => return None,
+        },
+        _ => return None,
+    };
+    let url: Uri = url.parse().ok()?;
+    let name = url.host()?.trim_matches(['[', ']']);
+    let kind = if name.parse::<IpAddr>().is_ok() {
+        "IP"
+    } else {
+        "DNS"
+    };
+    Some(format!(
+        "has a certificate that {fact}; make another for its key, and give it to both sides: \
+         openssl req -x509 -new -key KEY.pem -out CERT.pem -days 365 -subj /CN={name} \
+         -addext subjectAltName={kind}:{name} -addext basicConstraints=critical,CA:FALSE"
+    ))
 }
 
 /// Why the host's certificate was not believed, if that is what happened.

@@ -2,11 +2,12 @@
 //! thread of the runtime that is there for that, one at a time.
 
 use std::pin::Pin;
+use std::sync::Once;
 
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
 
 use super::TIMEOUT;
-use crate::client::tls;
+use crate::client::{tls, unfit_certificate};
 use crate::exit::Failure;
 
 /// Longest answer that is read, in bytes: a collector says little.
@@ -51,7 +52,14 @@ impl HttpClient for TlsClient {
 }
 
 fn send(agent: &ureq::Agent, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-    let answer = agent.run(request.map(Vec::from))?;
+    let url = request.uri().to_string();
+    let answer = agent.run(request.map(Vec::from)).inspect_err(|error| {
+        // The exporter does not pass the cause of a failed request on.
+        static WARNED: Once = Once::new();
+        if let Some(fault) = unfit_certificate(error, &url) {
+            WARNED.call_once(|| tracing::warn!("the collector {fault}"));
+        }
+    })?;
     let (parts, mut body) = answer.into_parts();
     let bytes = body.with_config().limit(MAX_ANSWER).read_to_vec()?;
     Ok(Response::from_parts(parts, Bytes::from(bytes)))
