@@ -651,3 +651,38 @@ fn what_cannot_be_sent_with_is_refused_at_the_start() {
     assert!(no_header.contains("part 1 is no header"), "{no_header}");
     assert!(!no_header.contains("topsecret"), "{no_header}");
 }
+
+#[test]
+fn off_wins_over_the_environment_and_the_environment_names_the_service() {
+    let collector = Collector::start();
+    let address = collector.address();
+    let home = Home::new();
+    let serve = |flags: &[&str], variables: &[(&str, &str)]| {
+        let endpoint = [("OTEL_EXPORTER_OTLP_ENDPOINT", address.as_str())];
+        let host = home.start_with(flags, &[&endpoint, variables].concat());
+        host.define_plain("q");
+        host.put_with("q", &[("traceparent", PARENT)], b"x");
+        host
+    };
+    // A host sends its last spans before it ends.
+    assert_eq!(serve(&["--otlp-endpoint", "off"], &[]).stop(), 0);
+    assert_eq!(serve(&[], &[("OTEL_SDK_DISABLED", "true")]).stop(), 0);
+    assert_eq!(collector.spans().len(), 0);
+    let variables = [
+        ("OTEL_SERVICE_NAME", "billing"),
+        (
+            "OTEL_RESOURCE_ATTRIBUTES",
+            "service.name=other,site=north%20hall",
+        ),
+        ("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc"),
+    ];
+    let host = serve(&[], &variables);
+    collector.wait(1);
+    until("the warning", || host.log().contains("not grpc"));
+    let requests = collector.requests.lock().expect("requests");
+    let resource = format!("{:?}", requests[0].1.resource_spans[0].resource);
+    assert!(
+        resource.contains("billing") && resource.contains("north hall"),
+        "{resource}"
+    );
+}

@@ -5,6 +5,7 @@
 //! costs its spans, which are counted, and one line in the log; nothing else waits for it.
 
 mod data;
+mod environment;
 mod tls;
 
 use std::collections::HashMap;
@@ -15,9 +16,7 @@ use anyhow::Context as _;
 use oncue_core::code::Code;
 use oncue_core::printable::mask_url;
 use oncue_manager::traces::{Span, TraceConfig, TraceCounts, WAITING_SPANS};
-use opentelemetry::KeyValue;
 use opentelemetry_otlp::{Protocol, SpanExporter, WithExportConfig as _, WithHttpConfig as _};
-use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::SpanExporter as _;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -25,6 +24,7 @@ use ureq::http::{HeaderName, HeaderValue};
 
 use crate::config::Config;
 use crate::exit::Failure;
+use environment::Environment;
 use tls::TlsClient;
 
 /// The word for no endpoint.
@@ -75,20 +75,39 @@ pub(crate) struct Otlp {
 }
 
 impl Otlp {
-    /// As the settings say; `None` when they name no collector.
+    /// As the settings say, and OpenTelemetry's variables where they are silent; `None` when no
+    /// collector is named or either turns traces off.
     ///
     /// # Errors
     /// Usage: an endpoint that is none, certificates that cannot be read, headers that are none.
     pub(crate) fn make(config: &Config) -> Result<Option<Self>, Failure> {
-        let variable = |name: &str| std::env::var(name).ok();
-        let Some(endpoint) = endpoint(config.text("otlp-endpoint"), variable)? else {
+        let setting = config.text("otlp-endpoint");
+        if setting == OFF && config.is_set("otlp-endpoint") {
+            return Ok(None);
+        }
+        let environment = Environment::of_process();
+        if let Some(why) = environment.turned_off() {
+            tracing::info!("traces are not recorded: {why}");
+            return Ok(None);
+        }
+        let variable = |name: &str| environment.get(name).map(str::to_owned);
+        let Some(endpoint) = endpoint(setting, variable)?.or(environment.default_endpoint()) else {
             return Ok(None);
         };
-        let ratio = config.text("otlp-ratio").parse().unwrap_or(1.0);
+        for warning in environment.warnings() {
+            tracing::warn!("{warning}");
+        }
+        let ratio = if config.is_set("otlp-ratio") {
+            config.text("otlp-ratio").parse().ok()
+        } else {
+            environment.ratio()
+        };
+        let ratio = ratio.unwrap_or(1.0);
         check_headers(variable)?;
         let ca_file = config.optional("otlp-ca-file").map(ToOwned::to_owned);
         let ca_file = ca_file.or_else(|| first(&CA_VARIABLES, variable).map(|(_, file)| file));
-        let exporter = exporter(&endpoint, config.text("name"), ca_file.as_deref())?;
+        let mut exporter = exporter(&endpoint, ca_file.as_deref())?;
+        exporter.set_resource(&environment.resource(config.text("name")));
         let (spans, taken) = mpsc::channel(WAITING_SPANS);
         let counts = Arc::new(TraceCounts::default());
         let endpoint = mask_url(&endpoint);
@@ -224,27 +243,19 @@ fn endpoint(
     Ok(Some(format!("{address}{path}")))
 }
 
-fn exporter(endpoint: &str, name: &str, ca_file: Option<&str>) -> Result<SpanExporter, Failure> {
+fn exporter(endpoint: &str, ca_file: Option<&str>) -> Result<SpanExporter, Failure> {
     let agent = concat!("oncue/", env!("CARGO_PKG_VERSION")).to_owned();
     let mut builder = SpanExporter::builder().with_http();
     if endpoint.starts_with(HTTPS) {
         builder = builder.with_http_client(TlsClient::new(ca_file)?);
     }
-    let mut exporter = builder
+    let exporter = builder
         .with_endpoint(endpoint)
         .with_protocol(Protocol::HttpBinary)
         .with_timeout(TIMEOUT)
         .with_headers(HashMap::from([("user-agent".to_owned(), agent)]))
         .build()
         .context("make the exporter of traces")?;
-    let resource = Resource::builder_empty()
-        .with_service_name("oncue")
-        .with_attributes([
-            KeyValue::new("service.instance.id", name.to_owned()),
-            KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
-        ])
-        .build();
-    exporter.set_resource(&resource);
     Ok(exporter)
 }
 
