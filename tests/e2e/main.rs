@@ -27,6 +27,7 @@ mod log_filter;
 mod main_job;
 mod metrics;
 mod mount;
+mod mqsc;
 mod operate;
 mod packaging;
 mod plugins;

@@ -7,7 +7,7 @@ use clap::Args;
 const MQSC: &str = "\
 Examples:
   oncue mqsc -f queues.mqsc --dry-run
-  oncue mqsc < queues.mqsc
+  dmpmqcfg -m QM1 -a | oncue mqsc
   echo 'DISPLAY QLOCAL(*) WHERE(CURDEPTH GT 0)' | oncue mqsc
 
 DEFINE, ALTER, DISPLAY and DELETE of QLOCAL and PROCESS, with the attributes of triggering. Each \
@@ -26,7 +26,7 @@ them away. A level without its switch is an alarm that is on.";
 #[derive(Args, Debug)]
 #[command(after_long_help = MQSC)]
 pub(crate) struct MqscArgs {
-    /// The script [default: stdin]
+    /// The script, or - for stdin [default: stdin]
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
     /// Report what would be done, and do nothing

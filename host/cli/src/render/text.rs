@@ -46,7 +46,12 @@ pub(crate) fn escape_line(text: &str) -> String {
 
 /// A text for one cell, cut to a number of characters.
 pub(crate) fn cut_line(text: &str, length: usize) -> String {
-    let escaped = escape_line(text);
+    let escaped = escape_line(
+        &text
+            .chars()
+            .take(length.saturating_add(1))
+            .collect::<String>(),
+    );
     if escaped.chars().count() <= length {
         return escaped;
     }

@@ -1,9 +1,11 @@
 //! What each MQSC attribute means here: an attribute of ours, nothing (and why), or a refusal (and
 //! why). One table for queues, one for processes; an attribute that is in neither is refused.
 
+use oncue_core::definition::limits::MAX_BACKOUT_THRESHOLD;
 use oncue_core::quantity::parse_millis;
 
 use super::events::{self, Switch};
+use super::ignored::{PROCESS_IGNORED, QUEUE_EMPTY_ONLY, QUEUE_IGNORED, READ_ONLY};
 use super::parse::{Object, Parameter};
 
 /// What becomes of one attribute.
@@ -11,10 +13,14 @@ use super::parse::{Object, Parameter};
 pub(super) enum Meaning {
     /// Attribute of ours, and value as it is written on the command line.
     Sets(&'static str, String),
+    /// The same for a value that MQ allows and a host does not: what comes nearest, and why.
+    Nearest(&'static str, String, &'static str),
     /// Accepted, and without effect: why.
     Ignored(String),
     /// Not accepted: why, and what to do.
     Refused(String),
+    /// No attribute of this kind of object: what to do.
+    Unknown(String),
     /// Turns an alarm on or off, whatever else is said of its level.
     Switches(&'static Switch, bool),
     /// Says how the command is to be done.
@@ -111,77 +117,6 @@ const PROCESS: &[Known] = &[
     ("DESCR", "description", Reading::Text),
 ];
 
-/// Attributes of a queue that have no effect, and why.
-const QUEUE_IGNORED: &[(&str, &str)] = &[
-    (
-        "INITQ",
-        "there is no initiation queue: the queue manager itself starts the process",
-    ),
-    ("SHARE", "input is always shared"),
-    (
-        "NOSHARE",
-        "input is always shared; max-tasks, 1 by default, bounds the tasks of a queue",
-    ),
-    ("DEFSOPT", "input is always shared"),
-    ("HARDENBO", "backout counts are always durable"),
-    ("NOHARDENBO", "backout counts are always durable"),
-    (
-        "RETINTVL",
-        "a retention interval has no effect in MQ either",
-    ),
-    (
-        "QDPMAXEV",
-        "the alarm queue-full is always on: somebody's puts are refused",
-    ),
-    (
-        "CAPEXPRY",
-        "expiry is not capped; default-expiry is for puts that name none",
-    ),
-    ("NPMCLASS", "non-persistent messages live in memory"),
-    ("DISTL", "there are no distribution lists"),
-    ("SCOPE", "names are known to their own queue manager"),
-    ("PROPCTL", "properties are always handed out"),
-    ("IMGRCOVQ", "the store recovers by itself"),
-    ("MONQ", "figures are always kept"),
-    ("STATQ", "figures are always kept"),
-    ("ACCTQ", "figures are always kept"),
-    ("DEFREADA", "there is no read ahead to be set"),
-    ("DEFPRESP", "a put is always answered when it is durable"),
-    ("DEFBIND", "there are no clusters"),
-    ("CLWLPRTY", "there are no clusters"),
-    ("CLWLRANK", "there are no clusters"),
-    ("CLWLUSEQ", "there are no clusters"),
-    ("CUSTOM", "it is for MQ's own use"),
-    ("INDXTYPE", "every index that is needed is kept"),
-    ("STGCLASS", "it is of z/OS"),
-    ("QSGDISP", "it is of z/OS"),
-    ("CMDSCOPE", "it is of z/OS"),
-    (
-        "FORCE",
-        "changes hold at once, for whoever has the queue open too",
-    ),
-];
-
-/// Attributes of a process that have no effect, and why.
-const PROCESS_IGNORED: &[(&str, &str)] = &[
-    ("APPLTYPE", "every application is a WebAssembly component"),
-    ("QSGDISP", "it is of z/OS"),
-    ("CMDSCOPE", "it is of z/OS"),
-    ("FORCE", "changes hold at once"),
-];
-
-/// Attributes of a queue that are ignored when empty, and cannot be had else.
-const QUEUE_EMPTY_ONLY: &[(&str, &str)] = &[
-    ("CLUSTER", "there are no clusters"),
-    ("CLUSNL", "there are no clusters"),
-    ("CLCHNAME", "there are no clusters"),
-    (
-        "STREAMQ",
-        "messages are not copied to a second queue; have a handler do it",
-    ),
-    ("CFSTRUCT", "it is of z/OS"),
-];
-
 /// What the attribute means.
 pub(super) fn meaning(object: Object, parameter: &Parameter) -> Meaning {
     let keyword = parameter.keyword.as_str();
@@ -195,6 +130,12 @@ pub(super) fn meaning(object: Object, parameter: &Parameter) -> Meaning {
     let text = parameter.value.as_ref().map(|value| value.text.as_str());
     if object == Object::Process && keyword == "APPLICID" {
         return component(text.unwrap_or_default());
+    }
+    if READ_ONLY.contains(&keyword) || parameter.says_local() {
+        return Meaning::Ignored("MQ reports it; it sets nothing".into());
+    }
+    if let Some(nearest) = nearest(keyword, text).filter(|_| object != Object::Process) {
+        return nearest;
     }
     if keyword == "BOTHRESH" && text == Some("0") {
         return Meaning::Ignored(
@@ -226,11 +167,30 @@ pub(super) fn meaning(object: Object, parameter: &Parameter) -> Meaning {
     match why(empty_only) {
         Some(why) if text.unwrap_or_default().is_empty() => Meaning::Ignored(why),
         Some(why) => Meaning::Refused(why),
-        None => Meaning::Refused(format!(
+        None => Meaning::Unknown(format!(
             "it is no attribute of a {} that is known here; leave it out",
             object.word()
         )),
     }
+}
+
+/// The numbers that are within MQ's range and outside a host's.
+fn nearest(keyword: &str, text: Option<&str>) -> Option<Meaning> {
+    let (name, value, why) = match (keyword, text?.parse::<u64>().ok()?) {
+        ("MAXDEPTH", 0) => (
+            "put",
+            "disabled".to_owned(),
+            "every put is refused, as in MQ; a later PUT(ENABLED) opens the queue",
+        ),
+        ("MAXMSGL", 0) => ("max-message-length", "1".to_owned(), "the lowest here"),
+        ("BOTHRESH", count @ ..=999_999_999) if count > MAX_BACKOUT_THRESHOLD => (
+            "backout-threshold",
+            MAX_BACKOUT_THRESHOLD.to_string(),
+            "the highest here",
+        ),
+        _ => return None,
+    };
+    Some(Meaning::Nearest(name, value, why))
 }
 
 fn choice(parameter: &Parameter) -> Option<Meaning> {
@@ -427,7 +387,9 @@ mod tests {
             other => panic!("{text}: {other:?}"),
         };
         let refused = |object: &str, text: &str, part: &str| match of(object, text) {
-            Meaning::Refused(why) => assert!(why.contains(part), "{text}: {why}"),
+            Meaning::Refused(why) | Meaning::Unknown(why) => {
+                assert!(why.contains(part), "{text}: {why}")
+            }
             other => panic!("{text}: {other:?}"),
         };
         ignored(

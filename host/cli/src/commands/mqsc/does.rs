@@ -33,6 +33,8 @@ struct Understood {
     like: Option<String>,
     purge: bool,
     told: Vec<Told>,
+    /// Keywords that are no attributes.
+    unknown: usize,
 }
 
 impl Understood {
@@ -130,6 +132,7 @@ impl<'a> Doer<'a> {
         if understood.is_refused() {
             return Ok(Report {
                 attributes: understood.told,
+                unknown: understood.unknown,
                 ..Report::refused(format!("{whom} is left as it is"))
             });
         }
@@ -138,7 +141,7 @@ impl<'a> Doer<'a> {
             sentence,
             refused,
             attributes: understood.told.clone(),
-            objects: Vec::new(),
+            ..Report::default()
         };
         if command.verb == Verb::Alter && !is_there {
             return Ok(report(format!("{whom} is not there; use DEFINE"), true));
@@ -147,12 +150,10 @@ impl<'a> Doer<'a> {
             let sentence = format!("{whom} is there already; add REPLACE, or use ALTER");
             return Ok(report(sentence, true));
         }
-        let mut entries = Vec::new();
-        if let Some(Some(there)) = there.as_ref().filter(|_| command.verb == Verb::Define) {
-            // What the definition before had and this one does not goes.
-            let gone = there.overlay().into_iter();
-            entries.extend(gone.map(|(name, _)| (name, Value::Null)));
-        }
+        let replaced = there.flatten().filter(|_| command.verb == Verb::Define);
+        // What the definition before had and this one does not goes.
+        let gone = replaced.iter().flat_map(Defined::overlay);
+        let mut entries: Vec<Entry> = gone.map(|(name, _)| (name, Value::Null)).collect();
         if let Some(name) = &understood.like {
             match like {
                 None => {
@@ -189,7 +190,8 @@ impl<'a> Doer<'a> {
             sentence,
             refused,
             attributes: understood.told.clone(),
-            objects: Vec::new(),
+            unknown: understood.unknown,
+            ..Report::default()
         };
         if understood.is_refused() || !understood.pairs.is_empty() {
             let sentence = "DELETE takes PURGE or NOPURGE, and no attributes".to_owned();
@@ -274,8 +276,23 @@ fn layer(what: What, pairs: &[(String, String)]) -> Result<Vec<Entry>, Vec<Fault
 
 fn understand(command: &Command) -> Understood {
     let mut understood = Understood::default();
+    let meaning = |parameter| attributes::meaning(command.object, parameter);
+    let mut meanings = command.parameters.iter().map(meaning);
+    let is_closed = meanings.any(|meaning| matches!(meaning, Meaning::Nearest("put", ..)));
     for parameter in &command.parameters {
-        let (fate, text) = match attributes::meaning(command.object, parameter) {
+        let (fate, text) = match meaning(parameter) {
+            Meaning::Sets("put", _) if is_closed => {
+                (Fate::Ignored, "MAXDEPTH(0) refuses every put".to_owned())
+            }
+            Meaning::Nearest(name, value, why) => {
+                let text = format!("{name} = {value}: {why}");
+                understood.pairs.push((name.to_owned(), value));
+                (Fate::Accepted, text)
+            }
+            Meaning::Unknown(why) => {
+                understood.unknown += 1;
+                (Fate::Refused, why)
+            }
             Meaning::Sets(name, value) => {
                 let text = format!("{name} = {value}");
                 understood.pairs.push((name.to_owned(), value));

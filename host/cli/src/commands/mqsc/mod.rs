@@ -8,25 +8,38 @@ mod attributes;
 mod display;
 mod does;
 mod events;
+mod foreign;
+mod ignored;
 mod lines;
 mod parse;
+mod tally;
 
-use std::fs;
-use std::io::{self, Read};
 use std::path::Path;
 
+use oncue_core::text::{decode, decode_latin1};
 use serde_json::{Value, json};
 
 use super::Context;
 use crate::args::mqsc::MqscArgs;
 use crate::exit::{Exit, Failure};
+use crate::input;
 use crate::render::table::{Cell, Table, Tone};
 use crate::render::text::{cut_line, escape_line};
 use does::Doer;
 use parse::Parsed;
+use tally::Tally;
 
 /// Longest script, in bytes.
 const MAX_SCRIPT: u64 = 64 << 20;
+
+/// Most commands of one script.
+const MAX_COMMANDS: usize = 500_000;
+
+/// How much of a command is repeated in JSON, in bytes: all of one that can be done.
+const JSON_LENGTH: usize = parse::MAX_COMMAND;
+
+/// The blank of EBCDIC.
+const EBCDIC_BLANK: u8 = 0x40;
 
 /// How much of a command is repeated in the report, in characters.
 const SHOWN_LENGTH: usize = 90;
@@ -74,6 +87,10 @@ struct Report {
     /// In a sentence.
     sentence: String,
     refused: bool,
+    /// The kind of its object, if that does not exist here.
+    foreign: Option<String>,
+    /// Words that were not understood.
+    unknown: usize,
     attributes: Vec<Told>,
     /// What a display found: keyword, and the whole parameter as it is shown.
     objects: Vec<Vec<(String, String)>>,
@@ -91,37 +108,45 @@ impl Report {
 
 /// Does a script.
 pub(super) fn run(context: &Context, args: &MqscArgs) -> Result<(), Failure> {
-    let script = read(args.file.as_deref())?;
-    let (commands, unfinished) = lines::commands(&script);
+    let path = args.file.as_deref().unwrap_or(Path::new(input::STDIN));
+    let commands = lines::commands(&read(context, path)?, MAX_COMMANDS).ok_or_else(|| {
+        let fact = format!("the script has more than {MAX_COMMANDS} commands");
+        Failure::new(Exit::Usage, format!("{fact}, and none was done; split it"))
+    })?;
     let mut doer = Doer::new(context, args.dry_run);
-    let (mut done, mut refused) = (0_usize, 0_usize);
+    let mut tally = Tally::default();
     let mut reports = Vec::new();
     for whole in &commands {
         let report = match parse::command(&whole.text) {
+            _ if whole.is_cut_off => Report::refused(
+                "the script ends within this command, after a + or -; is the file complete?",
+            ),
             Ok(Parsed::End) => break,
             Ok(Parsed::Command(command)) => doer.run(&command)?,
-            Err(why) => Report::refused(why),
+            Ok(Parsed::Foreign { kind, why }) => Report {
+                foreign: Some(kind),
+                ..Report::refused(why)
+            },
+            Err(why) => Report {
+                unknown: 1,
+                ..Report::refused(why)
+            },
         };
-        if report.refused {
-            refused += 1;
-        } else {
-            done += 1;
-        }
+        tally.add(whole.line, &report);
         if context.screen.is_json() {
             reports.push(as_json(whole, &report));
         } else {
             print(context, whole, &report)?;
         }
+        if tally.gives_up() {
+            break;
+        }
     }
+    let (done, refused) = (tally.done, tally.refused);
     if context.screen.is_json() {
         context.screen.json(&json!({
             "commands": reports, "done": done, "refused": refused, "dry-run": args.dry_run,
         }))?;
-    }
-    if let Some(line) = unfinished {
-        context.screen.say(&format!(
-            "line {line}: the script ends within a command; its last line is continued with + or -"
-        ));
     }
     let dry = if args.dry_run {
         ", nothing was changed"
@@ -130,34 +155,30 @@ pub(super) fn run(context: &Context, args: &MqscArgs) -> Result<(), Failure> {
     };
     let sum = format!("{done} commands done, {refused} refused{dry}");
     if refused > 0 {
-        return Err(Failure::new(Exit::Refused, sum));
+        return Err(Failure::new(Exit::Refused, sum).with_faults(tally.refusals()));
     }
     context.screen.say(&sum);
     Ok(())
 }
 
-fn read(file: Option<&Path>) -> Result<String, Failure> {
-    let whole = |from: &mut dyn Read| {
-        let mut text = String::new();
-        from.take(MAX_SCRIPT)
-            .read_to_string(&mut text)
-            .map(|_| text)
+/// A queue manager writes its dump in its own character set, which is often Latin-1.
+fn read(context: &Context, path: &Path) -> Result<String, Failure> {
+    let bytes = input::read(path, MAX_SCRIPT)?;
+    let error = match decode(&bytes) {
+        Ok(text) => return Ok(text.into_owned()),
+        Err(error) => error,
     };
-    match file {
-        None => whole(&mut io::stdin().lock())
-            .map_err(|error| Failure::new(Exit::Failed, format!("stdin cannot be read: {error}"))),
-        Some(path) => {
-            let opened = fs::File::open(path).and_then(|mut file| whole(&mut file));
-            opened.map_err(|error| {
-                let exit = match error.kind() {
-                    io::ErrorKind::NotFound => Exit::NotFound,
-                    _ => Exit::Failed,
-                };
-                let message = format!("script \"{}\" cannot be read: {error}", path.display());
-                Failure::new(exit, message)
-            })
-        }
+    if bytes.contains(&EBCDIC_BLANK) && !bytes.contains(&b' ') {
+        let message = "the script seems to be in EBCDIC; transfer it from z/OS as text, not binary";
+        return Err(Failure::new(Exit::Usage, message));
     }
+    let line = error.line;
+    let text = decode_latin1(&bytes).ok_or_else(|| input::unreadable(path, error))?;
+    context.screen.say(&format!(
+        "line {line} is not UTF-8, so the script is read as Latin-1; convert any other character \
+         set with iconv"
+    ));
+    Ok(text.into_owned())
 }
 
 fn print(context: &Context, whole: &lines::Whole, report: &Report) -> Result<(), Failure> {
@@ -198,8 +219,9 @@ fn as_json(whole: &lines::Whole, report: &Report) -> Value {
         let shown: Vec<&str> = object.iter().map(|(_, text)| text.as_str()).collect();
         shown.join(" ")
     });
+    let command = &whole.text[..whole.text.floor_char_boundary(JSON_LENGTH)];
     json!({
-        "line": whole.line, "command": whole.text, "refused": report.refused,
+        "line": whole.line, "command": command, "refused": report.refused,
         "text": report.sentence, "attributes": attributes.collect::<Vec<_>>(),
         "objects": objects.collect::<Vec<_>>(),
     })

@@ -4,6 +4,16 @@
 //! Keywords are read in any case. A value outside quotes is folded to upper case, as MQ does it;
 //! within single quotes it stands as it is, `''` being one quote.
 
+use std::collections::HashMap;
+
+use super::foreign;
+
+/// Longest command, in bytes: room for every text that a host takes.
+pub(super) const MAX_COMMAND: usize = 32 << 10;
+
+/// Most keywords of one command. The queue manager, MQ's largest object, has less than half.
+const MAX_KEYWORDS: usize = 400;
+
 /// A verb of MQSC that is understood.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verb {
@@ -58,6 +68,12 @@ pub(super) struct Parameter {
 }
 
 impl Parameter {
+    /// Whether it is the type of a local queue, as DISPLAY shows it.
+    pub(super) fn says_local(&self) -> bool {
+        matches!(self.keyword.as_str(), "TYPE" | "QTYPE")
+            && self.value.as_ref().is_some_and(|it| it.text == "QLOCAL")
+    }
+
     /// As a script has it, short enough for a line.
     pub(super) fn shown(&self) -> String {
         match &self.value {
@@ -91,6 +107,11 @@ pub(super) struct Filter {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Parsed {
     Command(Command),
+    /// Good MQSC about a kind of object that does not exist here.
+    Foreign {
+        kind: String,
+        why: String,
+    },
     /// `END`, `EXIT`, `QUIT`: the rest of the script is not read.
     End,
 }
@@ -100,16 +121,41 @@ pub(super) enum Parsed {
 /// # Errors
 /// What is wrong and what to do.
 pub(super) fn command(text: &str) -> Result<Parsed, String> {
+    if text.len() > MAX_COMMAND {
+        let length = text.len();
+        return Err(format!(
+            "the command has {length} bytes of {MAX_COMMAND}; is it MQSC?"
+        ));
+    }
     let mut words = parameters(text)?.into_iter();
     let verb_word = words.next().ok_or("the command is empty")?;
     if ["END", "EXIT", "QUIT"].contains(&verb_word.keyword.as_str()) {
         return Ok(Parsed::End);
     }
+    let mut rest: Vec<Parameter> = words.collect();
+    // On z/OS the object need not come second: MAKEDEF writes DEFINE NOREPLACE QLOCAL(NAME).
+    let place = rest.iter().position(is_object).unwrap_or_default();
+    if let Some(kind) = rest.get(place).map(|word| word.keyword.clone())
+        && let Some(why) = foreign::why_not(&kind)
+    {
+        let why = match verb_word.keyword.as_str() {
+            word @ ("START" | "STOP") => unknown_verb(word),
+            _ => format!("{kind}: {why}"),
+        };
+        return Ok(Parsed::Foreign { kind, why });
+    }
     let verb = verb(&verb_word.keyword).ok_or_else(|| unknown_verb(&verb_word.keyword))?;
-    let object_word = words
-        .next()
-        .ok_or_else(|| format!("{} names no object; write QLOCAL(NAME)", verb.word()))?;
-    let object = object(verb, &object_word.keyword)?;
+    if rest.is_empty() {
+        return Err(format!(
+            "{} names no object; write QLOCAL(NAME)",
+            verb.word()
+        ));
+    }
+    let object_word = rest.remove(place);
+    let object = match object_word.keyword.as_str() {
+        "QUEUE" if rest.iter().any(Parameter::says_local) => Object::Queue,
+        word => object(verb, word)?,
+    };
     let name = object_word
         .value
         .map(|value| value.text)
@@ -117,19 +163,14 @@ pub(super) fn command(text: &str) -> Result<Parsed, String> {
     if name.is_empty() {
         return Err(format!("{} has no name; write {0}(NAME)", object.word()));
     }
-    let mut rest: Vec<Parameter> = words.collect();
     let filter = match rest.iter().position(|one| one.keyword == "WHERE") {
+        Some(_) if verb != Verb::Display => {
+            return Err("WHERE goes with DISPLAY only; leave it out".to_owned());
+        }
         Some(at) => Some(filter(&rest.remove(at))?),
         None => None,
     };
-    for (index, one) in rest.iter().enumerate() {
-        if rest[..index]
-            .iter()
-            .any(|other| other.keyword == one.keyword)
-        {
-            return Err(format!("{} is given twice; remove one", one.keyword));
-        }
-    }
+    check_repeats(&rest)?;
     Ok(Parsed::Command(Command {
         verb,
         object,
@@ -137,6 +178,25 @@ pub(super) fn command(text: &str) -> Result<Parsed, String> {
         parameters: rest,
         filter,
     }))
+}
+
+fn is_object(word: &Parameter) -> bool {
+    foreign::why_not(&word.keyword).is_some() || object(Verb::Display, &word.keyword).is_ok()
+}
+
+/// A keyword stands once, and not beside its opposite, such as PURGE and NOPURGE.
+fn check_repeats(parameters: &[Parameter]) -> Result<(), String> {
+    let mut seen = HashMap::new();
+    for Parameter { keyword, .. } in parameters {
+        match seen.insert(keyword.strip_prefix("NO").unwrap_or(keyword), keyword) {
+            Some(other) if other == keyword => {
+                return Err(format!("{keyword} is given twice; remove one"));
+            }
+            Some(other) => return Err(format!("{keyword} contradicts {other}; remove one")),
+            None => {}
+        }
+    }
+    Ok(())
 }
 
 fn verb(word: &str) -> Option<Verb> {
@@ -165,18 +225,6 @@ fn object(verb: Verb, word: &str) -> Result<Object, String> {
         "QUEUE" | "Q" if verb == Verb::Display => Ok(Object::Queue),
         "QSTATUS" | "QS" if verb == Verb::Display => Ok(Object::QueueStatus),
         "PROCESS" | "PRO" => Ok(Object::Process),
-        "QALIAS" | "QA" | "QREMOTE" | "QR" | "QMODEL" | "QM" => Err(format!(
-            "{word}: there are only local queues here; put to the queue itself"
-        )),
-        "QMGR" => Err(
-            "QMGR: the queue manager's settings are in oncue.toml; see \"oncue config \
-                       show\""
-                .to_owned(),
-        ),
-        "CHANNEL" | "CHL" | "LISTENER" | "LSTR" | "SERVICE" | "AUTHINFO" | "AUTHREC"
-        | "CHLAUTH" | "TOPIC" | "SUB" | "NAMELIST" | "STGCLASS" | "COMMINFO" => Err(format!(
-            "{word}: there is no such object here; only QLOCAL and PROCESS"
-        )),
         _ => Err(format!(
             "{word} is no object that is known here; use QLOCAL or PROCESS"
         )),
@@ -207,6 +255,11 @@ fn parameters(text: &str) -> Result<Vec<Parameter>, String> {
     let mut found = Vec::new();
     let mut rest = text.trim_start();
     while !rest.is_empty() {
+        if found.len() == MAX_KEYWORDS {
+            return Err(format!(
+                "the command has more than {MAX_KEYWORDS} keywords; is it MQSC?"
+            ));
+        }
         let end = rest
             .find(|c: char| c.is_whitespace() || matches!(c, '(' | ')' | ',' | '\''))
             .unwrap_or(rest.len());
@@ -218,14 +271,14 @@ fn parameters(text: &str) -> Result<Vec<Parameter>, String> {
         rest = rest[end..].trim_start();
         let value = match rest.strip_prefix('(') {
             Some(inner) => {
-                let (value, after) = bracketed(inner, &keyword)?;
+                let (value, after) = bracketed(inner.trim_start(), &keyword)?;
                 rest = after.trim_start();
                 Some(value)
             }
             None => None,
         };
         // Keywords may stand between commas too.
-        rest = rest.trim_start_matches(',').trim_start();
+        rest = rest.trim_start_matches(|c: char| c == ',' || c.is_whitespace());
         found.push(Parameter { keyword, value });
     }
     Ok(found)
@@ -260,6 +313,9 @@ fn bracketed<'a>(text: &'a str, keyword: &str) -> Result<(Value, &'a str), Strin
                     quoted,
                 };
                 return Ok((value, &text[at + 1..]));
+            }
+            '"' | '‘' | '’' | '“' | '”' => {
+                return Err(format!("{keyword}: {character} is no quote in MQSC; use '"));
             }
             '(' => depth += 1,
             ')' => depth -= 1,
@@ -312,6 +368,10 @@ mod tests {
             "DIS Q(*) CURDEPTH, MAXDEPTH",
             "DISPLAY QLOCAL(*) CURDEPTH MAXDEPTH",
         );
+        check(
+            "DEFINE REPLACE QLOCAL( 'a' ), , PROCESS(P)",
+            "DEFINE QLOCAL(a) REPLACE PROCESS(P)",
+        );
         let command = parsed("DISPLAY QLOCAL(A*) WHERE(CURDEPTH GT 0) ALL");
         let filter = command.filter.expect("a filter");
         assert_eq!(
@@ -325,9 +385,18 @@ mod tests {
     #[test]
     fn what_is_wrong_is_said() {
         let check = |text: &str, part: &str| {
-            let error = command(text).expect_err(text);
+            let (Err(error) | Ok(Parsed::Foreign { why: error, .. })) = command(text) else {
+                panic!("{text} is accepted");
+            };
             assert!(error.contains(part), "{text}: {error}");
         };
+        check("SET AUTHREC PROFILE('A')", "oncue token create");
+        check("DEFINE NOREPLACE QMODEL(A) PROCESS(P)", "only local queues");
+        check("DELETE QLOCAL(A) PURGE NOPURGE", "contradicts PURGE");
+        check("DELETE QLOCAL(A) WHERE(CURDEPTH EQ 0)", "DISPLAY only");
+        check("DEFINE QLOCAL(A) DESCR(\"text\")", "is no quote");
+        check(&"W ".repeat(MAX_KEYWORDS + 1), "more than 400 keywords");
+        check(&"W".repeat(MAX_COMMAND + 1), "32769 bytes");
         check("DEFINE", "names no object");
         check("DEFINE QLOCAL", "has no name");
         check("DEFINE QLOCAL(A", "bracket is not closed");

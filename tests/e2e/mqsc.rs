@@ -1,0 +1,105 @@
+//! MQSC in the forms in which queue managers and editors write it.
+
+use serde_json::json;
+
+use crate::host::{Home, Host, oncue};
+use crate::text_files::as_windows_saves;
+
+/// Attributes of a local queue on every platform.
+const COMMON: &str = "DESCR('Payments') PUT(ENABLED) GET(ENABLED) DEFPSIST(YES) DEFPRTY(3) \
+    MAXDEPTH(7000) MAXMSGL(4194304) MSGDLVSQ(FIFO) USAGE(NORMAL) NOTRIGGER TRIGTYPE(FIRST) \
+    TRIGDPTH(1) TRIGMPRI(0) TRIGDATA('') PROCESS('') INITQ('') BOTHRESH(999999999) \
+    BOQNAME('PAY.LATER') HARDENBO SHARE DEFSOPT(SHARED) QDEPTHHI(80) QDEPTHLO(40) \
+    QDPHIEV(DISABLED) QDPLOEV(DISABLED) QDPMAXEV(ENABLED) QSVCINT(999999999) QSVCIEV(NONE) \
+    RETINTVL(999999999) CLUSTER('') CLUSNL('') CLCHNAME('') DEFBIND(OPEN) CLWLRANK(0) CLWLPRTY(0) \
+    CLWLUSEQ(QMGR) NPMCLASS(HIGH) MONQ(QMGR) ACCTQ(QMGR) STATQ(QMGR) DEFREADA(NO) DEFPRESP(SYNC) \
+    PROPCTL(COMPAT) CUSTOM('') CAPEXPRY(NOLIMIT) STREAMQ('') STRMQOS(BESTEF) OTELTRAC(QMGR) \
+    OTELPCTL(QMGR)";
+
+/// Runs a script; answers the exit code and all that was printed.
+fn mqsc(host: &Host, script: impl AsRef<[u8]>) -> (i32, String) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, script).unwrap();
+    let (code, out, talk) = oncue(host, &["mqsc", "-f", file.path().to_str().unwrap()]);
+    (code, out + &talk)
+}
+
+#[test]
+fn the_queues_of_a_full_dump_and_of_makedef_come_over() {
+    let home = Home::new();
+    let host = home.start();
+    let all = format!("{COMMON} MAXFSIZE(DEFAULT) IMGRCOVQ(QMGR) DISTL(NO) SCOPE(QMGR) REPLACE");
+    let dump = format!(
+        "ALTER QMGR +\n   FORCE\nDEFINE QLOCAL('PAY.UNIX') +\n*  CURDEPTH(0) +\n\n   {}\n\
+         SET AUTHREC +\n   PROFILE('PAY.UNIX') +\n   AUTHADD(GET,PUT)\n",
+        all.replace(' ', " +\n   ")
+    );
+    let (code, said) = mqsc(&host, dump);
+    let summary = "1 AUTHREC, 1 QMGR\n  no local queue and no process was refused";
+    assert!(code == 4 && said.contains(summary), "{said}");
+
+    let zos = "DEFINE NOREPLACE QLOCAL('PAY.ZOS') QSGDISP(QMGR) STGCLASS('DEFAULT') CFSTRUCT('A1')";
+    let command = format!("{zos} INDXTYPE(NONE) {COMMON}").replace(' ', " -\n ");
+    let records = command.lines().enumerate();
+    let records: Vec<_> = records
+        .map(|(number, line)| format!("{line:72}{number:08}"))
+        .collect();
+    let (code, said) = mqsc(&host, records.join("\n"));
+    assert_eq!(code, 0, "{said}");
+    for queue in ["PAY.UNIX", "PAY.ZOS"] {
+        let attributes = &host.queue(queue)["attributes"];
+        let got = ["max-depth", "delivery", "backout-queue"].map(|name| &attributes[name]);
+        assert_eq!(json!(got), json!([7000, "fifo", "PAY.LATER"]));
+    }
+
+    let (code, said) = mqsc(
+        &host,
+        "DEFINE QLOCAL(SHUT) MAXDEPTH(0) MAXMSGL(0) PUT(ENABLED)",
+    );
+    assert_eq!(code, 0, "{said}");
+    assert_eq!(host.queue("SHUT")["attributes"]["put"], "disabled");
+}
+
+#[test]
+fn a_script_is_read_in_the_encoding_it_was_saved_in() {
+    let home = Home::new();
+    let host = home.start();
+    let [marked, wide] = as_windows_saves("DEF QL(A) +\n DESCR('reçu')\n");
+    for script in [marked, wide, b"DEF QL(A) DESCR('re\xe7u')".to_vec()] {
+        let (code, said) = mqsc(&host, script);
+        assert_eq!(code, 0, "{said}");
+        assert_eq!(host.queue("A")["attributes"]["description"], "reçu");
+        assert_eq!(mqsc(&host, "DELETE QL(A)").0, 0);
+    }
+    assert!(
+        mqsc(&host, b"\xc4\xc5\xc6\x40\xd8\xd3")
+            .1
+            .contains("EBCDIC")
+    );
+    assert_eq!(oncue(&host, &["mqsc", "-f", "-"]).0, 0);
+}
+
+#[test]
+fn a_command_that_is_cut_off_is_not_done() {
+    let home = Home::new();
+    let host = home.start();
+    let (code, said) = mqsc(&host, "DEF QL(WHOLE)\nDEF QL(HALF) +\n TRIGGER +\n");
+    assert!(code == 4 && said.contains("to correct: line 2"), "{said}");
+    host.get("/v1/queues/WHOLE").expect(200);
+    host.get("/v1/queues/HALF").expect(404);
+}
+
+#[test]
+fn a_file_of_unknown_words_is_given_up() {
+    let home = Home::new();
+    let host = home.start();
+    let words: Vec<_> = (0..250).map(|number| format!("W{number}")).collect();
+    for (script, last) in [
+        ("WORD\n".repeat(2_000), 1_000),
+        (format!("DEF QL(A) {}\n", words.join(" ")).repeat(10), 4),
+    ] {
+        let (code, said) = mqsc(&host, script);
+        assert_eq!(code, 4);
+        assert!(said.contains(&format!("nothing after line {last} was done")));
+    }
+}
