@@ -143,3 +143,17 @@ fn a_certificate_with_the_defaults_of_openssl_is_answered_with_the_command_that_
         );
     }
 }
+
+#[test]
+fn a_get_in_json_prints_every_body_that_it_acknowledges() {
+    let home = Home::new();
+    let host = home.start();
+    host.define_plain("q");
+    // The first body is all that one JSON answer of the host has room for.
+    host.put("q", &vec![b'x'; 16 << 20]);
+    host.put("q", b"last");
+    let (code, out, talk) = oncue(&host, &["get", "q", "--max", "2", "-o", "json"]);
+    assert_eq!(code, 0, "{talk}");
+    assert!(out.ends_with("\"body-base64\":\"bGFzdA==\"}]\n"));
+    assert_eq!(host.depth("q"), 0);
+}

@@ -19,7 +19,7 @@ use crate::args::messages::RedriveArgs as PlainRedriveArgs;
 use crate::client::Request;
 use crate::exit::{Exit, Failure};
 use crate::render::table::{Cell, Table, Tone};
-use crate::render::text::{cut_line, last_words, to_base64};
+use crate::render::text::{cut_line, last_words};
 use crate::render::time::{format_duration, format_number};
 use crate::render::values::{at, cell, items, plain};
 
@@ -425,14 +425,7 @@ fn whole(context: &Context, queue: &str, id: &str) -> Result<Option<Value>, Fail
         Err(failure) if failure.exit == Exit::NotFound => return Ok(None),
         message => message?,
     };
-    if at(&message, "body-omitted").as_bool() == Some(true) {
-        // Too long for JSON: it comes as it is.
-        let body = context.client.send(Request::get(&path).raw_answer())?.body;
-        if let Some(fields) = message.as_object_mut() {
-            fields.shift_remove("body-omitted");
-            fields.insert("body-base64".to_owned(), to_base64(&body).into());
-        }
-    }
+    message::fetch_omitted_body(context, queue, &mut message)?;
     Ok(Some(message))
 }
 

@@ -7,7 +7,7 @@ use oncue_core::quantity::format_millis;
 use serde_json::Value;
 
 use super::Context;
-use super::message::{body_of, print_body};
+use super::message::{body_of, fetch_omitted_body, print_body};
 use crate::args::messages::GetArgs;
 use crate::client::{Answer, Request};
 use crate::exit::{Exit, Failure};
@@ -22,7 +22,17 @@ pub(super) fn run(context: &Context, args: &GetArgs) -> Result<(), Failure> {
     let Some(answer) = wait_for(context, args)? else {
         return Err(nothing(args));
     };
-    let json = answer.json()?;
+    let mut json = answer.json()?;
+    if context.screen.is_json() && !args.keep {
+        // Once a message is acknowledged, what was printed is its only copy.
+        let messages = match &mut json {
+            Value::Array(list) => list.as_mut_slice(),
+            one => std::slice::from_mut(one),
+        };
+        for message in messages {
+            fetch_omitted_body(context, args.queue.as_str(), message)?;
+        }
+    }
     let got: Vec<&Value> = match &json {
         Value::Array(list) => list.iter().collect(),
         one => vec![one],

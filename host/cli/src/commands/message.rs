@@ -8,7 +8,7 @@ use crate::args::messages::{MessageArgs, MessageCommand, RemoveMessageArgs, Show
 use crate::client::Request;
 use crate::exit::{Exit, Failure};
 use crate::render::Screen;
-use crate::render::text::{BodyText, from_base64};
+use crate::render::text::{BodyText, from_base64, to_base64};
 use crate::render::values::{at, fields, plain};
 
 /// What a dead letter keeps of the log.
@@ -59,6 +59,24 @@ pub(super) fn show_one(context: &Context, queue: &str, id: &str, raw: bool) -> R
     context.screen.line("")?;
     context.screen.headline("body:")?;
     print_body(&context.screen, id, &body_of(&message)?)
+}
+
+/// Completes a message whose body was too long for the host's JSON.
+pub(super) fn fetch_omitted_body(
+    context: &Context,
+    queue: &str,
+    message: &mut Value,
+) -> Result<(), Failure> {
+    if at(message, "body-omitted").as_bool() != Some(true) {
+        return Ok(());
+    }
+    let request = Request::get(&["queues", queue, "messages", &plain(at(message, "id"))]);
+    let body = context.client.send(request.raw_answer())?.body;
+    if let Some(fields) = message.as_object_mut() {
+        fields.shift_remove("body-omitted");
+        fields.insert("body-base64".to_owned(), to_base64(&body).into());
+    }
+    Ok(())
 }
 
 /// The body in a message's JSON.
