@@ -1,6 +1,6 @@
 //! The attribute `schedule`: a text where that is enough, else a table.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::collection::TextTable;
 use super::fault::Reader;
@@ -87,8 +87,9 @@ fn read_table(entries: &[(String, Raw)], reader: &mut Reader) -> Option<Schedule
     let mut missed = Missed::Once;
     let (mut body, mut content_type) = (String::new(), None);
     let mut properties = BTreeMap::new();
-    for (index, (name, value)) in entries.iter().enumerate() {
-        let twice = entries.iter().take(index).any(|(known, _)| known == name);
+    let mut seen = BTreeSet::new();
+    for (name, value) in entries {
+        let twice = !seen.insert(name);
         reader.within_key(name, |reader| match name.as_str() {
             _ if twice => reader.fault("is given twice; remove one"),
             "cron" => cron = text(value, MAX_KEY, reader).map(str::to_owned),

@@ -66,7 +66,7 @@ pub(super) fn definitions(text: &str) -> Result<Vec<Wanted>, Vec<String>> {
         .collect();
     if faults.len() > shown.len() {
         let more = faults.len() - shown.len();
-        shown.push(format!("and {more} more; correct these first"));
+        shown.push(format!("and at least {more} more; correct these first"));
     }
     if shown.is_empty() {
         Ok(wanted)
@@ -94,6 +94,9 @@ fn read_tables(what: What, table: &Raw, wanted: &mut Vec<Wanted>, faults: &mut V
         return;
     };
     for (name, raw) in definitions {
+        if faults.len() > limits::MAX_FAULTS {
+            return;
+        }
         let under = |fault: Fault| fault.under(&[word, name]);
         // A manifest's own table of the process has attributes where names are expected.
         if !matches!(raw, Raw::Table(_)) {
@@ -205,5 +208,15 @@ mod tests {
         }
         assert!(definitions("x = ").is_err());
         assert!(definitions("{").is_err());
+    }
+
+    #[test]
+    fn reading_ends_when_there_are_more_faults_than_are_shown() {
+        let tables: Vec<_> = (0..500).map(|n| format!("[queue.q{n}]\nx = 1\n")).collect();
+        let faults = definitions(&tables.concat()).expect_err("faults");
+        assert_eq!(
+            faults[limits::MAX_FAULTS..],
+            ["and at least 1 more; correct these first"]
+        );
     }
 }
