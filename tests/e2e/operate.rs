@@ -197,7 +197,8 @@ fn logs_are_shown_and_followed_as_tasks_end() {
     });
     let mut told = None;
     until("a log to be followed", || {
-        host.put("batch-settle", b"trap");
+        // One at a time: a task that always finds another message does not end.
+        host.record_of("batch-settle", &host.put("batch-settle", b"trap"));
         told = receiver.try_recv().ok().flatten();
         told.is_some()
     });
