@@ -10,6 +10,7 @@ mod modules;
 mod packed;
 mod reloads;
 mod rollback;
+mod twins;
 
 use std::fmt::Write as _;
 

@@ -5,21 +5,23 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::admission::Demand;
 use crate::definition::{ProcessAttributes, ProcessDefinition, Style};
-use crate::names::ProcessName;
+use crate::names::{PluginName, ProcessName};
 use crate::trigger::hold::HoldReason;
 
-/// One version of a component, ready to be started.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// One version of a plugin. Plugins of the same bytes have the same digest and share nothing but
+/// compiled code, so a digest alone never names a version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComponentVersion {
-    /// Digest of the file: `sha256:...`.
-    pub digest: Arc<str>,
-    /// How it is called, found by its exports.
+    /// The plugin it came with; also the namespace of its state.
+    pub plugin: PluginName,
+    /// SHA-256 of the component, 64 lower-case hexadecimal digits.
+    pub digest: String,
+    /// How it is called: never [`Style::Auto`], which is settled when it is loaded.
     pub style: Style,
-    /// What a task of it needs. Differs from the definition's own demand when the component asks
-    /// for more memory at once than the definition says.
-    pub demand: Demand,
 }
 
 /// What is known of a process definition's component.
@@ -31,8 +33,8 @@ pub enum ComponentState {
     Compiling,
     /// It was refused, and no earlier version is there; the text says why.
     Quarantined(String),
-    /// It can be started.
-    Ready(ComponentVersion),
+    /// It can be started, and a task of it needs so much.
+    Ready(ComponentVersion, Demand),
 }
 
 /// One process definition.
@@ -76,14 +78,14 @@ impl ProcessEntry {
         }
     }
 
-    /// Step 62: the component version to start.
+    /// Step 62: the component version to start, and what a task of it needs.
     ///
     /// # Errors
     /// `component-missing`, `component-compiling` or `component-quarantined`.
-    pub fn version(&self, name: &ProcessName) -> Result<&ComponentVersion, HoldReason> {
+    pub fn version(&self, name: &ProcessName) -> Result<(&ComponentVersion, Demand), HoldReason> {
         let component = || self.attributes.component_for(name);
         match &self.component {
-            ComponentState::Ready(version) => Ok(version),
+            ComponentState::Ready(version, demand) => Ok((version, *demand)),
             ComponentState::Missing => Err(HoldReason::ComponentMissing(component())),
             ComponentState::Compiling => Err(HoldReason::ComponentCompiling(component())),
             ComponentState::Quarantined(why) => Err(HoldReason::ComponentQuarantined(why.clone())),
@@ -164,18 +166,21 @@ mod tests {
         table.insert(name.clone(), entry);
         let (found, entry) = table.bound(Some(&name)).expect("defined");
         assert_eq!(found, &name);
-        assert_eq!(entry.version(found).map(|version| &*version.digest), wanted);
+        assert_eq!(
+            entry.version(found).map(|(version, _)| &*version.digest),
+            wanted
+        );
     }
 
     #[test]
     fn step_62_finds_the_version_or_says_what_is_wrong_with_the_component() {
         let demand = Demand { memory: 1, fuel: 1 };
         let version = ComponentVersion {
+            plugin: PluginName::new("route").expect("name"),
             digest: "sha256:1".into(),
             style: Style::Message,
-            demand,
         };
-        check(ComponentState::Ready(version), Ok("sha256:1"));
+        check(ComponentState::Ready(version, demand), Ok("sha256:1"));
         let file = || "route.wasm".to_owned();
         check(
             ComponentState::Missing,

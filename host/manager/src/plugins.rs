@@ -7,7 +7,7 @@ use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{RecordChange, RecordKind};
 
-use crate::main_loop::Manager;
+use crate::main_loop::{Manager, Running};
 use crate::reload::{PluginDefinitions, PluginRefusal, PluginState, PluginUpdate};
 use crate::status::HostEvent;
 
@@ -30,11 +30,6 @@ impl Manager {
                 update.definitions = known.and_then(|known| known.definitions.clone());
             }
         }
-        let before = self
-            .plugins
-            .get(&update.name)
-            .and_then(|known| known.state.serving().cloned());
-        let changed = before.is_some() && before.as_ref() != update.state.serving();
         let was_compiling = self
             .plugins
             .get(&update.name)
@@ -45,10 +40,8 @@ impl Manager {
         let name = update.name.clone();
         self.plugins.insert(name.clone(), update);
         self.judge_plugin(&name, now);
-        if changed {
-            self.stop_tasks(|running| running.process == process);
-        }
         self.refresh_components();
+        self.stop_tasks(|running| self.is_outdated(running));
         Ok(())
     }
 
@@ -87,7 +80,17 @@ impl Manager {
         self.tell_plugin(update, now);
         self.judge_plugin(&update.name, now);
         self.refresh_components();
+        self.stop_tasks(|running| self.is_outdated(running));
         Ok(())
+    }
+
+    /// Whether a task runs another version than its process would start now.
+    pub(crate) fn is_outdated(&self, running: &Running) -> bool {
+        let entry = self.processes.get(&running.process);
+        let current = entry.and_then(|entry| entry.version(&running.process).ok());
+        running.session.upgrade().is_some_and(|session| {
+            current.is_none_or(|(version, _)| *version != session.spec.component)
+        })
     }
 
     fn tell_plugin(&self, update: &PluginUpdate, now: Timestamp) {
@@ -277,7 +280,7 @@ impl Manager {
     }
 
     /// The plugin whose component a process definition names: the plugin of its own name, else the
-    /// one whose file it is.
+    /// one whose file it is. Of several that share the file, it is the one named after it.
     pub(crate) fn plugin_of(&self, process: &ProcessName) -> Option<&PluginUpdate> {
         let own = self
             .plugins
@@ -291,11 +294,12 @@ impl Manager {
             .get(process)?
             .attributes
             .component_for(process);
-        self.plugins.values().find(|update| {
+        let sharing = self.plugins.values().filter(|update| {
             let file = std::path::Path::new(&update.file);
             file.file_name()
                 .is_some_and(|name| name == component.as_str())
-        })
+        });
+        sharing.min_by_key(|update| component.strip_suffix(".wasm") != Some(update.name.as_str()))
     }
 }
 

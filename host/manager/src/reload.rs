@@ -112,11 +112,7 @@ impl PluginState {
             | Self::Quarantined {
                 serving: Some(version),
                 ..
-            } => ComponentState::Ready(oncue_core::process_table::ComponentVersion {
-                digest: version.digest.as_str().into(),
-                style: version.style,
-                demand,
-            }),
+            } => ComponentState::Ready(version.clone(), demand),
         }
     }
 }

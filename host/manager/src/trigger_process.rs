@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use oncue_core::admission::Refusal;
 use oncue_core::definition::TriggerType;
-use oncue_core::names::{PluginName, QueueName};
+use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::process::{Ask, End, Start};
@@ -16,7 +16,7 @@ use oncue_store::Store;
 
 use crate::main_loop::{Manager, Running};
 use crate::status::HostEvent;
-use crate::tasks::{ComponentVersion, TaskSession, TaskSpec};
+use crate::tasks::{TaskSession, TaskSpec};
 
 /// Reasons to hold that are kept of one queue between two triggers, for traces.
 const MAX_HELD: usize = 16;
@@ -39,7 +39,6 @@ impl Manager {
             shared,
             task_host,
             processes,
-            plugins,
             ledger,
             host,
             notes,
@@ -61,7 +60,7 @@ impl Manager {
                 queue_attributes,
                 process: start.message.process.clone(),
                 attributes: Arc::clone(&start.process.attributes),
-                component: version_of(plugins, start)?,
+                component: start.version.clone(),
                 trigger: start.message.clone(),
             };
             let session = TaskSession::new(Arc::clone(shared), Arc::clone(&cell), spec);
@@ -247,17 +246,4 @@ fn look_at_times(entry: &mut QueueEntry, store: &dyn Store) {
     let counts = &entry.counts;
     let waits = counts.delayed + counts.retrying + counts.deferred + counts.leased > 0;
     entry.next_due = if waits { store.next_due() } else { None };
-}
-
-/// The version that a start runs, with the plugin it belongs to.
-fn version_of(
-    plugins: &std::collections::BTreeMap<PluginName, crate::reload::PluginUpdate>,
-    start: &Start<'_>,
-) -> Result<ComponentVersion, String> {
-    plugins
-        .values()
-        .filter_map(|update| update.state.serving())
-        .find(|version| version.digest == *start.version.digest)
-        .cloned()
-        .ok_or_else(|| format!("no plugin serves component {}", start.version.digest))
 }

@@ -203,7 +203,7 @@ impl Manager {
             .get(name)
             .ok_or_else(|| unknown_process(name))?;
         let (component, reason, digest) = match &entry.component {
-            ComponentState::Ready(version) => ("ready", None, Some(version.digest.to_string())),
+            ComponentState::Ready(version, _) => ("ready", None, Some(version.digest.clone())),
             ComponentState::Compiling => ("compiling", None, None),
             ComponentState::Missing => ("missing", None, None),
             ComponentState::Quarantined(why) => ("quarantined", Some(why.clone()), None),

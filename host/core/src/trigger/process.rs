@@ -269,14 +269,14 @@ impl Process<'_> {
             Err(reason) => return Err((grant, Stop::At(Step::S60, reason))),
         };
         self.trace.pass(Step::S62);
-        let version = match process.version(name) {
-            Ok(version) => version,
+        let (version, demand) = match process.version(name) {
+            Ok(found) => found,
             Err(reason) => return Err((grant, Stop::At(Step::S62, reason))),
         };
-        let grant = if version.demand == grant.demand() {
+        let grant = if demand == grant.demand() {
             grant
         } else {
-            let exchanged = self.ledger.exchange(self.name, grant, version.demand, now);
+            let exchanged = self.ledger.exchange(self.name, grant, demand, now);
             exchanged.map_err(|(grant, refusal)| (grant, Stop::Resources(refusal)))?
         };
         self.trace.pass(Step::S64);

@@ -7,9 +7,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use oncue_core::definition::{ProcessAttributes, QueueAttributes, Style};
+use oncue_core::definition::{ProcessAttributes, QueueAttributes};
 use oncue_core::message::{Body, Message};
-use oncue_core::names::{PluginName, ProcessName, QueueName};
+use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::outcome::CallEnd;
 use oncue_core::trigger::message::TriggerMessage;
 use serde::{Deserialize, Serialize};
@@ -33,19 +33,9 @@ pub mod state;
 mod traced;
 pub mod trigger_style;
 
+pub use oncue_core::process_table::ComponentVersion;
 pub use oncue_core::trigger::TaskId;
 pub use session::TaskSession;
-
-/// A component version that can be started.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ComponentVersion {
-    /// The plugin it came with; also the namespace of its state.
-    pub plugin: PluginName,
-    /// SHA-256 of the component, 64 lower-case hexadecimal digits.
-    pub digest: String,
-    /// How it is called: never [`Style::Auto`], which is settled when it is loaded.
-    pub style: Style,
-}
 
 /// Everything settled at step 62 about a task that is about to start.
 #[derive(Clone, Debug)]

@@ -105,3 +105,24 @@ fn who_asks_why_a_message_waits_for_its_retry_hears_how_the_last_task_failed() {
         explained.sentence
     );
 }
+
+#[test]
+fn a_process_that_borrows_a_component_follows_the_plugin_named_after_the_file() {
+    let mut rig = Rig::new();
+    let alias = PluginUpdate {
+        file: "plugins/echo.wasm".to_owned(),
+        ..update("alias", ready("alias", "1"), &[], &[])
+    };
+    rig.update(alias).expect("taken");
+    rig.plugin("echo", &[], &[]);
+    rig.process("borrower", &[("component", "echo.wasm")]);
+    rig.define("q", &[("process", "borrower")]);
+    rig.put("q", "one");
+    let task = rig.next_task();
+    assert_eq!(task.spec().component.plugin.as_str(), "echo");
+    rig.plugin("unrelated", &[], &[]);
+    assert!(!task.should_end());
+    rig.update(update("echo", ready("echo", "2"), &[], &[]))
+        .expect("taken");
+    assert!(task.should_end(), "its version was replaced");
+}

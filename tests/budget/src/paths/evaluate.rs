@@ -4,7 +4,7 @@ use std::hint::black_box;
 
 use oncue_core::admission::{Demand, Ledger, Resources};
 use oncue_core::definition::{ProcessDefinition, QueueDefinition, Style, TriggerType};
-use oncue_core::names::ProcessName;
+use oncue_core::names::{PluginName, ProcessName};
 use oncue_core::process_table::{ComponentState, ComponentVersion, ProcessEntry, ProcessTable};
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::trigger::process::{Ask, End, HostState, run};
@@ -56,11 +56,12 @@ fn host(default_demand: Demand) -> HostState {
 fn processes() -> ProcessTable {
     let mut entry = ProcessEntry::new(ProcessDefinition::default());
     let demand = entry.demand();
-    entry.component = ComponentState::Ready(ComponentVersion {
+    let version = ComponentVersion {
+        plugin: PluginName::new("p").expect("a name"),
         digest: "sha256:0".into(),
         style: Style::Message,
-        demand,
-    });
+    };
+    entry.component = ComponentState::Ready(version, demand);
     let mut processes = ProcessTable::default();
     processes.insert(served_by(), entry);
     processes

@@ -1,6 +1,7 @@
 //! One queue, one process and a ledger, to be asked step by step.
 
 use super::*;
+use crate::names::PluginName;
 
 pub(super) const MEMORY: u64 = 64 << 20;
 pub(super) const DEMAND: Demand = Demand {
@@ -29,12 +30,12 @@ pub(super) fn host() -> HostState {
 }
 
 pub(super) fn version(demand: Demand) -> ComponentState {
-    let digest = "sha256:1".into();
-    ComponentState::Ready(ComponentVersion {
-        digest,
+    let version = ComponentVersion {
+        plugin: PluginName::new("p").expect("a name"),
+        digest: "sha256:1".into(),
         style: Style::Message,
-        demand,
-    })
+    };
+    ComponentState::Ready(version, demand)
 }
 
 pub(super) fn entry(name: &str, attributes: QueueAttributes, counts: Counts) -> QueueEntry {
