@@ -33,7 +33,15 @@ const SPARE_MAPS: u64 = 5_000;
 /// The usual bound of mappings, where the system does not tell.
 const USUAL_MAPS: u64 = 65_530;
 
-/// Core instances of one component; an interpreter with its adapters has some twenty.
+/// Places of a pool beyond its slots, so that a new plugin can be tried out while every slot runs a
+/// task.
+const SPARE_PLACES: u32 = 2;
+/// Most linear memories of all pools together: 80 TiB of the 128 that a process can address.
+const ALL_MEMORIES: u32 = 2 * MAX_SLOTS;
+/// Most tables of all pools together.
+const ALL_TABLES: u32 = 4 * MAX_SLOTS;
+
+/// Core instances of one component; Python with its libraries and adapters has some thirty.
 const CORE_INSTANCES: u32 = 64;
 /// Largest core instance, in bytes without its memory and tables: those of interpreters pass one
 /// MiB.
@@ -96,11 +104,15 @@ pub(crate) fn worker_count(told: Option<NonZeroUsize>) -> usize {
 fn allocation(slots: u32, pools: u32) -> PoolingAllocationConfig {
     let count = |limit: usize| u32::try_from(limit).unwrap_or(u32::MAX);
     let mut pool = PoolingAllocationConfig::new();
-    pool.total_component_instances(slots)
-        .total_core_instances(slots.saturating_mul(8).max(2 * CORE_INSTANCES))
-        .total_memories(slots.saturating_mul(2))
-        .total_tables(slots.saturating_mul(4).max(2 * count(MAX_TABLES)))
-        .total_stacks(slots)
+    let places = slots.saturating_add(SPARE_PLACES);
+    let for_all = |each: u32| places.saturating_mul(each);
+    // Every place has room for the largest component that is loaded. Core instances are only
+    // counted; memories and tables take address space, which bounds them in the largest pools.
+    pool.total_component_instances(places)
+        .total_core_instances(for_all(CORE_INSTANCES))
+        .total_memories(for_all(count(MAX_MEMORIES)).min(ALL_MEMORIES / pools))
+        .total_tables(for_all(count(MAX_TABLES)).min(ALL_TABLES / pools))
+        .total_stacks(places)
         .max_core_instances_per_component(CORE_INSTANCES)
         .max_memories_per_component(count(MAX_MEMORIES))
         .max_tables_per_component(count(MAX_TABLES))
@@ -221,7 +233,7 @@ impl Pools {
     }
 
     /// A place for one instance: in the pool of that worker while there is room, else in another.
-    /// When all are full the engine says so.
+    /// When all are full it is a spare one; past those the engine refuses.
     pub(crate) fn place(&self, worker: usize) -> Place<'_> {
         let (from, to) = self.all.split_at(worker % self.all.len());
         let (from, to) = (from.iter().enumerate(), to.iter().enumerate());
@@ -232,7 +244,10 @@ impl Pools {
                 return place;
             }
         }
-        Place::take(0, self.first())
+        let pools = self.all.iter().enumerate();
+        let emptiest = pools.min_by_key(|(_, pool)| pool.taken.load(Ordering::Relaxed));
+        let (number, pool) = emptiest.unwrap_or((0, self.first()));
+        Place::take(number, pool)
     }
 }
 
@@ -309,6 +324,34 @@ mod tests {
     }
 
     #[test]
+    fn every_slot_and_a_trial_beside_them_hold_the_largest_component() {
+        let instances = |module: &str, count: usize| {
+            format!("(core instance (instantiate ${module}))").repeat(count)
+        };
+        let plain = CORE_INSTANCES as usize - MAX_MEMORIES - MAX_TABLES;
+        let text = format!(
+            "(component (core module $memory (memory 1)) (core module $table (table 1 funcref))
+               (core module $plain) {} {} {})",
+            instances("memory", MAX_MEMORIES),
+            instances("table", MAX_TABLES),
+            instances("plain", plain),
+        );
+        let pools = Pools::reserve(16, 1).expect("made");
+        let engine = &pools.first().engine;
+        let bytes = wat::parse_str(text).expect("a component");
+        let component = wasmtime::component::Component::new(engine, bytes).expect("compiled");
+        let mut alive = Vec::new();
+        for number in 0..=pools.slots() {
+            let mut store = wasmtime::Store::new(engine, ());
+            store.set_fuel(u64::MAX).expect("fuel is on");
+            store.set_epoch_deadline(1);
+            let made = Linker::new(engine).instantiate(&mut store, &component);
+            made.unwrap_or_else(|error| panic!("instance {number}: {error:#}"));
+            alive.push(store);
+        }
+    }
+
+    #[test]
     fn a_worker_has_its_own_pool_while_there_is_room_and_then_any() {
         let pools = Pools::reserve(32, 2).expect("made");
         let number = |places: &[Place<'_>]| places.iter().map(Place::number).sum::<usize>();
@@ -321,7 +364,7 @@ mod tests {
             );
             places.extend((0..16).map(|_| pools.place(worker)));
             assert_eq!(number(&places), 16, "the rest in the other");
-            // One more than there is: the engine refuses it, and nothing is lost by it.
+            // One more than there is takes a spare place, and nothing is lost by it.
             drop(pools.place(worker));
             places.remove(3);
             assert_eq!(
