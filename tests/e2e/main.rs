@@ -16,6 +16,7 @@ mod dev;
 mod disk;
 mod document;
 mod export;
+mod fairness;
 mod first_build;
 mod host;
 mod hostile;

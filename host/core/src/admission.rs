@@ -186,6 +186,8 @@ pub struct Ledger {
     in_use: Resources,
     /// What each grant holds at present: a lent slot is not counted.
     grants: BTreeMap<u64, Resources>,
+    /// Most grants at a time, lent slots or not; `None` when the sandbox sets no bound.
+    instances: Option<u32>,
     next_id: u64,
     headroom: Option<u64>,
     refused: Refused,
@@ -202,6 +204,13 @@ impl Ledger {
             capacity,
             ..Self::default()
         }
+    }
+
+    /// The same for a sandbox that holds so many instances. A task that lends its slot keeps its
+    /// instance, so the slot is of use to another only while the sandbox has room.
+    #[must_use]
+    pub fn with_instances(self, instances: Option<u32>) -> Self {
+        Self { instances, ..self }
     }
 
     /// Reserves a slot, memory and fuel for a queue's next task, all or none. A refused queue waits
@@ -341,6 +350,12 @@ impl Ledger {
             return Some(Refusal::Slots {
                 slots: self.capacity.slots,
             });
+        }
+        if let Some(slots) = self.instances
+            && wanted.slots > own.slots
+            && self.grants.len() >= slots.saturating_sub(aside.slots) as usize
+        {
+            return Some(Refusal::Slots { slots });
         }
         if wanted.memory > free.memory {
             return Some(Refusal::Memory {

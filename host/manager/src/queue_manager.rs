@@ -135,6 +135,8 @@ impl Manager {
         let now = shared.now();
         let (plugins, plugin_commands) = mpsc::channel(PLUGIN_COMMANDS);
         let handle = Handle::new(Arc::clone(&shared), plugins);
+        let ledger = Ledger::new(config.capacity.at_least(config.default_demand))
+            .with_instances(task_host.instances());
         let mut manager = Self {
             shared,
             task_host,
@@ -142,7 +144,7 @@ impl Manager {
             processes: ProcessTable::default(),
             plugins: std::collections::BTreeMap::new(),
             plugins_awaited: config.awaits_plugins,
-            ledger: Ledger::new(config.capacity.at_least(config.default_demand)),
+            ledger,
             host: host_state(config.name, config.default_demand),
             running: std::collections::BTreeMap::new(),
             waits: std::collections::BTreeMap::new(),

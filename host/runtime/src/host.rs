@@ -58,7 +58,6 @@ pub struct WasmTaskHost {
     sandbox: Sandbox,
     components: Components,
     workers: Workers,
-    slots: usize,
     secrets: Secrets,
 }
 
@@ -81,14 +80,12 @@ impl WasmTaskHost {
         components: Components,
         workers: Option<NonZeroUsize>,
     ) -> Result<Self, PluginError> {
-        let slots = sandbox.limits().slots as usize;
         let workers = Workers::start(sandbox.clone(), worker_count(workers))
             .map_err(|error| PluginError::Io(format!("the workers cannot start: {error}")))?;
         Ok(Self {
             sandbox,
             components,
             workers,
-            slots,
             secrets: Secrets::new(None),
         })
     }
@@ -112,6 +109,10 @@ impl TaskHost for WasmTaskHost {
         self.workers.count()
     }
 
+    fn instances(&self) -> Option<u32> {
+        Some(self.sandbox.limits().slots)
+    }
+
     fn start(&self, session: Arc<TaskSession>) -> Result<(), StartError> {
         let component = &session.spec().component;
         let Some(loaded) = self.components.get(&component.digest) else {
@@ -125,12 +126,6 @@ impl TaskHost for WasmTaskHost {
             return Err(StartError(format!(
                 "plugin \"{}\" has no handler of {} style; set style = \"auto\" [start-failed]",
                 component.plugin, component.style
-            )));
-        }
-        if self.workers.live() >= self.slots {
-            let slots = self.slots;
-            return Err(StartError(format!(
-                "all {slots} slots of the sandbox run a task [start-failed]"
             )));
         }
         let names = &session.spec().attributes.grants.secrets;

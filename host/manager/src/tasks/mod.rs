@@ -63,6 +63,12 @@ pub trait TaskHost: Send + Sync + 'static {
         usize::MAX
     }
 
+    /// Tasks that can be alive at a time, if there is a bound. Step 50 keeps to it, so a task must
+    /// have given up its instance when it finishes its session.
+    fn instances(&self) -> Option<u32> {
+        None
+    }
+
     /// About how long it takes from a message that wakes the manager to the call of a handler in a
     /// task that is started for it. A task that is done with the message sooner is left it.
     fn begins_in(&self) -> Duration {

@@ -54,6 +54,7 @@ pub(crate) async fn run(
         // with nothing taken.
         None => {}
     }
+    // The instance is gone by now: the ledger grants its slot anew as soon as it hears of the end.
     session.finish(run.cost(&meter));
 }
 
