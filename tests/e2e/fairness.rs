@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use crate::host::{Home, Host};
+use crate::wait::until;
 use crate::work::sample;
 
 /// Defines so many queues for a process and puts one message on each, in one unit.
@@ -57,4 +58,27 @@ fn a_requester_in_the_only_slot_makes_way_for_the_handler_that_answers() {
         "{id} is not charged: {first}"
     );
     assert_no_start_failed(&host);
+}
+
+#[test]
+fn handlers_that_sleep_hold_no_fuel() {
+    let home = Home::new();
+    let patient = [
+        ("20 M", "10 G"),
+        ("50ms", "5m"),
+        ("\"first\"", "\"every\"\nmax-tasks = 4"),
+    ];
+    home.drop_as("sleeps", sample("sleeps"), &patient);
+    home.drop_sample(sample("echo"));
+    let host = home.start_with(&["--fuel", "20 G"], &[]);
+    host.define_plain("echo.out");
+    host.wait_for_plugin("echo", "ready");
+    host.wait_for_plugin("sleeps", "ready");
+    host.put_together("sleeps", &["clock"; 4]);
+    until("twice the tasks that there is fuel for", || {
+        host.queue("sleeps")["running"] == 4
+    });
+    host.put("echo", b"awake");
+    host.wait_for_depth("echo.out", 1);
+    assert_eq!(host.depth("sleeps"), 4, "none of them had to end for it");
 }

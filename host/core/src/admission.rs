@@ -4,6 +4,9 @@
 //! and must be given back; one that is dropped instead is a fault of ours, seen in debug builds.
 //! Among many small tasks a large one would wait for ever; so for the queue that waits longest, and
 //! for that one only, freed capacity is set aside.
+//!
+//! Fuel is work that was promised, and nothing runs out when more is promised. So it only bounds
+//! how many tasks run side by side: a queue without a task is never refused for what others hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -145,6 +148,8 @@ impl Refused {
 pub struct Grant {
     id: u64,
     demand: Demand,
+    /// Its queue had no other task.
+    is_first: bool,
     returned: bool,
 }
 
@@ -184,7 +189,7 @@ struct Waiting {
 pub struct Ledger {
     capacity: Resources,
     in_use: Resources,
-    /// What each grant holds at present: a lent slot is not counted.
+    /// What each grant holds at present: a lent slot and lent fuel are not counted.
     grants: BTreeMap<u64, Resources>,
     /// Most grants at a time, lent slots or not; `None` when the sandbox sets no bound.
     instances: Option<u32>,
@@ -192,8 +197,10 @@ pub struct Ledger {
     headroom: Option<u64>,
     refused: Refused,
     waiting: BTreeMap<QueueName, Waiting>,
-    /// The same, longest first.
+    /// Those that wait for a slot or memory, longest first.
     longest: BTreeSet<(Timestamp, QueueName)>,
+    /// Those that wait for fuel, longest first. Each has a task, so nothing is set aside for them.
+    short_of_fuel: BTreeSet<(Timestamp, QueueName)>,
 }
 
 impl Ledger {
@@ -224,8 +231,31 @@ impl Ledger {
         demand: Demand,
         now: Timestamp,
     ) -> Result<Grant, Refusal> {
+        self.grant(queue, demand, false, now)
+    }
+
+    /// As [`Self::reserve`], for a queue that has no task: the fuel of others does not count.
+    ///
+    /// # Errors
+    /// The first resource that lacks.
+    pub fn reserve_first(
+        &mut self,
+        queue: &QueueName,
+        demand: Demand,
+        now: Timestamp,
+    ) -> Result<Grant, Refusal> {
+        self.grant(queue, demand, true, now)
+    }
+
+    fn grant(
+        &mut self,
+        queue: &QueueName,
+        demand: Demand,
+        is_first: bool,
+        now: Timestamp,
+    ) -> Result<Grant, Refusal> {
         let wanted = Resources::of(demand);
-        self.admit(queue, wanted, Resources::default(), now)?;
+        self.admit(queue, wanted, Resources::default(), is_first, now)?;
         self.next_id += 1;
         let id = self.next_id;
         self.grants.insert(id, wanted);
@@ -233,6 +263,7 @@ impl Ledger {
         Ok(Grant {
             id,
             demand,
+            is_first,
             returned: false,
         })
     }
@@ -253,7 +284,7 @@ impl Ledger {
             slots: own.slots,
             ..Resources::of(demand)
         };
-        if let Err(refusal) = self.admit(queue, wanted, own, now) {
+        if let Err(refusal) = self.admit(queue, wanted, own, grant.is_first, now) {
             return Err((grant, refusal));
         }
         self.in_use = self.in_use.less(own).plus(wanted);
@@ -301,7 +332,18 @@ impl Ledger {
         }
     }
 
-    fn holding(&self, grant: &Grant) -> Resources {
+    /// A task that waits lends its fuel. It has it back when it works again, free or not.
+    pub fn lend_fuel(&mut self, grant: &Grant, is_lent: bool) {
+        if let Some(own) = self.grants.get_mut(&grant.id) {
+            let others = self.in_use.fuel.saturating_sub(own.fuel);
+            own.fuel = if is_lent { 0 } else { grant.demand.fuel };
+            self.in_use.fuel = others.saturating_add(own.fuel);
+        }
+    }
+
+    /// What a grant holds at present, without what it has lent.
+    #[must_use]
+    pub fn holding(&self, grant: &Grant) -> Resources {
         self.grants.get(&grant.id).copied().unwrap_or_default()
     }
 
@@ -310,13 +352,14 @@ impl Ledger {
         queue: &QueueName,
         wanted: Resources,
         own: Resources,
+        is_first: bool,
         now: Timestamp,
     ) -> Result<(), Refusal> {
         let demand = Demand {
             memory: wanted.memory,
             fuel: wanted.fuel,
         };
-        match self.lacking(queue, wanted, own, now) {
+        match self.lacking(queue, wanted, own, is_first, now) {
             None => {
                 self.forget(queue);
                 Ok(())
@@ -325,7 +368,7 @@ impl Ledger {
                 self.refused.count(refusal);
                 let curable = !matches!(refusal, Refusal::Headroom { .. });
                 if curable && self.could_ever(demand).is_ok() {
-                    self.wait(queue, demand, now);
+                    self.wait(queue, demand, refusal, now);
                 } else {
                     self.forget(queue);
                 }
@@ -339,6 +382,7 @@ impl Ledger {
         queue: &QueueName,
         wanted: Resources,
         own: Resources,
+        is_first: bool,
         now: Timestamp,
     ) -> Option<Refusal> {
         let aside = match self.starved(now) {
@@ -363,10 +407,15 @@ impl Ledger {
                 free: free.memory,
             });
         }
-        if wanted.fuel > free.fuel {
+        let fuel = if is_first {
+            self.capacity.fuel
+        } else {
+            free.fuel
+        };
+        if wanted.fuel > fuel {
             return Some(Refusal::Fuel {
                 wanted: wanted.fuel,
-                free: free.fuel,
+                free: fuel,
             });
         }
         let more = wanted.memory.saturating_sub(own.memory);
@@ -377,19 +426,27 @@ impl Ledger {
         })
     }
 
-    fn wait(&mut self, queue: &QueueName, demand: Demand, now: Timestamp) {
+    fn wait(&mut self, queue: &QueueName, demand: Demand, refusal: Refusal, now: Timestamp) {
         let entry = self
             .waiting
             .entry(queue.clone())
             .or_insert(Waiting { since: now, demand });
         entry.demand = demand;
-        self.longest.insert((entry.since, queue.clone()));
+        let place = (entry.since, queue.clone());
+        let (joins, leaves) = match refusal {
+            Refusal::Fuel { .. } => (&mut self.short_of_fuel, &mut self.longest),
+            _ => (&mut self.longest, &mut self.short_of_fuel),
+        };
+        leaves.remove(&place);
+        joins.insert(place);
     }
 
     /// The queue waits no longer: it is granted, or has nothing to start.
     pub fn forget(&mut self, queue: &QueueName) {
         if let Some(waiting) = self.waiting.remove(queue) {
-            self.longest.remove(&(waiting.since, queue.clone()));
+            let place = (waiting.since, queue.clone());
+            self.longest.remove(&place);
+            self.short_of_fuel.remove(&place);
         }
     }
 
@@ -409,7 +466,16 @@ impl Ledger {
     /// The queues held at 52 for want of what tasks will return, longest first. They are to be
     /// asked when capacity is freed; and while there is one, a task whose quantum is spent ends.
     pub fn waiting(&self) -> impl Iterator<Item = &QueueName> {
-        self.longest.iter().map(|(_, queue)| queue)
+        self.longest
+            .iter()
+            .chain(&self.short_of_fuel)
+            .map(|(_, queue)| queue)
+    }
+
+    /// Whether a queue waits for fuel to start a further task.
+    #[must_use]
+    pub fn is_short_of_fuel(&self) -> bool {
+        !self.short_of_fuel.is_empty()
     }
 
     /// Whether any queue is held at 52 for want of what tasks will return.

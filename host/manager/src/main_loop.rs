@@ -167,6 +167,7 @@ impl Manager {
             self.judge_schedules(now);
             self.forget_past_alarms(now);
             self.checkpoint_if_due(now);
+            self.lend_fuel_of_waiting();
         }
         while let Some(queue) = self.ready.next() {
             self.ask(&queue, now);

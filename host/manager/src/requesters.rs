@@ -1,8 +1,10 @@
-//! Capacity between tasks: slots lent by tasks that wait for a reply, requesters that give way to
-//! the queue they wait for, and quanta that end when another queue is held at step 52.
+//! Capacity between tasks: slots lent by tasks that wait for a reply, fuel lent by tasks that wait
+//! for anything, requesters that give way to the queue they wait for, and quanta that end when
+//! another queue is held at step 52.
 //!
 //! Neighbours: [`crate::tasks::requests`] is the task's side, core's ledger does the arithmetic.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use oncue_core::names::QueueName;
@@ -32,6 +34,26 @@ impl Manager {
         self.waits.remove(&task);
         self.resuming.push_back((task, answer));
         self.capacity_freed();
+    }
+
+    /// While fuel is scarce, tasks that wait hold none. They are sampled once a sweep, so that a
+    /// wait costs the task itself nothing.
+    pub(crate) fn lend_fuel_of_waiting(&mut self) {
+        let demands = self.running.values().map(|task| task.grant.demand().fuel);
+        let promised = demands.fold(0, u64::saturating_add);
+        let is_scarce = self.ledger.is_short_of_fuel() || promised > self.ledger.capacity().fuel;
+        let waiting = if is_scarce {
+            self.task_host.waiting()
+        } else {
+            BTreeSet::new()
+        };
+        for (task, running) in &self.running {
+            self.ledger
+                .lend_fuel(&running.grant, waiting.contains(task));
+        }
+        if !waiting.is_empty() {
+            self.capacity_freed();
+        }
     }
 
     /// Slots, memory or fuel came back: tasks that go on come first, then queues that are held at
@@ -84,7 +106,7 @@ impl Manager {
     /// The host is stopping: what a task waits for will not start any more, unless it is in process
     /// already.
     pub(crate) fn end_requests(&self) {
-        let targets: std::collections::BTreeSet<_> = self.waits.values().collect();
+        let targets: BTreeSet<_> = self.waits.values().collect();
         for target in targets {
             self.make_way(target);
         }

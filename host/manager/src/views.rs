@@ -378,11 +378,11 @@ impl Manager {
     pub(crate) fn ledger_view(&self) -> LedgerView {
         let mut by_process: BTreeMap<String, ResourcesView> = BTreeMap::new();
         for running in self.running.values() {
-            let demand = running.grant.demand();
+            let held = self.ledger.holding(&running.grant);
             let sum = by_process.entry(running.process.to_string()).or_default();
             sum.slots += 1;
-            sum.memory += demand.memory;
-            sum.fuel += demand.fuel;
+            sum.memory += held.memory;
+            sum.fuel = sum.fuel.saturating_add(held.fuel);
         }
         let refused = self.ledger.refused();
         LedgerView {

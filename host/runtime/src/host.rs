@@ -4,11 +4,11 @@
 //! It decides nothing: what is to run, whether there is room, and what becomes of the messages is
 //! the manager's.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use oncue_manager::tasks::{StartError, TaskHost, TaskSession};
+use oncue_manager::tasks::{StartError, TaskHost, TaskId, TaskSession};
 use parking_lot::RwLock;
 
 use crate::engine::{Loaded, Sandbox};
@@ -113,6 +113,10 @@ impl TaskHost for WasmTaskHost {
         Some(self.sandbox.limits().slots)
     }
 
+    fn waiting(&self) -> BTreeSet<TaskId> {
+        self.workers.waiting()
+    }
+
     fn start(&self, session: Arc<TaskSession>) -> Result<(), StartError> {
         let component = &session.spec().component;
         let Some(loaded) = self.components.get(&component.digest) else {
@@ -131,9 +135,10 @@ impl TaskHost for WasmTaskHost {
         let names = &session.spec().attributes.grants.secrets;
         let given = self.secrets.resolve(names).map_err(StartError)?;
         let given = Arc::new(given);
-        let sandbox = self.sandbox.clone();
-        self.workers
-            .spawn(|meter| task::run(sandbox, loaded, session, given, meter));
+        let (sandbox, id) = (self.sandbox.clone(), session.spec().id);
+        self.workers.spawn(id, |meter| {
+            task::run(sandbox, loaded, session, given, meter)
+        });
         Ok(())
     }
 }

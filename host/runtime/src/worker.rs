@@ -9,7 +9,7 @@
 //! tokio's, on a runtime that is kept for them and runs no guest.
 
 use std::cell::Cell;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
@@ -19,6 +19,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
+use oncue_core::trigger::TaskId;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::runtime::{Handle, Runtime};
 
@@ -110,6 +111,7 @@ const WOKEN: u8 = 3;
 
 /// A task that is under way.
 struct Work {
+    id: TaskId,
     pool: Arc<Pool>,
     meter: Arc<Meter>,
     state: AtomicU8,
@@ -321,7 +323,7 @@ impl Workers {
     }
 
     /// Runs a task. It is given its meter, and ends when its future does.
-    pub(crate) fn spawn<F>(&self, task: impl FnOnce(Arc<Meter>) -> F)
+    pub(crate) fn spawn<F>(&self, id: TaskId, task: impl FnOnce(Arc<Meter>) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
     {
@@ -338,6 +340,7 @@ impl Workers {
             task.await;
         });
         let work = Arc::new(Work {
+            id,
             pool: Arc::clone(&self.pool),
             meter,
             state: AtomicU8::new(QUEUED),
@@ -350,6 +353,17 @@ impl Workers {
     /// How many there are.
     pub(crate) fn count(&self) -> usize {
         self.threads.len()
+    }
+
+    /// Tasks that neither run nor stand in a lane.
+    pub(crate) fn waiting(&self) -> BTreeSet<TaskId> {
+        // Looked at outside the lock: a task whose last holder goes takes itself off the list.
+        let tasks: Vec<_> = self.pool.tasks.lock().values().cloned().collect();
+        let tasks = tasks.iter().filter_map(Weak::upgrade);
+        tasks
+            .filter(|work| work.state.load(Ordering::SeqCst) == IDLE)
+            .map(|work| work.id)
+            .collect()
     }
 
     /// Tasks that have not ended.

@@ -219,7 +219,12 @@ impl Process<'_> {
             .as_ref()
             .and_then(|name| processes.get(name));
         let demand = bound.map_or(self.ask.host.default_demand, ProcessEntry::demand);
-        let grant = match self.ledger.reserve(self.name, demand, now) {
+        let reserved = if pending.running() == 0 {
+            self.ledger.reserve_first(self.name, demand, now)
+        } else {
+            self.ledger.reserve(self.name, demand, now)
+        };
+        let grant = match reserved {
             Ok(grant) => grant,
             Err(refusal) => {
                 self.trace.pass(Step::S52);

@@ -4,6 +4,7 @@
 //! of the tests. Both drive a [`TaskSession`], which alone touches queues and state on a task's
 //! behalf.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -67,6 +68,11 @@ pub trait TaskHost: Send + Sync + 'static {
     /// have given up its instance when it finishes its session.
     fn instances(&self) -> Option<u32> {
         None
+    }
+
+    /// The tasks that need no processor at this moment: they wait for a timer, a reply or the disk.
+    fn waiting(&self) -> BTreeSet<TaskId> {
+        BTreeSet::new()
     }
 
     /// About how long it takes from a message that wakes the manager to the call of a handler in a

@@ -51,6 +51,19 @@ fn starved(config: ManagerConfig) -> Rig {
     rig
 }
 
+/// The queue's own first task has all that the capacity gives.
+fn second_task(config: ManagerConfig) -> Rig {
+    let mut rig = Rig::with(config);
+    rig.plugin(
+        "q",
+        &[],
+        &[("q", &[("trigger", "every"), ("max-tasks", "2")])],
+    );
+    rig.put("q", "x");
+    rig.put("q", "m");
+    rig
+}
+
 fn component(state: PluginState) -> Rig {
     let mut rig = Rig::new();
     rig.update(update("q", state, &[], &[("q", &[])])).unwrap();
@@ -312,7 +325,7 @@ fn situations() -> Vec<(&'static str, &'static str, Rig)> {
         (
             "insufficient-fuel",
             "resources",
-            starved(capacity(9, 900 * MIB, 15 * G)),
+            second_task(capacity(9, 900 * MIB, 15 * G)),
         ),
         (
             "no-task-slot",
@@ -366,10 +379,11 @@ fn a80_explain_names_the_one_condition_that_holds_the_queue_for_every_reason() {
         let text = rig.queue(queue).reason_text.expect("a sentence");
         assert!(said.contains(&text), "{said} / {text}");
         let running = rig.queue(queue).running;
-        let needs_a_task = matches!(
-            decides,
-            "below-max-tasks" | "starts-owed" | "no-start-under-way"
-        );
+        let needs_a_task = reason == "insufficient-fuel"
+            || matches!(
+                decides,
+                "below-max-tasks" | "starts-owed" | "no-start-under-way"
+            );
         assert_eq!(
             (running > 0, rig.depth(queue) > 0),
             (needs_a_task, reason != "empty"),

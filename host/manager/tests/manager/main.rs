@@ -15,6 +15,7 @@ mod defined_again;
 mod early;
 mod explain;
 mod failures;
+mod fairness;
 mod found;
 mod gated;
 mod groups;

@@ -1,7 +1,7 @@
 //! A manager stepped by hand: manual clock, memory store, tasks that a test scripts. No thread, no
 //! sleep.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use oncue_manager::status::{AlarmView, Explanation, QueueView};
 use oncue_manager::tasks::port::{GetOptions, Got, PutOptions, PutRequest};
 use oncue_manager::tasks::record::TaskRecord;
 use oncue_manager::tasks::{
-    CallReport, ComponentVersion, Delivered, Handler, StartError, TaskCost, TaskHost, TaskSession,
-    drain, trigger_style,
+    CallReport, ComponentVersion, Delivered, Handler, StartError, TaskCost, TaskHost, TaskId,
+    TaskSession, drain, trigger_style,
 };
 use oncue_manager::{ApiError, Handle, Manager, ManagerConfig, ManualClock};
 use oncue_store::Store;
@@ -39,6 +39,8 @@ pub(crate) struct ScriptedHost {
     /// Where they go instead.
     starts: Option<SyncSender<Arc<TaskSession>>>,
     started: Mutex<VecDeque<Arc<TaskSession>>>,
+    /// The tasks that it says need no processor.
+    pub(crate) asleep: Mutex<BTreeSet<TaskId>>,
     refusal: Mutex<Option<String>>,
     refused_once: Mutex<Option<String>>,
 }
@@ -68,6 +70,10 @@ impl TaskHost for ScriptedHost {
 
     fn begins_in(&self) -> Duration {
         self.begins_in
+    }
+
+    fn waiting(&self) -> BTreeSet<TaskId> {
+        self.asleep.lock().clone()
     }
 
     fn start(&self, session: Arc<TaskSession>) -> Result<(), StartError> {

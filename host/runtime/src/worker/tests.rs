@@ -44,7 +44,7 @@ where
     let (sender, receiver) = sync_channel(MAX_ANSWERS);
     for _ in 0..count {
         let (sender, task) = (sender.clone(), task());
-        workers.spawn(|_| async move {
+        workers.spawn(TaskId(1), |_| async move {
             task.await;
             sender.send(()).expect("the test waits");
         });
@@ -100,7 +100,7 @@ fn tasks_wait_for_timers_and_for_other_threads() {
 #[test]
 fn a_panic_ends_the_task_and_not_the_worker() {
     let workers = workers(1);
-    workers.spawn(|_| async { panic!("in host code") });
+    workers.spawn(TaskId(1), |_| async { panic!("in host code") });
     wait(&start(&workers, 1, || give_way(1)), 1);
     settle(&workers, 0);
 }
@@ -142,7 +142,7 @@ fn a_task_that_waits_is_dropped_with_the_workers() {
     let (sender, receiver) = sync_channel(MAX_ANSWERS);
     let (begun, has_begun) = sync_channel(MAX_ANSWERS);
     let (told, waits) = (Told(sender), Arc::clone(&notify));
-    workers.spawn(|_| async move {
+    workers.spawn(TaskId(1), |_| async move {
         let _told = told;
         begun.send(()).expect("the test waits");
         waits.notified().await;
@@ -168,6 +168,7 @@ fn order(micros: &[u64], high_only: bool) -> Vec<u64> {
         let meter = spent(*micros);
         let is_high = meter.is_high();
         let work = Arc::new(Work {
+            id: TaskId(1),
             pool: Arc::clone(&pool),
             meter: Arc::new(meter),
             state: AtomicU8::new(QUEUED),
