@@ -10,7 +10,8 @@ use crate::error::ApiError;
 use crate::metrics::view::{LoopView, QueuesView, QueuesWanted};
 use crate::reload::{PluginRefusal, PluginUpdate, PluginView};
 use crate::status::{
-    AlarmsView, Explanation, LedgerView, ProcessView, QueueFilter, QueuePage, QueueView, StatusView,
+    AlarmsView, Explanation, LedgerView, ProcessView, QueueFilter, QueuePage, QueueView, Seen,
+    StatusView,
 };
 use crate::tasks::record::TaskRecord;
 
@@ -69,7 +70,7 @@ pub enum Command {
     /// One process definition.
     Process(ProcessName, Answer<Result<ProcessView, ApiError>>),
     /// Why a queue does or does not trigger.
-    Explain(QueueName, Answer<Result<Explanation, ApiError>>),
+    Explain(QueueName, Seen, Answer<Result<Explanation, ApiError>>),
     /// Plugins by name: those after a name, at most so many.
     Plugins(Option<PluginName>, usize, Answer<Vec<PluginView>>),
     /// One plugin.

@@ -19,6 +19,7 @@ pub mod due;
 pub mod error;
 pub mod event;
 pub mod handle;
+mod holders;
 pub mod idempotency;
 pub mod in_hand;
 pub mod main_loop;

@@ -20,7 +20,7 @@ use crate::reload::PluginView;
 use crate::shared::Phase;
 use crate::status::{
     ConditionView, Explanation, LedgerView, ProcessView, QueueFilter, QueuePage, QueuePlace,
-    QueueSort, QueueView, RefusalsView, ResourcesView, StatusView,
+    QueueSort, QueueView, RefusalsView, ResourcesView, Seen, StatusView,
 };
 use crate::tasks::record::TaskRecord;
 
@@ -46,8 +46,8 @@ impl Manager {
             Command::Process(name, answer) => {
                 let _ = answer.send(self.process_view(&name));
             }
-            Command::Explain(name, answer) => {
-                let _ = answer.send(self.explain(&name, now));
+            Command::Explain(name, seen, answer) => {
+                let _ = answer.send(self.explain(&name, &seen, now));
             }
             Command::Plugins(after, max, answer) => {
                 let plugins = self.plugins.iter();
@@ -238,7 +238,12 @@ impl Manager {
         })
     }
 
-    fn explain(&self, name: &QueueName, now: Timestamp) -> Result<Explanation, ApiError> {
+    fn explain(
+        &self,
+        name: &QueueName,
+        seen: &Seen,
+        now: Timestamp,
+    ) -> Result<Explanation, ApiError> {
         let entry = self
             .queues
             .get(name)
@@ -260,7 +265,7 @@ impl Manager {
             queue: name.clone(),
             verdict: word(&explained.verdict),
             reason: explained.verdict.reason().map(HoldReason::as_str),
-            sentence: self.sentence(name, &explained.verdict, now),
+            sentence: self.sentence(name, &explained.verdict, seen, now),
             conditions: conditions.chain(self.served_condition(entry)).collect(),
             last_trace: note.trace.numbers(),
             last_fired: self.shared.to_wall(entry.gate.last_fired()),
@@ -271,7 +276,7 @@ impl Manager {
     }
 
     /// The verdict as a sentence.
-    fn sentence(&self, name: &QueueName, verdict: &Verdict, now: Timestamp) -> String {
+    fn sentence(&self, name: &QueueName, verdict: &Verdict, seen: &Seen, now: Timestamp) -> String {
         let (reason, until) = match verdict {
             Verdict::Fire(cause) => {
                 return format!("queue \"{name}\" triggers now ({})", cause.as_str());
@@ -279,6 +284,7 @@ impl Manager {
             Verdict::Hold { reason, until } => (reason, until),
         };
         let mut sentence = format!("queue \"{name}\" is held: {reason}");
+        sentence.push_str(&self.holders(name, reason, seen, now));
         if self.behind_suspect.contains(name) {
             sentence.push_str(
                 " (its next message was interrupted by an unclean end of the host; those run one \

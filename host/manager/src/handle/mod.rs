@@ -24,7 +24,7 @@ use crate::reload::{PluginCommand, PluginRefusal, PluginUpdate, PluginView};
 use crate::shared::{Phase, QueueCell, Shared};
 use crate::status::{
     AlarmsView, Explanation, HostEvent, LedgerView, ProcessView, QueueFilter, QueuePage, QueueView,
-    StatusView,
+    Seen, StatusView,
 };
 
 mod bulk;
@@ -358,7 +358,16 @@ impl Handle {
     /// # Errors
     /// `unknown-queue`.
     pub async fn explain(&self, name: QueueName) -> Result<Explanation, ApiError> {
-        self.ask(|answer| Command::Explain(name, answer)).await?
+        self.explain_to(name, Seen::default()).await
+    }
+
+    /// The same for somebody who may see only some queues: no other is named.
+    ///
+    /// # Errors
+    /// `unknown-queue`.
+    pub async fn explain_to(&self, name: QueueName, seen: Seen) -> Result<Explanation, ApiError> {
+        self.ask(|answer| Command::Explain(name, seen, answer))
+            .await?
     }
 
     /// Applies a plugin's update; answers when it is durable and in force.

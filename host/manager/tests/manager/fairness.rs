@@ -3,9 +3,10 @@
 use oncue_core::admission::Resources;
 use oncue_core::outcome::CallEnd;
 use oncue_manager::ManagerConfig;
+use oncue_manager::status::Seen;
 
 use crate::rig::Rig;
-use crate::values::{Pairs, plain};
+use crate::values::{Pairs, name, plain};
 
 const SIDE_BY_SIDE: Pairs<'_> = &[("trigger", "every"), ("max-tasks", "9")];
 
@@ -84,4 +85,35 @@ fn the_last_slot_is_not_set_aside_for_a_queue_that_lacks_only_fuel() {
     rig.plugin("pay", &[], &[("pay", &[])]);
     rig.put("pay", "now");
     assert_eq!(rig.queue("pay").running, 1);
+}
+
+#[test]
+fn explain_names_who_holds_the_slots_or_the_memory_as_far_as_the_asker_may_see() {
+    for (mut rig, share, setting) in [
+        (host(5, 8_192, 99), "5 tasks", "slots"),
+        (host(99, 80, 99), "20 MiB in 5 tasks", "memory"),
+    ] {
+        occupy(&mut rig, 5);
+        rig.plugin("pay", &[], &[("pay", &[])]);
+        rig.put("pay", "now");
+        let said = rig.explain("pay").sentence;
+        let wanted = format!(
+            "held by process \"poll\" ({share} on \"poll.0\", \"poll.1\", \"poll.2\" and 2 more); \
+             the host's setting \"{setting}\" gives more"
+        );
+        assert!(said.contains(&wanted), "{said}");
+        let (handle, own) = (
+            rig.handle.clone(),
+            Seen::by(|queue| queue.as_str() == "pay"),
+        );
+        let said = rig
+            .ask(handle.explain_to(name("pay"), own))
+            .unwrap()
+            .sentence;
+        assert!(
+            said.contains(&format!("held by others ({share})")),
+            "{said}"
+        );
+        assert!(!said.contains("poll"), "{said}");
+    }
 }

@@ -157,7 +157,7 @@ pub(super) async fn show(
     params: Params,
 ) -> Page {
     let QueuePath(queue) = queue?;
-    let explanation = app.handle.explain(queue.clone()).await?;
+    let explanation = app.handle.explain_to(queue.clone(), viewer.seen()).await?;
     let view = app.handle.queue(queue.clone()).await?;
     let tasks = app.handle.tasks(TaskFilter {
         queue: Some(queue.clone()),

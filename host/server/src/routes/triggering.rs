@@ -4,6 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
+use oncue_manager::status::Seen;
 use serde_json::Value;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -11,6 +12,7 @@ use utoipa_axum::routes;
 
 use super::{Answer, json};
 use crate::app::App;
+use crate::auth::Who;
 use crate::error::Problem;
 use crate::extract::{Fields, Query, QueuePath};
 use crate::openapi::{Absent, Common, Conflict, WithBody};
@@ -46,11 +48,13 @@ pub(super) struct TriggerSchema {
 )]
 async fn explain_queue(
     State(app): State<App>,
+    Who(identity): Who,
     QueuePath(queue): QueuePath,
     query: Query,
 ) -> Answer<Json<Value>> {
     query.nothing()?;
-    json(&app.handle.explain(queue).await?)
+    let seen = Seen::by(move |other| identity.sees(other));
+    json(&app.handle.explain_to(queue, seen).await?)
 }
 
 /// Turns a queue's trigger on or off. On also re-arms a trigger that is off by depth.
