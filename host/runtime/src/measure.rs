@@ -1,5 +1,5 @@
-//! How much fuel this machine burns in a second: measured once, for the ledger's capacity. Fuel
-//! counts work and not time, so the figure is a scale and no promise.
+//! How much fuel this machine burns in a second: measured at a start, for the ledger's capacity.
+//! Fuel counts work and not time, so the figure is a scale and no promise.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use oncue_runtime::measure::MAX_FUEL_RATE;
+
 /// Memory that is assumed where the system does not tell, in bytes.
 const ASSUMED_MEMORY: u64 = 2 << 30;
 
@@ -125,19 +127,25 @@ fn free_in(group: &Path) -> Option<u64> {
     Some(limit.saturating_sub(used.saturating_sub(cache)))
 }
 
-/// Fuel that one core burns in a second: from the file if it was measured by the same engine, else
-/// measured now and written there.
+/// Fuel that one core burns in a second: the best that any start has measured with this engine,
+/// kept in the file. A busy machine measures too little, never too much.
 pub(crate) fn fuel_rate(file: &Path, engine: &str, measure: impl FnOnce() -> u64) -> u64 {
     let kept = fs::read_to_string(file).ok();
     let kept = kept.as_deref().and_then(|text| {
         let (written_by, rate) = text.trim().split_once(' ')?;
-        (written_by == engine).then(|| rate.parse().ok()).flatten()
+        (written_by == engine)
+            .then(|| rate.parse::<u64>().ok())
+            .flatten()
     });
-    if let Some(rate) = kept {
-        return rate;
+    let best = kept.filter(|rate| *rate <= MAX_FUEL_RATE).unwrap_or(0);
+    let rate = if best < MAX_FUEL_RATE {
+        measure()
+    } else {
+        best
+    };
+    if rate <= best {
+        return best;
     }
-    let rate = measure();
-    // Without the file it is measured again at the next start, which costs a moment.
     if let Err(error) = fs::write(file, format!("{engine} {rate}\n")) {
         tracing::debug!(file = %file.display(), %error, "the fuel rate is not kept");
     }
@@ -173,11 +181,17 @@ mod tests {
     }
 
     #[test]
-    fn a_fuel_rate_is_measured_once_for_each_engine() {
+    fn the_best_fuel_rate_of_all_starts_is_kept_for_each_engine() {
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("fuel-rate");
         assert_eq!(fuel_rate(&file, "engine-1", || 5), 5);
-        assert_eq!(fuel_rate(&file, "engine-1", || panic!("it is kept")), 5);
+        assert_eq!(fuel_rate(&file, "engine-1", || 8), 8);
+        assert_eq!(fuel_rate(&file, "engine-1", || 4), 8);
+        fuel_rate(&file, "engine-1", || MAX_FUEL_RATE);
+        assert_eq!(
+            fuel_rate(&file, "engine-1", || panic!("none is better")),
+            MAX_FUEL_RATE
+        );
         assert_eq!(fuel_rate(&file, "engine-2", || 7), 7);
         fs::write(&file, "garbage").expect("written");
         assert_eq!(fuel_rate(&file, "engine-2", || 8), 8);
