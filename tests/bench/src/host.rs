@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use oncue_core::admission::Resources;
 use oncue_core::definition::{ProcessPatch, QueuePatch};
 use oncue_core::names::{PluginName, QueueName};
 use oncue_manager::reload::{PluginDefinitions, PluginState, PluginUpdate};
@@ -149,6 +150,10 @@ pub(crate) async fn start_with(
     let clock = Arc::new(SystemClock);
     let usual = Retention::default();
     let config = ManagerConfig {
+        capacity: Resources {
+            slots: sandbox.limits().slots,
+            ..ManagerConfig::default().capacity
+        },
         probe: setup.probe.clone(),
         retention: Retention {
             bytes: setup.records.unwrap_or(usual.bytes),
@@ -171,7 +176,8 @@ pub(crate) async fn start_with(
     Ok(manager)
 }
 
-fn queue_patch(setup: &Setup, more: &[Flag]) -> anyhow::Result<QueuePatch> {
+/// A queue of that setup, with more attributes.
+pub(crate) fn queue_patch(setup: &Setup, more: &[Flag]) -> anyhow::Result<QueuePatch> {
     let persistence = if setup.persistent {
         "persistent"
     } else {

@@ -14,6 +14,7 @@ mod reload;
 mod smoke;
 mod soak;
 mod trigger;
+mod waiting;
 
 use crate::run::Run;
 
@@ -42,5 +43,6 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     cold::SCENARIO,
     cores::SCENARIO,
     mixed::SCENARIO,
+    waiting::SCENARIO,
     soak::SCENARIO,
 ];
