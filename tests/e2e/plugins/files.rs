@@ -48,10 +48,15 @@ fn a60_a_file_that_is_filled_slowly_is_not_loaded_before_it_is_whole() {
         assert_eq!(plugin_view(&host, "p")["digest"], before.as_str());
         handles(&host, "p", &version(1));
     }
+    drop(file);
     // Left lying, the half is looked at and refused; what served before goes on.
     let reason = quarantined(&host, "p");
     assert!(reason.contains("\"p.wasm\""), "{reason}");
     handles(&host, "p", &version(1));
+    let mut file = File::options()
+        .append(true)
+        .open(home.plugins().join("p.wasm"))
+        .unwrap();
     file.write_all(rest).unwrap();
     drop(file);
     serves(&host, "p", &after);

@@ -21,6 +21,7 @@ use super::kept::{Kept, Source};
 use super::scan::{self, Content, Kind, Look, classify};
 use super::settle::{Moment, Settler};
 use super::signatures::PluginKeys;
+use super::writers::Writers;
 
 /// How a rollback is answered.
 pub(crate) type Answer = Box<dyn FnOnce(Result<Digest, (Code, String)>) + Send>;
@@ -29,6 +30,7 @@ pub(crate) type Answer = Box<dyn FnOnce(Result<Digest, (Code, String)>) + Send>;
 pub(crate) struct Keeper<T> {
     directory: PathBuf,
     settler: Settler,
+    writers: Writers,
     catalog: Catalog,
     kept: Kept,
     /// Tells the manager, and waits for its answer.
@@ -63,6 +65,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         let mut kept = Kept::open(kept);
         let records = kept.read_records();
         Self {
+            writers: Writers::new(directory.clone()),
             directory,
             settler: Settler::new(settle),
             catalog: Catalog::new(capacity, records),
@@ -113,9 +116,11 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
             );
         }
         self.passed_over = listing.passed_over;
-        let round = self.settler.look(&listing.files, now);
+        self.writers.catch_up();
+        let is_writing = |file: &str| self.writers.is_writing(file);
+        let round = self.settler.look(&listing.files, now, is_writing);
         for file in round.slow {
-            warn!("\"{file}\" is still being written; it is loaded once it rests");
+            warn!("\"{file}\" is still being written; it is loaded once its writer has closed it");
         }
         for file in round.recovered {
             info!("\"{file}\" is whole now");

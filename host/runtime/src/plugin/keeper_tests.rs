@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 use std::fs;
+use std::io::Write;
 use std::rc::Rc;
 
 use oncue_core::admission::Demand;
@@ -102,7 +103,23 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Host<T> {
             self.look();
             self.work();
         }
-        assert!(self.keeper.is_quiet());
+        // A child that another test is starting has a written file open for a moment.
+        for _ in 0..1_000_000 {
+            if self.keeper.is_quiet() {
+                return;
+            }
+            self.look();
+            self.work();
+        }
+        panic!("the directory does not come to rest");
+    }
+
+    /// Looks for a minute while a writer does nothing.
+    fn stall(&mut self) {
+        for _ in 0..300 {
+            self.look();
+            self.work();
+        }
     }
 
     fn work(&mut self) {
@@ -158,6 +175,7 @@ fn a60_each_way_of_dropping_a_file_ends_with_the_right_version() {
         .open(host.path("orders.wasm"))
         .expect("opened");
     file.set_modified(time).expect("set");
+    drop(file);
     host.settle();
     host.check("orders", &ready("THREE"));
     // Renamed, then deleted.
@@ -303,4 +321,42 @@ fn a_rollback_is_answered_and_survives_a_restart() {
     host.write("orders.wasm", "three");
     host.settle();
     host.check("orders", &ready("three"));
+}
+
+#[test]
+fn nothing_changes_while_the_writer_of_a_file_stalls() {
+    let manifest = ["[queue.orders]\n", "trigger = \"none\"\n"];
+    for (name, pieces) in [
+        ("orders.toml", manifest),
+        ("orders.wasm", ["half", " and the rest"]),
+    ] {
+        let mut host = host();
+        host.write("orders.toml", "[queue.orders]\nmax-tasks = 2\n");
+        host.write("orders.wasm", "one");
+        host.settle();
+        host.updates.borrow_mut().clear();
+        let mut writer = fs::File::create(host.path(name)).expect("truncated");
+        for piece in pieces {
+            host.stall();
+            assert!(host.updates.borrow().is_empty(), "{:?}", host.updates);
+            writer.write_all(piece.as_bytes()).expect("written");
+        }
+        drop(writer);
+        host.settle();
+        let component = fs::read_to_string(host.path("orders.wasm")).expect("read");
+        host.check("orders", &ready(&component));
+    }
+}
+
+#[test]
+fn a_component_waits_for_its_first_manifest_and_is_not_taken_for_removed() {
+    let mut host = host();
+    host.write("other.toml", "");
+    host.write("orders.wasm", "one");
+    let writer = fs::File::create(host.path("orders.toml")).expect("made");
+    host.stall();
+    host.check("orders", "compiling");
+    drop(writer);
+    host.settle();
+    host.check("orders", &ready("one"));
 }

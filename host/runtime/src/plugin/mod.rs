@@ -3,7 +3,8 @@
 //! Who does what, outermost first:
 //!
 //! - `directory` has the threads: one looks and decides, a few compile; `watch` gives it hints.
-//! - `keeper` looks (`scan`, `settle`), reads whole files, and performs what `catalog` decides.
+//! - `keeper` looks (`scan`, `settle`, `writers`), reads whole files, and performs what `catalog`
+//!   decides.
 //! - `catalog` is the state machine: which version of which plugin serves, and why not.
 //! - `loader` makes a version from bytes: `adapt` makes a component of a core module, `reading` and
 //!   `shape` judge it, `compile` does the work in a child process, `cache` keeps the result, `seam`
@@ -44,6 +45,8 @@ mod signatures;
 mod single;
 mod storage;
 mod watch;
+#[cfg_attr(not(target_os = "linux"), path = "writers_unknown.rs")]
+mod writers;
 
 pub use bounds::MAX_COMPONENT_BYTES;
 pub use catalog::Capacity;

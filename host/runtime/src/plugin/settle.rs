@@ -1,4 +1,4 @@
-//! When a file counts as whole: after two equal looks at it, far enough apart.
+//! When a file counts as whole: after two equal looks at it, far enough apart, with no writer.
 //!
 //! Pure: looks and times go in, settled names come out. A file that changes is waited for without
 //! end; nothing here ever gives it up half-written. That a file is gone is held to the same rule,
@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::bounds::SLOW_FILE;
+use super::bounds::{DEBOUNCE, SLOW_FILE};
 use super::scan::Look;
 
 /// A moment on the clock of the directory's thread, since its start.
@@ -53,8 +53,13 @@ impl Settler {
         }
     }
 
-    /// Takes in one look at the directory.
-    pub(crate) fn look(&mut self, files: &BTreeMap<String, Look>, now: Moment) -> Round {
+    /// Takes in one look at the directory. `is_writing` is asked of files that would settle now.
+    pub(crate) fn look(
+        &mut self,
+        files: &BTreeMap<String, Look>,
+        now: Moment,
+        is_writing: impl Fn(&str) -> bool,
+    ) -> Round {
         for name in files.keys() {
             if !self.files.contains_key(name) {
                 let new = Watched {
@@ -70,7 +75,14 @@ impl Settler {
         let mut round = Round::default();
         let interval = self.interval;
         self.files.retain(|name, watched| {
-            watched.look(name, files.get(name), now, interval, &mut round);
+            watched.look(
+                name,
+                files.get(name),
+                now,
+                interval,
+                &is_writing,
+                &mut round,
+            );
             !(watched.settled && watched.look.is_none())
         });
         round
@@ -107,8 +119,10 @@ impl Watched {
         look: Option<&Look>,
         now: Moment,
         interval: Duration,
+        is_writing: impl Fn(&str) -> bool,
         round: &mut Round,
     ) {
+        let has_rested = !self.settled && now >= self.since.saturating_add(interval);
         if self.look.as_ref() != look {
             if self.settled {
                 self.restless_since = now;
@@ -116,7 +130,10 @@ impl Watched {
             self.look = look.cloned();
             self.since = now;
             self.settled = false;
-        } else if !self.settled && now.saturating_sub(self.since) >= interval {
+        } else if has_rested && look.is_some() && is_writing(name) {
+            // Asked again after a pause, also where the interval is none.
+            self.since = now + DEBOUNCE.saturating_sub(interval);
+        } else if has_rested {
             self.settled = true;
             round.settled.push((name.to_owned(), self.look.clone()));
             if std::mem::take(&mut self.warned) {
@@ -151,7 +168,7 @@ mod tests {
 
     /// Looks at `looks` at a time and demands that exactly `wanted` settles, with its text or `-`.
     fn check(settler: &mut Settler, millis: u64, looks: &[(&str, &str)], wanted: &[(&str, &str)]) {
-        let round = settler.look(&files(looks), at(millis));
+        let round = settler.look(&files(looks), at(millis), |_| false);
         let got: Vec<(String, String)> = round
             .settled
             .into_iter()
@@ -204,7 +221,7 @@ mod tests {
         let mut warnings = 0;
         for step in 0..1000 {
             let text = step.to_string();
-            let round = settler.look(&files(&[("a", &text)]), at(step * 100));
+            let round = settler.look(&files(&[("a", &text)]), at(step * 100), |_| false);
             assert!(
                 round.settled.is_empty(),
                 "loaded half-written at step {step}"
@@ -213,8 +230,8 @@ mod tests {
         }
         assert_eq!(warnings, 1);
         assert!(settler.restless().contains("a"));
-        settler.look(&files(&[("a", "end")]), at(100_000));
-        let round = settler.look(&files(&[("a", "end")]), at(100_200));
+        settler.look(&files(&[("a", "end")]), at(100_000), |_| false);
+        let round = settler.look(&files(&[("a", "end")]), at(100_200), |_| false);
         assert_eq!(
             (round.settled.len(), round.recovered),
             (1, vec!["a".to_owned()])

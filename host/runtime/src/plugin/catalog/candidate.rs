@@ -358,7 +358,8 @@ pub(crate) fn derive(files: &BTreeMap<String, FileState>, restless: &BTreeSet<St
 }
 
 /// Plugins whose component comes for the first time. While the manifest of another is not whole
-/// there is none: it may name the component as its own.
+/// there is none: it may name the component as its own. Also those whose first manifest is not
+/// whole yet.
 fn arriving(
     files: &BTreeMap<String, FileState>,
     restless: &BTreeSet<String>,
@@ -373,7 +374,11 @@ fn arriving(
         let file = format!("{stem}.wasm");
         !named.contains(&file) && !files.contains_key(&file) && !may_be_anothers(stem)
     });
+    let awaiting_manifest = stems(Kind::Manifest).filter(|stem| {
+        files.contains_key(&format!("{stem}.wasm")) && !files.contains_key(&format!("{stem}.toml"))
+    });
     coming
+        .chain(awaiting_manifest)
         .filter_map(|stem| PluginName::new(stem).ok())
         .collect()
 }

@@ -338,7 +338,7 @@ impl Catalog {
             || component.is_some_and(|file| self.restless.contains(file))
     }
 
-    /// Whether the component of a plugin that was never read is there, and not whole yet.
+    /// Whether a file of a plugin that was never read is there, and not whole yet.
     fn is_arriving(&self, plugin: &PluginName, entry: &Entry) -> bool {
         let is_new = match entry.told.as_ref().map(|told| &told.state) {
             None | Some(State::Missing | State::Compiling) => entry.good.is_none(),
@@ -349,7 +349,7 @@ impl Catalog {
             && wanted.is_none_or(|wanted| wanted.component == Component::Absent)
             && match wanted {
                 Some(wanted) => self.restless.contains(&wanted.file),
-                None => self.restless.contains(&format!("{plugin}.wasm")),
+                None => self.is_restless(plugin, None),
             }
     }
 

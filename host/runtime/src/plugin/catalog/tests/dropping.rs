@@ -76,7 +76,8 @@ fn a60_nothing_changes_while_a_plugins_file_is_being_written() {
     host.catalog
         .set_restless(BTreeSet::from(["orders.toml".to_owned()]));
     host.files(&[("orders.wasm", "one")]);
-    host.check("orders", "none");
+    host.check("orders", "compiling");
+    assert!(host.trials.is_empty());
     host.catalog.set_restless(BTreeSet::new());
     host.files(&[("orders.toml", "[queue.inbox]\n")]);
     host.work(&[]);

@@ -1,0 +1,214 @@
+//! Whether somebody has a file of the directory open for writing. A writer that stalls leaves a
+//! file that looks settled, and half a manifest is often a valid one.
+//!
+//! Linux tells in two ways. A read lease is refused while a file is open for writing: that is
+//! exact, and only for the file's owner. For other users' files the directory's open, write and
+//! close events are followed, which miss a writer that began before the host did. Neither sees a
+//! writer on another machine; there a file has to be renamed into place.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::mem::MaybeUninit;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
+use rustix::fs::{Mode, OFlags};
+
+use super::bounds::MAX_ENTRIES;
+
+/// Events that are taken in at a time: as many as the kernel keeps by default.
+const MAX_EVENTS: usize = 16_384;
+
+/// Bytes that events are read into; one with the longest name has 272.
+const EVENT_BYTES: usize = 4096;
+
+/// The `fcntl` command that chooses a descriptor's signal; the libc crate lacks it.
+const F_SETSIG: libc::c_int = 10;
+
+/// File systems on which a refused lease means a writer: ext4, XFS, Btrfs, tmpfs, overlayfs, ZFS
+/// and F2FS. NFS and SMB refuse with the same error when their server has not delegated the file.
+const LOCAL_FILE_SYSTEMS: [u32; 7] = [
+    0xEF53,
+    0x5846_5342,
+    0x9123_683E,
+    0x0102_1994,
+    0x794C_7630,
+    0x2FC1_2FC1,
+    0xF2F5_2010,
+];
+
+/// What the events have told of one file.
+#[derive(Clone, Copy, Default)]
+struct Usage {
+    /// Opens that were not closed yet. An event does not say whether one is for writing.
+    opens: u32,
+    is_written: bool,
+}
+
+/// The writers of one directory.
+pub(crate) struct Writers {
+    directory: PathBuf,
+    /// Not shared with the hints: `notify` leaves out the close of a reader, and delivers on a
+    /// thread of its own, later than a look may need it. `None` when the system has none to give.
+    events: Option<OwnedFd>,
+    watch: Option<i32>,
+    /// By file name, at most [`MAX_ENTRIES`].
+    files: BTreeMap<String, Usage>,
+}
+
+impl Writers {
+    pub(crate) fn new(directory: PathBuf) -> Self {
+        let mut writers = Self {
+            directory,
+            events: inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok(),
+            watch: None,
+            files: BTreeMap::new(),
+        };
+        writers.catch_up();
+        writers
+    }
+
+    /// Whether the file is known to be open for writing.
+    pub(crate) fn is_writing(&self, file: &str) -> bool {
+        by_lease(&self.directory.join(file)).unwrap_or_else(|| self.by_events(file))
+    }
+
+    fn by_events(&self, file: &str) -> bool {
+        let usage = self.files.get(file);
+        usage.is_some_and(|usage| usage.is_written && usage.opens > 0)
+    }
+
+    /// Takes in what has happened in the directory, which may have been replaced by another.
+    pub(crate) fn catch_up(&mut self) {
+        let Some(events) = &self.events else { return };
+        let wanted = WatchFlags::CREATE
+            | WatchFlags::OPEN
+            | WatchFlags::MODIFY
+            | WatchFlags::CLOSE
+            | WatchFlags::MOVE
+            | WatchFlags::DELETE
+            | WatchFlags::EXCL_UNLINK;
+        let watch = inotify::add_watch(events, &self.directory, wanted).ok();
+        if let Some(old) = self.watch.filter(|old| Some(*old) != watch) {
+            // The watch of a deleted directory is gone already.
+            let _ = inotify::remove_watch(events, old);
+            self.files.clear();
+        }
+        self.watch = watch;
+        let mut buffer = [MaybeUninit::uninit(); EVENT_BYTES];
+        let mut reader = inotify::Reader::new(events, &mut buffer);
+        let mut moving = None;
+        for count in 1.. {
+            let Ok(event) = reader.next() else { return };
+            if event.events().contains(ReadFlags::QUEUE_OVERFLOW) {
+                // A close may be lost, and its file would be waited for without end.
+                self.files.clear();
+            } else if Some(event.wd()) == watch {
+                follow(&mut self.files, &mut moving, &event);
+            }
+            if count >= MAX_EVENTS && reader.is_buffer_empty() {
+                return;
+            }
+        }
+    }
+}
+
+/// Applies one event. `moving` carries a file from the first event of a rename to the second.
+fn follow(
+    files: &mut BTreeMap<String, Usage>,
+    moving: &mut Option<(u32, Usage)>,
+    event: &inotify::Event<'_>,
+) {
+    let Some(name) = event.file_name().and_then(|name| name.to_str().ok()) else {
+        return;
+    };
+    let mut usage = files.remove(name).unwrap_or_default();
+    match event.events() {
+        ReadFlags::OPEN => usage.opens = usage.opens.saturating_add(1),
+        ReadFlags::CREATE | ReadFlags::MODIFY => usage.is_written = true,
+        ReadFlags::CLOSE_NOWRITE if usage.opens > 1 => usage.opens -= 1,
+        ReadFlags::MOVED_FROM => {
+            *moving = Some((event.cookie(), usage));
+            return;
+        }
+        ReadFlags::MOVED_TO => match moving.take() {
+            Some((cookie, moved)) if cookie == event.cookie() => usage = moved,
+            _ => return,
+        },
+        // Closed by its writer or by the last reader, or deleted.
+        _ => return,
+    }
+    if files.len() < MAX_ENTRIES {
+        files.insert(name.to_owned(), usage);
+    }
+}
+
+/// Whether the file is open for writing; `None` when no lease can tell.
+fn by_lease(path: &Path) -> Option<bool> {
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let file = rustix::fs::open(path, flags, Mode::empty()).ok()?;
+    let kind = u32::try_from(rustix::fs::fstatfs(&file).ok()?.f_type).ok()?;
+    if !LOCAL_FILE_SYSTEMS.contains(&kind) {
+        return None;
+    }
+    #[expect(
+        unsafe_code,
+        reason = "neither the standard library nor rustix has leases"
+    )]
+    // SAFETY: the descriptor is open, and the commands below take an integer and touch no memory.
+    let control = |command, value: libc::c_int| match unsafe {
+        libc::fcntl(file.as_raw_fd(), command, value)
+    } {
+        -1 => Err(io::Error::last_os_error()),
+        _ => Ok(()),
+    };
+    // A writer that comes during the lease has its holder signalled. SIGIO, the default, would end
+    // the host; SIGURG is ignored.
+    control(F_SETSIG, libc::SIGURG).ok()?;
+    match control(libc::F_SETLEASE, libc::F_RDLCK) {
+        // The lease ends with the descriptor.
+        Ok(()) => Some(false),
+        Err(error) => (error.kind() == io::ErrorKind::WouldBlock).then_some(true),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, File};
+    use std::io::Write;
+
+    use super::*;
+
+    #[test]
+    fn a_writer_that_began_before_the_host_is_found() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let _writer = File::create(folder.path().join("p.toml")).expect("made");
+        assert!(Writers::new(folder.path().to_owned()).is_writing("p.toml"));
+    }
+
+    #[test]
+    fn events_follow_a_writer_past_readers_and_renames() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let at = |name: &str| folder.path().join(name);
+        let mut writers = Writers::new(folder.path().to_owned());
+        let mut is_writing = |name: &str| {
+            writers.catch_up();
+            writers.by_events(name)
+        };
+        let mut writer = File::create(at("a.toml")).expect("made");
+        assert!(is_writing("a.toml"), "made and still empty");
+        writer.write_all(b"half").expect("written");
+        fs::read(at("a.toml")).expect("read");
+        assert!(is_writing("a.toml"), "only a reader has closed it");
+        fs::rename(at("a.toml"), at("b.toml")).expect("renamed");
+        assert!(is_writing("b.toml") && !is_writing("a.toml"));
+        drop(writer);
+        // A child that another test is starting has the descriptor for a moment.
+        assert!((0..10_000_000).any(|_| !is_writing("b.toml")), "closed");
+        let _reader = File::open(at("b.toml")).expect("opened");
+        assert!(!is_writing("b.toml"), "a reader is no writer");
+        fs::hard_link(at("b.toml"), at("c.toml")).expect("linked");
+        assert!(!is_writing("c.toml"), "nobody will close a link");
+    }
+}
