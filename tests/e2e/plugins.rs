@@ -11,6 +11,7 @@ mod packed;
 mod reloads;
 mod rollback;
 mod twins;
+mod waiting;
 
 use std::fmt::Write as _;
 

@@ -158,6 +158,8 @@ codes! {
     QueueClaimed = "queue-claimed", Conflict;
     /// No earlier good version of the plugin is kept.
     NoPreviousVersion = "no-previous-version", Conflict;
+    /// A file of the plugin was still being written or compiled when the wait for it ended.
+    PluginLoading = "plugin-loading", Unavailable;
     // Tasks.
     /// No task of that id is recorded.
     UnknownTask = "unknown-task", Absent;

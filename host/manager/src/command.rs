@@ -1,6 +1,8 @@
 //! What operators, applications and the plugins directory may ask of the loop: the rest of the
 //! closed event list.
 
+use std::collections::BTreeSet;
+
 use oncue_core::definition::{ProcessPatch, QueuePatch};
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use tokio::sync::oneshot;
@@ -8,7 +10,7 @@ use tokio::sync::oneshot;
 use crate::definition_set::{DefinitionChange, DefinitionSet};
 use crate::error::ApiError;
 use crate::metrics::view::{LoopView, QueuesView, QueuesWanted};
-use crate::reload::{PluginRefusal, PluginUpdate, PluginView};
+use crate::reload::{Handlers, PluginRefusal, PluginUpdate, PluginView};
 use crate::status::{
     AlarmsView, Explanation, LedgerView, ProcessView, QueueFilter, QueuePage, QueueView, Seen,
     StatusView,
@@ -75,6 +77,8 @@ pub enum Command {
     Plugins(Option<PluginName>, usize, Answer<Vec<PluginView>>),
     /// One plugin.
     PluginOne(PluginName, Answer<Result<PluginView, ApiError>>),
+    /// Who would handle messages of these queues; of any queue, if none are named.
+    Handlers(Option<BTreeSet<QueueName>>, Answer<Handlers>),
     /// Tasks that run now, oldest first.
     Running(Answer<Vec<TaskRecord>>),
     /// The host in numbers.

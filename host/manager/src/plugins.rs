@@ -1,5 +1,6 @@
 //! What a plugin's change does to processes, queues and running tasks.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use oncue_core::definition::{Change, ProcessDefinition, QueueDefinition, QueuePatch, Raw};
@@ -8,7 +9,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{RecordChange, RecordKind};
 
 use crate::main_loop::{Manager, Running};
-use crate::reload::{PluginDefinitions, PluginRefusal, PluginState, PluginUpdate};
+use crate::reload::{Handlers, PluginDefinitions, PluginRefusal, PluginState, PluginUpdate};
 use crate::status::HostEvent;
 
 impl Manager {
@@ -85,12 +86,40 @@ impl Manager {
     }
 
     /// Whether a task runs another version than its process would start now.
-    pub(crate) fn is_outdated(&self, running: &Running) -> bool {
+    fn is_outdated(&self, running: &Running) -> bool {
         let entry = self.processes.get(&running.process);
         let current = entry.and_then(|entry| entry.version(&running.process).ok());
         running.session.upgrade().is_some_and(|session| {
             current.is_none_or(|(version, _)| *version != session.spec.component)
         })
+    }
+
+    /// Who would handle messages of these queues; of any queue, if none are named.
+    pub(crate) fn handlers(&self, queues: Option<&BTreeSet<QueueName>>) -> Handlers {
+        let is_meant = |queue: &QueueName| queues.is_none_or(|queues| queues.contains(queue));
+        let entries = self.queues.iter().filter(|entry| is_meant(&entry.name));
+        let processes: BTreeSet<_> = entries
+            .filter_map(|entry| entry.attributes.process.as_ref())
+            .collect();
+        let plugins = processes
+            .into_iter()
+            .filter_map(|name| self.plugin_of(name));
+        // In message style a task with a message in hand sees its stop before it takes another.
+        let may_take = |running: &Running| {
+            running.session.upgrade().is_some_and(|session| {
+                session.spec.component.style.works_the_queue()
+                    || session.unit.lock().taken.is_empty()
+            })
+        };
+        let outdated = self.running.iter().find(|(_, running)| {
+            is_meant(&running.queue) && self.is_outdated(running) && may_take(running)
+        });
+        Handlers {
+            plugins: plugins
+                .map(|plugin| (plugin.name.clone(), plugin.into()))
+                .collect(),
+            outdated: outdated.map(|(task, _)| *task),
+        }
     }
 
     fn tell_plugin(&self, update: &PluginUpdate, now: Timestamp) {

@@ -134,7 +134,7 @@ impl Manager {
         shared.time.resume(checkpoint.time, shared.clock.as_ref());
         let now = shared.now();
         let (plugins, plugin_commands) = mpsc::channel(PLUGIN_COMMANDS);
-        let handle = Handle::new(Arc::clone(&shared), plugins);
+        let handle = Handle::new(Arc::clone(&shared), plugins, config.awaits_plugins);
         let ledger = Ledger::new(config.capacity.at_least(config.default_demand))
             .with_instances(task_host.instances());
         let mut manager = Self {

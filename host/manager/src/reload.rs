@@ -4,12 +4,15 @@
 //! The directory itself (files, compiling, versions) is the runtime's. Here a plugin is a name, a
 //! state, and the definitions of its manifest.
 
+use std::collections::BTreeMap;
+
 use oncue_core::definition::{ProcessPatch, QueuePatch};
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_core::process_table::ComponentState;
 use serde::Serialize;
+use tokio::sync::watch;
 
-use crate::tasks::ComponentVersion;
+use crate::tasks::{ComponentVersion, TaskId};
 
 /// What the plugins directory tells of one plugin. Each update replaces the one before.
 #[derive(Clone, Debug)]
@@ -183,9 +186,32 @@ impl From<&PluginUpdate> for PluginView {
     }
 }
 
+/// How far the files of a plugin are that are neither serving nor refused yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoadStage {
+    /// One of them has just changed, or is open for writing.
+    Writing,
+    /// The version is being compiled and tried.
+    Compiling,
+}
+
+/// The plugins whose files are ahead of what the manager was told.
+pub type Loading = BTreeMap<PluginName, LoadStage>;
+
+/// Who would handle a message put on some queues now.
+#[derive(Debug, Default)]
+pub struct Handlers {
+    /// Their plugins.
+    pub plugins: BTreeMap<PluginName, PluginView>,
+    /// A task of a replaced version that may still take one.
+    pub outdated: Option<TaskId>,
+}
+
 /// What the plugins directory does at an operator's word.
 #[derive(Debug)]
 pub enum PluginCommand {
+    /// Look at the files now; answered with what is loading, from then on.
+    Look(crate::command::Answer<watch::Receiver<Loading>>),
     /// Serve the version before the present one, until the file changes.
     Rollback(
         PluginName,

@@ -71,6 +71,9 @@ impl Manager {
                     });
                 let _ = answer.send(view);
             }
+            Command::Handlers(queues, answer) => {
+                let _ = answer.send(self.handlers(queues.as_ref()));
+            }
             Command::Running(answer) => {
                 let _ = answer.send(self.running_records());
             }

@@ -40,6 +40,14 @@ The host keeps the last failures in memory: what the handler had in hand, the st
 it had put. The case is a folder, task-ID, with input.json and expected.json; failure.json tells \
 what happened, with the puts that were undone. What a case cannot hold is said as a note.";
 
+const WAIT: &str = "\
+Examples:
+  cp fixed.wasm plugins/orders.wasm && oncue plugin wait orders
+  oncue plugin wait --timeout 30s       all plugins
+
+Until a new file is ready, messages go to the version before it. The exit code is 0 when the files \
+serve, 3 when there is no such plugin, and 4 when one is refused, missing or not ready in time.";
+
 /// What to do with plugins.
 #[derive(Debug, Subcommand)]
 pub(crate) enum PluginCommand {
@@ -47,6 +55,8 @@ pub(crate) enum PluginCommand {
     List,
     /// Show a plugin of the host
     Show(PluginArg),
+    /// Wait until the files in the plugins directory serve; fail if one is refused
+    Wait(WaitArgs),
     /// Say what a component exports, imports and needs; no host is asked
     Inspect(InspectArgs),
     /// Go back to the last good version, until the file changes
@@ -65,6 +75,19 @@ pub(crate) struct PluginArg {
     /// The plugin's name
     #[arg(value_name = "PLUGIN")]
     pub(crate) plugin: String,
+}
+
+/// Arguments of `plugin wait`.
+#[derive(Args, Debug)]
+#[command(after_long_help = WAIT)]
+pub(crate) struct WaitArgs {
+    /// The plugin's name [default: all plugins]
+    #[arg(value_name = "PLUGIN")]
+    pub(crate) plugin: Option<String>,
+    /// Give up after so long, at most 1h [default: 5m]
+    // It stands in for the global flag of this name, and so must have its type.
+    #[arg(long, value_name = "TIME")]
+    pub(crate) timeout: Option<String>,
 }
 
 /// Arguments of `plugin inspect`.

@@ -283,6 +283,13 @@ fn redrive_by(context: &Context, queue: &str, filter: &Value) -> Result<(), Fail
     for plugin in items(at(&answer, "compiling")) {
         context.screen.say(&still_compiling(&plain(plugin)));
     }
+    for plugin in items(at(&answer, "quarantined")) {
+        let plugin = plain(plugin);
+        context.screen.say(&format!(
+            "plugin \"{plugin}\": its latest file was refused, so the version before it gets these \
+             messages; \"oncue plugin show {plugin}\" says why"
+        ));
+    }
     Ok(())
 }
 

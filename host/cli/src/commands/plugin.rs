@@ -1,23 +1,29 @@
 //! `plugin`: what the host serves; with no host, what a component is and whether it would load.
 
+use oncue_core::quantity::number_of;
 use oncue_manager::reload::NEXT_VERSION;
 use serde_json::Value;
 
 use super::{Context, done, short_digest};
-use crate::args::operations::{PluginArg, PluginCommand};
+use crate::args::millis;
+use crate::args::operations::{PluginArg, PluginCommand, WaitArgs};
 use crate::client::Request;
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 use crate::render::table::{Cell, Table, Tone};
 use crate::render::values::{at, cell, items, plain};
 
 /// Between the faults of one reason.
 pub(crate) const NEXT_FAULT: &str = "; also ";
 
+/// How long `plugin wait` waits unless told.
+const USUAL_WAIT: &str = "5m";
+
 /// Runs a command about plugins.
 pub(super) fn run(context: &Context, command: &PluginCommand) -> Result<(), Failure> {
     match command {
         PluginCommand::List => list(context),
         PluginCommand::Show(args) => show(context, args),
+        PluginCommand::Wait(args) => wait(context, args),
         PluginCommand::Rollback(args) => rollback(context, args),
         PluginCommand::Inspect(args) => crate::offline::inspect(&context.screen, &args.file),
         PluginCommand::Check(args) => {
@@ -132,6 +138,51 @@ fn show(context: &Context, args: &PluginArg) -> Result<(), Failure> {
         facts.row(vec![Cell::new(part(0)), Cell::new(part(1))]);
     }
     context.screen.table(&facts, "")
+}
+
+fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
+    let time = args.timeout.as_deref().unwrap_or(USUAL_WAIT);
+    let limit = millis(time).map_err(|why| Failure::new(Exit::Usage, why))?;
+    let waited = |path: &[&str]| {
+        let request = Request::get(path).query("wait", Some(time));
+        context.client.ask(request.wait(limit))
+    };
+    context
+        .screen
+        .progress(|| "waiting for the plugins directory ...".to_owned());
+    if let Some(name) = &args.plugin {
+        let plugin = waited(&["plugins", name])?;
+        demand_ready(std::slice::from_ref(&plugin))?;
+        let digest = short_digest(&plain(at(&plugin, "digest")));
+        return done(
+            context,
+            &plugin,
+            &format!("plugin \"{name}\" serves version {digest}"),
+        );
+    }
+    waited(&["plugins"])?;
+    let all = context.client.list("plugins", &[], None)?;
+    demand_ready(items(&all))?;
+    let count = number_of(items(&all).len() as u64, "plugin");
+    done(context, &all, &format!("{count} ready"))
+}
+
+/// Fails with a line for each plugin whose files do not serve.
+fn demand_ready(plugins: &[Value]) -> Result<(), Failure> {
+    let unready = plugins
+        .iter()
+        .filter(|plugin| at(plugin, "state") != "ready");
+    let faults: Vec<_> = unready
+        .map(|plugin| {
+            let (name, state) = (plain(at(plugin, "name")), state_text(plugin));
+            format!("plugin \"{name}\" is {state}: {}", reason(plugin))
+        })
+        .collect();
+    match faults.as_slice() {
+        [] => Ok(()),
+        [only] => Err(Failure::new(Exit::Refused, only.as_str())),
+        _ => Err(Failure::new(Exit::Refused, "several plugins are not ready").with_faults(faults)),
+    }
 }
 
 fn rollback(context: &Context, args: &PluginArg) -> Result<(), Failure> {

@@ -72,8 +72,10 @@ pub struct DeadLettersDone {
     /// Still there: the queue they came from is gone, or somebody has them in hand.
     pub stayed: u64,
     /// Plugins of the queues to which messages went back, of which a next version is being
-    /// compiled: until it is ready, the version before it gets them.
+    /// compiled that came during the redrive: until it is ready, the version before it gets them.
     pub compiling: Vec<PluginName>,
+    /// Plugins of those queues whose latest file was refused: the version before it gets them.
+    pub quarantined: Vec<PluginName>,
 }
 
 impl Handle {
@@ -115,21 +117,22 @@ impl Handle {
         Ok(view)
     }
 
-    /// Puts dead letters back on the queue that each came from, with attempts at zero.
+    /// Puts dead letters back on the queue that each came from, with attempts at zero. Waits first
+    /// until new files of those queues' plugins serve or are refused.
     ///
     /// # Errors
-    /// `unknown-queue`, or a store that does not write. Those whose queue is gone stay.
+    /// `unknown-queue`, `plugin-loading`, or a store that does not write. Those whose queue is gone
+    /// stay.
     pub async fn redrive(
         &self,
         queue: &QueueName,
         filter: &DeadLetterFilter,
     ) -> Result<DeadLettersDone, ApiError> {
-        // Looked up before: what is ready afterwards may have missed the first of them.
-        let compiling = self.awaiting_next().await?;
+        self.handlers_current(self.origins(queue, filter)).await?;
         let mut origins = BTreeSet::new();
         let settled = self.settle_dead_letters(queue, filter, |record| {
             self.cell(&record.queue).ok()?;
-            if !compiling.is_empty() && !origins.contains(&record.queue) {
+            if !origins.contains(&record.queue) {
                 origins.insert(record.queue.clone());
             }
             Some(Disposition::Move {
@@ -139,26 +142,43 @@ impl Handle {
             })
         });
         let mut answer = settled.await?;
-        let concerned = compiling
-            .into_iter()
-            .filter(|(_, queues)| queues.iter().any(|queue| origins.contains(queue)));
-        answer.compiling = concerned.map(|(plugin, _)| plugin).collect();
+        // The messages have moved, which must be told even if the manager does not answer.
+        let handlers = self.handlers(Some(origins)).await.unwrap_or_default();
+        for (name, plugin) in handlers.plugins {
+            if plugin.awaits_next() {
+                answer.compiling.push(name);
+            } else if plugin.reason.is_some() && plugin.digest.is_some() {
+                answer.quarantined.push(name);
+            }
+        }
         Ok(answer)
     }
 
-    /// Plugins that serve while their next version is compiled, each with its queues.
-    async fn awaiting_next(&self) -> Result<Vec<(PluginName, Vec<QueueName>)>, ApiError> {
-        let mut found = Vec::new();
-        for plugin in self.plugins().await? {
-            if !plugin.awaits_next() {
-                continue;
-            }
-            // Also those that operators have bound. A process that is gone by now has none.
-            let process = self.process(plugin.process.clone()).await;
-            let queues = process.map(|view| view.queues).unwrap_or_default();
-            found.push((plugin.name, queues));
+    /// The queues to which a redrive would put messages.
+    async fn origins(
+        &self,
+        queue: &QueueName,
+        filter: &DeadLetterFilter,
+    ) -> Result<BTreeSet<QueueName>, ApiError> {
+        if let Some(from) = &filter.from {
+            return Ok(BTreeSet::from([from.clone()]));
         }
-        Ok(found)
+        let (mut origins, mut left, mut cursor) = (BTreeSet::new(), filter.max(), None);
+        for _ in 0..MAX_BULK_PAGES {
+            let page = self.browse(queue, cursor, BULK_PAGE, false)?;
+            let wanted = page.messages.iter().filter(|browsed| filter.wants(browsed));
+            for browsed in wanted.take(left) {
+                left -= 1;
+                let record = browsed.message.dead_letter.as_ref();
+                origins.extend(record.map(|record| record.queue.clone()));
+            }
+            cursor = page.next;
+            if cursor.is_none() || left == 0 {
+                break;
+            }
+            self.give_way().await?;
+        }
+        Ok(origins)
     }
 
     /// Removes dead letters for good.

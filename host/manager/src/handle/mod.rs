@@ -31,6 +31,7 @@ mod bulk;
 mod dead_letters;
 mod failures;
 mod leases;
+mod loading;
 mod messages;
 mod metrics;
 mod tasks;
@@ -39,6 +40,7 @@ pub use dead_letters::{DeadLetterFilter, DeadLettersDone, MAX_DEAD_LETTERS, MAX_
 pub use failures::Failure;
 pub(crate) use leases::consumer_failed;
 pub use leases::{DEFAULT_LEASE, GetRequest, Leased, MAX_GET, MAX_LEASE, MIN_LEASE};
+pub use loading::MAX_LOAD_WAIT;
 pub use messages::{MAX_PAGE, MAX_UNIT_PUTS};
 pub use oncue_store::{Browsed, MessageState, Page};
 pub use tasks::{MAX_TASKS, TaskFilter};
@@ -51,6 +53,8 @@ const CLEARS_OF_A_DELETE: usize = 8;
 pub struct Handle {
     pub(crate) shared: Arc<Shared>,
     plugins: mpsc::Sender<PluginCommand>,
+    /// Whether a plugins directory answers those commands.
+    has_directory: bool,
     /// The place in its own trace from which the caller asks.
     caller: Option<TraceContext>,
 }
@@ -67,10 +71,15 @@ pub struct QueueFlow {
 }
 
 impl Handle {
-    pub(crate) fn new(shared: Arc<Shared>, plugins: mpsc::Sender<PluginCommand>) -> Self {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        plugins: mpsc::Sender<PluginCommand>,
+        has_directory: bool,
+    ) -> Self {
         Self {
             shared,
             plugins,
+            has_directory,
             caller: None,
         }
     }
@@ -418,11 +427,14 @@ impl Handle {
         self.ask(|answer| Command::PluginOne(name, answer)).await?
     }
 
-    /// Serves the version before the present one; answers with its digest.
+    /// Serves the version before the present one; answers with its digest. A file that was just
+    /// dropped is loaded first: it would else undo the rollback.
     ///
     /// # Errors
-    /// `unknown-plugin`, `no-previous-version`, or no plugins directory.
+    /// `unknown-plugin`, `no-previous-version`, `plugin-loading`, or no plugins directory.
     pub async fn rollback(&self, name: PluginName) -> Result<String, ApiError> {
+        self.plugins_loaded(Some(&name), loading::ROLLBACK_WAIT)
+            .await?;
         let (answer, wait) = oneshot::channel();
         let none = || ApiError::new(Code::UnknownPlugin, "there is no plugins directory");
         self.plugins

@@ -126,3 +126,28 @@ fn a_process_that_borrows_a_component_follows_the_plugin_named_after_the_file() 
         .expect("taken");
     assert!(task.should_end(), "its version was replaced");
 }
+
+#[test]
+fn a_redrive_waits_for_the_open_unit_of_a_replaced_version() {
+    let mut rig = Rig::new();
+    rig.plugin("echo", &[], &[("echo", &[("backout-threshold", "1")])]);
+    rig.put("echo", "failed");
+    rig.run(|_| retry());
+    rig.trigger_plugin("echo", &[], &[("echo", &[])]);
+    rig.put("echo", "in hand");
+    let old = rig.next_task();
+    rig.got(&old);
+    rig.update(update("echo", ready("echo", "2"), &[], &[("echo", &[])]))
+        .expect("taken");
+    let (handle, dead) = (rig.handle.clone(), name("oncue.dead-letter"));
+    let all = DeadLetterFilter::default();
+    let mut redrive = Box::pin(handle.redrive(&dead, &all));
+    for _ in 0..10 {
+        assert!(rig.poll(&mut redrive).is_none());
+        rig.settle();
+    }
+    drop(redrive);
+    assert_eq!(rig.bodies("oncue.dead-letter"), ["failed"]);
+    rig.end(&old, oncue_core::outcome::CallEnd::Ok);
+    assert_eq!(rig.ask(handle.redrive(&dead, &all)).expect("done").done, 1);
+}

@@ -11,10 +11,10 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use oncue_manager::command::Answer;
-use oncue_manager::reload::PluginCommand;
+use oncue_manager::reload::{Loading, PluginCommand};
 use oncue_manager::{ApiError, Handle};
 use parking_lot::{Condvar, Mutex};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tracing::info;
 
 use super::bounds::{COMPILE_MEMORY, COMPILE_TIMEOUT, MAX_COMMANDS, RESCAN, SETTLE, SLOW_FILE};
@@ -162,8 +162,9 @@ impl PluginDirectory {
                 quiet,
                 stopping,
                 is_read: false,
+                loading: watch::Sender::default(),
             };
-            runtime.block_on(thread.run(config, &components, &handle, inbox));
+            runtime.block_on(thread.run(config, components, &handle, inbox));
         })?;
         Ok(directory)
     }
@@ -289,6 +290,8 @@ struct Thread {
     stopping: Cancelled,
     /// Whether the manager was told that all is known that was there at the start.
     is_read: bool,
+    /// What is loading, kept up to date while somebody waits for it.
+    loading: watch::Sender<Loading>,
 }
 
 /// What the thread wakes up for.
@@ -302,7 +305,7 @@ impl Thread {
     async fn run(
         mut self,
         config: PluginDirectoryConfig,
-        components: &Components,
+        components: Components,
         handle: &Handle,
         inbox: mpsc::Sender<Event>,
     ) {
@@ -313,12 +316,9 @@ impl Thread {
                 .await
                 .map_err(|refusal| refusal.to_string())
         };
-        let unload = {
-            let components = components.clone();
-            Box::new(move |digest: &super::Digest| {
-                components.remove(digest.as_str());
-            })
-        };
+        let unload = Box::new(move |digest: &super::Digest| {
+            components.remove(digest.as_str());
+        });
         let mut keeper = Keeper::new(
             config.directory.clone(),
             config.data.join("plugins-kept"),
@@ -333,6 +333,9 @@ impl Thread {
         let mut commands_open = true;
         while !self.stopping.load(Ordering::Relaxed) {
             self.hand_out(&mut keeper);
+            if !self.loading.is_closed() {
+                self.loading.send_replace(keeper.loading());
+            }
             if schedule.has_looked && self.idle == workers && keeper.is_quiet() {
                 self.say_quiet();
             }
@@ -356,6 +359,12 @@ impl Thread {
                     keeper
                         .roll_back(&plugin, Box::new(|result| reply(answer, result)))
                         .await;
+                }
+                Wake::Command(Some(PluginCommand::Look(answer))) => {
+                    self.look(&mut keeper, &mut schedule, handle).await;
+                    self.loading.send_replace(keeper.loading());
+                    // Whoever asked may have gone.
+                    let _ = answer.send(self.loading.subscribe());
                 }
                 Wake::Time => self.look(&mut keeper, &mut schedule, handle).await,
             }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use oncue_core::code::Code;
 use oncue_core::names::PluginName;
+use oncue_manager::reload::Loading;
 use tracing::{debug, info, warn};
 
 use super::bounds::{MAX_KEPT_BYTES, MAX_ROUNDS};
@@ -212,6 +213,11 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
             }
         }
         None
+    }
+
+    /// The plugins whose files neither serve nor are refused yet.
+    pub(crate) fn loading(&self) -> Loading {
+        self.catalog.loading()
     }
 
     /// Whether every file has settled, and what it makes was told.

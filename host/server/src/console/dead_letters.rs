@@ -311,9 +311,12 @@ fn said(done: Done, what: &str) -> String {
              the version before it gets them."
         )
     });
-    let compiling: String = compiling.collect();
+    let quarantined = done.quarantined.iter().map(|plugin| {
+        format!(" The latest file of \"{plugin}\" was refused: the version before it gets them.")
+    });
+    let plugins: String = compiling.chain(quarantined).collect();
     let letters = format::of(done.done, "dead letter");
-    format!("{letters} {what}.{stayed}{compiling}")
+    format!("{letters} {what}.{stayed}{plugins}")
 }
 
 /// The page without what was just settled.

@@ -89,6 +89,11 @@ pub(super) struct Redriven {
     /// handles what went back.
     #[schema(value_type = Vec<String>)]
     compiling: Vec<PluginName>,
+    /// Plugins whose latest file was refused: the version before it handles what went back. Left
+    /// out when there is none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>, required = false)]
+    quarantined: Vec<PluginName>,
 }
 
 /// How many messages were removed.
@@ -102,6 +107,9 @@ pub(super) struct Discarded {
 }
 
 /// Puts dead letters back on the queues they came from, with their attempts at zero.
+///
+/// Waits first, for 5 minutes at most, until new files of those queues' plugins serve or are
+/// refused; after that nothing is moved and the answer is `plugin-loading`.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/redrive", tag = "messages",
     params(("queue" = String, Path, description = "A dead-letter or backout queue")),
@@ -123,6 +131,7 @@ async fn redrive_messages(
         redriven: done.done,
         stayed: done.stayed,
         compiling: done.compiling,
+        quarantined: done.quarantined,
     };
     Ok((Extension(Told::messages(done.done)), Json(redriven)))
 }

@@ -2,7 +2,11 @@
 
 use axum::Json;
 use axum::extract::State;
+use oncue_core::definition::Raw;
 use oncue_core::names::PluginName;
+use oncue_core::quantity::format_millis;
+use oncue_core::time::Millis;
+use oncue_manager::handle::MAX_LOAD_WAIT;
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -13,6 +17,7 @@ use super::{Answer, json};
 use crate::app::App;
 use crate::extract::{PluginPath, Query};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable};
+use crate::wire::fields::millis;
 use crate::wire::page::{Paging, PluginsPage, cut};
 use crate::wire::schema::PluginSchema;
 
@@ -39,14 +44,23 @@ const LIST: [&str; 1] = ["plugins"];
     get, path = "/v1/plugins", tag = "plugins",
     params(
         ("cursor" = Option<String>, Query, description = "`next` of the page before"),
-        ("max" = Option<u32>, Query, description = "At most so many, 1 to 1000; 100 if left out")
+        ("max" = Option<u32>, Query, description = "At most so many, 1 to 1000; 100 if left out"),
+        ("wait" = Option<String>, Query,
+            description = "Wait so long, at most `1h`, until new files serve or are refused")
     ),
     responses((status = 200, description = "A page", body = PluginsPage), Common)
 )]
 async fn list_plugins(State(app): State<App>, query: Query) -> Answer<Json<Value>> {
     let mut page = Paging::default();
-    query.read(&["cursor", "max"], |name, value| page.read(name, value))?;
+    let mut wait = None;
+    query.read(&["cursor", "max", "wait"], |name, value| match name {
+        "wait" => read_wait(value, &mut wait),
+        _ => page.read(name, value),
+    })?;
     let after = page.after(&LIST, |name| PluginName::new(name).ok())?;
+    if let Some(wait) = wait {
+        app.handle.plugins_loaded(None, wait).await?;
+    }
     let mut plugins = app.handle.plugins_after(after, page.max + 1).await?;
     let next = cut(&mut plugins, page.max, &LIST, |last| last.name.to_string());
     json(&PluginsPage { plugins, next })
@@ -55,7 +69,11 @@ async fn list_plugins(State(app): State<App>, query: Query) -> Answer<Json<Value
 /// One plugin.
 #[utoipa::path(
     get, path = "/v1/plugins/{plugin}", tag = "plugins",
-    params(("plugin" = String, Path, description = "The plugin")),
+    params(
+        ("plugin" = String, Path, description = "The plugin"),
+        ("wait" = Option<String>, Query,
+            description = "Wait so long, at most `1h`, until new files serve or are refused")
+    ),
     responses((status = 200, description = "The plugin", body = PluginSchema), Common, Absent)
 )]
 async fn show_plugin(
@@ -63,7 +81,11 @@ async fn show_plugin(
     PluginPath(plugin): PluginPath,
     query: Query,
 ) -> Answer<Json<Value>> {
-    query.nothing()?;
+    let mut wait = None;
+    query.read(&["wait"], |_, value| read_wait(value, &mut wait))?;
+    if let Some(wait) = wait {
+        app.handle.plugins_loaded(Some(&plugin), wait).await?;
+    }
     json(&app.handle.plugin(plugin).await?)
 }
 
@@ -84,4 +106,14 @@ async fn roll_back_plugin(
     query.nothing()?;
     let digest = app.handle.rollback(plugin).await?;
     Ok(Json(RolledBack { digest }))
+}
+
+fn read_wait(value: &Raw, wait: &mut Option<Millis>) -> Result<(), String> {
+    if *wait.insert(millis(value)?) > MAX_LOAD_WAIT {
+        return Err(format!(
+            "is too long; wait {} at most",
+            format_millis(MAX_LOAD_WAIT)
+        ));
+    }
+    Ok(())
 }

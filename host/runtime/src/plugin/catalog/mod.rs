@@ -24,10 +24,12 @@ use oncue_core::code::Code;
 use oncue_core::definition::{ProcessAttributes, Style};
 use oncue_core::names::{PluginName, QueueName};
 pub(crate) use oncue_manager::reload::NEXT_VERSION;
+use oncue_manager::reload::{LoadStage, Loading};
 
 use super::digest::Digest;
 use super::kept::Record;
 use super::manifest::Definitions;
+use super::scan::classify;
 pub use candidate::Capacity;
 pub(crate) use candidate::{
     Candidate, Component, FileState, Key, ManifestFile, attributes, derive,
@@ -205,6 +207,24 @@ impl Catalog {
     pub(crate) fn awaits(&self, plugin: &PluginName, key: &Key) -> bool {
         let entry = self.entries.get(plugin);
         entry.is_some_and(|entry| matches!(entry.checks.get(key), Some(Check::Asked { .. })))
+    }
+
+    /// The plugins whose files neither serve nor are refused yet.
+    pub(crate) fn loading(&self) -> Loading {
+        let stems = self.restless.iter().filter_map(|file| classify(file));
+        let written = stems.filter_map(|(stem, _)| PluginName::new(stem).ok());
+        let mut loading: Loading = written.map(|name| (name, LoadStage::Writing)).collect();
+        for (plugin, entry) in &self.entries {
+            let file = entry.wanted.as_ref().map(|wanted| wanted.file.as_str());
+            let is_asked = |check: &Check| matches!(check, Check::Asked { .. });
+            if self.is_restless(plugin, file) {
+                loading.insert(plugin.clone(), LoadStage::Writing);
+            } else if entry.waiting.is_none() && entry.checks.values().any(is_asked) {
+                // Not the trial of a rollback: a second one is refused, and must not queue up.
+                loading.insert(plugin.clone(), LoadStage::Compiling);
+            }
+        }
+        loading
     }
 
     /// Takes in the manager's answer to an update.
