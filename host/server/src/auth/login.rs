@@ -8,6 +8,7 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::post;
 use oncue_core::code::Code;
+use percent_encoding::{AsciiSet, percent_encode};
 
 use super::Who;
 use crate::app::App;
@@ -16,6 +17,7 @@ use crate::console::Form;
 use crate::error::Problem;
 use crate::extract::Payload;
 use crate::security::Peer;
+use crate::wire::text::QUERY_VALUE;
 
 /// Where a person comes in.
 const LOGIN: &str = "/login";
@@ -32,16 +34,8 @@ pub(crate) fn routes() -> Router<App> {
 
 /// A text as a part of a query.
 pub(crate) fn encode(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte);
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes().take(MAX_NEXT) {
-        if plain(byte) {
-            encoded.push(char::from(byte));
-        } else {
-            encoded.push_str(&format!("%{byte:02x}"));
-        }
-    }
-    encoded
+    const ESCAPED: &AsciiSet = &QUERY_VALUE.remove(b'/');
+    percent_encode(&text.as_bytes()[..text.len().min(MAX_NEXT)], ESCAPED).to_string()
 }
 
 async fn come_in(State(app): State<App>, request: Request) -> Result<Response, Problem> {
@@ -116,6 +110,6 @@ mod tests {
         check("https://evil.example", "/");
         check("", "/");
         check("/a\nb", "/");
-        assert_eq!(encode("/queues/a b?c"), "/queues/a%20b%3fc");
+        assert_eq!(encode("/queues/a b?c"), "/queues/a%20b%3Fc");
     }
 }

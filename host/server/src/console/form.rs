@@ -184,10 +184,8 @@ mod tests {
             ("/a\r\nset-cookie: x", "/"),
             ("", "/"),
         ] {
-            let mut encoded = String::new();
-            for byte in named.bytes() {
-                encoded.push_str(&format!("%{byte:02x}"));
-            }
+            let encoded =
+                percent_encoding::utf8_percent_encode(named, crate::wire::text::QUERY_VALUE);
             let form = Form::of(&format!("back={encoded}"));
             assert_eq!(return_path(&form, "/"), path, "{named}");
         }

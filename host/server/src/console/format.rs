@@ -1,38 +1,21 @@
 //! Numbers, times and sizes as the console writes them.
 
+use chrono::{DateTime, Utc};
 use oncue_core::time::Timestamp;
 
 const MILLIS_PER_DAY: u64 = 86_400_000;
 
 /// A point in time in UTC, to the second: `2026-02-03 04:05:06`.
 pub(super) fn moment(time: Timestamp) -> String {
-    let (year, month, day) = civil_date(time.0 / MILLIS_PER_DAY);
-    format!("{year:04}-{month:02}-{day:02} {}", clock(time))
+    utc(time).format("%Y-%m-%d %H:%M:%S").to_string()
 }
 
-/// The same without the day.
-pub(super) fn clock(time: Timestamp) -> String {
-    let rest = time.0 % MILLIS_PER_DAY;
-    let (hours, minutes) = (rest / 3_600_000, rest / 60_000 % 60);
-    format!("{hours:02}:{minutes:02}:{:02}", rest / 1_000 % 60)
-}
-
-/// Year, month and day of a number of days since 1970-01-01, in the Gregorian calendar. Counts in
-/// eras of 400 years that begin on a first of March, so that the leap day is the last of its year.
-fn civil_date(days: u64) -> (u64, u64, u64) {
-    let days = days.saturating_add(719_468);
-    let era = days / 146_097;
-    let of_era = days % 146_097;
-    let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let shifted = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 {
-        shifted + 3
-    } else {
-        shifted - 9
-    };
-    (year + era * 400 + u64::from(month <= 2), month, day)
+/// A time past the end of the calendar is shown as that end.
+fn utc(time: Timestamp) -> DateTime<Utc> {
+    let millis = i64::try_from(time.0).ok();
+    millis
+        .and_then(DateTime::from_timestamp_millis)
+        .unwrap_or(DateTime::<Utc>::MAX_UTC)
 }
 
 /// A duration to about two digits: `850 ms`, `4.2 s`, `3 m 10 s`, `5 h 2 m`, `12 d 3 h`.

@@ -2,10 +2,12 @@
 //! does not know it passes over, so that an old bookmark still opens.
 
 use std::convert::Infallible;
-use std::fmt::Write as _;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
+use percent_encoding::{percent_decode_str, utf8_percent_encode};
+
+use crate::wire::text::QUERY_VALUE;
 
 /// Most fields that are read; a list of messages to redrive has one for each.
 const MAX_FIELDS: usize = 2_000;
@@ -72,28 +74,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Params {
 }
 
 fn decoded(text: &[u8]) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while let [byte, after @ ..] = rest {
-        rest = after;
-        match (byte, after) {
-            (b'+', _) => bytes.push(b' '),
-            (b'%', [high, low, after @ ..]) => match (digit(*high), digit(*low)) {
-                (Some(high), Some(low)) => {
-                    bytes.push(high << 4 | low);
-                    rest = after;
-                }
-                _ => bytes.push(b'%'),
-            },
-            _ => bytes.push(*byte),
-        }
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
-}
-
-fn digit(byte: u8) -> Option<u8> {
-    let digit = char::from(byte).to_digit(16)?;
-    u8::try_from(digit).ok()
+    let text = String::from_utf8_lossy(text).replace('+', " ");
+    percent_decode_str(&text).decode_utf8_lossy().into_owned()
 }
 
 /// An address with a query: what is empty is left out.
@@ -105,20 +87,9 @@ pub(super) fn address(path: &str, fields: &[(&str, &str)]) -> String {
         mark = '&';
         address.push_str(name);
         address.push('=');
-        encode(text, &mut address);
+        address.extend(utf8_percent_encode(text, QUERY_VALUE));
     }
     address
-}
-
-fn encode(text: &str, into: &mut String) {
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~') {
-            into.push(char::from(byte));
-        } else {
-            // Writing to a string does not fail.
-            let _ = write!(into, "%{byte:02X}");
-        }
-    }
 }
 
 #[cfg(test)]

@@ -142,27 +142,7 @@ fn matches<'a>(template: &str, path: &'a str) -> Option<[Option<&'a str>; 2]> {
 
 /// A step of a path with its `%` encodings read, as the routes read it.
 fn decode(step: &str) -> Cow<'_, str> {
-    if !step.contains('%') {
-        return Cow::Borrowed(step);
-    }
-    let mut decoded = Vec::with_capacity(step.len());
-    let mut rest = step.as_bytes();
-    while let Some((first, after)) = rest.split_first() {
-        let digits = after.get(..2).filter(|_digits| *first == b'%');
-        let digits = digits.and_then(|digits| std::str::from_utf8(digits).ok());
-        let digits = digits.filter(|it| it.bytes().all(|digit| digit.is_ascii_hexdigit()));
-        match digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
-            Some(byte) => {
-                decoded.push(byte);
-                rest = &after[2..];
-            }
-            None => {
-                decoded.push(*first);
-                rest = after;
-            }
-        }
-    }
-    Cow::Owned(String::from_utf8_lossy(&decoded).into_owned())
+    percent_encoding::percent_decode_str(step).decode_utf8_lossy()
 }
 
 /// Why an identity may not do what it asks: the right that is missing, and on what.
