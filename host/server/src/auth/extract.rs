@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use oncue_core::code::Code;
+use oncue_core::definition::Raw;
 use oncue_core::names::QueueName;
 
 use super::identity::{Identity, Right};
@@ -66,6 +67,29 @@ impl Who {
         let right = rights.first().copied().unwrap_or(Right::Admin);
         let on = format!("on queue \"{queue}\"");
         Err(not_permitted(&self.0, &Missing { right, on }))
+    }
+
+    /// Asks for the right that setting a queue's attribute needs beyond `define`; null resets it.
+    /// Every route that takes attributes from a client asks here.
+    ///
+    /// # Errors
+    /// `not-permitted`.
+    pub(crate) fn must_set(
+        &self,
+        queue: &QueueName,
+        attribute: &str,
+        value: &Raw,
+    ) -> Result<(), Problem> {
+        match (attribute, value) {
+            ("process", _) => self.must(Right::Bind, queue),
+            (_, Raw::Null) => Ok(()),
+            (_, Raw::Text(text)) if text.is_empty() => Ok(()),
+            ("backout-queue", Raw::Text(other)) => {
+                self.must_any(&[Right::Put, Right::Define], &QueueName::new(other)?)
+            }
+            ("schedule", _) => self.must(Right::Put, queue),
+            _ => Ok(()),
+        }
     }
 
     /// The putter of this one's messages; nobody when the host asks for no identity.

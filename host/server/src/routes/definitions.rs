@@ -139,16 +139,9 @@ async fn looked_at(app: &App, who: &Who, set: DefinitionSet) -> Answer<Vec<Defin
         .iter()
         .filter(|change| change.what == Defined::Queue)
     {
-        match (change.attribute, &change.to) {
-            (Some("process"), _) => {
-                let queue = QueueName::new(&change.name).map_err(Problem::from)?;
-                who.must(Right::Bind, &queue)?;
-            }
-            (Some("backout-queue"), Some(Raw::Text(other))) if !other.is_empty() => {
-                let other = QueueName::new(other).map_err(Problem::from)?;
-                who.must_any(&[Right::Put, Right::Define], &other)?;
-            }
-            _ => {}
+        if let Some(attribute) = change.attribute {
+            let value = change.to.as_ref().unwrap_or(&Raw::Null);
+            who.must_set(&QueueName::new(&change.name)?, attribute, value)?;
         }
     }
     Ok(changes)

@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use oncue_core::code::Code;
 use oncue_core::cursor;
-use oncue_core::definition::{Change, QueuePatch};
+use oncue_core::definition::{QueuePatch, Raw};
 use oncue_core::names::QueueName;
 use oncue_manager::status::{QueueFilter, QueuePlace, QueueSort, Seen};
 use serde::Serialize;
@@ -19,7 +19,6 @@ use super::{Answer, json};
 use crate::app::App;
 use crate::audit::Told;
 use crate::auth::Who;
-use crate::auth::identity::Right;
 use crate::error::Problem;
 use crate::extract::{Fields, Query, QueuePath};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
@@ -51,19 +50,14 @@ fn patch(fields: &Fields) -> Answer<QueuePatch> {
         .map_err(|faults| Problem::with_faults(Code::InvalidDefinition, faults))
 }
 
-/// Holds whoever defines a queue to the rights that lie in the definition: which process serves it,
-/// where its failed messages go, and what the host puts to it by a schedule.
+/// Asks for the rights that the attributes of a patch need.
 fn check_rights(who: &Who, queue: &QueueName, patch: &QueuePatch) -> Answer<()> {
-    if patch.process.is_some() {
-        who.must(Right::Bind, queue)?;
-    }
-    if let Some(Change::Set(Some(other))) = &patch.backout_queue {
-        who.must_any(&[Right::Put, Right::Define], other)?;
-    }
-    if let Some(Change::Set(Some(_))) = &patch.schedule {
-        who.must(Right::Put, queue)?;
-    }
-    Ok(())
+    let Raw::Table(attributes) = patch.to_raw() else {
+        return Err(Problem::internal());
+    };
+    attributes
+        .iter()
+        .try_for_each(|(name, value)| who.must_set(queue, name, value))
 }
 
 /// What the list was asked for.

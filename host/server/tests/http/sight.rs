@@ -222,3 +222,40 @@ async fn a_grant_on_a_queue_is_no_right_on_the_host() {
         .await
         .is(200);
 }
+
+#[tokio::test]
+async fn an_attribute_needs_the_same_right_on_every_route() {
+    let define = Grants {
+        define: patterns(&["a"]),
+        ..Grants::default()
+    };
+    let (guarded, admin, made) = Guarded::with(&[("definer", Role::Application, define)]).await;
+    for (attributes, status) in [
+        (json!({"schedule": "0 3 * * *"}), 403),
+        (json!({"schedule": {"cron": "0 3 * * *", "body": "x"}}), 403),
+        (json!({"process": "p"}), 403),
+        (json!({"backout-queue": "b"}), 403),
+        (json!({"schedule": "", "backout-queue": ""}), 200),
+    ] {
+        let set = json!({"queue": {"a": attributes}});
+        for (method, path, body) in [
+            ("POST", "/v1/definitions/changes", &set),
+            ("POST", "/v1/definitions", &set),
+            ("PUT", "/v1/queues/a", &attributes),
+            ("PATCH", "/v1/queues/a", &attributes),
+        ] {
+            guarded
+                .json(&made[0], method, path, body.clone())
+                .await
+                .is(status);
+        }
+    }
+    // A set may repeat the schedule that somebody else gave the queue.
+    for (token, depth) in [(&admin, 500), (&made[0], 600)] {
+        let set = json!({"queue": {"a": {"schedule": "0 3 * * *", "max-depth": depth}}});
+        guarded
+            .json(token, "POST", "/v1/definitions", set)
+            .await
+            .is(200);
+    }
+}
