@@ -1,13 +1,12 @@
 //! What stands before and behind every route: who may ask, how many, request ids, panics, problems.
 //!
 //! Without tokens the listener is on loopback, and any program of this machine is trusted; but a
-//! web page that is open in a browser here is not. A browser names the page's origin and the host
-//! it believes to talk to, and a foreign one is refused. With tokens, each request names who asks
-//! ([`crate::auth`]), and is held to the rights that its route needs.
+//! web page that is open in a browser here is not. [`crate::origin`] tells them apart.
+//! With tokens, each request names who asks ([`crate::auth`]), and is held to the rights that its
+//! route needs.
 
 use std::any::Any;
 use std::convert::Infallible;
-use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -33,6 +32,7 @@ use crate::bulk;
 use crate::console::{self, LIVE_PATH, PageError, Viewer};
 use crate::error::Problem;
 use crate::listener::Work;
+use crate::origin;
 use crate::security::Peer;
 use crate::wire::header::REQUEST_ID;
 
@@ -196,7 +196,7 @@ fn admit(
     let found = rights::find(request.method(), request.uri().path());
     let is_logged = app.options.security.audit.is_some();
     let mut asked = Asked::of(found.as_ref(), request, peer, is_logged);
-    let named = check_origin(app, request.headers())
+    let named = origin::check(app, request)
         .and_then(|()| identify(app, request, &mut asked, found.as_ref()));
     if let (Some(peer), false) = (peer, rights::is_api(request.uri().path())) {
         request.extensions_mut().insert(peer);
@@ -276,64 +276,6 @@ fn request_id(headers: &HeaderMap) -> Option<String> {
     fits.then(|| id.to_owned())
 }
 
-/// Refuses what a page of another origin sends through a browser.
-fn check_origin(app: &App, headers: &HeaderMap) -> Result<(), Problem> {
-    if app.options.security.access.is_enforced() {
-        return check_same_origin(headers);
-    }
-    // Only browsers send an origin, and all of them send a host: without one there is no page.
-    for (name, prefix) in [(header::HOST, ""), (header::ORIGIN, "://")] {
-        let Some(value) = headers.get(&name) else {
-            continue;
-        };
-        let value = String::from_utf8_lossy(value.as_bytes());
-        let host = value.split_once(prefix).map_or("", |(_, host)| host);
-        if !is_known_host(host, &app.options.allowed_hosts) {
-            let detail = format!(
-                "the {name} header names \"{}\", which is not this machine; only programs of this \
-                 machine may use the queue manager",
-                value.escape_debug()
-            );
-            return Err(Problem::new(Code::ForeignOrigin, detail));
-        }
-    }
-    Ok(())
-}
-
-/// The same where every request bears a secret that only this host's own pages have: whatever its
-/// name is, the page must be of it.
-fn check_same_origin(headers: &HeaderMap) -> Result<(), Problem> {
-    let Some(origin) = headers.get(header::ORIGIN) else {
-        return Ok(());
-    };
-    let host = headers.get(header::HOST).map(HeaderValue::as_bytes);
-    let its = origin.to_str().ok().and_then(|it| it.split_once("://"));
-    if its.is_some_and(|(_, its)| Some(its.as_bytes()) == host) {
-        return Ok(());
-    }
-    let origin = String::from_utf8_lossy(origin.as_bytes());
-    let detail = format!(
-        "the origin header names \"{}\", which is not this host; only its own pages may use it",
-        origin.escape_debug()
-    );
-    Err(Problem::new(Code::ForeignOrigin, detail))
-}
-
-/// Whether `HOST[:PORT]` is a name of this machine or an allowed one.
-fn is_known_host(host: &str, allowed: &[String]) -> bool {
-    let name = match host.strip_prefix('[') {
-        Some(rest) => rest.split(']').next().unwrap_or_default(),
-        None => host.split(':').next().unwrap_or_default(),
-    };
-    name.eq_ignore_ascii_case("localhost")
-        || name
-            .parse::<IpAddr>()
-            .is_ok_and(|address| address.is_loopback())
-        || allowed
-            .iter()
-            .any(|allowed| allowed.eq_ignore_ascii_case(name))
-}
-
 /// A place among those that are worked on, for what needs one.
 fn place(app: &App, request: &Request) -> Result<Option<OwnedSemaphorePermit>, Problem> {
     let path = request.uri().path();
@@ -397,26 +339,6 @@ pub(crate) async fn method_not_allowed(request: Request) -> Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn check(host: &str, known: bool) {
-        let allowed = ["queues.example.com".to_owned()];
-        assert_eq!(is_known_host(host, &allowed), known, "{host}");
-    }
-
-    #[test]
-    fn hosts_of_this_machine_are_known() {
-        check("127.0.0.1:7373", true);
-        check("127.8.8.8", true);
-        check("LocalHost:7373", true);
-        check("[::1]:7373", true);
-        check("queues.example.com", true);
-        check("Queues.Example.com:443", true);
-        check("", false);
-        check("evil.example.com", false);
-        check("localhost.evil.example.com", false);
-        check("10.0.0.1:7373", false);
-        check("[2001:db8::1]:7373", false);
-    }
 
     #[test]
     fn only_a_queues_own_get_waits() {

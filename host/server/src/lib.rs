@@ -10,7 +10,8 @@
 //! | `wire` | fields of messages as headers and JSON, CloudEvents |
 //! | `extract` | names, queries and bodies, refused as problems |
 //! | `content` | a message's body as an answer, whole or in parts |
-//! | `guard` | request ids, foreign origins, who asks, bounds, panics |
+//! | `guard` | request ids, who asks, bounds, panics |
+//! | `origin` | the host's own pages told from foreign ones, behind proxies too |
 //! | `asked` | a request as the audit log has it |
 //! | `console` | the pages for a browser |
 //! | [`auth`] | tokens, roles and grants, the table of rights, sessions of the console |
@@ -41,6 +42,7 @@ mod files;
 mod guard;
 mod listener;
 mod openapi;
+mod origin;
 mod owner;
 mod routes;
 mod security;

@@ -1,10 +1,23 @@
 //! Answers that come in parts: a bounded channel as a stream.
 
+use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
+use axum::response::sse::{Event, KeepAlive};
+use axum::response::{IntoResponse as _, Response, Sse};
 use futures_core::Stream;
 use tokio::sync::mpsc;
+
+/// How often a comment is sent when nothing happens, so that both ends notice a dead connection.
+const KEEP_ALIVE: Duration = Duration::from_secs(15);
+
+/// Server-sent events from a channel, which proxies are told to pass on as they come.
+pub(crate) fn events(receiver: mpsc::Receiver<Result<Event, Infallible>>) -> Response {
+    let stream = Sse::new(Parts(receiver)).keep_alive(KeepAlive::new().interval(KEEP_ALIVE));
+    ([("x-accel-buffering", "no")], stream).into_response()
+}
 
 /// The reading end of a bounded channel, as the stream that an answer is made of. It ends when the
 /// writing end is dropped.

@@ -3,19 +3,20 @@
 
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::http::header;
 use axum::http::request::Parts;
+use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::post;
 use oncue_core::code::Code;
 use percent_encoding::{AsciiSet, percent_encode};
 
-use super::Who;
+use super::{Who, sessions};
 use crate::app::App;
 use crate::audit;
 use crate::console::Form;
 use crate::error::Problem;
 use crate::extract::Payload;
+use crate::origin;
 use crate::security::Peer;
 use crate::wire::text::QUERY_VALUE;
 
@@ -38,6 +39,30 @@ pub(crate) fn encode(text: &str) -> String {
     percent_encode(&text.as_bytes()[..text.len().min(MAX_NEXT)], ESCAPED).to_string()
 }
 
+/// The cookie that holds the login form's CSRF token: there is no session yet to hold it.
+const fn form_cookie(is_secure: bool) -> &'static str {
+    if is_secure {
+        "__Host-oncue-login"
+    } else {
+        "oncue-login"
+    }
+}
+
+/// The token of the login form that this browser was given.
+fn given_form_token(headers: &HeaderMap, is_secure: bool) -> Option<&str> {
+    sessions::cookie(headers, form_cookie(is_secure)).filter(|token| !token.is_empty())
+}
+
+/// The login form's CSRF token and its `set-cookie` header. A browser keeps the token that it has,
+/// so that forms in its other tabs stay valid.
+pub(crate) fn form_token(headers: &HeaderMap, is_secure: bool) -> (String, String) {
+    let token = given_form_token(headers, is_secure).map_or_else(sessions::random, str::to_owned);
+    let name = form_cookie(is_secure);
+    let secure = if is_secure { "; Secure" } else { "" };
+    let cookie = format!("{name}={token}; Path=/; HttpOnly; SameSite=Strict{secure}");
+    (token, cookie)
+}
+
 async fn come_in(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let (parts, body) = request.into_parts();
     let address = parts.extensions.get::<Peer>().map(|peer| peer.0.ip());
@@ -57,6 +82,12 @@ async fn come_in(State(app): State<App>, request: Request) -> Result<Response, P
     let security = &app.options.security;
     if !security.access.is_enforced() {
         return Ok(Redirect::to(next).into_response());
+    }
+    if !origin::is_own(&parts.headers, security.access.is_enforced())
+        && given_form_token(&parts.headers, security.is_secure()) != Some(field("csrf"))
+    {
+        let detail = "the form is not that of this host's login page; load /login again";
+        return Err(Problem::new(Code::ForeignOrigin, detail));
     }
     let login = security
         .access

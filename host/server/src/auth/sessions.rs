@@ -58,7 +58,7 @@ pub(super) struct InSession {
 #[derive(Default)]
 pub(super) struct Sessions(Mutex<HashMap<Hash, Session>>);
 
-fn random() -> String {
+pub(super) fn random() -> String {
     let mut bytes = [0; RANDOM_BYTES];
     getrandom::fill(&mut bytes).expect("the operating system gives random bytes");
     URL_SAFE_NO_PAD.encode(bytes)
@@ -143,7 +143,7 @@ fn set_cookie(id: &str, seconds: u64, is_secure: bool) -> HeaderValue {
 }
 
 /// The value of a cookie, if the request bears it once.
-fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+pub(super) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let lines = headers.get_all(header::COOKIE).iter();
     let pairs = lines
         .filter_map(|line| line.to_str().ok())

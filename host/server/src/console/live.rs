@@ -8,8 +8,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::extract::State;
-use axum::response::sse::{Event, KeepAlive};
-use axum::response::{IntoResponse, Response, Sse};
+use axum::response::Response;
+use axum::response::sse::Event;
 use oncue_manager::status::HostEvent;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::TryRecvError;
@@ -20,7 +20,7 @@ use super::viewer::Viewer;
 use crate::app::App;
 use crate::auth::Standing;
 use crate::auth::identity::Right;
-use crate::stream::Parts;
+use crate::stream;
 
 /// Where the stream is.
 pub(crate) const PATH: &str = "/live";
@@ -30,9 +30,6 @@ const PACE: Duration = Duration::from_secs(1);
 
 /// After so many looks without a change the page is told all the same: ages grow.
 const LOOKS: u32 = 5;
-
-/// How often a comment is sent when nothing else is.
-const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// The stream of a page.
 pub(super) async fn watch(
@@ -53,8 +50,7 @@ pub(super) async fn watch(
             () = app.stopped() => {}
         }
     });
-    let stream = Sse::new(Parts(receiver)).keep_alive(KeepAlive::new().interval(KEEP_ALIVE));
-    Ok(stream.into_response())
+    Ok(stream::events(receiver))
 }
 
 /// Looks once in a while, and tells the page when something is different that it may show. That

@@ -1,16 +1,23 @@
 //! Where a person comes in: a form that takes a token. It is sent to [`crate::auth::login`].
 
 use askama::Template;
+use axum::extract::State;
+use axum::http::{HeaderMap, header};
+use axum::response::IntoResponse as _;
 
 use super::frame::Frame;
 use super::page::{Page, page};
 use super::params::Params;
 use super::viewer::Viewer;
+use crate::app::App;
+use crate::auth::login::form_token;
 
 #[derive(Template)]
 #[template(path = "login.html")]
 struct Login {
     frame: Frame,
+    /// Shows that the form is this page's.
+    csrf: String,
     /// Where to go then.
     next: String,
     /// What was wrong the last time.
@@ -18,15 +25,23 @@ struct Login {
 }
 
 /// The page.
-pub(super) async fn show(viewer: Viewer, params: Params) -> Page {
+pub(super) async fn show(
+    State(app): State<App>,
+    headers: HeaderMap,
+    viewer: Viewer,
+    params: Params,
+) -> Page {
     let fault = match params.text("failed") {
         "" => None,
         "rate-limited" => Some("Too many tokens were tried from here. Wait a moment."),
         _ => Some("The token is not one of this host, was revoked, or has expired."),
     };
-    page(&Login {
+    let (csrf, cookie) = form_token(&headers, app.options.security.is_secure());
+    let form = page(&Login {
+        csrf,
         frame: Frame::bare("login", &viewer),
         next: params.get("next").unwrap_or("/").to_owned(),
         fault,
-    })
+    })?;
+    Ok(([(header::SET_COOKIE, cookie)], form).into_response())
 }

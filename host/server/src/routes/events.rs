@@ -2,12 +2,10 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::State;
-use axum::response::Sse;
-use axum::response::sse::{Event, KeepAlive};
-use futures_core::Stream;
+use axum::response::Response;
+use axum::response::sse::Event;
 use oncue_core::names::QueueName;
 use oncue_manager::status::HostEvent;
 use serde_json::{Value, json};
@@ -23,10 +21,7 @@ use crate::auth::identity::{Identity, Right};
 use crate::auth::{Standing, Who};
 use crate::extract::Query;
 use crate::openapi::Common;
-use crate::stream::Parts;
-
-/// How often a comment is sent when nothing happens, so that both ends notice a dead connection.
-const KEEP_ALIVE: Duration = Duration::from_secs(15);
+use crate::stream;
 
 /// Events that wait for one slow client, beside the manager's own backlog.
 const WAITING_EVENTS: usize = 64;
@@ -52,7 +47,7 @@ async fn watch_events(
     Who(identity): Who,
     standing: Standing,
     query: Query,
-) -> Answer<Sse<impl Stream<Item = Result<Event, Infallible>>>> {
+) -> Answer<Response> {
     query.nothing()?;
     let place = app.admit_waiting()?;
     let (sender, receiver) = mpsc::channel(WAITING_EVENTS);
@@ -67,7 +62,7 @@ async fn watch_events(
             () = app.stopped() => {}
         }
     });
-    Ok(Sse::new(Parts(receiver)).keep_alive(KeepAlive::new().interval(KEEP_ALIVE)))
+    Ok(stream::events(receiver))
 }
 
 /// Passes events on until the manager ends or the client is gone.

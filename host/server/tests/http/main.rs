@@ -19,6 +19,7 @@ mod hostile;
 mod leases;
 mod listener;
 mod messages;
+mod origins;
 mod pages;
 mod pressure;
 mod schema;

@@ -1,0 +1,147 @@
+//! Tells requests of the host's own pages from those that a foreign page makes a browser send.
+//!
+//! A proxy may rewrite `Host`, so comparing it with `Origin` is not enough. In this order:
+//!
+//! 1. `Sec-Fetch-Site` decides: the browser compares the origins itself, and no page can set it.
+//! 2. Browsers leave that header out over plain HTTP to other machines. Then `Origin` must match
+//!    `Host` or `X-Forwarded-Host`, port included.
+//! 3. Failing that, a form of the console passes on its CSRF token, which its route checks.
+//!
+//! A host without tokens also insists on names of this machine: a page whose own name was pointed
+//! at this address (DNS rebinding) would pass all three.
+
+use std::net::IpAddr;
+
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderValue, Method, header};
+use oncue_core::code::Code;
+
+use crate::app::App;
+use crate::auth::rights;
+use crate::error::Problem;
+
+/// How the page's origin relates to the request's, as the browser sees it.
+const FETCH_SITE: &str = "sec-fetch-site";
+
+/// Refuses what a page of another origin sends through a browser.
+pub(crate) fn check(app: &App, request: &Request) -> Result<(), Problem> {
+    let headers = request.headers();
+    let has_tokens = app.options.security.access.is_enforced();
+    if !has_tokens && let Some(host) = headers.get(header::HOST).map(text) {
+        check_local(app, "host", host, host)?;
+    }
+    let Some(origin) = headers.get(header::ORIGIN).map(text) else {
+        return Ok(());
+    };
+    if !has_tokens {
+        check_local(app, "origin", origin, authority(origin))?;
+    }
+    let is_left_to_its_form =
+        !headers.contains_key(FETCH_SITE) && is_console_form(request, has_tokens);
+    if is_own(headers, has_tokens) || is_left_to_its_form {
+        return Ok(());
+    }
+    let detail = format!(
+        "the origin header names \"{}\", which is not this host; only its own pages may use it. If \
+         that is a proxy's address, load the page again with cookies allowed, or have the proxy \
+         pass the host header on",
+        origin.escape_debug()
+    );
+    Err(Problem::new(Code::ForeignOrigin, detail))
+}
+
+/// Whether the headers alone show that no foreign page has sent the request.
+pub(crate) fn is_own(headers: &HeaderMap, has_tokens: bool) -> bool {
+    match (headers.get(header::ORIGIN), headers.get(FETCH_SITE)) {
+        (None, _) => true,
+        (Some(_), Some(site)) => site == "same-origin",
+        (Some(origin), None) => is_addressed_as(headers, authority(text(origin)), has_tokens),
+    }
+}
+
+fn authority(origin: &str) -> &str {
+    origin.split_once("://").map_or("", |(_, rest)| rest)
+}
+
+fn text(value: &HeaderValue) -> &str {
+    std::str::from_utf8(value.as_bytes()).unwrap_or_default()
+}
+
+/// Whether the request was sent to the `HOST[:PORT]` that its page came from.
+fn is_addressed_as(headers: &HeaderMap, authority: &str, has_tokens: bool) -> bool {
+    let host = headers.get(header::HOST).map(text);
+    if !has_tokens {
+        // Both are names of this machine. Every browser sends a host: without one there is no page.
+        return host.is_none_or(|host| port(host) == port(authority));
+    }
+    let forwarded = headers.get("x-forwarded-host").map(text);
+    let outermost = forwarded.and_then(|list| list.split(',').next());
+    let mut names = host.into_iter().chain(outermost);
+    !authority.is_empty() && names.any(|name| name.trim().eq_ignore_ascii_case(authority))
+}
+
+fn port(authority: &str) -> Option<u16> {
+    authority.rsplit_once(':')?.1.parse().ok()
+}
+
+/// Whether a CSRF token can vouch for the request. With tokens it must be one tied to a cookie.
+fn is_console_form(request: &Request, has_tokens: bool) -> bool {
+    let headers = request.headers();
+    let by_cookie =
+        headers.contains_key(header::COOKIE) && !headers.contains_key(header::AUTHORIZATION);
+    request.method() == Method::POST
+        && !rights::is_api(request.uri().path())
+        && (by_cookie || !has_tokens)
+}
+
+fn check_local(app: &App, header: &str, value: &str, authority: &str) -> Result<(), Problem> {
+    if is_known_host(authority, &app.options.allowed_hosts) {
+        return Ok(());
+    }
+    let detail = format!(
+        "the {header} header names \"{}\", which is not this machine; only programs of this \
+         machine may use the queue manager until it has a token (\"oncue token create\")",
+        value.escape_debug()
+    );
+    Err(Problem::new(Code::ForeignOrigin, detail))
+}
+
+/// Whether `HOST[:PORT]` is a name of this machine or an allowed one.
+fn is_known_host(host: &str, allowed: &[String]) -> bool {
+    let name = match host.strip_prefix('[') {
+        Some(rest) => rest.split(']').next().unwrap_or_default(),
+        None => host.split(':').next().unwrap_or_default(),
+    };
+    name.eq_ignore_ascii_case("localhost")
+        || name
+            .parse::<IpAddr>()
+            .is_ok_and(|address| address.is_loopback())
+        || allowed
+            .iter()
+            .any(|allowed| allowed.eq_ignore_ascii_case(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(host: &str, known: bool) {
+        let allowed = ["queues.example.com".to_owned()];
+        assert_eq!(is_known_host(host, &allowed), known, "{host}");
+    }
+
+    #[test]
+    fn hosts_of_this_machine_are_known() {
+        check("127.0.0.1:7373", true);
+        check("127.8.8.8", true);
+        check("LocalHost:7373", true);
+        check("[::1]:7373", true);
+        check("queues.example.com", true);
+        check("Queues.Example.com:443", true);
+        check("", false);
+        check("evil.example.com", false);
+        check("localhost.evil.example.com", false);
+        check("10.0.0.1:7373", false);
+        check("[2001:db8::1]:7373", false);
+    }
+}
