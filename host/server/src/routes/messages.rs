@@ -154,7 +154,7 @@ fn read_put(headers: &HeaderMap, body: Bytes) -> Answer<(PutOptions, Bytes)> {
         let event = serde_json::from_slice(&body).map_err(|error| {
             Problem::new(
                 Code::InvalidEvent,
-                format!("the body is not a JSON object: {error}"),
+                format!("the body is not an event in JSON: {error}"),
             )
         })?;
         match cloud_event::from_structured(event, &mut options) {

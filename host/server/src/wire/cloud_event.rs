@@ -6,12 +6,12 @@
 //! | `datacontenttype` | the content type |
 //! | every other attribute and extension `NAME` | the property `ce-NAME` |
 //! | `traceparent`, `tracestate` | the message's trace context too, unless the request has one |
-//! | `source` and `id` | the idempotency key `SOURCE ID`, unless the request has one of its own |
+//! | `source` and `id` | the idempotency key, unless the request has one of its own |
 //!
 //! An answer writes the properties of such a message as `ce-NAME` headers again, so that it is an
 //! event in binary mode. Batches are refused: `POST /v1/units` puts many messages at once.
 
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, HeaderValue};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -19,8 +19,12 @@ use oncue_core::definition::Fault;
 use oncue_core::trace;
 use oncue_manager::put::MAX_TEXT;
 use oncue_manager::tasks::port::PutOptions;
-use serde_json::{Map, Value};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use serde_json::Value;
+use serde_json::value::RawValue;
+use sha2::{Digest as _, Sha256};
 
+use super::event_json::{EventJson, compact};
 use super::fields::Faults;
 use super::header::EVENT_PREFIX;
 use super::text::decode;
@@ -54,7 +58,7 @@ pub(crate) fn from_headers(headers: &HeaderMap, options: &mut PutOptions, faults
             continue;
         };
         let mut values = headers.get_all(name).iter();
-        let first = values.next().map(|value| decode(value.as_bytes()));
+        let first = values.next().map(read_header);
         if values.next().is_some() {
             faults.add(name.as_str(), "is given twice; remove one");
         } else if let Some(value) = first.and_then(|value| faults.keep(name.as_str(), value)) {
@@ -64,6 +68,46 @@ pub(crate) fn from_headers(headers: &HeaderMap, options: &mut PutOptions, faults
     if !attributes.is_empty() {
         add_attributes(attributes, EVENT_PREFIX, options, faults);
     }
+}
+
+/// Reads an attribute's header: a quoted string is unquoted, then percent escapes are decoded once.
+fn read_header(value: &HeaderValue) -> Result<String, String> {
+    decode(
+        unquoted(value.as_bytes())
+            .as_deref()
+            .unwrap_or(value.as_bytes()),
+    )
+}
+
+/// The content of a value that is one quoted string (RFC 9110, section 5.6.4).
+fn unquoted(value: &[u8]) -> Option<Vec<u8>> {
+    let mut bytes = value.strip_prefix(b"\"")?.strip_suffix(b"\"")?.iter();
+    let mut content = Vec::with_capacity(value.len());
+    while let Some(byte) = bytes.next() {
+        content.push(match byte {
+            b'"' => return None,
+            b'\\' => *bytes.next()?,
+            other => *other,
+        });
+    }
+    Some(content)
+}
+
+/// Writes an attribute's header: space, quote, percent and all but printable ASCII are escaped.
+pub(crate) fn write_header(text: &str) -> HeaderValue {
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
+    let value = utf8_percent_encode(text, ESCAPED).to_string();
+    HeaderValue::try_from(value).expect("only visible ASCII is written")
+}
+
+/// `SOURCE ID`; a digest where that is too long for a key, or could be another event's too.
+fn idempotency_key(source: &str, id: &str) -> String {
+    let key = format!("{source} {id}");
+    if key.len() <= MAX_TEXT && !source.contains(' ') {
+        return key;
+    }
+    let digest = Sha256::digest(format!("{} {key}", source.len()));
+    format!("ce-sha256:{}", STANDARD.encode(digest))
 }
 
 /// Checks attributes and makes them properties and a key.
@@ -94,16 +138,7 @@ fn add_attributes(
     if options.idempotency_key.is_none()
         && let Some((source, id)) = value_of("source").zip(value_of("id"))
     {
-        let key = format!("{source} {id}");
-        if key.len() > MAX_TEXT {
-            let message = format!(
-                "and the source have {} bytes of {MAX_TEXT} that an idempotency key may have; \
-                 send an idempotency-key of your own",
-                key.len()
-            );
-            faults.add(&format!("{prefix}id"), message);
-        }
-        options.idempotency_key = Some(key);
+        options.idempotency_key = Some(idempotency_key(&source, &id));
     }
     let mut properties = options.properties.iter();
     let has_context = properties.any(|(name, _)| name == trace::PARENT);
@@ -128,16 +163,16 @@ fn add_attributes(
 }
 
 /// Reads an event in structured mode: its attributes into `options`, and its data as the body.
-/// JSON data is written anew, without spaces; binary mode keeps bytes as they are.
+/// JSON data loses the space between its tokens; binary mode keeps bytes as they are.
 ///
 /// # Errors
 /// Every fault of the event, each under the attribute's name.
 pub(crate) fn from_structured(
-    mut event: Map<String, Value>,
+    event: EventJson<'_>,
     options: &mut PutOptions,
 ) -> Result<Bytes, Vec<Fault>> {
     let mut faults = Faults::default();
-    let data = event.shift_remove("data");
+    let (data, mut event) = (event.data, event.members);
     let data_base64 = event.shift_remove("data_base64");
     let content_type = event.shift_remove("datacontenttype");
     options.content_type = match content_type {
@@ -155,8 +190,6 @@ pub(crate) fn from_structured(
             Value::String(text) => attributes.push((name, text)),
             Value::Number(number) => attributes.push((name, number.to_string())),
             Value::Bool(value) => attributes.push((name, value.to_string())),
-            // The JSON format lets an absent attribute stand as null.
-            Value::Null => {}
             _ => faults.add(
                 &name,
                 "is a list or an object; use a text, a number or a boolean",
@@ -168,11 +201,12 @@ pub(crate) fn from_structured(
 }
 
 fn body_of(
-    data: Option<Value>,
+    data: Option<&RawValue>,
     data_base64: Option<Value>,
     options: &mut PutOptions,
     faults: &mut Faults,
 ) -> Bytes {
+    let data = data.filter(|data| data_base64.is_none() || data.get() != "null");
     match (data, data_base64) {
         (Some(_), Some(_)) => {
             faults.add("data_base64", "stands beside data; remove one");
@@ -192,18 +226,20 @@ fn body_of(
         }
         (Some(data), None) => {
             let content_type = options.content_type.get_or_insert_with(|| JSON.to_owned());
-            match data {
-                Value::String(text) if !is_json(content_type) => text.into(),
-                data => data.to_string().into(),
+            if is_json(content_type) || !data.get().starts_with('"') {
+                return compact(data).into();
             }
+            let text = serde_json::from_str::<String>(data.get());
+            let text = text.map_err(|error| format!("is no text: {error}; use data_base64"));
+            faults.keep("data", text).unwrap_or_default().into()
         }
     }
 }
 
 /// Whether a media type says JSON.
-fn is_json(content_type: &str) -> bool {
+pub(crate) fn is_json(content_type: &str) -> bool {
     let essence = essence(content_type);
-    essence == JSON || essence.ends_with("+json")
+    essence.ends_with("/json") || essence.ends_with("+json")
 }
 
 /// A media type without its parameters, in lower case.
@@ -248,7 +284,7 @@ mod tests {
         check(&event(""), Ok(("", None)));
         check(
             &event(r#","data":{"a": [1, 2.50]}"#),
-            Ok((r#"{"a":[1,2.5]}"#, Some(JSON))),
+            Ok((r#"{"a":[1,2.50]}"#, Some(JSON))),
         );
         check(&event(r#","data":"x""#), Ok(("\"x\"", Some(JSON))));
         let text = r#","datacontenttype":"text/plain","data":"x""#;
@@ -277,9 +313,6 @@ mod tests {
             &event(r#","data_base64":"?""#),
             Err(&["\"data_base64\" is not base64"]),
         );
-        let long = "x".repeat(300);
-        let json = event("").replace("/s", &long);
-        check(&json, Err(&["\"id\" and the source have 302 bytes of 256"]));
     }
 
     #[test]

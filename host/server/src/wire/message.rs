@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-use super::cloud_event::SPEC_VERSION;
+use super::cloud_event::{self, SPEC_VERSION};
 use super::{NON_PERSISTENT, PERSISTENT, header, lease, text};
 
 /// A lifetime with no end, as a putter's `never` is kept.
@@ -354,6 +354,12 @@ fn add_properties(map: &mut HeaderMap, header: &Header) {
         .any(|(name, _)| name == SPEC_VERSION);
     for (name, value) in &header.properties {
         let attribute = name.strip_prefix(header::EVENT_PREFIX).filter(|_| is_event);
+        // The binding forbids this header: `content-type` says it.
+        let attribute = attribute.filter(|name| *name != "datacontenttype");
+        let value = match attribute {
+            Some(_) => cloud_event::write_header(value),
+            None => text::encode(value),
+        };
         let name = match attribute {
             // As it came, and as every program that traces reads it.
             None if name == trace::PARENT || name == trace::STATE => name.clone(),
@@ -362,7 +368,7 @@ fn add_properties(map: &mut HeaderMap, header: &Header) {
         };
         // A name past the bound of the header library cannot be sent; the JSON form has it.
         if let Ok(name) = HeaderName::try_from(name) {
-            map.append(name, text::encode(value));
+            map.append(name, value);
         }
     }
 }

@@ -5,6 +5,7 @@
 
 pub(crate) mod case;
 pub(crate) mod cloud_event;
+pub(crate) mod event_json;
 pub(crate) mod fields;
 pub(crate) mod header;
 pub(crate) mod lease;

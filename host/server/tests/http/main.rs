@@ -4,6 +4,7 @@
 mod audit;
 mod auth;
 mod bulk;
+mod cloud_events;
 mod console;
 mod console_rights;
 mod dead_letters;

@@ -341,7 +341,7 @@ async fn an_event_is_put_in_both_modes_and_comes_back_in_binary() {
     let shown = server.get(&format!("{path}/{id}")).await.is(200);
     assert_eq!(shown.body, r#"{"n":2}"#);
     assert_eq!(shown.header("content-type"), "application/json");
-    assert_eq!(shown.header("ce-subject"), "Gr%c3%b6%c3%9fe");
+    assert_eq!(shown.header("ce-subject"), "Gr%C3%B6%C3%9Fe");
 
     let wrong = json!({ "specversion": "1.0", "id": "2" });
     let problem = server
