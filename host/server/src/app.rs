@@ -6,15 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use oncue_core::code::Code;
 use oncue_manager::handle::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::watch;
 
 use crate::audit::Entry;
 use crate::console::Console;
 use crate::doctor::Doctor;
-use crate::error::Problem;
-use crate::extract::permits_of;
+use crate::pool::Pool;
 use crate::security::Security;
 
 /// Connections at a time, unless the options say otherwise.
@@ -91,10 +89,14 @@ pub(crate) struct Shared {
     pub(crate) handle: Handle,
     pub(crate) options: ServerOptions,
     pub(crate) console: Console,
-    requests: Arc<Semaphore>,
-    changes: Arc<Semaphore>,
-    waiting: Arc<Semaphore>,
-    bodies: Arc<Semaphore>,
+    /// Places of requests that only look.
+    pub(crate) requests: Arc<Pool>,
+    /// Places of requests that change something.
+    pub(crate) changes: Arc<Pool>,
+    /// Places of waiting gets and event streams.
+    pub(crate) waiting: Arc<Pool>,
+    /// Bytes of the bodies that have arrived.
+    pub(crate) bodies: Arc<Pool>,
     stopping: watch::Sender<bool>,
     ids: RequestIds,
 }
@@ -112,10 +114,14 @@ impl App {
         Self(Arc::new(Shared {
             handle,
             console: Console::default(),
-            requests: Arc::new(Semaphore::new(options.max_requests)),
-            changes: Arc::new(Semaphore::new(options.max_changes)),
-            waiting: Arc::new(Semaphore::new(options.max_waiting)),
-            bodies: Arc::new(Semaphore::new(permits_of(options.body_memory))),
+            requests: Pool::new(options.max_requests, "places for reads", None),
+            changes: Pool::new(options.max_changes, "places for changes", None),
+            waiting: Pool::new(
+                options.max_waiting,
+                "places for waiting gets and event streams",
+                None,
+            ),
+            bodies: Pool::new(options.body_memory, "bytes for bodies", Some("body-limit")),
             stopping: watch::Sender::new(false),
             ids: RequestIds::new(),
             options,
@@ -124,63 +130,6 @@ impl App {
 }
 
 impl Shared {
-    /// A place among the requests that only look.
-    ///
-    /// # Errors
-    /// `too-many-requests` when all are taken.
-    pub(crate) fn admit(&self) -> Result<OwnedSemaphorePermit, Problem> {
-        let taken = Arc::clone(&self.requests).try_acquire_owned();
-        taken.map_err(|_full| too_many("requests are in work", self.options.max_requests))
-    }
-
-    /// A place among the requests that change something.
-    ///
-    /// # Errors
-    /// `too-many-requests` when all are taken.
-    pub(crate) fn admit_change(&self) -> Result<OwnedSemaphorePermit, Problem> {
-        let taken = Arc::clone(&self.changes).try_acquire_owned();
-        taken.map_err(|_full| too_many("changes are in work", self.options.max_changes))
-    }
-
-    /// A place among those who wait.
-    ///
-    /// # Errors
-    /// `too-many-requests` when all are taken.
-    pub(crate) fn admit_waiting(&self) -> Result<OwnedSemaphorePermit, Problem> {
-        let taken = Arc::clone(&self.waiting).try_acquire_owned();
-        taken.map_err(|_full| too_many("gets and event streams wait", self.options.max_waiting))
-    }
-
-    /// A share of the memory for bodies; none for an empty one. Waits a while for others to give
-    /// theirs back.
-    ///
-    /// # Errors
-    /// `too-many-requests` when that took too long.
-    pub(crate) async fn reserve_body(
-        &self,
-        permits: u32,
-    ) -> Result<Option<OwnedSemaphorePermit>, Problem> {
-        if permits == 0 {
-            return Ok(None);
-        }
-        // A body within the limit passes alone, even where the memory is set below the limit.
-        let all = permits_of(self.options.body_memory);
-        let permits = permits.min(u32::try_from(all).unwrap_or(u32::MAX));
-        if let Ok(share) = Arc::clone(&self.bodies).try_acquire_many_owned(permits) {
-            return Ok(Some(share));
-        }
-        let wait = Arc::clone(&self.bodies).acquire_many_owned(permits);
-        match tokio::time::timeout(self.options.body_wait, wait).await {
-            Ok(Ok(share)) => Ok(Some(share)),
-            _ => {
-                let memory = oncue_core::quantity::format_bytes(self.options.body_memory as u64);
-                let detail =
-                    format!("the bodies of other requests take up their {memory}; try again");
-                Err(Problem::new(Code::TooManyRequests, detail))
-            }
-        }
-    }
-
     /// Ends what waits, so that the server can stop.
     pub(crate) fn stop(&self) {
         self.stopping.send_replace(true);
@@ -205,13 +154,6 @@ impl Shared {
     pub(crate) fn new_request_id(&self) -> String {
         self.ids.next()
     }
-}
-
-fn too_many(what: &str, limit: usize) -> Problem {
-    Problem::new(
-        Code::TooManyRequests,
-        format!("{limit} {what}, and no more are taken; try again"),
-    )
 }
 
 /// Makes ids of requests: a random part for this start of the host, and a number.

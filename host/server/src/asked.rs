@@ -11,6 +11,7 @@ use crate::audit::{self, Entry, Told};
 use crate::auth::Caller;
 use crate::auth::identity::Identity;
 use crate::auth::rights::{Found, Rule};
+use crate::pool::Holder;
 use crate::security::Peer;
 
 /// A request, as the audit log has it.
@@ -49,6 +50,11 @@ impl Asked {
             caller: None,
             peer,
         }
+    }
+
+    /// Whose share the request is charged to.
+    pub(crate) fn holder(&self) -> Holder {
+        self.identity.as_deref().map(Holder::of).unwrap_or_default()
     }
 
     /// The entry of a change, or of a refusal.

@@ -19,7 +19,6 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use oncue_core::code::Code;
-use tokio::sync::OwnedSemaphorePermit;
 use tower::Service;
 use tracing::Instrument;
 
@@ -33,6 +32,7 @@ use crate::console::{self, LIVE_PATH, PageError, Viewer};
 use crate::error::Problem;
 use crate::listener::Work;
 use crate::origin;
+use crate::pool::{Holder, Share};
 use crate::security::Peer;
 use crate::wire::header::REQUEST_ID;
 
@@ -192,7 +192,7 @@ fn admit(
     app: &App,
     request: &mut Request,
     peer: Option<Peer>,
-) -> (Asked, Result<Option<OwnedSemaphorePermit>, Problem>) {
+) -> (Asked, Result<Option<Share>, Problem>) {
     let found = rights::find(request.method(), request.uri().path());
     let is_logged = app.options.security.audit.is_some();
     let mut asked = Asked::of(found.as_ref(), request, peer, is_logged);
@@ -217,7 +217,7 @@ fn admit(
             request.extensions_mut().insert(csrf);
         }
     }
-    let admitted = named.and_then(|()| place(app, request));
+    let admitted = named.and_then(|()| place(app, request, asked.holder()));
     (asked, admitted)
 }
 
@@ -277,18 +277,15 @@ fn request_id(headers: &HeaderMap) -> Option<String> {
 }
 
 /// A place among those that are worked on, for what needs one.
-fn place(app: &App, request: &Request) -> Result<Option<OwnedSemaphorePermit>, Problem> {
+fn place(app: &App, request: &Request, holder: Holder) -> Result<Option<Share>, Problem> {
     let path = request.uri().path();
-    if ALWAYS.contains(&path) || waits(path) {
+    // Anybody may begin a login and never finish it, so it must hold nothing that others need.
+    if ALWAYS.contains(&path) || waits(path) || path == login::LOGIN {
         return Ok(None);
     }
     let looks = matches!(*request.method(), Method::GET | Method::HEAD);
-    if looks {
-        app.admit()
-    } else {
-        app.admit_change()
-    }
-    .map(Some)
+    let pool = if looks { &app.requests } else { &app.changes };
+    pool.take_one(holder).map(Some)
 }
 
 /// Whether an answer of the path may last long: such a route counts itself among those who wait,

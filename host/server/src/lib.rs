@@ -12,6 +12,7 @@
 //! | `content` | a message's body as an answer, whole or in parts |
 //! | `guard` | request ids, who asks, bounds, panics |
 //! | `origin` | the host's own pages told from foreign ones, behind proxies too |
+//! | `pool` | what requests hold, and each token's share of it |
 //! | `asked` | a request as the audit log has it |
 //! | `console` | the pages for a browser |
 //! | [`auth`] | tokens, roles and grants, the table of rights, sessions of the console |
@@ -44,9 +45,11 @@ mod listener;
 mod openapi;
 mod origin;
 mod owner;
+mod pool;
 mod routes;
 mod security;
 mod stream;
+mod throttle;
 mod tls;
 mod wire;
 

@@ -21,10 +21,13 @@ use crate::security::Peer;
 use crate::wire::text::QUERY_VALUE;
 
 /// Where a person comes in.
-const LOGIN: &str = "/login";
+pub(crate) const LOGIN: &str = "/login";
 
 /// Longest path that is gone back to, in bytes.
 const MAX_NEXT: usize = 1_000;
+
+/// Longest login form, in bytes: its tokens, and the longest path with every byte escaped.
+const MAX_FORM: usize = 4 << 10;
 
 /// The two routes. They are no part of the API: a program sends its token with each request.
 pub(crate) fn routes() -> Router<App> {
@@ -66,7 +69,7 @@ pub(crate) fn form_token(headers: &HeaderMap, is_secure: bool) -> (String, Strin
 async fn come_in(State(app): State<App>, request: Request) -> Result<Response, Problem> {
     let (parts, body) = request.into_parts();
     let address = parts.extensions.get::<Peer>().map(|peer| peer.0.ip());
-    let payload = Payload::read(&app, &parts, body).await?;
+    let payload = Payload::read_small(&app, &parts, body, MAX_FORM).await?;
     let form = String::from_utf8_lossy(&payload.bytes);
     // The fields stand as in a query.
     let query = format!("{LOGIN}?{form}").parse::<axum::http::Uri>();

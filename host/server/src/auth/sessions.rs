@@ -3,6 +3,7 @@
 //! In memory only: a restart ends them. A session is worth what its token is worth at each request:
 //! revoked or expired, it is nothing.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
@@ -12,7 +13,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use super::tokens::{Hash, hash_of};
 
-/// Sessions at a time; the one that was idle for longest makes place.
+/// Sessions at a time. The token that has most gives up the one that was idle for longest.
 const MAX_SESSIONS: usize = 1_000;
 
 /// Longest life of a session, in milliseconds: 12 hours.
@@ -82,7 +83,13 @@ impl Sessions {
         self.with(|sessions| {
             sessions.retain(|_, session| is_alive(session, now));
             if sessions.len() >= MAX_SESSIONS {
-                let idle = sessions.iter().min_by_key(|(_, session)| session.used);
+                let mut counts = HashMap::<Hash, usize>::new();
+                for session in sessions.values() {
+                    *counts.entry(session.token).or_default() += 1;
+                }
+                let idle = sessions
+                    .iter()
+                    .min_by_key(|(_, session)| (Reverse(counts.get(&session.token)), session.used));
                 if let Some(id) = idle.map(|(id, _)| *id) {
                     sessions.remove(&id);
                 }
@@ -169,6 +176,16 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.insert(header::COOKIE, pair.parse().expect("a value"));
         headers
+    }
+
+    #[test]
+    fn a_token_that_logs_in_without_end_pushes_out_only_its_own_sessions() {
+        let sessions = Sessions::default();
+        let other = headers(&sessions.begin([8; 32], 1, false));
+        for _ in 0..=MAX_SESSIONS {
+            sessions.begin(TOKEN, 2, false);
+        }
+        assert!(sessions.of(&other, 3, false).is_some());
     }
 
     #[test]

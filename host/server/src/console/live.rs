@@ -18,8 +18,9 @@ use tokio::sync::mpsc;
 use super::page::PageError;
 use super::viewer::Viewer;
 use crate::app::App;
-use crate::auth::Standing;
 use crate::auth::identity::Right;
+use crate::auth::{Standing, Who};
+use crate::pool::Holder;
 use crate::stream;
 
 /// Where the stream is.
@@ -34,10 +35,11 @@ const LOOKS: u32 = 5;
 /// The stream of a page.
 pub(super) async fn watch(
     State(app): State<App>,
+    Who(identity): Who,
     viewer: Viewer,
     standing: Standing,
 ) -> Result<Response, PageError> {
-    let place = app.admit_waiting()?;
+    let place = app.waiting.take_one(Holder::of(&identity))?;
     // One event may wait: it says the same as any that would follow.
     let (sender, receiver) = mpsc::channel(1);
     tokio::spawn(async move {

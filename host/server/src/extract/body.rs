@@ -1,10 +1,11 @@
 //! Bodies: bounded in bytes and in time, and JSON as [`Raw`].
 
+use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
-use axum::body::Body;
+use axum::body::{Body, BodyDataStream};
 use axum::extract::{FromRequest, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
@@ -13,24 +14,29 @@ use futures_core::Stream as _;
 use oncue_core::code::Code;
 use oncue_core::definition::Raw;
 use oncue_core::quantity::{format_bytes, format_millis};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Sleep;
 
 use super::Query;
 use crate::app::App;
 use crate::error::Problem;
 use crate::guard::BodyRead;
+use crate::pool::{Holder, Share};
 use crate::wire::cloud_event::essence;
 use crate::wire::fields::{Faults, known_fields};
 
-/// What one permit of the memory for bodies stands for, in bytes.
-const PERMIT_BYTES: usize = 1 << 10;
+/// A body's buffer is at most so many times as large as what has arrived of it.
+const GROWTH: usize = 4;
+
+/// A longer body is not asked for until there is room for it, in bytes. A shorter one may have come
+/// with its head anyway.
+const SHORT_BODY: usize = 8 << 10;
 
 /// A whole body, and its share of the memory for bodies until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Payload {
     /// The bytes.
     pub(crate) bytes: Bytes,
-    _share: Option<OwnedSemaphorePermit>,
+    share: Share,
 }
 
 /// The length that the request names, if it names one.
@@ -57,85 +63,114 @@ impl Payload {
     ///
     /// # Errors
     /// `body-too-large`, `too-many-requests`, `timed-out`, or one that ends before its length.
-    pub(crate) async fn read(app: &App, parts: &Parts, body: Body) -> Result<Self, Problem> {
-        let limit = app.options.body_limit;
-        let is_chunked = parts.headers.contains_key(header::TRANSFER_ENCODING);
-        let length = named_length(&parts.headers);
-        if length.is_some_and(|length| length > limit as u64) {
-            return Err(too_large(length, limit));
+    pub(crate) fn read(
+        app: &App,
+        parts: &Parts,
+        body: Body,
+    ) -> impl Future<Output = Result<Self, Problem>> {
+        Self::gather(app, parts, body, None)
+    }
+
+    /// Reads the few bytes that a client without a token may send. They are bounded by the number
+    /// of connections, and take nothing of the memory that puts need.
+    pub(crate) async fn read_small(
+        app: &App,
+        parts: &Parts,
+        body: Body,
+        most: usize,
+    ) -> Result<Self, Problem> {
+        Self::gather(app, parts, body, Some(most)).await
+    }
+
+    /// Memory is charged as bytes arrive: declaring a length costs a client nothing. They are
+    /// copied to one buffer, since the connection's own would live as long as the message.
+    async fn gather(
+        app: &App,
+        parts: &Parts,
+        body: Body,
+        small: Option<usize>,
+    ) -> Result<Self, Problem> {
+        let options = &app.options;
+        let limit = small.unwrap_or(options.body_limit);
+        let named = named_length(&parts.headers);
+        if named.is_some_and(|length| length > limit as u64) {
+            return Err(too_large(named, limit, app));
         }
-        // A body that does not say its length may be as long as the limit.
-        let unnamed = if is_chunked { limit as u64 } else { 0 };
-        let share = app.reserve_body(permits(length.unwrap_or(unnamed))).await?;
-        let length = usize::try_from(length.unwrap_or(0)).unwrap_or(limit);
-        let bytes = gather(body, length, app).await?;
+        let length = named.and_then(|length| usize::try_from(length).ok());
+        let mut share = app.bodies.share(Holder::of_request(&parts.extensions));
+        if let Some(length) = length.filter(|length| *length > SHORT_BODY) {
+            share.grow(0, length, options.body_wait).await?;
+        }
+        let (mut stream, mut late) = (body.into_data_stream(), None);
+        let mut whole = Vec::new();
+        while let Some(part) = next_part(&mut stream, &mut late, options.body_time).await? {
+            let arrived = whole.len() + part.len();
+            if arrived > limit {
+                return Err(too_large(None, limit, app));
+            }
+            // A body that does not say its length may be as long as the limit.
+            let end = length.unwrap_or(limit).max(arrived);
+            if small.is_none() {
+                share
+                    .grow(part.len(), end - whole.len(), options.body_wait)
+                    .await?;
+            }
+            if length.is_some() && arrived > whole.capacity() {
+                whole.reserve_exact(end.min(arrived.saturating_mul(GROWTH)) - whole.len());
+            }
+            whole.extend_from_slice(&part);
+        }
         if let Some(read) = parts.extensions.get::<BodyRead>() {
             read.0.store(true, Ordering::SeqCst);
         }
         Ok(Self {
-            bytes,
-            _share: share,
+            bytes: whole.into(),
+            share,
         })
+    }
+
+    /// Who sent it.
+    pub(crate) fn holder(&self) -> Holder {
+        self.share.holder()
     }
 }
 
-fn too_large(length: Option<u64>, limit: usize) -> Problem {
+fn too_large(length: Option<u64>, limit: usize, app: &App) -> Problem {
     let length = length.map_or_else(|| "more".to_owned(), |n| format!("{n} bytes"));
+    let cure = if limit == app.options.body_limit {
+        ", or raise the limit"
+    } else {
+        ""
+    };
     let limit = format_bytes(limit as u64);
-    let detail = format!("the body has {length} of {limit}; send less, or raise the limit");
+    let detail = format!("the body has {length} of {limit}; send less{cure}");
     Problem::new(Code::BodyTooLarge, detail)
 }
 
-/// Copies a body, as it comes, to one place of its length: what the connection read it into is as
-/// long as the connection likes, and would live as long as the message.
-async fn gather(body: Body, length: usize, app: &App) -> Result<Bytes, Problem> {
-    let (limit, time) = (app.options.body_limit, app.options.body_time);
-    let mut stream = std::pin::pin!(body.into_data_stream());
-    let mut whole = Vec::new();
-    // A body that came with its head needs no timer.
-    let mut late = None;
-    std::future::poll_fn(|context| {
-        loop {
-            match stream.as_mut().poll_next(context) {
-                Poll::Ready(None) => {
-                    return Poll::Ready(Ok(Bytes::from(std::mem::take(&mut whole))));
-                }
-                Poll::Ready(Some(Err(_ended))) => {
-                    let detail = "the body ended before its length";
-                    return Poll::Ready(Err(Problem::new(Code::InvalidParameter, detail)));
-                }
-                Poll::Ready(Some(Ok(part))) if whole.len() + part.len() > limit => {
-                    return Poll::Ready(Err(too_large(None, limit)));
-                }
-                Poll::Ready(Some(Ok(part))) => {
-                    if whole.is_empty() {
-                        whole.reserve_exact(length.max(part.len()));
-                    }
-                    whole.extend_from_slice(&part);
-                }
-                Poll::Pending => {
-                    let late = late.get_or_insert_with(|| Box::pin(tokio::time::sleep(time)));
-                    return late.as_mut().poll(context).map(|()| Err(timed_out(time)));
-                }
+/// The next bytes of a body. The timer `late` is for the whole body, and starts at the first wait:
+/// a body that came with its head needs none.
+fn next_part(
+    stream: &mut BodyDataStream,
+    late: &mut Option<Pin<Box<Sleep>>>,
+    time: Duration,
+) -> impl Future<Output = Result<Option<Bytes>, Problem>> {
+    std::future::poll_fn(
+        move |context| match Pin::new(&mut *stream).poll_next(context) {
+            Poll::Ready(part) => Poll::Ready(part.transpose().map_err(|_ended| {
+                Problem::new(Code::InvalidParameter, "the body ended before its length")
+            })),
+            Poll::Pending => {
+                let late = late.get_or_insert_with(|| Box::pin(tokio::time::sleep(time)));
+                late.as_mut().poll(context).map(|()| Err(timed_out(time)))
             }
-        }
-    })
-    .await
+        },
+    )
 }
 
 fn timed_out(time: Duration) -> Problem {
     let time = format_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
     let detail = format!("the body did not arrive within {time}");
     Problem::new(Code::TimedOut, detail)
-}
-
-fn permits(bytes: u64) -> u32 {
-    u32::try_from(bytes.div_ceil(PERMIT_BYTES as u64)).unwrap_or(u32::MAX)
-}
-
-/// Permits for so many bytes of bodies in memory.
-pub(crate) fn permits_of(bytes: usize) -> usize {
-    (bytes / PERMIT_BYTES).max(1)
 }
 
 /// A JSON body, parsed and not yet understood. An empty body is an empty object.

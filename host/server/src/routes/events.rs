@@ -21,6 +21,7 @@ use crate::auth::identity::{Identity, Right};
 use crate::auth::{Standing, Who};
 use crate::extract::Query;
 use crate::openapi::Common;
+use crate::pool::Holder;
 use crate::stream;
 
 /// Events that wait for one slow client, beside the manager's own backlog.
@@ -49,7 +50,7 @@ async fn watch_events(
     query: Query,
 ) -> Answer<Response> {
     query.nothing()?;
-    let place = app.admit_waiting()?;
+    let place = app.waiting.take_one(Holder::of(&identity))?;
     let (sender, receiver) = mpsc::channel(WAITING_EVENTS);
     let events = app.handle.events();
     tokio::spawn(async move {

@@ -19,10 +19,11 @@ use utoipa_axum::routes;
 
 use super::Answer;
 use crate::app::App;
-use crate::auth::Standing;
+use crate::auth::{Standing, Who};
 use crate::content::{self, MAX_JSON_BODIES};
 use crate::extract::{Fields, Query, QueuePath, TokenPath};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
+use crate::pool::Holder;
 use crate::wire::fields::{integer, millis, shown, text};
 use crate::wire::message::{MessageJson, Place};
 
@@ -67,14 +68,20 @@ pub(super) fn routes() -> OpenApiRouter<App> {
 async fn get_messages(
     State(app): State<App>,
     QueuePath(queue): QueuePath,
+    Who(identity): Who,
     standing: Standing,
     query: Query,
     headers: HeaderMap,
 ) -> Answer<Response> {
-    let request = read_get(queue.clone(), &query)?;
+    let mut request = read_get(queue.clone(), &query)?;
     let is_list = request.max > 1;
     let handle = app.handle.called_from(caller(&headers));
-    let _place = app.admit_waiting()?;
+    let waiting = (request.wait > 0).then(|| app.waiting.take_one(Holder::of(&identity)));
+    let waiting = waiting.transpose();
+    if waiting.is_err() {
+        // Only the waiting is refused: a message that is there is handed out.
+        request.wait = 0;
+    }
     let leased = tokio::select! {
         // First, so that messages that are already leased are not dropped for a stop.
         biased;
@@ -83,7 +90,7 @@ async fn get_messages(
         () = standing.lost() => return Err(Standing::problem()),
     };
     if leased.is_empty() {
-        return Ok(StatusCode::NO_CONTENT.into_response());
+        return waiting.map(|_place| StatusCode::NO_CONTENT.into_response());
     }
     match leased.as_slice() {
         [one] if !is_list => content::one(&app, &one.message, place(&queue, one), &headers).await,

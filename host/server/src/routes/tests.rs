@@ -12,6 +12,7 @@ use oncue_store::memory::MemoryStore;
 use tower::ServiceExt as _;
 
 use super::*;
+use crate::pool::Holder;
 
 /// A host that starts nothing.
 struct NoTasks;
@@ -81,7 +82,10 @@ async fn requests_past_the_bound_are_refused_but_health_answers() {
         ..ServerOptions::default()
     });
     let router = api_of(app.clone());
-    let place = app.admit().expect("the first place");
+    let place = app
+        .requests
+        .take_one(Holder::default())
+        .expect("the first place");
     let response = router
         .clone()
         .oneshot(request("/v1/queues"))
@@ -113,7 +117,11 @@ async fn bodies_past_their_memory_are_refused() {
         ..ServerOptions::default()
     };
     let (app, _manager) = app(options);
-    let share = app.reserve_body(3).await.expect("three of four KiB");
+    let mut share = app.bodies.share(Holder::default());
+    share
+        .grow(3 << 10, 3 << 10, std::time::Duration::ZERO)
+        .await
+        .expect("three of four KiB");
     let put = |length: usize| {
         let request = Request::builder()
             .method("POST")

@@ -82,7 +82,7 @@ async fn streams_past_the_bound_are_refused() {
         .await
         .problem(503, "too-many-requests");
     server
-        .post("/v1/queues/q/get")
+        .post("/v1/queues/q/get?wait=1s")
         .await
         .problem(503, "too-many-requests");
     server.get("/v1/status").await.is(200);

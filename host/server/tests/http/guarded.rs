@@ -41,6 +41,14 @@ impl Guarded {
 
     /// The same with tokens of others.
     pub(crate) async fn with(tokens: &[(&str, Role, Grants)]) -> (Self, String, Vec<String>) {
+        Self::bounded(tokens, ServerOptions::default()).await
+    }
+
+    /// The same with other bounds.
+    pub(crate) async fn bounded(
+        tokens: &[(&str, Role, Grants)],
+        bounds: ServerOptions,
+    ) -> (Self, String, Vec<String>) {
         let folder = tempfile::tempdir().expect("a directory");
         let admin = make(&folder, "admin", Role::Admin, Grants::default(), None);
         let made = tokens
@@ -54,7 +62,7 @@ impl Guarded {
         };
         let options = ServerOptions {
             security: security.clone(),
-            ..ServerOptions::default()
+            ..bounds
         };
         let server = Server::with(options).await;
         let guarded = Self {

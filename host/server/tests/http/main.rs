@@ -25,5 +25,6 @@ mod pages;
 mod pressure;
 mod schema;
 mod sessions;
+mod shares;
 mod sight;
 mod tasks;
