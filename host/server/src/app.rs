@@ -97,6 +97,8 @@ pub(crate) struct Shared {
     pub(crate) waiting: Arc<Pool>,
     /// Bytes of the bodies that have arrived.
     pub(crate) bodies: Arc<Pool>,
+    /// Turns at parsing a large body.
+    pub(crate) parsers: Arc<Pool>,
     stopping: watch::Sender<bool>,
     ids: RequestIds,
 }
@@ -122,6 +124,7 @@ impl App {
                 None,
             ),
             bodies: Pool::new(options.body_memory, "bytes for bodies", Some("body-limit")),
+            parsers: Pool::new(crate::parsing::threads(), "threads for large bodies", None),
             stopping: watch::Sender::new(false),
             ids: RequestIds::new(),
             options,

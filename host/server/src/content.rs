@@ -29,7 +29,7 @@ const WAITING_PARTS: usize = 2;
 /// marked.
 pub(crate) const MAX_JSON_BODIES: u64 = 16 << 20;
 
-/// Runs a read of the store where it may block.
+/// Runs a read of the store, or of a large body, where it may block.
 ///
 /// # Errors
 /// A fault of ours, when the read panicked.
@@ -37,7 +37,7 @@ pub(crate) async fn off_the_loop<T: Send + 'static>(
     read: impl FnOnce() -> T + Send + 'static,
 ) -> Answer<T> {
     tokio::task::spawn_blocking(read).await.map_err(|error| {
-        tracing::error!("a read of the store ended: {error}");
+        tracing::error!("a blocking read ended: {error}");
         Problem::internal()
     })
 }

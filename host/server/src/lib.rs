@@ -9,6 +9,7 @@
 //! | `routes` | one file for each resource; its list is the index |
 //! | `wire` | fields of messages as headers and JSON, CloudEvents |
 //! | `extract` | names, queries and bodies, refused as problems |
+//! | `parsing` | large bodies are parsed on threads of their own |
 //! | `content` | a message's body as an answer, whole or in parts |
 //! | `guard` | request ids, who asks, bounds, panics |
 //! | `origin` | the host's own pages told from foreign ones, behind proxies too |
@@ -45,6 +46,7 @@ mod listener;
 mod openapi;
 mod origin;
 mod owner;
+mod parsing;
 mod pool;
 mod routes;
 mod security;

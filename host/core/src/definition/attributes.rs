@@ -42,7 +42,7 @@ pub(super) fn flatten<'a>(
     let mut found: Vec<(&'static str, &Raw)> = Vec::new();
     let mut add = |name: &str, value: &'a Raw, reader: &mut Reader| {
         let Some(info) = table.iter().find(|info| info.name == name) else {
-            reader.fault(unknown(name, table, owner));
+            reader.fault_with(|| unknown(name, table, owner));
             return;
         };
         if found.iter().any(|(known, _)| *known == info.name) {

@@ -75,10 +75,15 @@ pub(super) struct Reader {
 impl Reader {
     /// Notes a fault of the value that is read now.
     pub(super) fn fault(&mut self, message: impl Into<String>) {
+        self.fault_with(|| message.into());
+    }
+
+    /// The same with a costly message, which is made only if the fault is listed.
+    pub(super) fn fault_with(&mut self, message: impl FnOnce() -> String) {
         if self.faults.len() < MAX_FAULTS {
             self.faults.push(Fault {
                 path: self.path.clone(),
-                message: message.into(),
+                message: message(),
             });
         } else {
             self.unlisted += 1;

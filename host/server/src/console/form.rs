@@ -16,6 +16,7 @@ use crate::app::App;
 use crate::auth::Csrf;
 use crate::error::Problem;
 use crate::extract::Payload;
+use crate::parsing;
 use crate::wire::cloud_event::essence;
 
 /// What browsers send forms as.
@@ -54,6 +55,14 @@ impl FromRequest<App> for Form {
     type Rejection = PageError;
 
     async fn from_request(request: Request, app: &App) -> Result<Self, PageError> {
+        let (form, _payload) = Self::read(request, app).await?;
+        Ok(form)
+    }
+}
+
+impl Form {
+    /// The form of a request, and the body that it was read from.
+    pub(super) async fn read(request: Request, app: &App) -> Result<(Self, Payload), PageError> {
         let content_type = request.headers().get(header::CONTENT_TYPE);
         let content_type = content_type.and_then(|value| value.to_str().ok());
         let content_type = content_type.unwrap_or_default().to_owned();
@@ -64,12 +73,15 @@ impl FromRequest<App> for Form {
         }
         let session = request.extensions().get::<Csrf>().cloned();
         let payload = Payload::from_request(request, app).await?;
-        let form = if kind == FORM {
-            let fields = Params::parse(&payload.bytes);
-            Self { fields, file: None }
-        } else {
-            Self::with_files(&payload.bytes, &content_type)?
-        };
+        let bytes = payload.bytes.clone();
+        let form = parsing::run(app, &payload, move || {
+            if kind == MULTIPART {
+                return Self::with_files(&bytes, &content_type);
+            }
+            let fields = Params::parse(&bytes);
+            Ok(Self { fields, file: None })
+        });
+        let form = form.await??;
         let carried = form.text(csrf::FIELD);
         let is_ours = match session {
             Some(session) => *session.0 == *carried,
@@ -80,11 +92,9 @@ impl FromRequest<App> for Form {
                           was restarted since; go back, load the page again and repeat it";
             return Err(Problem::new(Code::ForeignOrigin, detail).into());
         }
-        Ok(form)
+        Ok((form, payload))
     }
-}
 
-impl Form {
     /// Takes a form apart that may have a file.
     fn with_files(bytes: &Bytes, content_type: &str) -> Result<Self, PageError> {
         let parts = multipart::boundary_of(content_type)

@@ -1,12 +1,15 @@
 //! Putting a message by hand: a form of its own page, which comes back with what was typed when
 //! something is wrong.
 
+use std::sync::Arc;
+
 use askama::Template;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use oncue_core::code::Code;
+use oncue_core::definition::limits::MAX_FAULTS;
 use oncue_core::definition::{Fault, Raw};
 use oncue_core::names::QueueName;
 use oncue_manager::tasks::port::{PutOptions, PutRequest};
@@ -22,6 +25,7 @@ use crate::app::App;
 use crate::auth::Who;
 use crate::error::Problem;
 use crate::extract::QueuePath;
+use crate::parsing;
 use crate::wire::put;
 
 /// Bytes of a body that are written back into the form.
@@ -153,7 +157,9 @@ pub(super) async fn show(
 
 /// Puts a message, or shows the form again.
 pub(super) async fn put(who: Who, viewer: Viewer, it: OnQueue) -> Page {
-    let (faults, error) = match read(&it.form) {
+    let form = Arc::clone(&it.form);
+    let typed = parsing::run(&it.app, &it.payload, move || read(&form)).await?;
+    let (faults, error) = match typed {
         Ok((options, body)) => {
             let request = PutRequest {
                 queue: it.queue.clone(),
@@ -208,6 +214,7 @@ fn read(form: &Form) -> Result<(PutOptions, Bytes), Vec<Fault>> {
     }
     for line in form.text("properties").lines() {
         match line.split_once(['=', ':']) {
+            _ if faults.len() >= MAX_FAULTS => break,
             _ if line.trim().is_empty() => {}
             Some((name, text)) if !name.trim().is_empty() => {
                 let (name, text) = (name.trim().to_owned(), text.trim().to_owned());

@@ -1,5 +1,7 @@
 //! What can be done to a queue from its page.
 
+use std::sync::Arc;
+
 use axum::extract::{FromRequest, FromRequestParts as _, Request, State};
 use axum::response::Response;
 use oncue_core::code::Code;
@@ -12,13 +14,15 @@ use super::page::PageError;
 use crate::app::App;
 use crate::audit::Told;
 use crate::error::Problem;
-use crate::extract::{IdPath, QueuePath};
+use crate::extract::{IdPath, Payload, QueuePath};
 
 /// A form that was sent to do something to the queue in its path.
 pub(super) struct OnQueue {
     pub(super) app: App,
     pub(super) queue: QueueName,
-    pub(super) form: Form,
+    pub(super) form: Arc<Form>,
+    /// Keeps the form charged to the memory for bodies.
+    pub(super) payload: Payload,
 }
 
 impl FromRequest<App> for OnQueue {
@@ -27,9 +31,14 @@ impl FromRequest<App> for OnQueue {
     async fn from_request(request: Request, app: &App) -> Result<Self, PageError> {
         let (mut parts, body) = request.into_parts();
         let QueuePath(queue) = QueuePath::from_request_parts(&mut parts, app).await?;
-        let form = Form::from_request(Request::from_parts(parts, body), app).await?;
+        let (form, payload) = Form::read(Request::from_parts(parts, body), app).await?;
         let app = app.clone();
-        Ok(Self { app, queue, form })
+        Ok(Self {
+            app,
+            queue,
+            form: Arc::new(form),
+            payload,
+        })
     }
 }
 

@@ -1,4 +1,4 @@
-//! Bodies: bounded in bytes and in time, and JSON as [`Raw`].
+//! Bodies: bounded in bytes and in time.
 
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
@@ -12,17 +12,13 @@ use axum::http::{HeaderMap, header};
 use bytes::Bytes;
 use futures_core::Stream as _;
 use oncue_core::code::Code;
-use oncue_core::definition::Raw;
 use oncue_core::quantity::{format_bytes, format_millis};
 use tokio::time::Sleep;
 
-use super::Query;
 use crate::app::App;
 use crate::error::Problem;
 use crate::guard::BodyRead;
 use crate::pool::{Holder, Share};
-use crate::wire::cloud_event::essence;
-use crate::wire::fields::{Faults, known_fields};
 
 /// A body's buffer is at most so many times as large as what has arrived of it.
 const GROWTH: usize = 4;
@@ -171,73 +167,4 @@ fn timed_out(time: Duration) -> Problem {
     let time = format_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
     let detail = format!("the body did not arrive within {time}");
     Problem::new(Code::TimedOut, detail)
-}
-
-/// A JSON body, parsed and not yet understood. An empty body is an empty object.
-#[derive(Debug)]
-pub(crate) struct Fields(pub(crate) Raw);
-
-impl FromRequest<App> for Fields {
-    type Rejection = Problem;
-
-    async fn from_request(request: Request, app: &App) -> Result<Self, Problem> {
-        let content_type = request.headers().get(header::CONTENT_TYPE).cloned();
-        let body = Payload::from_request(request, app).await?;
-        if body.bytes.iter().all(u8::is_ascii_whitespace) {
-            return Ok(Self(Raw::Table(Vec::new())));
-        }
-        check_json(content_type.as_ref().map(axum::http::HeaderValue::as_bytes))?;
-        let parsed = serde_json::from_slice(&body.bytes);
-        parsed.map(Self).map_err(|error| {
-            Problem::new(Code::InvalidJson, format!("the body is not JSON: {error}"))
-        })
-    }
-}
-
-/// Refuses what does not say that it is JSON. A form's content type is among it, so a page of
-/// another origin cannot send a definition without the browser's leave.
-fn check_json(content_type: Option<&[u8]>) -> Result<(), Problem> {
-    let given = content_type.map(|value| String::from_utf8_lossy(value).into_owned());
-    let named = given.as_deref().map(essence).unwrap_or_default();
-    if named == "application/json" || named.ends_with("+json") {
-        return Ok(());
-    }
-    let given = given.map_or_else(|| "missing".to_owned(), |given| format!("\"{given}\""));
-    let detail = format!("content-type is {given}; use application/json");
-    Err(Problem::new(Code::UnsupportedMediaType, detail))
-}
-
-impl Fields {
-    /// The fields of the body and those of the query together: a small setting may stand in
-    /// either, and one that stands in both is refused.
-    pub(crate) fn or_query(self, query: Query) -> Self {
-        match (self.0, query.0) {
-            (Raw::Table(mut fields), Raw::Table(parameters)) => {
-                fields.extend(parameters);
-                Self(Raw::Table(fields))
-            }
-            // Not an object: the reader says so.
-            (body, _) => Self(body),
-        }
-    }
-
-    /// Reads the fields of those names. `read` is called for each one given and says what is wrong
-    /// with it.
-    ///
-    /// # Errors
-    /// All faults, code `invalid-json`.
-    pub(crate) fn read(
-        &self,
-        known: &[&'static str],
-        mut read: impl FnMut(&str, &Raw) -> Result<(), String>,
-    ) -> Result<(), Problem> {
-        let mut faults = Faults::default();
-        for (name, value) in known_fields(&self.0, known, "", &mut faults) {
-            let done = read(name, value);
-            faults.keep(name, done);
-        }
-        faults
-            .finish(())
-            .map_err(|faults| Problem::with_faults(Code::InvalidJson, faults))
-    }
 }

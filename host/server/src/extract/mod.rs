@@ -2,9 +2,11 @@
 //! text.
 
 mod body;
+mod json;
 mod path;
 mod query;
 
-pub(crate) use body::{Fields, Payload};
+pub(crate) use body::Payload;
+pub(crate) use json::{Fields, without_bom};
 pub(crate) use path::{CheckPath, IdPath, PluginPath, ProcessPath, QueuePath, TaskPath, TokenPath};
 pub(crate) use query::Query;

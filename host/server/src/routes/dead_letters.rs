@@ -125,7 +125,7 @@ async fn redrive_messages(
     query: Query,
     fields: Fields,
 ) -> Answer<(Extension<Told>, Json<Redriven>)> {
-    let filter = filter(fields.or_query(query))?;
+    let filter = filter(&fields, query).await?;
     let done = app.handle.redrive(&queue, &filter).await?;
     let redriven = Redriven {
         redriven: done.done,
@@ -152,7 +152,7 @@ async fn discard_messages(
     query: Query,
     fields: Fields,
 ) -> Answer<(Extension<Told>, Json<Discarded>)> {
-    let filter = filter(fields.or_query(query))?;
+    let filter = filter(&fields, query).await?;
     let done = app.handle.discard(&queue, &filter).await?;
     let discarded = Discarded {
         discarded: done.done,
@@ -161,11 +161,11 @@ async fn discard_messages(
     Ok((Extension(Told::messages(done.done)), Json(discarded)))
 }
 
-fn filter(fields: Fields) -> Answer<DeadLetterFilter> {
-    let mut filter = DeadLetterFilter::default();
-    fields.read(
+async fn filter(fields: &Fields, query: Query) -> Answer<DeadLetterFilter> {
+    let read = fields.read(
+        query,
         &["ids", "from", "reason", "detail", "max"],
-        |name, value| {
+        |filter: &mut DeadLetterFilter, name, value| {
             match name {
                 "ids" => filter.ids = ids(value)?,
                 "from" => filter.from = Some(put::queue_name(value)?),
@@ -175,8 +175,8 @@ fn filter(fields: Fields) -> Answer<DeadLetterFilter> {
             }
             Ok(())
         },
-    )?;
-    Ok(filter)
+    );
+    read.await
 }
 
 fn ids(raw: &Raw) -> Result<Vec<MessageId>, String> {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::Json;
 use axum::extract::State;
 use oncue_core::code::Code;
+use oncue_core::definition::limits::MAX_FAULTS;
 use oncue_core::definition::{Fault, ProcessPatch, QueuePatch, Raw};
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_manager::definition_set::{Defined, DefinitionChange, DefinitionSet, MAX_DEFINITIONS};
@@ -22,7 +23,7 @@ use crate::auth::identity::{Identity, Right};
 use crate::error::Problem;
 use crate::extract::{Fields, Query};
 use crate::openapi::{Common, Conflict, Unprocessable, WithBody};
-use crate::wire::fields::shown;
+use crate::wire::fields::{MAX_PATH, cut, shown};
 use crate::wire::schema::{ProcessAttributesSchema, QueueAttributesSchema};
 
 pub(super) fn routes() -> OpenApiRouter<App> {
@@ -97,7 +98,7 @@ async fn apply_definitions(
     fields: Fields,
 ) -> Answer<Json<Changes>> {
     query.nothing()?;
-    let set = definitions(&fields.0)?;
+    let set = fields.parse(|raw| definitions(&raw)).await?;
     let agreed = looked_at(&app, &who, set.clone()).await?;
     let changes = app.handle.apply_definitions(set, agreed).await?;
     note(&app, &who.0, &changes);
@@ -120,7 +121,7 @@ async fn look_at_definitions(
     fields: Fields,
 ) -> Answer<Json<Changes>> {
     query.nothing()?;
-    let set = definitions(&fields.0)?;
+    let set = fields.parse(|raw| definitions(&raw)).await?;
     let changes = looked_at(&app, &who, set).await?;
     Ok(Json(Changes { changes }))
 }
@@ -170,7 +171,11 @@ fn definitions(raw: &Raw) -> Answer<DefinitionSet> {
         let fault = Fault::new("body", format!("is {}; use an object", shown(raw)));
         return Err(refused(vec![fault]));
     };
+    check_count(tables)?;
     for (kind, table) in tables {
+        if faults.len() > MAX_FAULTS {
+            break;
+        }
         match kind.as_str() {
             "process" => {
                 let name = |text: &str| ProcessName::new(text);
@@ -195,21 +200,34 @@ fn definitions(raw: &Raw) -> Answer<DefinitionSet> {
                 );
             }
             other => faults.push(Fault::new(
-                other,
+                &cut(other),
                 "is no kind of definition; use \"process\" or \"queue\"",
             )),
         }
     }
-    let count = set.processes.len() + set.queues.len();
-    if count > MAX_DEFINITIONS {
-        let message = format!("has {count} definitions of {MAX_DEFINITIONS}; send them in parts");
-        faults.push(Fault::new("body", message));
+    if faults.len() > MAX_FAULTS {
+        faults.truncate(MAX_FAULTS);
+        faults.push(Fault::new("body", "has more faults; correct these first"));
     }
     if faults.is_empty() {
         Ok(set)
     } else {
         Err(refused(faults))
     }
+}
+
+/// Refuses too many definitions before any of them is read.
+fn check_count(tables: &[(String, Raw)]) -> Answer<()> {
+    let sizes = tables.iter().map(|(_, table)| match table {
+        Raw::Table(definitions) => definitions.len(),
+        _ => 0,
+    });
+    let count: usize = sizes.sum();
+    if count <= MAX_DEFINITIONS {
+        return Ok(());
+    }
+    let message = format!("has {count} definitions of {MAX_DEFINITIONS}; send them in parts");
+    Err(refused(vec![Fault::new("body", message)]))
 }
 
 fn refused(faults: Vec<Fault>) -> Problem {
@@ -235,7 +253,11 @@ fn read<N: PartialEq, P, E: std::fmt::Display>(
     };
     let mut known = BTreeSet::new();
     for (text, attributes) in definitions {
-        let under = |fault: Fault| fault.under(&[kind, text.as_str()]);
+        if faults.len() > MAX_FAULTS {
+            return;
+        }
+        let name = &text[..text.floor_char_boundary(MAX_PATH)];
+        let under = |fault: Fault| fault.under(&[kind, name]);
         if !known.insert(text) {
             faults.push(under(whole("is given twice; remove one".to_owned())));
             continue;

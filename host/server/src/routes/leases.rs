@@ -250,16 +250,18 @@ async fn nack_lease(
     headers: HeaderMap,
     fields: Fields,
 ) -> Answer<StatusCode> {
-    let (mut reason, mut delay) = (None, None);
-    fields
-        .or_query(query)
-        .read(&["reason", "delay"], |name, value| {
+    let read = fields.read(
+        query,
+        &["reason", "delay"],
+        |(reason, delay), name, value| {
             match name {
-                "reason" => reason = Some(text(value)?.to_owned()),
-                _ => delay = Some(millis(value)?),
+                "reason" => *reason = Some(text(value)?.to_owned()),
+                _ => *delay = Some(millis(value)?),
             }
             Ok(())
-        })?;
+        },
+    );
+    let (reason, delay) = read.await?;
     let handle = app.handle.called_from(caller(&headers));
     handle.nack(token, reason, delay).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -299,11 +301,15 @@ async fn extend_lease(
     query: Query,
     fields: Fields,
 ) -> Answer<Json<Extended>> {
-    let mut wanted = DEFAULT_LEASE;
-    fields.or_query(query).read(&["lease"], |_, value| {
-        wanted = lease(value)?;
-        Ok(())
-    })?;
+    let wanted = fields.read(
+        query,
+        &["lease"],
+        |wanted: &mut Option<Millis>, _, value| {
+            *wanted = Some(lease(value)?);
+            Ok(())
+        },
+    );
+    let wanted = wanted.await?.unwrap_or(DEFAULT_LEASE);
     let until = app.handle.extend(token, wanted).await?;
     Ok(Json(Extended { until: until.0 }))
 }

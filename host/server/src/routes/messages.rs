@@ -18,8 +18,9 @@ use crate::app::App;
 use crate::auth::Who;
 use crate::content;
 use crate::error::Problem;
-use crate::extract::{IdPath, Payload, Query, QueuePath};
+use crate::extract::{IdPath, Payload, Query, QueuePath, without_bom};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
+use crate::parsing;
 use crate::wire::cloud_event::{self, BATCH, STRUCTURED, essence};
 use crate::wire::fields::{boolean, integer, text};
 use crate::wire::message::{MessageJson, Place};
@@ -92,7 +93,15 @@ async fn put_message(
     query.nothing()?;
     let (parts, body) = request.into_parts();
     let payload = Payload::read(&app, &parts, body).await?;
-    let (options, body) = read_put(&parts.headers, payload.bytes.clone())?;
+    let bytes = payload.bytes.clone();
+    let (options, body) = if is_structured(&parts.headers)? {
+        let headers = parts.headers.clone();
+        let read = move || read_put(&headers, bytes, true);
+        // Boxed, so that the future of a plain put stays small.
+        Box::pin(parsing::run(&app, &payload, read)).await??
+    } else {
+        read_put(&parts.headers, bytes, false)?
+    };
     // The head's buffer goes back to the connection while the put waits for the disk.
     drop(parts);
     let path = format!("/v1/queues/{queue}/messages");
@@ -134,8 +143,8 @@ async fn put_message(
         .into_response())
 }
 
-/// Reads a put, a CloudEvent or not, and names all its faults at once.
-fn read_put(headers: &HeaderMap, body: Bytes) -> Answer<(PutOptions, Bytes)> {
+/// Whether the body is a CloudEvent in structured mode. Refuses a batch of them.
+fn is_structured(headers: &HeaderMap) -> Answer<bool> {
     let content_type = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     let content_type = essence(&String::from_utf8_lossy(content_type.unwrap_or_default()));
     if content_type == BATCH {
@@ -144,14 +153,19 @@ fn read_put(headers: &HeaderMap, body: Bytes) -> Answer<(PutOptions, Bytes)> {
         );
         return Err(Problem::new(Code::UnsupportedMediaType, detail));
     }
+    Ok(content_type == STRUCTURED)
+}
+
+/// Reads a put, a CloudEvent or not, and names all its faults at once.
+fn read_put(headers: &HeaderMap, body: Bytes, is_structured: bool) -> Answer<(PutOptions, Bytes)> {
     let (mut options, mut faults) = match put::from_headers(headers) {
         Ok(options) => (options, Vec::new()),
         Err(faults) => (PutOptions::default(), faults),
     };
     let mut code = put_code(&faults);
     let mut body = body;
-    if content_type == STRUCTURED {
-        let event = serde_json::from_slice(&body).map_err(|error| {
+    if is_structured {
+        let event = serde_json::from_slice(without_bom(&body)).map_err(|error| {
             Problem::new(
                 Code::InvalidEvent,
                 format!("the body is not an event in JSON: {error}"),

@@ -5,7 +5,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use oncue_core::code::Code;
-use oncue_core::definition::ProcessPatch;
+use oncue_core::definition::{ProcessPatch, Raw};
 use oncue_core::names::ProcessName;
 use serde_json::Value;
 use utoipa_axum::router::OpenApiRouter;
@@ -33,8 +33,8 @@ pub(super) fn routes() -> OpenApiRouter<App> {
         .routes(routes!(resume_process))
 }
 
-fn patch(fields: &Fields) -> Answer<ProcessPatch> {
-    ProcessPatch::parse(&fields.0)
+fn patch(raw: Raw) -> Answer<ProcessPatch> {
+    ProcessPatch::parse(&raw)
         .map_err(|faults| Problem::with_faults(Code::InvalidDefinition, faults))
 }
 
@@ -82,7 +82,10 @@ async fn define_process(
 ) -> Answer<Response> {
     query.nothing()?;
     let location = format!("/v1/processes/{process}");
-    let (view, made) = app.handle.define_process(process, patch(&fields)?).await?;
+    let (view, made) = app
+        .handle
+        .define_process(process, fields.parse(patch).await?)
+        .await?;
     defined(json(&view)?, made, &location)
 }
 
@@ -121,7 +124,11 @@ async fn alter_process(
     fields: Fields,
 ) -> Answer<Json<Value>> {
     query.nothing()?;
-    json(&app.handle.alter_process(process, patch(&fields)?).await?)
+    json(
+        &app.handle
+            .alter_process(process, fields.parse(patch).await?)
+            .await?,
+    )
 }
 
 /// Deletes a process definition.

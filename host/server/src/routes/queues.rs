@@ -45,9 +45,8 @@ pub(super) struct Cleared {
     cleared: u64,
 }
 
-fn patch(fields: &Fields) -> Answer<QueuePatch> {
-    QueuePatch::parse(&fields.0)
-        .map_err(|faults| Problem::with_faults(Code::InvalidDefinition, faults))
+fn patch(raw: Raw) -> Answer<QueuePatch> {
+    QueuePatch::parse(&raw).map_err(|faults| Problem::with_faults(Code::InvalidDefinition, faults))
 }
 
 /// Asks for the rights that the attributes of a patch need.
@@ -192,7 +191,7 @@ async fn define_queue(
 ) -> Answer<Response> {
     query.nothing()?;
     let location = format!("/v1/queues/{queue}");
-    let patch = patch(&fields)?;
+    let patch = fields.parse(patch).await?;
     check_rights(&who, &queue, &patch)?;
     let (view, made) = app.handle.define_queue(queue, patch).await?;
     defined(json(&view)?, made, &location)
@@ -242,7 +241,7 @@ async fn alter_queue(
     fields: Fields,
 ) -> Answer<Json<Value>> {
     query.nothing()?;
-    let patch = patch(&fields)?;
+    let patch = fields.parse(patch).await?;
     check_rights(&who, &queue, &patch)?;
     json(&app.handle.alter_queue(queue, patch).await?)
 }

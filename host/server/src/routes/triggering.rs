@@ -73,12 +73,11 @@ async fn trigger_queue(
     query: Query,
     fields: Fields,
 ) -> Answer<Json<Value>> {
-    let mut on = None;
-    fields.or_query(query).read(&["on"], |_, value| {
-        on = Some(boolean(value)?);
+    let on = fields.read(query, &["on"], |on: &mut Option<bool>, _, value| {
+        *on = Some(boolean(value)?);
         Ok(())
-    })?;
-    let on = on.ok_or_else(|| {
+    });
+    let on = on.await?.ok_or_else(|| {
         let fault = Fault::new("on", "is missing; use true or false");
         Problem::with_faults(Code::InvalidJson, vec![fault])
     })?;

@@ -37,8 +37,10 @@ async fn put_unit(
     fields: Fields,
 ) -> Answer<(StatusCode, Json<UnitAnswerJson>)> {
     query.nothing()?;
-    let puts = unit::read(&fields.0)
-        .map_err(|faults| Problem::with_faults(Code::InvalidMessage, faults))?;
+    let puts = fields.parse(|raw| {
+        unit::read(&raw).map_err(|faults| Problem::with_faults(Code::InvalidMessage, faults))
+    });
+    let puts = puts.await?;
     for put in &puts {
         who.must(Right::Put, &put.queue)?;
     }

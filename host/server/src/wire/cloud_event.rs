@@ -25,7 +25,7 @@ use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 
 use super::event_json::{EventJson, compact};
-use super::fields::Faults;
+use super::fields::{Faults, cut};
 use super::header::EVENT_PREFIX;
 use super::text::decode;
 
@@ -132,7 +132,7 @@ fn add_attributes(
         }
     }
     if let Some(version) = value_of("specversion").filter(|version| version != VERSION) {
-        let message = format!("is \"{}\"; use \"{VERSION}\"", version.escape_debug());
+        let message = format!("is \"{}\"; use \"{VERSION}\"", cut(&version));
         faults.add(&format!("{prefix}specversion"), message);
     }
     if options.idempotency_key.is_none()
@@ -149,7 +149,7 @@ fn add_attributes(
                 .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
         {
             let message = "is not an attribute's name; use a-z and 0-9".to_owned();
-            faults.add(&format!("{prefix}{}", name.escape_debug()), message);
+            faults.add(&format!("{prefix}{}", cut(&name)), message);
         }
         // The distributed-tracing extension; the request's own context is nearer.
         let is_trace = name == trace::PARENT || name == trace::STATE;

@@ -11,6 +11,9 @@ use oncue_core::time::Millis;
 /// How much of a refused value is repeated in a message, in characters.
 const SHOWN_LENGTH: usize = 60;
 
+/// Longest path of a fault, in bytes: its steps may be names that a client chose.
+pub(crate) const MAX_PATH: usize = 256;
+
 /// The faults of one request, up to a bound.
 #[derive(Debug, Default)]
 pub(crate) struct Faults {
@@ -22,6 +25,7 @@ impl Faults {
     /// Notes a fault of the field at `path`; dots separate the steps.
     pub(crate) fn add(&mut self, path: &str, message: impl Into<String>) {
         if self.list.len() < MAX_FAULTS {
+            let path = &path[..path.floor_char_boundary(MAX_PATH)];
             self.list.push(Fault::new(path, message));
         } else {
             self.unlisted += 1;
@@ -74,6 +78,8 @@ pub(crate) fn known_fields<'a>(
     let mut found: Vec<(&'static str, &Raw)> = Vec::new();
     for (name, value) in entries {
         match known.iter().find(|field| *field == name) {
+            // Looking for the nearest name is costly, and this fault would not be listed.
+            None if faults.list.len() >= MAX_FAULTS => faults.unlisted += 1,
             None => faults.add(&join(path, &cut(name)), unknown(name, known)),
             Some(field) if found.iter().any(|(earlier, _)| earlier == field) => {
                 faults.add(&join(path, field), "is given twice; remove one");
@@ -93,7 +99,8 @@ pub(crate) fn unknown(name: &str, known: &[&'static str]) -> String {
     }
 }
 
-fn cut(text: &str) -> String {
+/// A client's text, escaped and cut to a length that a message bears.
+pub(crate) fn cut(text: &str) -> String {
     let mut shown: String = text
         .chars()
         .take(SHOWN_LENGTH)

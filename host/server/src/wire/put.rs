@@ -75,7 +75,16 @@ fn persistence(raw: &Raw) -> Result<bool, String> {
 }
 
 /// Reads properties from JSON: an object of texts; a name that stands for several has a list.
-pub(crate) fn set_properties(options: &mut PutOptions, raw: &Raw, path: &str, faults: &mut Faults) {
+///
+/// A name is copied for each of its values, so a small body can stand for gigabytes: the copies are
+/// taken from `room`, in bytes.
+pub(crate) fn set_properties(
+    options: &mut PutOptions,
+    raw: &Raw,
+    path: &str,
+    room: &mut usize,
+    faults: &mut Faults,
+) {
     let Raw::Table(entries) = raw else {
         faults.add(path, format!("is {}; use an object of texts", shown(raw)));
         return;
@@ -86,6 +95,14 @@ pub(crate) fn set_properties(options: &mut PutOptions, raw: &Raw, path: &str, fa
             one => std::slice::from_ref(one),
         };
         for value in values {
+            let Some(left) = room.checked_sub(name.len() + size_of::<(String, String)>()) else {
+                faults.add(
+                    path,
+                    "are too many for one request; send fewer, or shorter names",
+                );
+                return;
+            };
+            *room = left;
             match text(value) {
                 Ok(value) => options.properties.push((name.clone(), value.to_owned())),
                 Err(message) => faults.add(&join(path, name), message),

@@ -14,6 +14,9 @@ use super::put;
 /// Puts of one unit. A unit's own bound in bytes is the manager's.
 pub(crate) const MAX_PUTS: usize = 10_000;
 
+/// Memory for the properties of one unit, their values apart, in bytes.
+const PROPERTY_ROOM: usize = 128 << 20;
+
 /// Fields of a put beside those of [`put::FIELDS`].
 const OWN_FIELDS: [&str; 4] = ["queue", "body", "body-base64", "properties"];
 
@@ -95,11 +98,16 @@ pub(crate) struct UnitAnswerJson {
 pub(crate) fn read(raw: &Raw) -> Result<Vec<PutRequest>, Vec<Fault>> {
     let mut faults = Faults::default();
     let found = known_fields(raw, &["puts"], "", &mut faults);
-    let mut requests = Vec::new();
+    let (mut requests, mut room) = (Vec::new(), PROPERTY_ROOM);
     match found.first().map(|(_, value)| value) {
         Some(Raw::List(puts)) if (1..=MAX_PUTS).contains(&puts.len()) => {
             for (index, put) in puts.iter().enumerate() {
-                requests.extend(read_put(put, &format!("puts.{index}"), &mut faults));
+                requests.extend(read_put(
+                    put,
+                    &format!("puts.{index}"),
+                    &mut room,
+                    &mut faults,
+                ));
             }
         }
         Some(Raw::List(puts)) => {
@@ -117,7 +125,7 @@ pub(crate) fn read(raw: &Raw) -> Result<Vec<PutRequest>, Vec<Fault>> {
     faults.finish(requests)
 }
 
-fn read_put(raw: &Raw, path: &str, faults: &mut Faults) -> Option<PutRequest> {
+fn read_put(raw: &Raw, path: &str, room: &mut usize, faults: &mut Faults) -> Option<PutRequest> {
     let known: Vec<&'static str> = OWN_FIELDS.into_iter().chain(put::FIELDS).collect();
     let mut options = PutOptions::default();
     let (mut queue, mut body, mut has_body) = (None, Bytes::new(), false);
@@ -143,7 +151,7 @@ fn read_put(raw: &Raw, path: &str, faults: &mut Faults) -> Option<PutRequest> {
                 };
                 body = faults.keep(&here, read).unwrap_or_default();
             }
-            "properties" => put::set_properties(&mut options, value, &here, faults),
+            "properties" => put::set_properties(&mut options, value, &here, room, faults),
             _ => {
                 let set = put::set(&mut options, name, value);
                 faults.keep(&here, set);

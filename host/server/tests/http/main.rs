@@ -17,6 +17,7 @@ mod guarded;
 mod harness;
 mod host;
 mod hostile;
+mod large_bodies;
 mod leases;
 mod listener;
 mod messages;
