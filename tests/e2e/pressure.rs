@@ -107,3 +107,19 @@ fn memory_is_bounded_under_many_puts_at_once() {
     // A fast disk may take them all; a refusal may be lost with its connection.
     assert!(taken > 0, "some are taken");
 }
+
+#[test]
+fn the_bound_on_connections_is_a_setting_that_the_log_names() {
+    let home = Home::new();
+    let host = home.start_with(
+        &["--max-connections", "8", "--connections-per-address", "99"],
+        &[],
+    );
+    let address = host.url.trim_start_matches("http://");
+    let connect = |_| TcpStream::connect(address).expect("a connection");
+    let _silent: Vec<_> = (0..12).map(connect).collect();
+    host.get("/livez").expect(200);
+    for warning in ["all 8 connections are taken", "raise max-connections too"] {
+        until(warning, || host.log().contains(warning));
+    }
+}

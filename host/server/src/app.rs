@@ -37,8 +37,11 @@ pub struct ServerOptions {
     pub max_changes: usize,
     /// Gets that wait and event streams at a time.
     pub max_waiting: usize,
-    /// Connections at a time; further ones wait in the system's backlog.
+    /// Connections that changes, gets and streams may occupy. A few more are open, for health
+    /// probes and reads; further ones wait in the system's backlog until room is made.
     pub max_connections: usize,
+    /// How long a connection may be silent while a new one waits for its place.
+    pub crowded_idle_time: Duration,
     /// How long a connection may stay without a whole request head, or without taking the bytes of
     /// an answer.
     pub idle_time: Duration,
@@ -59,6 +62,14 @@ pub struct ServerOptions {
 
 impl Default for ServerOptions {
     fn default() -> Self {
+        Self::for_connections(MAX_CONNECTIONS)
+    }
+}
+
+impl ServerOptions {
+    /// The usual bounds of a listener with so many connections.
+    #[must_use]
+    pub fn for_connections(connections: usize) -> Self {
         Self {
             body_limit: 16 << 20,
             body_memory: 256 << 20,
@@ -66,9 +77,10 @@ impl Default for ServerOptions {
             body_time: Duration::from_secs(60),
             max_requests: 256,
             // One on each connection: what bounds them is the memory for bodies, and the store.
-            max_changes: MAX_CONNECTIONS,
-            max_waiting: 512,
-            max_connections: MAX_CONNECTIONS,
+            max_changes: connections,
+            max_waiting: connections - connections / 3,
+            max_connections: connections,
+            crowded_idle_time: Duration::from_millis(500),
             idle_time: Duration::from_secs(60),
             handshake_time: Duration::from_secs(10),
             max_connections_per_address: None,
@@ -89,6 +101,8 @@ pub(crate) struct Shared {
     pub(crate) handle: Handle,
     pub(crate) options: ServerOptions,
     pub(crate) console: Console,
+    /// Connections that are occupied by a request that may last.
+    pub(crate) connections: Arc<Pool>,
     /// Places of requests that only look.
     pub(crate) requests: Arc<Pool>,
     /// Places of requests that change something.
@@ -113,15 +127,17 @@ impl Deref for App {
 
 impl App {
     pub(crate) fn new(handle: Handle, options: ServerOptions) -> Self {
+        let setting = Some("max-connections");
         Self(Arc::new(Shared {
             handle,
             console: Console::default(),
+            connections: Pool::new(options.max_connections, "connections", setting),
             requests: Pool::new(options.max_requests, "places for reads", None),
-            changes: Pool::new(options.max_changes, "places for changes", None),
+            changes: Pool::new(options.max_changes, "places for changes", setting),
             waiting: Pool::new(
                 options.max_waiting,
                 "places for waiting gets and event streams",
-                None,
+                setting,
             ),
             bodies: Pool::new(options.body_memory, "bytes for bodies", Some("body-limit")),
             parsers: Pool::new(crate::parsing::threads(), "threads for large bodies", None),

@@ -28,12 +28,13 @@ use crate::audit::Told;
 use crate::auth::rights::{self, Found};
 use crate::auth::{Caller, login, not_permitted};
 use crate::bulk;
+use crate::connections::Activity;
 use crate::console::{self, LIVE_PATH, PageError, Viewer};
 use crate::error::Problem;
-use crate::listener::Work;
 use crate::origin;
 use crate::pool::{Holder, Share};
 use crate::security::Peer;
+use crate::stream;
 use crate::wire::header::REQUEST_ID;
 
 /// Longest request id that is taken from a client, in bytes.
@@ -51,7 +52,7 @@ const EVENTS: &str = "/v1/events";
 pub struct Api {
     app: App,
     routes: Router,
-    work: Option<Work>,
+    connection: Option<Arc<Activity>>,
     peer: Option<Peer>,
 }
 
@@ -66,15 +67,15 @@ impl Api {
         Self {
             app,
             routes,
-            work: None,
+            connection: None,
             peer: None,
         }
     }
 
     /// The same for one connection, whose requests are counted as work.
-    pub(crate) fn on(&self, work: Work, peer: Peer) -> Self {
+    pub(crate) fn on(&self, connection: Arc<Activity>, peer: Peer) -> Self {
         Self {
-            work: Some(work),
+            connection: Some(connection),
             peer: Some(peer),
             ..self.clone()
         }
@@ -94,9 +95,11 @@ impl Service<Request> for Api {
         let api = self.clone();
         let is_bulk = bulk::is_bulk(request.method(), request.uri().path());
         let answered = Box::pin(async move {
-            // Waiting for the answer is not idleness.
-            let _counted = api.work.map(Work::count);
-            Ok(answer(&api.app, api.routes, api.peer, request).await)
+            let connection = api.connection.as_deref();
+            // A login that never ends is as good as silence: anybody may send one.
+            let counted = connection.filter(|_| request.uri().path() != login::LOGIN);
+            let _working = counted.map(Activity::work);
+            Ok(answer(&api.app, api.routes, api.peer, connection, request).await)
         });
         if is_bulk {
             return Box::pin(bulk::detached(answered));
@@ -110,7 +113,13 @@ impl Service<Request> for Api {
 pub(crate) struct BodyRead(pub(crate) Arc<AtomicBool>);
 
 /// Names the request, asks the route, and writes the problem that comes back.
-async fn answer(app: &App, routes: Router, peer: Option<Peer>, mut request: Request) -> Response {
+async fn answer(
+    app: &App,
+    routes: Router,
+    peer: Option<Peer>,
+    connection: Option<&Activity>,
+    mut request: Request,
+) -> Response {
     let id = request_id(request.headers()).unwrap_or_else(|| app.new_request_id());
     let span = tracing::info_span!(
         "request", %id, method = %request.method(), path = request.uri().path()
@@ -124,8 +133,19 @@ async fn answer(app: &App, routes: Router, peer: Option<Peer>, mut request: Requ
     let (asked, admitted) = admit(app, &mut request, peer);
     let viewer =
         (!rights::is_api(request.uri().path())).then(|| Viewer::of(app, request.extensions()));
-    let mut response = match admitted {
-        Ok(_place) => contained(routes, request).instrument(span.clone()).await,
+    let occupy = |place| {
+        let lasts = connection.is_some() && may_last(&request);
+        let occupied = lasts.then(|| app.connections.take_one(asked.holder()));
+        Ok((place, occupied.transpose()?))
+    };
+    let mut response = match admitted.and_then(occupy) {
+        Ok((_place, occupied)) => {
+            let mut response = contained(routes, request).instrument(span.clone()).await;
+            if let Some((connection, occupied)) = connection.zip(occupied) {
+                stream::keep_connection(&mut response, connection, occupied);
+            }
+            response
+        }
         Err(problem) => refusal(&request, problem),
     };
     let problem = response.extensions_mut().remove::<Problem>();
@@ -156,7 +176,8 @@ async fn answer(app: &App, routes: Router, peer: Option<Peer>, mut request: Requ
     }
     let id = HeaderValue::try_from(id).expect("request ids are visible ASCII");
     headers.insert(REQUEST_ID, id);
-    if read.is_some_and(|read| !read.load(Ordering::SeqCst)) {
+    let is_unread = read.is_some_and(|read| !read.load(Ordering::SeqCst));
+    if is_unread || connection.is_some_and(Activity::should_give_way) {
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
@@ -286,6 +307,16 @@ fn place(app: &App, request: &Request, holder: Holder) -> Result<Option<Share>, 
     let looks = matches!(*request.method(), Method::GET | Method::HEAD);
     let pool = if looks { &app.requests } else { &app.changes };
     pool.take_one(holder).map(Some)
+}
+
+/// Whether the request may occupy its connection for long: it waits for its body, for the disk, or
+/// for messages or events.
+fn may_last(request: &Request) -> bool {
+    let path = request.uri().path();
+    match *request.method() {
+        Method::GET | Method::HEAD => waits(path),
+        _ => path != login::LOGIN,
+    }
 }
 
 /// Whether an answer of the path may last long: such a route counts itself among those who wait,

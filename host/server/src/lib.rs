@@ -24,7 +24,7 @@
 //! | `exposition` | metrics in the text formats of monitoring systems |
 //! | `tls` | certificates, read again when they change |
 //! | `openapi` | the document, made from the handlers |
-//! | `listener`, `addresses` | connections, how many of whom, and the stop |
+//! | `listener`, `connections`, `addresses` | connections, how many of whom, and the stop |
 
 #![forbid(unsafe_code)]
 
@@ -34,6 +34,7 @@ mod asked;
 mod audit;
 pub mod auth;
 mod bulk;
+mod connections;
 mod console;
 mod content;
 mod doctor;

@@ -7,7 +7,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -15,7 +14,8 @@ use axum::serve::{IncomingStream, Listener};
 use oncue_manager::handle::Handle;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::futures::OwnedNotified;
+use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 use tokio_rustls::Accept;
 use tokio_rustls::server::TlsStream;
@@ -23,8 +23,10 @@ use tower::Service;
 
 use crate::addresses::{AddressPlace, Addresses};
 use crate::app::{App, ServerOptions};
+use crate::connections::{Connections, Place};
 use crate::guard::Api;
 use crate::security::{Peer, Security};
+use crate::throttle::Throttle;
 use crate::tls::Tls;
 
 /// How long to wait after a failed accept: it fails for want of file descriptors, and more tries at
@@ -89,21 +91,21 @@ pub async fn serve(
     let refused = |error| io::Error::new(io::ErrorKind::AddrNotAvailable, error);
     check_address(listener.local_addr()?, &options.security).map_err(refused)?;
     listener.set_nonblocking(true)?;
-    let (cut_off, cut) = watch::channel(false);
+    let connections = Connections::new(&options);
     let listener = BoundedListener {
         inner: TcpListener::from_std(listener)?,
-        places: Arc::new(Semaphore::new(options.max_connections)),
+        connections: Arc::clone(&connections),
         addresses: Addresses::new(options.max_connections_per_address, options.max_connections),
         idle_time: options.idle_time,
         handshake_time: options.handshake_time.min(options.idle_time),
         tls: options.security.tls.clone(),
-        cut,
+        warnings: Throttle::default(),
     };
     let stop_time = options.stop_time;
     let kept = options.security.clone().keep(handle.clone());
     let app = App::new(handle, options);
     tokio::spawn(crate::console::sample(app.clone()));
-    let service = Connections(crate::routes::api_of(app.clone()));
+    let service = Services(crate::routes::api_of(app.clone()));
     let (stopping, mut stopped) = watch::channel(false);
     let served = axum::serve(listener, service).with_graceful_shutdown(async move {
         shutdown.await;
@@ -120,16 +122,16 @@ pub async fn serve(
         done = served.into_future() => done.map(|()| Stopped::Clean),
         () = kept => unreachable!("it is kept for as long as the server serves"),
         () = bound => {
-            cut_off.send_replace(true);
+            connections.cut_off();
             Ok(Stopped::CutOff)
         }
     }
 }
 
 /// Gives each connection its service.
-struct Connections(Api);
+struct Services(Api);
 
-impl Service<IncomingStream<'_, BoundedListener>> for Connections {
+impl Service<IncomingStream<'_, BoundedListener>> for Services {
     type Response = Api;
     type Error = Infallible;
     type Future = Ready<Result<Api, Infallible>>;
@@ -140,46 +142,19 @@ impl Service<IncomingStream<'_, BoundedListener>> for Connections {
 
     fn call(&mut self, stream: IncomingStream<'_, BoundedListener>) -> Self::Future {
         let peer = Peer(*stream.remote_addr());
-        at_once(Ok(self.0.on(stream.io().work.clone(), peer)))
-    }
-}
-
-/// Requests of one connection that are worked on now.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Work(Arc<AtomicUsize>);
-
-impl Work {
-    /// Counts a request, until what is answered is dropped.
-    pub(crate) fn count(self) -> Counted {
-        Counted::new(self)
-    }
-}
-
-/// Dropped with the request, also when the client has gone.
-pub(crate) struct Counted(Work);
-
-impl Counted {
-    fn new(work: Work) -> Self {
-        work.0.fetch_add(1, Ordering::SeqCst);
-        Self(work)
-    }
-}
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        self.0.0.fetch_sub(1, Ordering::SeqCst);
+        at_once(Ok(self.0.on(Arc::clone(&stream.io().place.activity), peer)))
     }
 }
 
 /// Accepts no more connections than there are places.
 struct BoundedListener {
     inner: TcpListener,
-    places: Arc<Semaphore>,
+    connections: Arc<Connections>,
     addresses: Addresses,
     idle_time: Duration,
     handshake_time: Duration,
     tls: Option<Tls>,
-    cut: watch::Receiver<bool>,
+    warnings: Throttle,
 }
 
 impl Listener for BoundedListener {
@@ -187,19 +162,24 @@ impl Listener for BoundedListener {
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Connection, SocketAddr) {
-        let place = Arc::clone(&self.places).acquire_owned().await;
-        let place = place.expect("the semaphore is never closed");
         loop {
             match self.inner.accept().await {
                 Ok((stream, address)) => {
                     let Some(its) = self.addresses.take(address.ip()) else {
-                        tracing::debug!(%address, "one connection too many of this address");
+                        if self.warnings.is_due() {
+                            tracing::warn!(
+                                "connections of {} are refused: it has all that one address may \
+                                 have; raise connections-per-address if it is a proxy",
+                                address.ip()
+                            );
+                        }
                         continue;
                     };
                     if let Err(error) = stream.set_nodelay(true) {
                         tracing::debug!("a connection answers in larger parts: {error}");
                     }
-                    return (Connection::new(stream, self, (place, its)), address);
+                    let place = self.connections.admit().await;
+                    return (Connection::new(stream, self, place, its), address);
                 }
                 Err(error) => {
                     tracing::warn!("a connection could not be accepted: {error}");
@@ -257,20 +237,20 @@ struct Connection {
     stream: Stream,
     /// Bytes of [`OTHER_PROTOCOL`] that it began with; `None` once it has begun otherwise.
     other: Option<usize>,
-    work: Work,
     idle_time: Duration,
     idle: Pin<Box<Sleep>>,
-    cut: Pin<Box<dyn Future<Output = ()> + Send>>,
-    _place: (OwnedSemaphorePermit, Option<AddressPlace>),
+    asked_to_close: Pin<Box<OwnedNotified>>,
+    place: Place,
+    _of_address: Option<AddressPlace>,
 }
 
 impl Connection {
     fn new(
         stream: TcpStream,
         listener: &BoundedListener,
-        place: (OwnedSemaphorePermit, Option<AddressPlace>),
+        place: Place,
+        of_address: Option<AddressPlace>,
     ) -> Self {
-        let mut cut = listener.cut.clone();
         let (stream, first) = match &listener.tls {
             Some(tls) => {
                 let accept = Box::new(tls.acceptor().accept(stream));
@@ -281,16 +261,11 @@ impl Connection {
         Self {
             stream,
             other: Some(0),
-            work: Work::default(),
             idle_time: listener.idle_time,
             idle: Box::pin(tokio::time::sleep(first)),
-            cut: Box::pin(async move {
-                if cut.wait_for(|cut| *cut).await.is_err() {
-                    // The server has ended cleanly; what is left of the connection ends by itself.
-                    std::future::pending::<()>().await;
-                }
-            }),
-            _place: place,
+            asked_to_close: Box::pin(place.activity.asked_to_close()),
+            place,
+            _of_address: of_address,
         }
     }
 
@@ -320,18 +295,24 @@ impl Connection {
     }
 
     fn moved(&mut self) {
-        self.idle.as_mut().reset(Instant::now() + self.idle_time);
+        let now = Instant::now();
+        self.place.activity.sent(now);
+        self.idle.as_mut().reset(now + self.idle_time);
     }
 
     /// Called when nothing can be read or written now: ready when that has lasted too long.
     fn poll_too_long(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
-        if self.cut.as_mut().poll(context).is_ready() {
-            return Poll::Ready(io::Error::new(io::ErrorKind::ConnectionAborted, "stopping"));
+        while self.asked_to_close.as_mut().poll(context).is_ready() {
+            if self.place.activity.must_close() {
+                return Poll::Ready(io::ErrorKind::ConnectionAborted.into());
+            }
+            self.asked_to_close
+                .set(self.place.activity.asked_to_close());
         }
         // Bounded: a reset timer is not over, so the second turn ends it.
         loop {
             ready!(self.idle.as_mut().poll(context));
-            if self.work.0.load(Ordering::SeqCst) == 0 {
+            if !self.place.activity.is_working() {
                 return Poll::Ready(io::ErrorKind::TimedOut.into());
             }
             self.moved();

@@ -107,6 +107,9 @@ pub(crate) struct ServeArgs {
     /// The key of the certificate, in PEM [default: none]
     #[arg(long, value_name = "FILE")]
     tls_key: Option<String>,
+    /// Connections of all clients together; two thirds may wait for messages [default: 768]
+    #[arg(long, value_name = "NUMBER")]
+    max_connections: Option<String>,
     /// Connections of each address [default: a quarter of all; this machine has no bound]
     #[arg(long, value_name = "NUMBER")]
     connections_per_address: Option<String>,
@@ -166,6 +169,7 @@ impl ServeArgs {
             ("auth", self.auth.clone()),
             ("tls-cert", self.tls_cert.clone()),
             ("tls-key", self.tls_key.clone()),
+            ("max-connections", self.max_connections.clone()),
             (
                 "connections-per-address",
                 self.connections_per_address.clone(),

@@ -207,6 +207,12 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "The key of the certificate.",
     ),
     setting(
+        "max-connections",
+        AUTO,
+        Kind::SizeOrAuto,
+        "Connections of all clients together. auto: 768.",
+    ),
+    setting(
         "connections-per-address",
         AUTO,
         Kind::SizeOrAuto,

@@ -6,6 +6,7 @@
 //! the store is closed. A second signal ends the process at once; nothing acknowledged is lost by
 //! that.
 
+mod connections;
 pub(crate) mod home;
 pub(crate) mod log;
 pub(crate) mod machine;
@@ -419,7 +420,7 @@ pub(crate) fn server_options(
     deadline: Duration,
     security: Security,
 ) -> ServerOptions {
-    let defaults = ServerOptions::default();
+    let defaults = ServerOptions::for_connections(connections::bound(config));
     let limit = config
         .number("body-limit")
         .unwrap_or(defaults.body_limit as u64);

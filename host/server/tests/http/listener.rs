@@ -18,7 +18,7 @@ pub(crate) struct Listening {
     pub(crate) address: SocketAddr,
     stop: oneshot::Sender<()>,
     served: JoinHandle<std::io::Result<Stopped>>,
-    server: Server,
+    pub(crate) server: Server,
 }
 
 pub(crate) async fn listen(options: ServerOptions) -> Listening {
@@ -147,6 +147,7 @@ async fn what_does_not_end_at_a_stop_is_cut_off() {
 async fn connections_past_the_bound_wait() {
     let options = ServerOptions {
         max_connections: 1,
+        crowded_idle_time: Duration::MAX,
         ..ServerOptions::default()
     };
     let listening = listen(options).await;
@@ -193,6 +194,7 @@ async fn connections_past_an_addresss_own_bound_are_closed_at_once() {
 async fn a_client_that_does_not_read_its_answer_is_cut_off() {
     let options = ServerOptions {
         idle_time: SOON,
+        crowded_idle_time: Duration::MAX,
         max_connections: 1,
         ..ServerOptions::default()
     };

@@ -7,6 +7,7 @@ mod bulk;
 mod cloud_events;
 mod console;
 mod console_rights;
+mod crowds;
 mod dead_letters;
 mod definition_sets;
 mod definitions;

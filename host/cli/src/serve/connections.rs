@@ -1,0 +1,45 @@
+//! How many connections the host takes: each is an open file, and the store must never lack one.
+
+use oncue_server::ServerOptions;
+use rustix::process::{Resource, getrlimit, setrlimit};
+
+use crate::config::Config;
+
+/// Open files kept for the store, for plugins and for the listener's spare connections.
+const OTHER_FILES: u64 = 768;
+
+/// The setting `max-connections`, as far as the system allows it.
+pub(super) fn bound(config: &Config) -> usize {
+    let usual = ServerOptions::default().max_connections as u64;
+    let mut bound = config.number("max-connections").unwrap_or(usual);
+    if bound > usual {
+        let needed = bound.saturating_add(OTHER_FILES);
+        let files = raise_open_files(needed);
+        if files < needed {
+            bound = files.saturating_sub(OTHER_FILES).max(usual);
+            tracing::warn!(
+                "max-connections needs {needed} open files and the system allows {files}, so \
+                 {bound} connections are taken; raise \"ulimit -n\" or LimitNOFILE="
+            );
+        }
+    }
+    if let Some(each) = config
+        .number("connections-per-address")
+        .filter(|each| *each > bound)
+    {
+        tracing::warn!(
+            "connections-per-address is {each}, but all addresses together have {bound}; raise \
+             max-connections too"
+        );
+    }
+    usize::try_from(bound).unwrap_or(usize::MAX)
+}
+
+/// Raises the soft limit on open files towards `needed`, and returns the limit that holds.
+fn raise_open_files(needed: u64) -> u64 {
+    let mut limit = getrlimit(Resource::Nofile);
+    let before = limit.current.unwrap_or(u64::MAX);
+    let raised = needed.min(limit.maximum.unwrap_or(u64::MAX)).max(before);
+    limit.current = Some(raised);
+    setrlimit(Resource::Nofile, limit).map_or(before, |()| raised)
+}

@@ -1,0 +1,185 @@
+//! The open connections, and which of them makes room when all places are taken.
+//!
+//! Requests that may last (changes, gets, streams) occupy at most `max-connections` of them, and a
+//! few more are kept open than that. So some connection is always either silent, and is closed for
+//! a newcomer, or about to be answered, and ends with that answer. A health probe gets in either
+//! way, and no request that was admitted is cut off.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::sync::futures::OwnedNotified;
+use tokio::time::Instant;
+
+use crate::app::ServerOptions;
+use crate::pool::Share;
+use crate::throttle::Throttle;
+
+/// Most connections beyond `max-connections`; an eighth of it where that is less.
+const MAX_SPARE: usize = 32;
+
+/// How often a newcomer looks again for a connection that has been silent long enough.
+const RETRY: Duration = Duration::from_millis(20);
+
+/// All open connections of a listener.
+pub(crate) struct Connections {
+    max: usize,
+    grace: Duration,
+    open: Mutex<HashMap<usize, Arc<Activity>>>,
+    next_id: AtomicUsize,
+    closed: Notify,
+    /// A newcomer waits, and no connection is silent.
+    is_crowded: AtomicBool,
+    is_cut_off: AtomicBool,
+    warnings: Throttle,
+}
+
+/// What goes on on one connection.
+pub(crate) struct Activity {
+    all: Arc<Connections>,
+    /// Requests that are worked on.
+    requests: AtomicUsize,
+    /// The place of the event stream that it carries to its end.
+    stream: OnceLock<Share>,
+    /// Whether anything was sent on it, and when that was or it was opened.
+    last_sent: Mutex<(bool, Instant)>,
+    asked_to_close: Arc<Notify>,
+}
+
+/// A connection's place, until it is dropped.
+pub(crate) struct Place {
+    id: usize,
+    pub(crate) activity: Arc<Activity>,
+}
+
+/// A request that is worked on, until it is dropped: also when the client has gone.
+pub(crate) struct Working<'a>(&'a Activity);
+
+impl Connections {
+    /// None yet, within the bounds of the options.
+    pub(crate) fn new(options: &ServerOptions) -> Arc<Self> {
+        Arc::new(Self {
+            max: options.max_connections,
+            grace: options.crowded_idle_time,
+            open: Mutex::default(),
+            next_id: AtomicUsize::new(0),
+            closed: Notify::new(),
+            is_crowded: AtomicBool::new(false),
+            is_cut_off: AtomicBool::new(false),
+            warnings: Throttle::default(),
+        })
+    }
+
+    /// A place for a new connection; makes room if there is none. One caller at a time.
+    pub(crate) async fn admit(self: &Arc<Self>) -> Place {
+        let places = self.max.saturating_add(MAX_SPARE.min(self.max / 8));
+        loop {
+            let closed = self.closed.notified();
+            if self.open.lock().len() < places {
+                break;
+            }
+            self.make_room();
+            // Either way the places are counted again.
+            let _ = tokio::time::timeout(RETRY, closed).await;
+        }
+        self.is_crowded.store(false, Ordering::Relaxed);
+        let activity = Arc::new(Activity {
+            all: Arc::clone(self),
+            requests: AtomicUsize::new(0),
+            stream: OnceLock::new(),
+            last_sent: Mutex::new((false, Instant::now())),
+            asked_to_close: Arc::default(),
+        });
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        self.open.lock().insert(id, Arc::clone(&activity));
+        Place { id, activity }
+    }
+
+    /// Asks one silent connection to close: one that was never answered first, then the oldest.
+    fn make_room(&self) {
+        if self.warnings.is_due() {
+            tracing::warn!(
+                "all {} connections are taken: silent ones are closed to let new ones in; raise \
+                 max-connections if your clients need so many",
+                self.max
+            );
+        }
+        let (open, now) = (self.open.lock(), Instant::now());
+        let silent = open.values().filter(|activity| activity.is_silent(now));
+        match silent.min_by_key(|activity| *activity.last_sent.lock()) {
+            Some(activity) => activity.asked_to_close.notify_one(),
+            None => self.is_crowded.store(true, Ordering::Relaxed),
+        }
+    }
+
+    /// Ends every connection, whatever it is doing.
+    pub(crate) fn cut_off(&self) {
+        self.is_cut_off.store(true, Ordering::SeqCst);
+        for activity in self.open.lock().values() {
+            activity.asked_to_close.notify_one();
+        }
+    }
+}
+
+impl Activity {
+    /// Counts a request: waiting for its answer is not silence.
+    pub(crate) fn work(&self) -> Working<'_> {
+        self.requests.fetch_add(1, Ordering::SeqCst);
+        Working(self)
+    }
+
+    /// Whether a request is worked on.
+    pub(crate) fn is_working(&self) -> bool {
+        self.requests.load(Ordering::SeqCst) > 0
+    }
+
+    /// Keeps a stream's place for as long as the connection lasts.
+    pub(crate) fn carry_stream(&self, place: Share) {
+        // The connection ends with its stream, so there is no second one.
+        let _ = self.stream.set(place);
+    }
+
+    /// Notes that bytes were sent.
+    pub(crate) fn sent(&self, now: Instant) {
+        *self.last_sent.lock() = (true, now);
+    }
+
+    /// Whether the connection should end with its next answer, to let another in.
+    pub(crate) fn should_give_way(&self) -> bool {
+        self.all.is_crowded.load(Ordering::Relaxed)
+    }
+
+    /// Resolves when the connection should look at [`must_close`](Self::must_close).
+    pub(crate) fn asked_to_close(&self) -> OwnedNotified {
+        Arc::clone(&self.asked_to_close).notified_owned()
+    }
+
+    /// Whether being asked to close still holds: a request may have come in since.
+    pub(crate) fn must_close(&self) -> bool {
+        self.all.is_cut_off.load(Ordering::SeqCst) || self.is_silent(Instant::now())
+    }
+
+    fn is_silent(&self, now: Instant) -> bool {
+        !self.is_working()
+            && self.stream.get().is_none()
+            && now.duration_since(self.last_sent.lock().1) >= self.all.grace
+    }
+}
+
+impl Drop for Working<'_> {
+    fn drop(&mut self) {
+        self.0.requests.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let all = &self.activity.all;
+        all.open.lock().remove(&self.id);
+        all.closed.notify_waiters();
+    }
+}
