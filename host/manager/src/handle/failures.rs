@@ -68,6 +68,7 @@ impl Handle {
                 message.body = body;
             }
         }
+        unit.mask_secrets();
         Ok(Failure { unit, others })
     }
 

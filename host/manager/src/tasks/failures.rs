@@ -19,6 +19,7 @@ use oncue_core::trigger::message::TriggerMessage;
 use oncue_core::unit_of_work::Put;
 use parking_lot::Mutex;
 
+use super::masking::Secrets;
 use super::open_unit::Savepoint;
 use super::seen::{Look, Seen};
 use super::session::TaskSession;
@@ -133,6 +134,10 @@ pub struct FailedUnit {
     pub browsed: bool,
     /// Parts past [`MAX_PARTS`] that were not kept at all.
     pub not_kept: usize,
+    /// A secret stood somewhere in it, and its name stands there in its place.
+    pub masked: bool,
+    /// What the task was granted, to be masked when the unit is handed out.
+    pub(super) secrets: Secrets,
     /// Bytes that count for the bound.
     bytes: usize,
 }
@@ -310,6 +315,7 @@ impl TaskSession {
             .collect();
         let parts = messages.len() + state.len() + replies.len() + puts.len();
         let detail = detail(end);
+        let secrets = Secrets::new(self.hidden.get().map_or(&[][..], Vec::as_slice));
         FailedUnit {
             task: self.spec.id,
             queue: self.spec.queue.clone(),
@@ -321,6 +327,7 @@ impl TaskSession {
             time: self.shared.wall(),
             bytes: UNIT_OVERHEAD
                 + detail.len()
+                + secrets.bytes()
                 + parts * PART_OVERHEAD
                 + (MAX_UNIT_BYTES - copier.left),
             detail,
@@ -331,6 +338,8 @@ impl TaskSession {
             listed_keys: seen.listed_keys,
             browsed: seen.browsed,
             not_kept: copier.not_kept,
+            masked: false,
+            secrets,
         }
     }
 }

@@ -19,6 +19,7 @@ pub(crate) mod at_hand;
 pub mod drain;
 pub mod failures;
 pub(crate) mod linger;
+mod masking;
 mod memory;
 pub mod open_unit;
 pub mod pipeline;

@@ -75,7 +75,7 @@ pub struct TaskSession {
     giving_way: AtomicBool,
     refusals: Mutex<BTreeMap<String, u64>>,
     /// Texts that must not stand in the record, by their names.
-    hidden: OnceLock<Vec<(String, String)>>,
+    pub(super) hidden: OnceLock<Vec<(String, String)>>,
     finished: AtomicBool,
     pub(crate) at_hand: AtHand,
     pub(crate) memory: MemoryAccount,
@@ -90,7 +90,7 @@ impl std::fmt::Debug for TaskSession {
 }
 
 /// Shortest text that is hidden, in bytes: a shorter one would be found everywhere.
-const MIN_HIDDEN: usize = 8;
+pub(super) const MIN_HIDDEN: usize = 8;
 
 /// Messages after which a task gives way to queues that are held for want of resources.
 pub const QUANTUM_MESSAGES: u32 = 256;

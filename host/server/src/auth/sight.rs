@@ -1,7 +1,10 @@
 //! What somebody may see of the host's views. A handler's words (its log, its reasons, a trap's
 //! backtrace) may tell of messages, so they are for those who may see messages.
 
+use std::sync::Arc;
+
 use oncue_manager::status::DeadLettersView;
+use oncue_manager::tasks::failures::FailedUnit;
 use oncue_manager::tasks::record::TaskRecord;
 
 use super::identity::{Identity, Right};
@@ -39,4 +42,34 @@ pub(crate) fn dead_letters(identity: &Identity, view: &mut DeadLettersView) {
     for group in &mut view.groups {
         group.detail.clear();
     }
+}
+
+/// Takes out of a failed unit what an identity may not read, and says what that was.
+pub(crate) fn failed_unit(identity: &Identity, unit: &mut FailedUnit) -> Vec<String> {
+    let count = |unit: &FailedUnit| unit.messages.len() + unit.replies.len() + unit.puts.len();
+    let before = count(unit);
+    unit.messages
+        .retain(|kept| identity.may_on(Right::Browse, &kept.queue));
+    unit.replies
+        .retain(|kept| identity.may_on(Right::Browse, &kept.queue));
+    unit.puts
+        .retain(|kept| identity.may_on(Right::Browse, &kept.queue));
+    let mut notes = Vec::new();
+    if count(unit) < before {
+        notes.push(format!(
+            "left out: {} of its messages, answers and puts; they need the right \"browse\" on \
+             their queues",
+            before - count(unit)
+        ));
+    }
+    // A plugin's state is fed by every queue that it serves, or ever did.
+    if !identity.may(Right::Browse) && !unit.state.is_empty() {
+        unit.state.clear();
+        notes.push("left out: the state; it needs the right \"browse\" on all queues".to_owned());
+    }
+    if !identity.may(Right::Observe) && !unit.attributes.config.is_empty() {
+        Arc::make_mut(&mut unit.attributes).config.clear();
+        notes.push("left out: the configuration; it needs the right \"observe\"".to_owned());
+    }
+    notes
 }

@@ -228,7 +228,10 @@ pub(super) async fn show(
     };
     let in_hand = case.as_ref().map_or(&[][..], |case| &case.unit.messages);
     let as_is = params.text("as");
-    let in_hand = in_hand.iter().map(|kept| InHand {
+    let in_hand = in_hand
+        .iter()
+        .filter(|kept| viewer.may_on(Right::Browse, &kept.queue));
+    let in_hand = in_hand.map(|kept| InHand {
         id: kept.header.id.to_string(),
         queue: kept.queue.to_string(),
         content_type: kept.header.content_type.as_deref().map(format::plain),

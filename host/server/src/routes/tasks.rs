@@ -74,8 +74,6 @@ async fn list_tasks(
             Ok(())
         },
     )?;
-    let asks = Arc::clone(&identity);
-    filter.seen = Seen::by(move |queue| asks.sees(queue));
     json(&sight::tasks(&identity, app.handle.tasks(filter).await?))
 }
 
@@ -103,7 +101,8 @@ async fn show_task(
 }
 
 /// A golden case of a failed task: what its handler had in hand, read and put. The last failures
-/// are kept in memory.
+/// are kept in memory. Secrets are masked, and what the identity may not browse is left out; the
+/// notes say so.
 #[utoipa::path(
     get, path = "/v1/tasks/{task}/case", tag = "tasks",
     params(
@@ -132,6 +131,7 @@ async fn show_case(
         return Err(unknown(task));
     }
     who.must(Right::Browse, &record.queue)?;
-    let failure = app.handle.failed_unit(task, message).await?;
-    json(&CaseJson::from(&failure))
+    let mut failure = app.handle.failed_unit(task, message).await?;
+    let withheld = sight::failed_unit(&who.0, &mut failure.unit);
+    json(&CaseJson::new(&failure, withheld))
 }

@@ -296,8 +296,9 @@ impl PutJson {
     }
 }
 
-impl From<&Failure> for CaseJson {
-    fn from(failure: &Failure) -> Self {
+impl CaseJson {
+    /// The case of a failure; `withheld` says what was taken out of it for this reader.
+    pub(crate) fn new(failure: &Failure, withheld: Vec<String>) -> Self {
         let unit = &failure.unit;
         // A trap's words are the sandbox's, and not what a case holds a handler to.
         let own_words = matches!(unit.outcome, Outcome::Retry | Outcome::Rejected);
@@ -328,7 +329,7 @@ impl From<&Failure> for CaseJson {
                 state: state(unit, WantedJson::new),
             },
             undone: unit.puts.iter().map(PutJson::new).collect(),
-            notes: notes(unit),
+            notes: [withheld, notes(unit)].concat(),
             others: failure.others.iter().map(MessageId::to_string).collect(),
         }
     }
@@ -420,6 +421,9 @@ fn notes(unit: &FailedUnit) -> Vec<String> {
     }
     if unit.messages.is_empty() {
         notes.push("the handler had no message in hand".to_owned());
+    }
+    if unit.masked {
+        notes.push("secrets are masked: each stands as [secret NAME]".to_owned());
     }
     if unit.listed_keys {
         notes.push("it listed the keys of its state; the case has those that it read".to_owned());

@@ -29,10 +29,11 @@ pub(crate) const START: Timestamp = Timestamp(1_800_000_000_000);
 /// Runs handlers that do what the message says: `trap` traps, anything else succeeds.
 struct ScriptedHost(tokio::runtime::Handle);
 
-struct ScriptedHandler;
+struct ScriptedHandler(Arc<TaskSession>);
 
 impl Handler for ScriptedHandler {
     async fn call(&mut self, message: &Arc<Delivered>) -> CallReport {
+        crate::cases::act(&self.0, message).await;
         let trap = message.message.header.content_type.as_deref() == Some("test/trap");
         let end = if trap {
             CallEnd::Stopped {
@@ -54,7 +55,7 @@ impl Handler for ScriptedHandler {
 impl TaskHost for ScriptedHost {
     fn start(&self, session: Arc<TaskSession>) -> Result<(), StartError> {
         self.0.spawn(async move {
-            drain(&session, &mut ScriptedHandler).await;
+            drain(&session, &mut ScriptedHandler(Arc::clone(&session))).await;
             session.finish(TaskCost {
                 fuel: 66,
                 ..TaskCost::default()

@@ -4,6 +4,7 @@
 mod audit;
 mod auth;
 mod bulk;
+mod cases;
 mod cloud_events;
 mod console;
 mod console_rights;

@@ -1,0 +1,157 @@
+//! Takes a task's secrets out of its failed unit before anybody sees it.
+//!
+//! A value is found as it is and as JSON writes it. That covers a handler that is careless; one
+//! that wants to give a secret away can encode it.
+
+use std::cmp::Reverse;
+use std::fmt;
+
+use oncue_core::message::Header;
+
+use super::failures::{FailedUnit, KeptBody};
+use super::session::MIN_HIDDEN;
+
+/// Shortest beginning of a value, in bytes, that is dropped where a body was cut in its midst.
+const MIN_BEGINNING: usize = 4;
+
+/// Values and what is shown in their place; the longest first, as one may be part of another.
+#[derive(Clone, Default)]
+pub(super) struct Secrets(Vec<(String, String)>);
+
+impl fmt::Debug for Secrets {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Secrets").finish_non_exhaustive()
+    }
+}
+
+impl Secrets {
+    /// From pairs of name and value.
+    pub(super) fn new(granted: &[(String, String)]) -> Self {
+        let mut masks = Vec::new();
+        for (name, value) in granted {
+            let mask = format!("[secret {name}]");
+            let quoted = serde_json::Value::from(value.as_str()).to_string();
+            let escaped = &quoted[1..quoted.len() - 1];
+            if escaped != value {
+                masks.push((escaped.to_owned(), mask.clone()));
+            }
+            masks.push((value.clone(), mask));
+        }
+        masks.sort_by_key(|(value, _)| Reverse(value.len()));
+        Self(masks)
+    }
+
+    /// The memory that they take.
+    pub(super) fn bytes(&self) -> usize {
+        self.0
+            .iter()
+            .map(|(value, mask)| value.len() + mask.len())
+            .sum()
+    }
+
+    /// Masks a text; true if it had a secret. A short value is masked only where it stands alone.
+    fn mask_text(&self, text: &mut String) -> bool {
+        let mut found = false;
+        for (value, mask) in &self.0 {
+            if text == value || (value.len() >= MIN_HIDDEN && text.contains(value.as_str())) {
+                *text = text.replace(value.as_str(), mask);
+                found = true;
+            }
+        }
+        found
+    }
+
+    fn mask_body(&self, body: &mut KeptBody) -> bool {
+        let (mut masked, mut text) = (Vec::with_capacity(body.bytes.len()), String::new());
+        for chunk in body.bytes.utf8_chunks() {
+            chunk.valid().clone_into(&mut text);
+            self.mask_text(&mut text);
+            masked.extend_from_slice(text.as_bytes());
+            masked.extend_from_slice(chunk.invalid());
+        }
+        let missing = body.size.saturating_sub(body.bytes.len() as u64);
+        body.size = masked.len() as u64 + missing;
+        if missing > 0 {
+            masked.truncate(masked.len() - self.beginning_at_the_end(&masked));
+        }
+        let found = body.bytes != masked;
+        body.bytes = masked.into();
+        found
+    }
+
+    /// How many of the last bytes are the beginning of a value.
+    fn beginning_at_the_end(&self, bytes: &[u8]) -> usize {
+        let lengths = self.0.iter().filter_map(|(value, _)| {
+            (MIN_BEGINNING..value.len()).rfind(|end| bytes.ends_with(&value.as_bytes()[..*end]))
+        });
+        lengths.max().unwrap_or(0)
+    }
+
+    fn mask_message(&self, header: &mut Header, body: &mut KeptBody) -> bool {
+        let fields = [
+            &mut header.correlation_id,
+            &mut header.group,
+            &mut header.content_type,
+        ];
+        let properties = header
+            .properties
+            .iter_mut()
+            .flat_map(|(name, value)| [name, value]);
+        let mut found = self.mask_body(body);
+        for text in fields.into_iter().flatten().chain(properties) {
+            found |= self.mask_text(text);
+        }
+        found
+    }
+}
+
+impl FailedUnit {
+    /// Replaces each secret by its name, in bodies, fields and state.
+    pub(crate) fn mask_secrets(&mut self) {
+        let secrets = std::mem::take(&mut self.secrets);
+        if secrets.0.is_empty() {
+            return;
+        }
+        self.masked |= secrets.mask_text(&mut self.detail);
+        for kept in self.messages.iter_mut().chain(&mut self.replies) {
+            self.masked |= secrets.mask_message(&mut kept.header, &mut kept.body);
+        }
+        for put in &mut self.puts {
+            self.masked |= secrets.mask_message(&mut put.header, &mut put.body);
+        }
+        for state in &mut self.state {
+            self.masked |= secrets.mask_text(&mut state.bucket);
+            self.masked |= secrets.mask_text(&mut state.key);
+            self.masked |= state
+                .value
+                .as_mut()
+                .is_some_and(|value| secrets.mask_body(value));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_is_masked_in_binary_in_json_and_where_a_body_was_cut() {
+        let granted = [("key", "open\"sesame"), ("pin", "4711")];
+        let secrets = Secrets::new(&granted.map(|(name, value)| (name.into(), value.into())));
+        let check = |bytes: &'static [u8], missing: u64, wanted: &[u8]| {
+            let mut body = KeptBody {
+                bytes: bytes.into(),
+                size: bytes.len() as u64 + missing,
+            };
+            assert_eq!(secrets.mask_body(&mut body), bytes != wanted);
+            assert_eq!(body.bytes, wanted);
+            assert_eq!(body.is_whole(), missing == 0);
+        };
+        check(b"\xffopen\"sesame\xfe", 0, b"\xff[secret key]\xfe");
+        check(br#"{"k":"open\"sesame"}"#, 0, br#"{"k":"[secret key]"}"#);
+        check(b"say open\"ses", 3, b"say ");
+        check(b"the door is open", 0, b"the door is open");
+        check(b"4711", 0, b"[secret pin]");
+        check(b"order 47112", 0, b"order 47112");
+    }
+}

@@ -1,0 +1,110 @@
+//! What readers with few rights learn of a handler that reaches further than they do.
+
+use oncue_core::names::QueueName;
+use oncue_manager::status::HostEvent;
+use oncue_manager::tasks::port::{GetOptions, PutOptions, PutRequest};
+use oncue_manager::tasks::{Delivered, TaskSession};
+use oncue_server::auth::identity::{Grants, Role};
+use serde_json::json;
+
+use crate::guarded::{Guarded, grants};
+
+const SECRET: &str = "tr0ub4dor-and-3";
+
+/// What the scripted handler does for a message of the group `payday`.
+pub(crate) async fn act(session: &TaskSession, message: &Delivered) {
+    if message.message.header.group.as_deref() != Some("payday") {
+        return;
+    }
+    session.hide(vec![("bank".to_owned(), SECRET.to_owned())]);
+    let queue = |name: &str| QueueName::new(name).expect("a name");
+    let get = GetOptions {
+        queue: Some(queue("salaries")),
+        ..GetOptions::default()
+    };
+    session.get(get).await.expect("granted");
+    session.state_get("", "sum").expect("read");
+    session
+        .state_set("", "sum", format!("year to date {SECRET}").into())
+        .expect("written");
+    let put = |name: &str| {
+        let properties = vec![("key".to_owned(), SECRET.to_owned())];
+        session.put(PutRequest {
+            queue: queue(name),
+            body: format!("payslip {SECRET}").into(),
+            options: PutOptions {
+                properties,
+                ..PutOptions::default()
+            },
+        })
+    };
+    put("salaries").expect("granted");
+    put("salaries.board").expect_err("not granted");
+}
+
+/// A host on which that handler has committed once and failed once: with the tokens of an
+/// administrator and of a clerk, and the path of the failed task.
+async fn after_payday(clerk: Grants) -> (Guarded, String, String, String) {
+    let (guarded, admin, mut made) = Guarded::with(&[("clerk", Role::Application, clerk)]).await;
+    crate::tasks::plugin(&guarded.server).await;
+    let grants = json!({"put": ["salaries"], "get": ["salaries"]});
+    let set = json!({
+        "queue": {"salaries": {"trigger": "none"}},
+        "process": {"p": {"grants": grants, "config": {"account": "house bank"}}},
+    });
+    guarded
+        .json(&admin, "POST", "/v1/definitions", set)
+        .await
+        .is(200);
+    let mut events = guarded.server.handle.events();
+    let mut last = String::new();
+    for kind in ["text/plain", "test/trap"] {
+        let put =
+            json!({"queue": "work", "body": "march", "group": "payday", "content-type": kind});
+        guarded
+            .json(&admin, "POST", "/v1/units", json!({"puts": [put]}))
+            .await
+            .is(201);
+        last = loop {
+            if let HostEvent::TaskEnded { task, .. } = events.recv().await.expect("an event") {
+                break format!("/tasks/{task}");
+            }
+        };
+    }
+    (guarded, admin, made.remove(0), last)
+}
+
+async fn read(guarded: &Guarded, token: &str, path: &str) -> String {
+    String::from_utf8_lossy(&guarded.call(token, "GET", path).await.body).into_owned()
+}
+
+#[tokio::test]
+async fn a_case_shows_what_its_reader_may_browse_and_no_secret() {
+    let (guarded, admin, clerk, task) = after_payday(grants(&[], &[], &["work"])).await;
+    let case = format!("/v1{task}/case");
+    for (path, kept) in [
+        (
+            &case,
+            &["payslip [secret bank]", "year to date", "house bank"][..],
+        ),
+        (&task, &["payslip [secret bank]"][..]),
+    ] {
+        let (all, some) = (
+            read(&guarded, &admin, path).await,
+            read(&guarded, &clerk, path).await,
+        );
+        assert!(!all.contains(SECRET), "{all}");
+        assert!(some.contains("march"), "{some}");
+        for text in kept {
+            assert!(all.contains(text), "{text}: {all}");
+            assert!(!some.contains(text), "{text}: {some}");
+        }
+    }
+    assert_eq!(
+        read(&guarded, &clerk, &case)
+            .await
+            .matches("left out: ")
+            .count(),
+        3
+    );
+}
