@@ -96,6 +96,12 @@ impl Problem {
         &self.detail
     }
 
+    /// Its sentence and those of its faults.
+    pub(crate) fn texts_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        let faults = self.faults.iter_mut().map(|fault| &mut fault.message);
+        faults.chain([&mut self.detail])
+    }
+
     /// Writes the problem for the request of that id.
     pub(crate) fn write(&self, request_id: &str) -> Response {
         let status = self.status();

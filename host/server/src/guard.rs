@@ -26,7 +26,7 @@ use crate::app::App;
 use crate::asked::{Asked, note};
 use crate::audit::Told;
 use crate::auth::rights::{self, Found};
-use crate::auth::{Caller, login, not_permitted};
+use crate::auth::{Caller, login, not_permitted, sight};
 use crate::bulk;
 use crate::connections::Activity;
 use crate::console::{self, LIVE_PATH, PageError, Viewer};
@@ -157,17 +157,7 @@ async fn answer(
         response = console::dressed(&viewer, response);
     }
     if let Some(problem) = problem {
-        if problem.is_ours() {
-            tracing::error!(parent: &span, code = %problem.code(), "{}", problem.detail());
-        } else {
-            tracing::debug!(parent: &span, code = %problem.code(), "{}", problem.detail());
-        }
-        let mut written = problem.write(&id);
-        // Says which methods the path has, where the method was wrong.
-        if let Some(allow) = response.headers().get(header::ALLOW) {
-            written.headers_mut().insert(header::ALLOW, allow.clone());
-        }
-        response = written;
+        response = write_problem(problem, &response, &asked, &span, &id);
     }
     let status = response.status();
     let headers = response.headers_mut();
@@ -181,6 +171,32 @@ async fn answer(
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
+}
+
+/// Logs a problem, and writes it as whoever asked may read it.
+fn write_problem(
+    mut problem: Problem,
+    response: &Response,
+    asked: &Asked,
+    span: &tracing::Span,
+    id: &str,
+) -> Response {
+    if problem.is_ours() {
+        tracing::error!(parent: span, code = %problem.code(), "{}", problem.detail());
+    } else {
+        tracing::debug!(parent: span, code = %problem.code(), "{}", problem.detail());
+    }
+    if let Some(identity) = &asked.identity {
+        problem
+            .texts_mut()
+            .for_each(|text| sight::error(identity, text));
+    }
+    let mut written = problem.write(id);
+    // Says which methods the path has, where the method was wrong.
+    if let Some(allow) = response.headers().get(header::ALLOW) {
+        written.headers_mut().insert(header::ALLOW, allow.clone());
+    }
+    written
 }
 
 /// The answer to a request that was not admitted. A page that needs an identity leads to where one

@@ -66,7 +66,9 @@ pub(crate) struct CreateArgs {
     /// Queues it may define, alter and delete
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) define: Vec<Pattern>,
-    /// Queues it may pause, trigger, clear and redrive
+    /// Queues it may pause, trigger and clear, and whose messages it may remove, release, discard
+    /// and redrive to wherever they came from; * also pauses the host and processes, and rolls
+    /// plugins back
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) operate: Vec<Pattern>,
     /// Queues it may bind a process to; * for process definitions too

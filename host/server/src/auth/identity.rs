@@ -29,7 +29,8 @@ pub enum Right {
     Browse,
     /// Define, alter and delete queues.
     Define,
-    /// Pause, trigger, clear, remove, release, redrive, roll back.
+    /// Pause, trigger, clear, remove, release, discard, redrive. On all queues: also pause the host
+    /// and processes, and roll plugins back.
     Operate,
     /// Say which process serves a queue, and define processes: what runs, and what it may reach.
     Bind,

@@ -3,11 +3,70 @@
 
 use std::sync::Arc;
 
-use oncue_manager::status::DeadLettersView;
+use oncue_core::definition::Grants;
+use oncue_core::names::QueueName;
+use oncue_manager::status::{DeadLettersView, ProcessView};
 use oncue_manager::tasks::failures::FailedUnit;
 use oncue_manager::tasks::record::TaskRecord;
 
 use super::identity::{Identity, Right};
+
+/// Stands in a sentence for the name of a queue that the reader does not see.
+const HIDDEN: &str = "(hidden)";
+
+fn is_hidden(identity: &Identity, name: &str) -> bool {
+    QueueName::new(name).is_ok_and(|queue| !identity.sees(&queue))
+}
+
+/// Replaces each `BEFORE NAME AFTER` in a text where the name is that of a queue that is not seen.
+fn replace_hidden(identity: &Identity, text: &mut String, [before, after]: [&str; 2], by: &str) {
+    if identity.may(Right::Observe) {
+        return;
+    }
+    let mut parts = text.split(before);
+    let mut shown = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        match part.split_once(after) {
+            Some((name, rest)) if is_hidden(identity, name) => shown.extend([by, rest]),
+            _ => shown.extend([before, part]),
+        }
+    }
+    *text = shown;
+}
+
+/// A sentence of the host without the names of queues that are not seen.
+fn sentence(identity: &Identity, text: &mut String) {
+    replace_hidden(
+        identity,
+        text,
+        ["queue \"", "\""],
+        &format!("queue {HIDDEN}"),
+    );
+}
+
+/// An error without the unseen queues that the manager brings up by itself: the one with the
+/// nearest name, and one in a circle of backout queues. Those that the request named stay.
+pub(crate) fn error(identity: &Identity, text: &mut String) {
+    replace_hidden(identity, text, ["did you mean \"", "\"? else "], "");
+    replace_hidden(
+        identity,
+        text,
+        ["by way of \"", "\""],
+        "by way of another queue",
+    );
+}
+
+/// A process as it is answered to somebody who has paused or resumed it, which needs no `observe`.
+pub(crate) fn process(identity: &Identity, mut view: ProcessView) -> ProcessView {
+    view.queues.retain(|queue| identity.sees(queue));
+    if !identity.may(Right::Observe) && !identity.may(Right::Bind) {
+        view.attributes.grants = Grants::default();
+        view.attributes.config.clear();
+        view.attributes.environment_data.clear();
+        view.attributes.user_data.clear();
+    }
+    view
+}
 
 /// A task as an identity may see it; nothing where its queue is not seen at all.
 pub(crate) fn task(identity: &Identity, mut record: TaskRecord) -> Option<TaskRecord> {
@@ -21,6 +80,24 @@ pub(crate) fn task(identity: &Identity, mut record: TaskRecord) -> Option<TaskRe
         for message in &mut record.messages {
             message.detail = None;
         }
+    }
+    record.puts.retain(|put| identity.sees(&put.queue));
+    for refusal in &mut record.cost.refused {
+        if let Some((verb @ ("put" | "get" | "browse"), queue)) = refusal.what.split_once(' ')
+            && is_hidden(identity, queue)
+        {
+            refusal.what = format!("{verb} {HIDDEN}");
+        }
+    }
+    let of_messages = record
+        .messages
+        .iter_mut()
+        .filter_map(|it| it.detail.as_mut());
+    for text in of_messages
+        .chain(&mut record.detail)
+        .chain([&mut record.cost.log_tail])
+    {
+        sentence(identity, text);
     }
     Some(record)
 }
@@ -47,6 +124,7 @@ pub(crate) fn dead_letters(identity: &Identity, view: &mut DeadLettersView) {
 /// Takes out of a failed unit what an identity may not read, and says what that was.
 pub(crate) fn failed_unit(identity: &Identity, unit: &mut FailedUnit) -> Vec<String> {
     let count = |unit: &FailedUnit| unit.messages.len() + unit.replies.len() + unit.puts.len();
+    sentence(identity, &mut unit.detail);
     let before = count(unit);
     unit.messages
         .retain(|kept| identity.may_on(Right::Browse, &kept.queue));

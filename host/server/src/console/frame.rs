@@ -110,11 +110,15 @@ impl Frame {
         status: Option<&StatusView>,
     ) -> Self {
         let note = params.number(NOTE);
+        let note = note.and_then(|number| app.console.notes.take(number));
         let token = viewer.session().unwrap_or(app.console.csrf.token());
         Self {
             host: status.map(Host::of),
             is_live: true,
-            note: note.and_then(|number| app.console.notes.take(number)),
+            note: note.map(|note| Note {
+                text: viewer.error(&note.text),
+                ..note
+            }),
             csrf: token.to_owned(),
             ..Self::bare(section, viewer)
         }

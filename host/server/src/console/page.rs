@@ -99,7 +99,7 @@ pub(crate) fn dressed(viewer: &Viewer, mut response: Response) -> Response {
         frame: Frame::bare("error", viewer),
         status: problem.status().as_u16(),
         title: problem.code().meaning().trim().to_owned(),
-        detail: problem.detail().to_owned(),
+        detail: viewer.error(problem.detail()),
     }
     .render();
     // The page of errors failed: then the plain sentence.

@@ -187,7 +187,7 @@ pub(super) async fn put(who: Who, viewer: Viewer, it: OnQueue) -> Page {
 /// The form with what was typed, and what is wrong.
 async fn again(it: &OnQueue, viewer: &Viewer, faults: &[Fault], error: &PageError) -> Page {
     let frame = Frame::new(&it.app, "/queues", &Params::default(), viewer).await?;
-    let text = Some(error.text().to_owned());
+    let text = Some(viewer.error(error.text()));
     let written = written(frame, &it.queue, &it.form, faults, text);
     let shown: Response = page(&written)?;
     let status: StatusCode = error.status();

@@ -112,6 +112,15 @@ impl Viewer {
         records.filter_map(|record| self.task(record)).collect()
     }
 
+    /// The text of an error as it may read it.
+    pub(super) fn error(&self, text: &str) -> String {
+        let mut text = text.to_owned();
+        if let Some(identity) = &self.identity {
+            sight::error(identity, &mut text);
+        }
+        text
+    }
+
     /// Whether it may know of an event.
     pub(super) fn may_hear(&self, event: &HostEvent) -> bool {
         let identity = self.identity.as_ref();

@@ -14,6 +14,7 @@ use utoipa_axum::routes;
 use super::queues::defined;
 use super::{Answer, json};
 use crate::app::App;
+use crate::auth::{Who, sight};
 use crate::error::Problem;
 use crate::extract::{Fields, ProcessPath, Query};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
@@ -157,11 +158,15 @@ async fn delete_process(
 async fn pause_process(
     State(app): State<App>,
     ProcessPath(process): ProcessPath,
+    Who(identity): Who,
     query: Query,
 ) -> Answer<Json<Value>> {
     query.nothing()?;
     app.handle.pause_process(process.clone(), true).await?;
-    json(&app.handle.process(process).await?)
+    json(&sight::process(
+        &identity,
+        app.handle.process(process).await?,
+    ))
 }
 
 /// Lets a paused process start tasks again.
@@ -173,9 +178,13 @@ async fn pause_process(
 async fn resume_process(
     State(app): State<App>,
     ProcessPath(process): ProcessPath,
+    Who(identity): Who,
     query: Query,
 ) -> Answer<Json<Value>> {
     query.nothing()?;
     app.handle.pause_process(process.clone(), false).await?;
-    json(&app.handle.process(process).await?)
+    json(&sight::process(
+        &identity,
+        app.handle.process(process).await?,
+    ))
 }

@@ -7,7 +7,7 @@ use oncue_manager::tasks::{Delivered, TaskSession};
 use oncue_server::auth::identity::{Grants, Role};
 use serde_json::json;
 
-use crate::guarded::{Guarded, grants};
+use crate::guarded::{Guarded, grants, patterns};
 
 const SECRET: &str = "tr0ub4dor-and-3";
 
@@ -107,4 +107,73 @@ async fn a_case_shows_what_its_reader_may_browse_and_no_secret() {
             .count(),
         3
     );
+}
+
+#[tokio::test]
+async fn tasks_name_no_queue_that_their_reader_does_not_see() {
+    let (guarded, admin, clerk, task) = after_payday(grants(&[], &[], &["work"])).await;
+    for path in [
+        "/v1/tasks",
+        &task,
+        &format!("/v1{task}"),
+        &format!("/v1{task}/case"),
+    ] {
+        assert!(
+            read(&guarded, &admin, path).await.contains("salaries"),
+            "{path}"
+        );
+        let shown = read(&guarded, &clerk, path).await;
+        assert!(
+            shown.contains("work") && !shown.contains("salaries"),
+            "{shown}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn errors_bring_up_no_queue_that_their_reader_does_not_see() {
+    let clerk = Grants {
+        define: patterns(&["a", "b", "salarie"]),
+        ..Grants::default()
+    };
+    let (guarded, admin, clerk, _) = after_payday(clerk).await;
+    let chain = json!({"b": {"backout-queue": "salaries"}, "salaries": {"backout-queue": "a"}});
+    guarded
+        .json(&admin, "POST", "/v1/definitions", json!({"queue": chain}))
+        .await
+        .is(200);
+    for (token, sees) in [(&admin, true), (&clerk, false)] {
+        for path in ["/v1/queues/salarie", "/queues/salarie"] {
+            assert_eq!(
+                read(&guarded, token, path).await.contains("salaries"),
+                sees,
+                "{path}"
+            );
+        }
+        let circle = guarded.json(
+            token,
+            "PATCH",
+            "/v1/queues/a",
+            json!({"backout-queue": "b"}),
+        );
+        assert_eq!(
+            circle.await.is(422).json().to_string().contains("salaries"),
+            sees
+        );
+    }
+}
+
+#[tokio::test]
+async fn pausing_a_process_does_not_reveal_its_configuration() {
+    let clerk = Grants {
+        operate: patterns(&["*"]),
+        ..Grants::default()
+    };
+    let (guarded, admin, clerk, _) = after_payday(clerk).await;
+    for (token, sees) in [(&admin, true), (&clerk, false)] {
+        for path in ["/v1/processes/p/pause", "/v1/processes/p/resume"] {
+            let answer = guarded.call(token, "POST", path).await.is(200).json();
+            assert_eq!(answer.to_string().contains("house bank"), sees, "{path}");
+        }
+    }
 }
