@@ -92,11 +92,13 @@ impl Manager {
         }
         // An accepted loss may take a definition and leave the messages that were put after it.
         for (queue, counts) in counts {
-            tracing::error!(%queue, "its definition is lost; define and resume the queue");
-            let row = QueueRow {
-                paused: true,
-                ..QueueRow::default()
-            };
+            let mut row = QueueRow::default();
+            if [QueueName::dead_letter(), QueueName::replies()].contains(&queue) {
+                row.definition = own_definition();
+            } else {
+                tracing::error!(%queue, "its definition is lost; define and resume the queue");
+                row.paused = true;
+            }
             self.recover_queue(queue, row, None, counts);
         }
         Ok(())
