@@ -7,16 +7,13 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use oncue_core::message::{Body, Message, MessageId, Sequence};
-use oncue_core::names::QueueName;
-use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, Revision, Unit};
+use oncue_core::message::Message;
+use oncue_core::unit_of_work::Unit;
 use parking_lot::Mutex;
 
+use crate::wrapper::Wrapper;
 use crate::{
-    Browse, Browsed, ChangeSink, Commit, CommitAnswer, CommitError, Due, KnownKey, Page, Recovered,
-    StopReason, Store, StoreError, StoreStatus, Take,
+    ChangeSink, Commit, CommitAnswer, CommitError, StopReason, Store, StoreError, StoreStatus,
 };
 
 /// A store with another behind it, and the faults that were ordered.
@@ -113,18 +110,6 @@ impl Faulty {
         self.orders.lock().after_empty = Some(Box::new(then));
     }
 
-    /// What a take has found; an empty one calls what was ordered for it.
-    fn found(&self, taken: Vec<Message>) -> Vec<Message> {
-        let then = match taken.is_empty() {
-            true => self.orders.lock().after_empty.take(),
-            false => None,
-        };
-        if let Some(then) = then {
-            then();
-        }
-        taken
-    }
-
     /// From now on the disk is full, or has room again: units that put are refused, and
     /// the sink is told.
     pub fn set_full(&self, full: bool) {
@@ -164,53 +149,30 @@ impl Faulty {
             None => self.behind.commit(unit),
         }
     }
-
-    fn readable(&self) -> Result<&dyn Store, StoreError> {
-        self.orders
-            .lock()
-            .reads
-            .clone()
-            .map_or(Ok(&*self.behind), Err)
-    }
 }
 
-impl Store for Faulty {
-    fn attach(&self, sink: Arc<dyn ChangeSink>) {
+impl Wrapper for Faulty {
+    fn inner(&self) -> &dyn Store {
+        &*self.behind
+    }
+
+    fn on_attach(&self, sink: Arc<dyn ChangeSink>) -> Arc<dyn ChangeSink> {
         self.orders.lock().sink = Some(sink.clone());
-        self.behind.attach(sink);
+        sink
     }
 
-    fn recovered(&self) -> Recovered {
-        self.behind.recovered()
+    fn before_read(&self) -> Result<(), StoreError> {
+        self.orders.lock().reads.clone().map_or(Ok(()), Err)
     }
 
-    fn take_recovered(&self) -> Recovered {
-        self.behind.take_recovered()
+    fn after_take(&self, taken: &[Message]) {
+        let then = self.orders.lock().after_empty.take_if(|_| taken.is_empty());
+        if let Some(then) = then {
+            then();
+        }
     }
 
-    fn next_id(&self) -> MessageId {
-        self.behind.next_id()
-    }
-
-    fn take(&self, take: &Take) -> Result<Vec<Message>, StoreError> {
-        let taken = self.readable()?.take(take)?;
-        Ok(self.found(taken))
-    }
-
-    fn take_early(&self, take: &Take, chain: &Chain) -> Result<Vec<Message>, StoreError> {
-        let taken = self.readable()?.take_early(take, chain)?;
-        Ok(self.found(taken))
-    }
-
-    fn has_early(&self, owner: OwnerId) -> bool {
-        self.behind.has_early(owner)
-    }
-
-    fn release(&self, owner: OwnerId, messages: &[(QueueName, Sequence)]) {
-        self.behind.release(owner, messages);
-    }
-
-    fn commit(&self, unit: Unit) -> Commit {
+    fn on_commit(&self, unit: Unit) -> Commit {
         if let Some(stalled) = &mut self.orders.lock().stalled {
             let (answer, commit) = Commit::pending(&unit);
             stalled.push_back((unit, answer));
@@ -219,103 +181,28 @@ impl Store for Faulty {
         self.apply(unit)
     }
 
-    fn pipelines(&self) -> bool {
+    fn allows_pipelining(&self) -> bool {
         self.orders.lock().pipelines
     }
 
-    fn claim_due(
-        &self,
-        owner: OwnerId,
-        now: Timestamp,
-        max: usize,
-    ) -> Result<Vec<Due>, StoreError> {
-        self.readable()?.claim_due(owner, now, max)
-    }
-
-    fn has_suspect_in_hand(&self) -> bool {
-        self.behind.has_suspect_in_hand()
-    }
-
-    fn next_due(&self) -> Option<Timestamp> {
-        self.behind.next_due()
-    }
-
-    fn take_leased(
-        &self,
-        owner: OwnerId,
-        token: LeaseToken,
-    ) -> Result<(QueueName, Message), StoreError> {
-        self.readable()?.take_leased(owner, token)
-    }
-
-    fn take_any(
-        &self,
-        owner: OwnerId,
-        queue: &QueueName,
-        id: MessageId,
-    ) -> Result<Option<Message>, StoreError> {
-        self.readable()?.take_any(owner, queue, id)
-    }
-
-    fn browse(&self, browse: &Browse) -> Result<Page, StoreError> {
-        self.readable()?.browse(browse)
-    }
-
-    fn find(&self, queue: &QueueName, id: MessageId) -> Result<Option<Browsed>, StoreError> {
-        self.readable()?.find(queue, id)
-    }
-
-    fn read_body(&self, body: &Body, offset: u64, length: u64) -> Result<Bytes, StoreError> {
-        self.readable()?.read_body(body, offset, length)
-    }
-
-    fn oldest(&self, queue: &QueueName, priority: u8) -> Option<Timestamp> {
-        self.behind.oldest(queue, priority)
-    }
-
-    fn key(
-        &self,
-        queue: &QueueName,
-        key: &str,
-        now: Timestamp,
-    ) -> Result<Option<KnownKey>, StoreError> {
-        self.readable()?.key(queue, key, now)
-    }
-
-    fn state(&self, namespace: &str, key: &str) -> Result<Option<(Bytes, Revision)>, StoreError> {
-        self.readable()?.state(namespace, key)
-    }
-
-    fn state_keys(
-        &self,
-        namespace: &str,
-        after: Option<&str>,
-        max: usize,
-    ) -> Result<Vec<String>, StoreError> {
-        self.readable()?.state_keys(namespace, after, max)
-    }
-
-    fn tasks(&self, before: Option<u64>, max: usize) -> Result<Vec<(u64, Bytes)>, StoreError> {
-        self.readable()?.tasks(before, max)
-    }
-
-    fn status(&self) -> StoreStatus {
-        let mut status = self.behind.status();
+    fn on_status(&self, mut status: StoreStatus) -> StoreStatus {
         if self.orders.lock().full {
             status.stopped = status.stopped.or(Some(StopReason::Full));
         }
         status
     }
 
-    fn close(&self) {
+    fn before_close(&self) {
         self.resume();
-        self.behind.close();
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use oncue_core::message::Header;
+    use bytes::Bytes;
+    use oncue_core::message::{Header, MessageId};
+    use oncue_core::names::QueueName;
+    use oncue_core::time::Timestamp;
     use oncue_core::unit_of_work::{Put, RecordChange, RecordKind, StateWrite};
 
     use super::*;

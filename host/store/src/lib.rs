@@ -20,6 +20,7 @@ pub mod faulty;
 pub mod histogram;
 pub mod lock_file;
 pub mod memory;
+pub mod wrapper;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -43,6 +44,9 @@ use histogram::Distribution;
 /// never wait for the disk beyond reading; `commit` answers when the unit is durable. Commits are
 /// applied in the order of submission. After a change to a queue's counts has been made visible,
 /// and before the call or commit that made it answers, the sink has been told.
+///
+/// No method has a default: an engine answers each, and a store in front of another implements
+/// [`wrapper::Wrapper`].
 pub trait Store: Send + Sync + 'static {
     /// Names whom to tell about changes. Called once, before anything else but `recovered`.
     fn attach(&self, sink: Arc<dyn ChangeSink>);
@@ -52,9 +56,7 @@ pub trait Store: Send + Sync + 'static {
 
     /// The same, for whoever takes it over: the store may keep nothing of it but its own number and
     /// how the last end was. There may be very many queues.
-    fn take_recovered(&self) -> Recovered {
-        self.recovered()
-    }
+    fn take_recovered(&self) -> Recovered;
 
     /// The id of the next message. Never the same twice, over restarts too.
     fn next_id(&self) -> MessageId;
@@ -76,21 +78,15 @@ pub trait Store: Send + Sync + 'static {
     ///
     /// # Errors
     /// As [`Store::take`].
-    fn take_early(&self, take: &Take, _chain: &Chain) -> Result<Vec<Message>, StoreError> {
-        self.take(take)
-    }
+    fn take_early(&self, take: &Take, chain: &Chain) -> Result<Vec<Message>, StoreError>;
 
     /// Whether `owner` holds a message that is not yet durable. Once a unit of its chain is
     /// answered that was submitted afterwards and settles nothing, it is, or the chain is cut.
-    fn has_early(&self, _owner: OwnerId) -> bool {
-        false
-    }
+    fn has_early(&self, owner: OwnerId) -> bool;
 
     /// Whether an owner holds a suspect: a message that was in hand at an unclean end. Meanwhile a
     /// take ends before any other suspect.
-    fn has_suspect_in_hand(&self) -> bool {
-        false
-    }
+    fn has_suspect_in_hand(&self) -> bool;
 
     /// Gives taken messages back as they were, where they were. Nothing is written. Those that
     /// `owner` does not hold are passed over, so a second release is harmless.
@@ -104,9 +100,7 @@ pub trait Store: Send + Sync + 'static {
 
     /// True when it pays to fetch messages ahead of their calls, and to submit the next unit of a
     /// chain before this one is answered: commits are answered in order.
-    fn pipelines(&self) -> bool {
-        false
-    }
+    fn pipelines(&self) -> bool;
 
     /// Finds up to `max` messages whose time has come at `now`, and takes them for `owner`: delays,
     /// retries and deferrals that are over, leases that ended, messages that expired (whatever

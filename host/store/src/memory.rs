@@ -16,7 +16,7 @@ use oncue_core::message::{Body, Message, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::queue::model::{self, LaidOut, Model, Over, Refused, Selection, State, Want};
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{LeaseToken, OwnerId, Revision, Unit};
+use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, Revision, Unit};
 
 use crate::adaptive::AdaptiveMutex;
 use crate::count::Apart;
@@ -145,6 +145,10 @@ impl Store for MemoryStore {
         self.recovered.clone()
     }
 
+    fn take_recovered(&self) -> Recovered {
+        self.recovered()
+    }
+
     fn next_id(&self) -> MessageId {
         MessageId {
             origin: self.recovered.origin,
@@ -173,6 +177,15 @@ impl Store for MemoryStore {
         } else {
             Err(StoreError::UnknownQueue(take.queue.clone()))
         }
+    }
+
+    /// A commit is applied at once, so no message ever waits to be durable.
+    fn take_early(&self, take: &Take, _chain: &Chain) -> Result<Vec<Message>, StoreError> {
+        self.take(take)
+    }
+
+    fn has_early(&self, _owner: OwnerId) -> bool {
+        false
     }
 
     fn release(&self, owner: OwnerId, messages: &[(QueueName, Sequence)]) {

@@ -1,22 +1,13 @@
 //! A store that tells how many messages have arrived in a queue, without anybody asking it: the
 //! load learns of effects the moment they are committed and costs the system nothing for it.
-//!
-//! Everything goes to the store behind. Whoever adds a method to the `Store` trait adds it here, or
-//! the benches measure its default.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::Bytes;
-use oncue_core::message::{Body, Message, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
-use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, Revision, Unit};
-use oncue_store::{
-    Browse, Browsed, ChangeSink, Commit, Due, KnownKey, Page, Recovered, StopReason, Store,
-    StoreError, StoreStatus, Take,
-};
+use oncue_store::wrapper::Wrapper;
+use oncue_store::{ChangeSink, StopReason, Store};
 use tokio::sync::Notify;
 
 /// Messages that have arrived in a queue.
@@ -97,128 +88,15 @@ impl ChangeSink for Sink {
     }
 }
 
-impl Store for Watched {
-    fn attach(&self, sink: Arc<dyn ChangeSink>) {
-        let arrived = Arc::clone(&self.arrived);
-        self.behind.attach(Arc::new(Sink {
+impl Wrapper for Watched {
+    fn inner(&self) -> &dyn Store {
+        &*self.behind
+    }
+
+    fn on_attach(&self, sink: Arc<dyn ChangeSink>) -> Arc<dyn ChangeSink> {
+        Arc::new(Sink {
             behind: sink,
-            arrived,
-        }));
-    }
-
-    fn recovered(&self) -> Recovered {
-        self.behind.recovered()
-    }
-
-    fn take_recovered(&self) -> Recovered {
-        self.behind.take_recovered()
-    }
-
-    fn next_id(&self) -> MessageId {
-        self.behind.next_id()
-    }
-
-    fn take(&self, take: &Take) -> Result<Vec<Message>, StoreError> {
-        self.behind.take(take)
-    }
-
-    fn take_early(&self, take: &Take, chain: &Chain) -> Result<Vec<Message>, StoreError> {
-        self.behind.take_early(take, chain)
-    }
-
-    fn has_early(&self, owner: OwnerId) -> bool {
-        self.behind.has_early(owner)
-    }
-
-    fn release(&self, owner: OwnerId, messages: &[(QueueName, Sequence)]) {
-        self.behind.release(owner, messages);
-    }
-
-    fn commit(&self, unit: Unit) -> Commit {
-        self.behind.commit(unit)
-    }
-
-    fn pipelines(&self) -> bool {
-        self.behind.pipelines()
-    }
-
-    fn claim_due(
-        &self,
-        owner: OwnerId,
-        now: Timestamp,
-        max: usize,
-    ) -> Result<Vec<Due>, StoreError> {
-        self.behind.claim_due(owner, now, max)
-    }
-
-    fn next_due(&self) -> Option<Timestamp> {
-        self.behind.next_due()
-    }
-
-    fn take_leased(
-        &self,
-        owner: OwnerId,
-        token: LeaseToken,
-    ) -> Result<(QueueName, Message), StoreError> {
-        self.behind.take_leased(owner, token)
-    }
-
-    fn take_any(
-        &self,
-        owner: OwnerId,
-        queue: &QueueName,
-        id: MessageId,
-    ) -> Result<Option<Message>, StoreError> {
-        self.behind.take_any(owner, queue, id)
-    }
-
-    fn browse(&self, browse: &Browse) -> Result<Page, StoreError> {
-        self.behind.browse(browse)
-    }
-
-    fn find(&self, queue: &QueueName, id: MessageId) -> Result<Option<Browsed>, StoreError> {
-        self.behind.find(queue, id)
-    }
-
-    fn read_body(&self, body: &Body, offset: u64, length: u64) -> Result<Bytes, StoreError> {
-        self.behind.read_body(body, offset, length)
-    }
-
-    fn oldest(&self, queue: &QueueName, priority: u8) -> Option<Timestamp> {
-        self.behind.oldest(queue, priority)
-    }
-
-    fn key(
-        &self,
-        queue: &QueueName,
-        key: &str,
-        now: Timestamp,
-    ) -> Result<Option<KnownKey>, StoreError> {
-        self.behind.key(queue, key, now)
-    }
-
-    fn state(&self, namespace: &str, key: &str) -> Result<Option<(Bytes, Revision)>, StoreError> {
-        self.behind.state(namespace, key)
-    }
-
-    fn state_keys(
-        &self,
-        namespace: &str,
-        after: Option<&str>,
-        max: usize,
-    ) -> Result<Vec<String>, StoreError> {
-        self.behind.state_keys(namespace, after, max)
-    }
-
-    fn tasks(&self, before: Option<u64>, max: usize) -> Result<Vec<(u64, Bytes)>, StoreError> {
-        self.behind.tasks(before, max)
-    }
-
-    fn status(&self) -> StoreStatus {
-        self.behind.status()
-    }
-
-    fn close(&self) {
-        self.behind.close();
+            arrived: Arc::clone(&self.arrived),
+        })
     }
 }

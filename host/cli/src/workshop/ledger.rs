@@ -4,20 +4,12 @@
 //! Everything is done by the memory store behind it. It can refuse one commit as a state conflict:
 //! the manager then undoes the unit and the handler has the same message again.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use bytes::Bytes;
-use oncue_core::message::{Body, Message, MessageId, Sequence};
-use oncue_core::names::QueueName;
-use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{Disposition, LeaseToken, OwnerId, Put, Revision, Unit};
-use oncue_core::unit_of_work::{Settle, StateWrite};
+use oncue_core::unit_of_work::{Disposition, Put, Settle, StateWrite, Unit};
 use oncue_store::memory::MemoryStore;
-use oncue_store::{
-    Browse, Browsed, ChangeSink, Commit, CommitError, Due, KnownKey, Page, Recovered, Store,
-    StoreError, StoreStatus, Take,
-};
+use oncue_store::wrapper::Wrapper;
+use oncue_store::{Commit, CommitError, Store};
 use parking_lot::Mutex;
 
 use super::probe::Order;
@@ -83,32 +75,12 @@ fn is_handlers(unit: &Unit) -> bool {
     unit.owner.is_some() && unit.key_taken_is_conflict
 }
 
-impl Store for LedgerStore {
-    fn attach(&self, sink: Arc<dyn ChangeSink>) {
-        self.behind.attach(sink);
+impl Wrapper for LedgerStore {
+    fn inner(&self) -> &dyn Store {
+        &self.behind
     }
 
-    fn recovered(&self) -> Recovered {
-        self.behind.recovered()
-    }
-
-    fn take_recovered(&self) -> Recovered {
-        self.behind.take_recovered()
-    }
-
-    fn next_id(&self) -> MessageId {
-        self.behind.next_id()
-    }
-
-    fn take(&self, take: &Take) -> Result<Vec<Message>, StoreError> {
-        self.behind.take(take)
-    }
-
-    fn release(&self, owner: OwnerId, messages: &[(QueueName, Sequence)]) {
-        self.behind.release(owner, messages);
-    }
-
-    fn commit(&self, unit: Unit) -> Commit {
+    fn on_commit(&self, unit: Unit) -> Commit {
         let number = match ends_well(&unit) {
             true => self.done.fetch_add(1, Ordering::SeqCst) + 1,
             false => 0,
@@ -136,84 +108,15 @@ impl Store for LedgerStore {
         }
         Commit::done(answer)
     }
+}
 
-    fn claim_due(
-        &self,
-        owner: OwnerId,
-        now: Timestamp,
-        max: usize,
-    ) -> Result<Vec<Due>, StoreError> {
-        self.behind.claim_due(owner, now, max)
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    fn next_due(&self) -> Option<Timestamp> {
-        self.behind.next_due()
-    }
-
-    fn take_leased(
-        &self,
-        owner: OwnerId,
-        token: LeaseToken,
-    ) -> Result<(QueueName, Message), StoreError> {
-        self.behind.take_leased(owner, token)
-    }
-
-    fn take_any(
-        &self,
-        owner: OwnerId,
-        queue: &QueueName,
-        id: MessageId,
-    ) -> Result<Option<Message>, StoreError> {
-        self.behind.take_any(owner, queue, id)
-    }
-
-    fn browse(&self, browse: &Browse) -> Result<Page, StoreError> {
-        self.behind.browse(browse)
-    }
-
-    fn find(&self, queue: &QueueName, id: MessageId) -> Result<Option<Browsed>, StoreError> {
-        self.behind.find(queue, id)
-    }
-
-    fn read_body(&self, body: &Body, offset: u64, length: u64) -> Result<Bytes, StoreError> {
-        self.behind.read_body(body, offset, length)
-    }
-
-    fn oldest(&self, queue: &QueueName, priority: u8) -> Option<Timestamp> {
-        self.behind.oldest(queue, priority)
-    }
-
-    fn key(
-        &self,
-        queue: &QueueName,
-        key: &str,
-        now: Timestamp,
-    ) -> Result<Option<KnownKey>, StoreError> {
-        self.behind.key(queue, key, now)
-    }
-
-    fn state(&self, namespace: &str, key: &str) -> Result<Option<(Bytes, Revision)>, StoreError> {
-        self.behind.state(namespace, key)
-    }
-
-    fn state_keys(
-        &self,
-        namespace: &str,
-        after: Option<&str>,
-        max: usize,
-    ) -> Result<Vec<String>, StoreError> {
-        self.behind.state_keys(namespace, after, max)
-    }
-
-    fn tasks(&self, before: Option<u64>, max: usize) -> Result<Vec<(u64, Bytes)>, StoreError> {
-        self.behind.tasks(before, max)
-    }
-
-    fn status(&self) -> StoreStatus {
-        self.behind.status()
-    }
-
-    fn close(&self) {
-        self.behind.close();
+    #[test]
+    fn handlers_are_tested_on_the_pipelined_path_that_a_host_takes() {
+        let store = LedgerStore::new(MemoryStore::new(1, 0), Order::Redeliver(1));
+        assert!(store.pipelines());
     }
 }
