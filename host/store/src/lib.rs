@@ -31,6 +31,7 @@ use bytes::Bytes;
 use oncue_core::message::{Body, Message, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
+use oncue_core::queue::checks::Refused;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{
     Chain, LeaseToken, OwnerId, Receipt, RecordKind, Revision, Unit, Wait,
@@ -471,6 +472,21 @@ pub enum CommitError {
     /// A sync failed: the unit may or may not be there after the restart.
     #[error("it is unknown whether the unit is durable: {0}; restart, then look [commit-unknown]")]
     Unknown(String),
+}
+
+impl From<Refused> for CommitError {
+    fn from(refused: Refused) -> Self {
+        match refused {
+            Refused::Fenced => Self::Fenced,
+            Refused::Conflict(key) => Self::Conflict(key),
+            Refused::UnknownQueue(queue) => Self::UnknownQueue(queue),
+            Refused::QueueNotEmpty(queue) => Self::QueueNotEmpty(queue),
+            Refused::KeyReused { queue, key } => Self::KeyReused { queue, key },
+            Refused::QueueFull { queue, depth, max } => Self::QueueFull { queue, depth, max },
+            Refused::Full => Self::Full,
+            Refused::Undone => Self::Undone,
+        }
+    }
 }
 
 /// A commit under way. Await it, or [`Commit::wait`] on a thread that may block.

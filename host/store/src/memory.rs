@@ -14,7 +14,7 @@ use bytes::Bytes;
 use oncue_core::cursor;
 use oncue_core::message::{Body, Message, MessageId, Sequence};
 use oncue_core::names::QueueName;
-use oncue_core::queue::model::{self, LaidOut, Model, Over, Refused, Selection, State, Want};
+use oncue_core::queue::model::{self, LaidOut, Model, Over, Selection, State, Want};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, Revision, Unit};
 
@@ -385,21 +385,6 @@ impl From<Over> for DueWhat {
             Over::Wait(wait) => Self::Wait(wait),
             Over::Lease => Self::Lease,
             Over::Expiry => Self::Expiry,
-        }
-    }
-}
-
-impl From<Refused> for CommitError {
-    fn from(refused: Refused) -> Self {
-        match refused {
-            Refused::Fenced => Self::Fenced,
-            Refused::Conflict(key) => Self::Conflict(key),
-            Refused::UnknownQueue(queue) => Self::UnknownQueue(queue),
-            Refused::QueueNotEmpty(queue) => Self::QueueNotEmpty(queue),
-            Refused::KeyReused { queue, key } => Self::KeyReused { queue, key },
-            Refused::QueueFull { queue, depth, max } => Self::QueueFull { queue, depth, max },
-            Refused::Full => Self::Full,
-            Refused::Undone => Self::Undone,
         }
     }
 }

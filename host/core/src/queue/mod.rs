@@ -5,6 +5,7 @@
 //! them in any order and still ends at the truth. [`model`] is the reference of how messages move
 //! between the states.
 
+pub mod checks;
 pub mod model;
 mod sparse;
 

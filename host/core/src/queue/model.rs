@@ -81,7 +81,7 @@ use crate::unit_of_work::{LeaseToken, OwnerId, RecordKind, Revision, Wait};
 
 pub use self::browsing::{Page, Place};
 pub use self::laid_out::LaidOut;
-pub use self::unit::Refused;
+pub use super::checks::{KnownKey, Refused};
 
 /// Bytes of task records that are kept whatever a unit says: a bound for a caller that never says.
 pub const TASK_ROWS_MAX_BYTES: u64 = 1024 * 1024 * 1024;
@@ -170,9 +170,6 @@ pub enum Over {
 
 /// A claimed message: where it is, what it is, what is over.
 pub type Claimed = (QueueName, Message, Over);
-
-/// What an idempotency key stands for: the first put's id and digest.
-pub type KnownKey = (MessageId, Option<[u8; 32]>);
 
 impl Model {
     /// An empty store. `origin` goes into every message id; `max_bytes` bounds the bodies of all

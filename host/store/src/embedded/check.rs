@@ -1,13 +1,15 @@
-//! The checks of a unit, in the order of the reference model: the fence, the states read, the
-//! queues, the keys, the depths, the room. Nothing is changed, except that groups are brought into
-//! memory.
+//! What the checks of a unit (`oncue_core::queue::checks`) see of this store, and whether it has
+//! room. Nothing is changed, except that groups are brought into memory.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
-use oncue_core::message::MessageId;
+use oncue_core::message::Sequence;
 use oncue_core::names::QueueName;
+use oncue_core::queue::checks::{KnownKey, Lookup, PutView, check_unit};
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, RecordKind, Revision, Unit};
+use oncue_core::unit_of_work::{
+    Disposition, OwnerId, PutAnswer, RecordKind, Revision, Settle, StateRead, Unit,
+};
 
 use super::codec::DedupRow;
 use super::engine::Engine;
@@ -17,9 +19,6 @@ use super::index::Index;
 use super::layout::{self, QueueNo, Space};
 use super::plan::{Batch, Deferred, stopped};
 use crate::{CommitError, StoreError};
-
-/// The first put under a key: its id and digest.
-type First = (MessageId, Option<[u8; 32]>);
 
 /// What the checks found out.
 pub(super) struct Checked {
@@ -40,6 +39,97 @@ pub(super) struct Room {
     pub(super) first_fresh: u64,
 }
 
+/// The store as it will be after the units that the batch has so far.
+struct BatchLookup<'a> {
+    batch: &'a Batch,
+    engine: &'a Engine,
+    index: &'a Index,
+    first_fresh: u64,
+    /// The messages that have passed the fence.
+    held: Vec<Held>,
+}
+
+impl Lookup for BatchLookup<'_> {
+    type Error = CommitError;
+
+    fn holds(&mut self, owner: OwnerId, settle: &Settle) -> bool {
+        let sequence = settle.sequence.0;
+        let held = self.index.held.get(&sequence).cloned();
+        let held = held.or_else(|| self.batch.deferred.get(&sequence).map(Deferred::held));
+        let held = held.filter(|held| {
+            held.owner == owner
+                && !held.committing
+                && self.index.number(&settle.queue) == Some(held.facts.queue)
+        });
+        let Some(held) = held else { return false };
+        self.held.push(held);
+        true
+    }
+
+    fn revision(&self, read: &StateRead) -> Result<Option<Revision>, CommitError> {
+        let key = layout::state(&read.namespace, &read.key);
+        match self.batch.states.get(&key) {
+            Some(revision) => Ok(*revision),
+            None => read_revision(self.engine, self.index, &key).map_err(stopped),
+        }
+    }
+
+    fn has_queue(&self, queue: &QueueName) -> bool {
+        self.batch.number(self.index, queue).is_some()
+    }
+
+    fn depth(&self, queue: &QueueName) -> u64 {
+        let Some(number) = self.batch.number(self.index, queue) else {
+            return 0;
+        };
+        let queue = self.index.queues.get(&number);
+        let before = queue.map_or(0, |queue| queue.counts.depth());
+        let planned = self.batch.depths.get(&number).copied().unwrap_or(0);
+        u64::try_from(before + planned).unwrap_or(0)
+    }
+
+    fn known_key(
+        &self,
+        queue: &QueueName,
+        key: &str,
+        now: Timestamp,
+    ) -> Result<Option<KnownKey>, CommitError> {
+        let Self {
+            batch,
+            engine,
+            index,
+            ..
+        } = self;
+        let Some(number) = batch.number(index, queue) else {
+            return Ok(None);
+        };
+        let row = match batch.keys.get(&layout::dedup(number, key)) {
+            Some(row) => Some(*row),
+            None => index.stored_key(engine, number, key).map_err(stopped)?,
+        };
+        let row = row.filter(|row| index.remembers(row.until, now));
+        Ok(row.map(|row| (row.id, row.digest)))
+    }
+
+    fn is_used(&self, _: &QueueName, Sequence(sequence): Sequence) -> Result<bool, CommitError> {
+        let index = self.index;
+        if self.batch.ids.contains(&sequence) || index.loose.messages.contains_key(&sequence) {
+            return Ok(true);
+        }
+        // What was put since the store was opened is at most the highest put, and the latest are
+        // remembered; a fresh id needs no look.
+        if sequence >= self.first_fresh
+            && (sequence > index.highest_put || index.recent.is_new(sequence))
+        {
+            return Ok(false);
+        }
+        let body = self
+            .engine
+            .get(&index.view, Space::Body, &layout::body(sequence));
+        Ok(body.map_err(stopped)?.is_some())
+    }
+}
+
 impl Batch {
     /// Checks a unit against memory and against the batch so far.
     ///
@@ -52,233 +142,25 @@ impl Batch {
         unit: &Unit,
         room: Room,
     ) -> Result<Checked, CommitError> {
-        if unit.is_undone() {
-            return Err(CommitError::Undone);
-        }
-        let held = self.check_fence(index, unit)?;
-        self.check_reads(engine, index, unit)?;
-        self.check_queues(index, unit)?;
-        let answers = self.answer_puts(engine, index, unit, room)?;
-        self.check_depths(index, unit, &answers)?;
+        let mut lookup = BatchLookup {
+            batch: self,
+            engine,
+            index,
+            first_fresh: room.first_fresh,
+            held: Vec::with_capacity(unit.settles.len()),
+        };
+        let mut answers = Vec::with_capacity(unit.puts.len());
+        check_unit(
+            &mut lookup,
+            unit,
+            unit.puts.iter().map(PutView::from),
+            &mut answers,
+        )?;
+        let held = lookup.held;
         self.check_room(index, unit, &answers, room)?;
         self.load_groups(engine, index, unit, &held)
             .map_err(stopped)?;
         Ok(Checked { held, answers })
-    }
-
-    fn check_fence(&self, index: &Index, unit: &Unit) -> Result<Vec<Held>, CommitError> {
-        let mut seen = BTreeSet::new();
-        let mut all = Vec::with_capacity(unit.settles.len());
-        for settle in &unit.settles {
-            let sequence = settle.sequence.0;
-            let held = index.held.get(&sequence).cloned();
-            let held = held.or_else(|| self.deferred.get(&sequence).map(Deferred::held));
-            let held = held.filter(|held| {
-                Some(held.owner) == unit.owner
-                    && !held.committing
-                    && index.number(&settle.queue) == Some(held.facts.queue)
-            });
-            match held {
-                Some(held) if unit.settles.len() == 1 || seen.insert(settle.sequence) => {
-                    all.push(held);
-                }
-                _ => return Err(CommitError::Fenced),
-            }
-        }
-        Ok(all)
-    }
-
-    fn check_reads(&self, engine: &Engine, index: &Index, unit: &Unit) -> Result<(), CommitError> {
-        for read in &unit.reads {
-            let key = layout::state(&read.namespace, &read.key);
-            let present = match self.states.get(&key) {
-                Some(revision) => *revision,
-                None => read_revision(engine, index, &key).map_err(stopped)?,
-            };
-            if present != read.revision {
-                return Err(CommitError::Conflict(read.key.clone()));
-            }
-        }
-        Ok(())
-    }
-
-    /// Messages of a queue before this unit.
-    fn depth(&self, index: &Index, number: QueueNo) -> i64 {
-        let before = index
-            .queues
-            .get(&number)
-            .map_or(0, |queue| queue.counts.depth());
-        before + self.depths.get(&number).copied().unwrap_or(0)
-    }
-
-    fn check_queues(&self, index: &Index, unit: &Unit) -> Result<(), CommitError> {
-        let mut changed: BTreeMap<&str, bool> = BTreeMap::new();
-        for change in unit
-            .records
-            .iter()
-            .filter(|change| change.kind == RecordKind::Queue)
-        {
-            changed.insert(&change.name, change.value.is_some());
-        }
-        for (name, exists) in &changed {
-            if !exists
-                && let Ok(name) = name.parse::<QueueName>()
-                && let Some(number) = self.number(index, &name)
-                && self.depth(index, number) > 0
-            {
-                return Err(CommitError::QueueNotEmpty(name));
-            }
-        }
-        let moves = unit
-            .settles
-            .iter()
-            .filter_map(|settle| match &settle.disposition {
-                Disposition::Move { to, .. } => Some(to),
-                _ => None,
-            });
-        for queue in unit.puts.iter().map(|put| &put.queue).chain(moves) {
-            let before = || self.number(index, queue).is_some();
-            if !changed.get(queue.as_str()).copied().unwrap_or_else(before) {
-                return Err(CommitError::UnknownQueue(queue.clone()));
-            }
-        }
-        Ok(())
-    }
-
-    fn answer_puts(
-        &self,
-        engine: &Engine,
-        index: &Index,
-        unit: &Unit,
-        room: Room,
-    ) -> Result<Vec<PutAnswer>, CommitError> {
-        let mut of_unit: HashMap<(&QueueName, &str), First> = HashMap::new();
-        let mut ids: BTreeSet<MessageId> = BTreeSet::new();
-        let mut answers = Vec::with_capacity(unit.puts.len());
-        for put in &unit.puts {
-            let id = put.header.id;
-            let mut answer = PutAnswer {
-                id,
-                repeated: false,
-            };
-            if let Some(key) = &put.key {
-                let place = (&put.queue, key.key.as_str());
-                let committed = self
-                    .known_key(engine, index, put, &key.key)
-                    .map_err(stopped)?;
-                if committed.is_some() && unit.key_taken_is_conflict {
-                    return Err(CommitError::Conflict(key.key.clone()));
-                }
-                let known = committed.map(|row| (row.id, row.digest));
-                if let Some((first, digest)) = known.or_else(|| of_unit.get(&place).copied()) {
-                    if digest
-                        .zip(key.body_digest)
-                        .is_some_and(|(one, other)| one != other)
-                    {
-                        let (queue, key) = (put.queue.clone(), key.key.clone());
-                        return Err(CommitError::KeyReused { queue, key });
-                    }
-                    answer = PutAnswer {
-                        id: first,
-                        repeated: true,
-                    };
-                } else {
-                    of_unit.insert(place, (id, key.body_digest));
-                }
-            }
-            // An id is used once. A second use would be a fault of the caller; it must not damage
-            // the queue.
-            if !answer.repeated {
-                let used = self
-                    .is_used(engine, index, id.sequence.0, room)
-                    .map_err(stopped)?;
-                if used || (unit.puts.len() > 1 && !ids.insert(id)) {
-                    return Err(CommitError::Conflict(id.to_string()));
-                }
-            }
-            answers.push(answer);
-        }
-        Ok(answers)
-    }
-
-    /// What an earlier commit made of a put's key, if it is remembered at the time of the put.
-    fn known_key(
-        &self,
-        engine: &Engine,
-        index: &Index,
-        put: &Put,
-        key: &str,
-    ) -> Result<Option<DedupRow>, StoreError> {
-        let Some(number) = self.number(index, &put.queue) else {
-            return Ok(None);
-        };
-        let row = match self.keys.get(&layout::dedup(number, key)) {
-            Some(row) => Some(*row),
-            None => index.stored_key(engine, number, key)?,
-        };
-        Ok(row.filter(|row| index.remembers(row.until, put.header.put_time)))
-    }
-
-    fn is_used(
-        &self,
-        engine: &Engine,
-        index: &Index,
-        sequence: u64,
-        room: Room,
-    ) -> Result<bool, StoreError> {
-        if self.ids.contains(&sequence) || index.loose.messages.contains_key(&sequence) {
-            return Ok(true);
-        }
-        // What was put since the store was opened is at most the highest put, and the latest are
-        // remembered; a fresh id needs no look.
-        if sequence >= room.first_fresh
-            && (sequence > index.highest_put || index.recent.is_new(sequence))
-        {
-            return Ok(false);
-        }
-        Ok(engine
-            .get(&index.view, Space::Body, &layout::body(sequence))?
-            .is_some())
-    }
-
-    fn check_depths(
-        &self,
-        index: &Index,
-        unit: &Unit,
-        answers: &[PutAnswer],
-    ) -> Result<(), CommitError> {
-        let before = |queue: &QueueName| {
-            let number = self.number(index, queue);
-            let depth = number.map_or(0, |number| self.depth(index, number));
-            u64::try_from(depth).unwrap_or(0)
-        };
-        let check = |put: &Put, depth: u64| match put.max_depth {
-            Some(max) if depth >= max => Err(CommitError::QueueFull {
-                queue: put.queue.clone(),
-                depth,
-                max,
-            }),
-            _ => Ok(()),
-        };
-        // Almost every unit puts one message, and needs no table of its queues.
-        if let ([put], [answer]) = (unit.puts.as_slice(), answers) {
-            return match answer.repeated {
-                true => Ok(()),
-                false => check(put, before(&put.queue)),
-            };
-        }
-        let mut depths: HashMap<&QueueName, u64> = HashMap::new();
-        for (put, answer) in unit.puts.iter().zip(answers) {
-            if answer.repeated {
-                continue;
-            }
-            let depth = depths
-                .entry(&put.queue)
-                .or_insert_with(|| before(&put.queue));
-            check(put, *depth)?;
-            *depth += 1;
-        }
-        Ok(())
     }
 
     fn check_room(

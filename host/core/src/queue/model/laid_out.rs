@@ -5,6 +5,7 @@
 use super::entry::{Entry, Home};
 use crate::message::{Attempts, Body, Message, MessageId};
 use crate::names::QueueName;
+use crate::queue::checks::PutView;
 use crate::time::Timestamp;
 use crate::unit_of_work::{IdempotencyKey, Put, PutAnswer, Unit, Wait};
 
@@ -58,8 +59,13 @@ impl LaidPut {
         self.entry.message.header.id
     }
 
-    pub(super) fn put_time(&self) -> Timestamp {
-        self.entry.message.header.put_time
+    pub(super) fn view(&self) -> PutView<'_> {
+        PutView {
+            queue: &self.queue,
+            header: &self.entry.message.header,
+            key: self.key.as_ref(),
+            max_depth: self.max_depth,
+        }
     }
 }
 

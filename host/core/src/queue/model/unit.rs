@@ -1,49 +1,54 @@
 //! Applying a unit of work: first everything is checked, then everything is done.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use super::contents::Remembered;
 use super::entry::{Entry, Home};
 use super::laid_out::{LaidOut, LaidPut};
 use super::{KnownKey, Model, TASK_ROWS_MAX_BYTES};
-use crate::message::{Attempts, MessageId, Sequence};
+use crate::message::{Attempts, Sequence};
 use crate::names::QueueName;
+use crate::queue::checks::{Lookup, Refused, check_unit};
+use crate::time::Timestamp;
 use crate::unit_of_work::{
-    Disposition, KeepTasks, PutAnswer, Receipt, RecordChange, RecordKind, Revision, Settle,
-    StateWrite, TaskRow, Unit,
+    Disposition, KeepTasks, OwnerId, Receipt, RecordChange, RecordKind, Revision, Settle,
+    StateRead, StateWrite, TaskRow, Unit,
 };
 
-/// Why a unit was not applied. Nothing of it is visible.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refused {
-    /// A settle names a message that the owner does not hold.
-    Fenced,
-    /// A state key has another revision, or an idempotency key is taken.
-    Conflict(String),
-    /// No such queue.
-    UnknownQueue(QueueName),
-    /// The queue to delete has messages.
-    QueueNotEmpty(QueueName),
-    /// The key was used for another message.
-    KeyReused {
-        /// In which queue.
-        queue: QueueName,
-        /// The key.
-        key: String,
-    },
-    /// A put met its bound of depth.
-    QueueFull {
-        /// Which queue.
-        queue: QueueName,
-        /// Messages in it, with those that the unit has put before.
-        depth: u64,
-        /// The bound.
-        max: u64,
-    },
-    /// The bodies would take more memory than there may be.
-    Full,
-    /// An earlier unit of its chain was refused.
-    Undone,
+impl Lookup for &Model {
+    type Error = Refused;
+
+    fn holds(&mut self, owner: OwnerId, settle: &Settle) -> bool {
+        Model::holds(self, owner, &settle.queue, settle.sequence)
+    }
+
+    fn revision(&self, read: &StateRead) -> Result<Option<Revision>, Refused> {
+        Ok(self
+            .state(&read.namespace, &read.key)
+            .map(|(_, revision)| *revision))
+    }
+
+    fn has_queue(&self, queue: &QueueName) -> bool {
+        self.queues.contains_key(queue)
+    }
+
+    fn depth(&self, queue: &QueueName) -> u64 {
+        self.queues
+            .get(queue)
+            .map_or(0, |contents| contents.len() as u64)
+    }
+
+    fn known_key(
+        &self,
+        queue: &QueueName,
+        key: &str,
+        now: Timestamp,
+    ) -> Result<Option<KnownKey>, Refused> {
+        Ok(self.key(queue, key, now))
+    }
+
+    fn is_used(&self, queue: &QueueName, sequence: Sequence) -> Result<bool, Refused> {
+        let contents = self.queues.get(queue);
+        Ok(contents.is_some_and(|contents| contents.get(sequence).is_some()))
+    }
 }
 
 impl Model {
@@ -61,9 +66,6 @@ impl Model {
     /// # Errors
     /// As [`Model::commit`].
     pub fn commit_laid_out(&mut self, laid: &mut LaidOut) -> Result<Receipt, Refused> {
-        if laid.unit.is_undone() {
-            return Err(Refused::Undone);
-        }
         let applied = self.apply(laid);
         if let (Err(_), Some(chain)) = (&applied, &laid.unit.chain) {
             chain.cut();
@@ -72,11 +74,8 @@ impl Model {
     }
 
     fn apply(&mut self, laid: &mut LaidOut) -> Result<Receipt, Refused> {
-        self.check_fence(&laid.unit)?;
-        self.check_reads(&laid.unit)?;
-        self.check_queues(laid)?;
-        self.answer_puts(laid)?;
-        self.check_depths(laid)?;
+        let puts = laid.puts.iter().map(LaidPut::view);
+        check_unit(&mut &*self, &laid.unit, puts, &mut laid.answers)?;
         self.check_room(laid)?;
 
         self.commit += 1;
@@ -104,152 +103,6 @@ impl Model {
             commit: self.commit,
             puts: std::mem::take(&mut laid.answers),
         })
-    }
-
-    fn check_fence(&self, unit: &Unit) -> Result<(), Refused> {
-        let mut seen = BTreeSet::new();
-        let is_one = unit.settles.len() == 1;
-        for settle in &unit.settles {
-            let held = unit
-                .owner
-                .is_some_and(|owner| self.holds(owner, &settle.queue, settle.sequence));
-            if !held || !(is_one || seen.insert(settle.sequence)) {
-                return Err(Refused::Fenced);
-            }
-        }
-        Ok(())
-    }
-
-    fn check_reads(&self, unit: &Unit) -> Result<(), Refused> {
-        for read in &unit.reads {
-            let present = self
-                .state(&read.namespace, &read.key)
-                .map(|(_, revision)| *revision);
-            if present != read.revision {
-                return Err(Refused::Conflict(read.key.clone()));
-            }
-        }
-        Ok(())
-    }
-
-    fn check_queues(&self, laid: &LaidOut) -> Result<(), Refused> {
-        let unit = &laid.unit;
-        let mut changed: BTreeMap<&str, bool> = BTreeMap::new();
-        for change in unit
-            .records
-            .iter()
-            .filter(|change| change.kind == RecordKind::Queue)
-        {
-            changed.insert(&change.name, change.value.is_some());
-        }
-        for (name, exists) in &changed {
-            if let Some((queue, contents)) = self.queues.get_key_value(*name)
-                && !exists
-                && contents.len() > 0
-            {
-                return Err(Refused::QueueNotEmpty(queue.clone()));
-            }
-        }
-        let moves = unit
-            .settles
-            .iter()
-            .filter_map(|settle| match &settle.disposition {
-                Disposition::Move { to, .. } => Some(to),
-                _ => None,
-            });
-        for queue in laid.puts.iter().map(|put| &put.queue).chain(moves) {
-            let before = || self.queues.contains_key(queue);
-            if !changed.get(queue.as_str()).copied().unwrap_or_else(before) {
-                return Err(Refused::UnknownQueue(queue.clone()));
-            }
-        }
-        Ok(())
-    }
-
-    /// One answer per put; that of a repeat names the first.
-    fn answer_puts(&self, laid: &mut LaidOut) -> Result<(), Refused> {
-        let mut of_unit: BTreeMap<(&QueueName, &str), KnownKey> = BTreeMap::new();
-        let mut ids: BTreeSet<MessageId> = BTreeSet::new();
-        let is_one = laid.puts.len() == 1;
-        for put in &laid.puts {
-            let id = put.id();
-            let mut answer = PutAnswer {
-                id,
-                repeated: false,
-            };
-            if let Some(key) = &put.key {
-                let place = (&put.queue, key.key.as_str());
-                let committed = self.key(&put.queue, &key.key, put.put_time());
-                if committed.is_some() && laid.unit.key_taken_is_conflict {
-                    return Err(Refused::Conflict(key.key.clone()));
-                }
-                if let Some((first, digest)) = committed.or_else(|| of_unit.get(&place).copied()) {
-                    if digest
-                        .zip(key.body_digest)
-                        .is_some_and(|(one, other)| one != other)
-                    {
-                        return Err(Refused::KeyReused {
-                            queue: put.queue.clone(),
-                            key: key.key.clone(),
-                        });
-                    }
-                    answer = PutAnswer {
-                        id: first,
-                        repeated: true,
-                    };
-                } else {
-                    of_unit.insert(place, (id, key.body_digest));
-                }
-            }
-            // An id is used once. A second use would be a fault of the caller; it must not damage
-            // the queue.
-            let is_new = answer.repeated
-                || !self.is_used(&put.queue, id.sequence) && (is_one || ids.insert(id));
-            if !is_new {
-                return Err(Refused::Conflict(id.to_string()));
-            }
-            laid.answers.push(answer);
-        }
-        Ok(())
-    }
-
-    fn is_used(&self, queue: &QueueName, sequence: Sequence) -> bool {
-        self.queues
-            .get(queue)
-            .is_some_and(|contents| contents.get(sequence).is_some())
-    }
-
-    fn check_depths(&self, laid: &LaidOut) -> Result<(), Refused> {
-        let before = |queue: &QueueName| {
-            let contents = self.queues.get(queue);
-            contents.map_or(0, |contents| contents.len() as u64)
-        };
-        let check = |put: &LaidPut, depth: u64| match put.max_depth {
-            Some(max) if depth >= max => Err(Refused::QueueFull {
-                queue: put.queue.clone(),
-                depth,
-                max,
-            }),
-            _ => Ok(()),
-        };
-        // The usual unit: nothing of its own comes before its one put.
-        if let ([put], [answer]) = (laid.puts.as_slice(), laid.answers.as_slice()) {
-            return if answer.repeated || put.max_depth.is_none() {
-                Ok(())
-            } else {
-                check(put, before(&put.queue))
-            };
-        }
-        let mut depths: BTreeMap<&QueueName, u64> = BTreeMap::new();
-        for (put, answer) in laid.puts.iter().zip(&laid.answers) {
-            if !answer.repeated {
-                let queue = &put.queue;
-                let depth = depths.entry(queue).or_insert_with(|| before(queue));
-                check(put, *depth)?;
-                *depth += 1;
-            }
-        }
-        Ok(())
     }
 
     fn check_room(&self, laid: &LaidOut) -> Result<(), Refused> {

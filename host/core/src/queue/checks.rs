@@ -1,0 +1,251 @@
+//! Whether a unit of work may be applied, for every engine: the chain, the fence, the states read,
+//! the queues, the keys and ids, the depths, in this order. An engine answers a [`Lookup`], and
+//! afterwards checks its own room.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::message::{Header, MessageId, Sequence};
+use crate::names::QueueName;
+use crate::time::Timestamp;
+use crate::unit_of_work::{
+    Disposition, IdempotencyKey, OwnerId, Put, PutAnswer, RecordKind, Revision, Settle, StateRead,
+    Unit,
+};
+
+/// What an idempotency key stands for: the id and the digest of the first put under it.
+pub type KnownKey = (MessageId, Option<[u8; 32]>);
+
+/// Why a unit was not applied. Nothing of it is visible.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Refused {
+    /// A settle names a message that the owner does not hold.
+    Fenced,
+    /// A state key has another revision, or an idempotency key is taken.
+    Conflict(String),
+    /// No such queue.
+    UnknownQueue(QueueName),
+    /// The queue to delete has messages.
+    QueueNotEmpty(QueueName),
+    /// The key was used for another message.
+    KeyReused {
+        /// In which queue.
+        queue: QueueName,
+        /// The key.
+        key: String,
+    },
+    /// A put met its bound of depth.
+    QueueFull {
+        /// Which queue.
+        queue: QueueName,
+        /// Messages in it, with those that the unit has put before.
+        depth: u64,
+        /// The bound.
+        max: u64,
+    },
+    /// The bodies would take more memory than there may be.
+    Full,
+    /// An earlier unit of its chain was refused.
+    Undone,
+}
+
+/// What the checks ask an engine. It answers as if all units before this one were applied.
+pub trait Lookup {
+    /// A refusal, or a read that failed.
+    type Error: From<Refused>;
+
+    /// Whether `owner` may settle that message. Asked once for each settle, in their order, so the
+    /// engine may keep what it finds.
+    fn holds(&mut self, owner: OwnerId, settle: &Settle) -> bool;
+
+    /// The present revision of a state key that was read.
+    fn revision(&self, read: &StateRead) -> Result<Option<Revision>, Self::Error>;
+
+    /// Whether the queue is defined.
+    fn has_queue(&self, queue: &QueueName) -> bool;
+
+    /// Messages in a queue, whatever their state; 0 when it is not defined.
+    fn depth(&self, queue: &QueueName) -> u64;
+
+    /// What an idempotency key stands for, if it is remembered at `now`.
+    fn known_key(
+        &self,
+        queue: &QueueName,
+        key: &str,
+        now: Timestamp,
+    ) -> Result<Option<KnownKey>, Self::Error>;
+
+    /// Whether a stored message has this sequence.
+    fn is_used(&self, queue: &QueueName, sequence: Sequence) -> Result<bool, Self::Error>;
+}
+
+/// What the checks read of a put, however an engine keeps it.
+#[derive(Clone, Copy, Debug)]
+pub struct PutView<'a> {
+    pub(super) queue: &'a QueueName,
+    pub(super) header: &'a Header,
+    pub(super) key: Option<&'a IdempotencyKey>,
+    pub(super) max_depth: Option<u64>,
+}
+
+impl<'a> From<&'a Put> for PutView<'a> {
+    #[inline]
+    fn from(put: &'a Put) -> Self {
+        Self {
+            queue: &put.queue,
+            header: &put.header,
+            key: put.key.as_ref(),
+            max_depth: put.max_depth,
+        }
+    }
+}
+
+/// Checks a unit whose puts are `puts`, and fills the empty `answers` with one for each of them.
+///
+/// # Errors
+/// The first fault.
+pub fn check_unit<'a, L: Lookup>(
+    lookup: &mut L,
+    unit: &'a Unit,
+    puts: impl ExactSizeIterator<Item = PutView<'a>> + Clone,
+    answers: &mut Vec<PutAnswer>,
+) -> Result<(), L::Error> {
+    if unit.is_undone() {
+        return Err(Refused::Undone.into());
+    }
+    check_fence(lookup, unit)?;
+    for read in &unit.reads {
+        if lookup.revision(read)? != read.revision {
+            return Err(Refused::Conflict(read.key.clone()).into());
+        }
+    }
+    check_queues(lookup, unit, puts.clone())?;
+    answer_puts(lookup, unit, puts.clone(), answers)?;
+    Ok(check_depths(lookup, puts, answers)?)
+}
+
+fn check_fence(lookup: &mut impl Lookup, unit: &Unit) -> Result<(), Refused> {
+    let mut seen = BTreeSet::new();
+    let is_one = unit.settles.len() == 1;
+    for settle in &unit.settles {
+        let held = unit.owner.is_some_and(|owner| lookup.holds(owner, settle));
+        if !held || !(is_one || seen.insert(settle.sequence)) {
+            return Err(Refused::Fenced);
+        }
+    }
+    Ok(())
+}
+
+fn check_queues<'a>(
+    lookup: &impl Lookup,
+    unit: &'a Unit,
+    puts: impl Iterator<Item = PutView<'a>>,
+) -> Result<(), Refused> {
+    let mut changed: BTreeMap<&str, bool> = BTreeMap::new();
+    for change in &unit.records {
+        if change.kind == RecordKind::Queue {
+            changed.insert(&change.name, change.value.is_some());
+        }
+    }
+    for (name, exists) in &changed {
+        if !exists
+            && let Ok(queue) = name.parse::<QueueName>()
+            && lookup.depth(&queue) > 0
+        {
+            return Err(Refused::QueueNotEmpty(queue));
+        }
+    }
+    let moves = unit
+        .settles
+        .iter()
+        .filter_map(|settle| match &settle.disposition {
+            Disposition::Move { to, .. } => Some(to),
+            _ => None,
+        });
+    for queue in puts.map(|put| put.queue).chain(moves) {
+        let before = || lookup.has_queue(queue);
+        if !changed.get(queue.as_str()).copied().unwrap_or_else(before) {
+            return Err(Refused::UnknownQueue(queue.clone()));
+        }
+    }
+    Ok(())
+}
+
+/// One answer per put; that of a repeat names the first.
+fn answer_puts<'a, L: Lookup>(
+    lookup: &L,
+    unit: &Unit,
+    puts: impl ExactSizeIterator<Item = PutView<'a>>,
+    answers: &mut Vec<PutAnswer>,
+) -> Result<(), L::Error> {
+    let mut of_unit: BTreeMap<(&QueueName, &str), KnownKey> = BTreeMap::new();
+    let mut ids = BTreeSet::new();
+    let is_one = puts.len() == 1;
+    for put in puts {
+        let id = put.header.id;
+        if let Some(key) = put.key {
+            let place = (put.queue, key.key.as_str());
+            let committed = lookup.known_key(put.queue, &key.key, put.header.put_time)?;
+            if committed.is_some() && unit.key_taken_is_conflict {
+                return Err(Refused::Conflict(key.key.clone()).into());
+            }
+            if let Some((first, digest)) = committed.or_else(|| of_unit.get(&place).copied()) {
+                if digest
+                    .zip(key.body_digest)
+                    .is_some_and(|(one, other)| one != other)
+                {
+                    let (queue, key) = (put.queue.clone(), key.key.clone());
+                    return Err(Refused::KeyReused { queue, key }.into());
+                }
+                answers.push(PutAnswer {
+                    id: first,
+                    repeated: true,
+                });
+                continue;
+            }
+            of_unit.insert(place, (id, key.body_digest));
+        }
+        // An id is used once. A second use would be a fault of the caller; it must not damage the
+        // queue.
+        if lookup.is_used(put.queue, id.sequence)? || !(is_one || ids.insert(id)) {
+            return Err(Refused::Conflict(id.to_string()).into());
+        }
+        answers.push(PutAnswer {
+            id,
+            repeated: false,
+        });
+    }
+    Ok(())
+}
+
+fn check_depths<'a>(
+    lookup: &impl Lookup,
+    mut puts: impl Iterator<Item = PutView<'a>>,
+    answers: &[PutAnswer],
+) -> Result<(), Refused> {
+    let check = |put: PutView<'_>, depth: u64| match put.max_depth {
+        Some(max) if depth >= max => Err(Refused::QueueFull {
+            queue: put.queue.clone(),
+            depth,
+            max,
+        }),
+        _ => Ok(()),
+    };
+    // Almost every unit puts one message, and needs no table of its queues.
+    if let [answer] = answers {
+        let bounded = puts
+            .next()
+            .filter(|put| !answer.repeated && put.max_depth.is_some());
+        return bounded.map_or(Ok(()), |put| check(put, lookup.depth(put.queue)));
+    }
+    let mut depths: BTreeMap<&QueueName, u64> = BTreeMap::new();
+    for (put, answer) in puts.zip(answers) {
+        if !answer.repeated {
+            let depth = depths
+                .entry(put.queue)
+                .or_insert_with(|| lookup.depth(put.queue));
+            check(put, *depth)?;
+            *depth += 1;
+        }
+    }
+    Ok(())
+}
