@@ -146,7 +146,7 @@ impl Shared {
     /// A sync has failed: nothing is written any more, and the engine is not opened again.
     pub(super) fn stop_for_good(&self, error: &dyn std::fmt::Display) {
         if self.stop_reason() != Some(StopReason::SyncFailed) {
-            tracing::error!(%error, "a sync failed and writing stops; check the disk, then restart");
+            tracing::error!(%error, "a sync failed and writing stops; check the disk and restart");
             self.stop(StopReason::SyncFailed);
         }
     }
