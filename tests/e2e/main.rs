@@ -15,6 +15,7 @@ mod console;
 mod dev;
 mod disk;
 mod document;
+mod empty_replies;
 mod export;
 mod fairness;
 mod first_build;

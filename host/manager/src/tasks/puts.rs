@@ -197,6 +197,13 @@ impl TaskSession {
         .map(Some)
     }
 
+    /// Whether [`Self::put_output`] would put to where the message wants its reply.
+    #[must_use]
+    pub fn output_is_reply(&self, message: &Delivered) -> bool {
+        let reply_to = &message.message.header.reply_to;
+        reply_to.is_some() && *reply_to == self.output_queue(message)
+    }
+
     fn output_queue(&self, message: &Delivered) -> Option<QueueName> {
         let wanted = self.spec.attributes.output.as_ref();
         wanted.or(message.message.header.reply_to.as_ref()).cloned()

@@ -123,7 +123,7 @@ async fn call(
     let body = written.capture.as_ref().map(Capture::take);
     match body.filter(|body| !body.is_empty()) {
         Some(body) => output::put(store.data(), message, body, PutOptions::default()),
-        None => Ok(Ok(())),
+        None => output::reply_empty(store.data(), message, PutOptions::default()),
     }
 }
 

@@ -28,6 +28,29 @@ pub(super) fn put(guest: &Guest, message: &Delivered, body: Bytes, options: PutO
     }
 }
 
+/// Ends a success without a body. Where a body would have gone to the message's `reply-to`, an
+/// empty reply goes, because somebody waits for it; an `output` queue gets nothing.
+///
+/// A handler that never answers needs no grant for replies: that refusal is logged and fails
+/// nothing.
+///
+/// # Errors
+/// As [`put`].
+pub(super) fn reply_empty(guest: &Guest, message: &Delivered, options: PutOptions) -> Answer {
+    let session = guest.session()?;
+    if !session.output_is_reply(message) {
+        return Ok(Ok(()));
+    }
+    match session.put_output(message, Bytes::new(), options) {
+        Ok(_) => Ok(Ok(())),
+        Err(error @ (PortError::NotGranted(_) | PortError::UnknownQueue(_))) => {
+            guest.log.line(&format!("[no empty reply is put: {error}]"));
+            Ok(Ok(()))
+        }
+        Err(error) => refused(guest, error),
+    }
+}
+
 /// What a refused put of an output means for the message.
 ///
 /// # Errors

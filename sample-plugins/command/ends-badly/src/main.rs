@@ -17,6 +17,10 @@ fn main() -> ExitCode {
         println!("done");
         return ExitCode::SUCCESS;
     }
+    if way == "silent" {
+        // `committed`, with nothing written.
+        return ExitCode::SUCCESS;
+    }
     let mut words = words.to_vec();
     let _ = stdin().read_to_end(&mut words);
     println!("on standard output");
@@ -66,7 +70,7 @@ fn end(way: &str) -> ExitCode {
             let _ = stderr().write_all("é".repeat(100_000).as_bytes());
             ExitCode::FAILURE
         }
-        // `committed`, with nothing put: what it wrote is empty.
+        // `committed`
         _ => ExitCode::SUCCESS,
     }
 }

@@ -138,7 +138,7 @@ pub(super) fn settle(guest: &Guest, message: &Delivered, answered: Answered) -> 
         return Ok(Err(Failure::Retry { reason, after }));
     }
     if status == StatusCode::NO_CONTENT {
-        return Ok(Ok(()));
+        return output::reply_empty(guest, message, options(&headers));
     }
     let put = guest
         .session()?
