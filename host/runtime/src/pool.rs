@@ -57,6 +57,11 @@ const KEEP_TABLE: usize = 64 << 10;
 const WARM_SLOTS: u32 = 100;
 /// Slots given back to the system at once, where there is no page-map scan.
 const GIVE_BACK: usize = 16;
+/// Native stack that a guest may use, in bytes. Compilers give a guest 1 MiB of stack in its own
+/// memory, and interpreters size their recursion by that; this is enough for that one to end first.
+const GUEST_STACK: usize = 4 << 20;
+/// Stack for the host's functions that a guest calls at its deepest, in bytes.
+const HOST_STACK: usize = 1536 << 10;
 /// Frames of a backtrace: enough to see a recursion.
 const BACKTRACE_FRAMES: usize = 32;
 
@@ -80,6 +85,8 @@ pub(crate) fn settings() -> Config {
     config
         .consume_fuel(true)
         .epoch_interruption(true)
+        .max_wasm_stack(GUEST_STACK)
+        .async_stack_size(GUEST_STACK + HOST_STACK)
         .concurrency_support(false)
         // Many loaded modules make the system's unwinder slow; backtraces do not need it.
         .native_unwind_info(false)
