@@ -9,7 +9,7 @@ use oncue_manager::tasks::Delivered;
 use wasmtime::component::{Instance, InstancePre, Resource};
 use wasmtime::{Store, StoreContextMut};
 
-use super::{Answer, Bound, Caller, Calling, StyleDef, Wanted};
+use super::{Answer, Bound, Caller, Calling, StyleDef, Wanted, unawaited};
 use crate::interfaces::Guest;
 use crate::interfaces::bindings::exports::oncue::handler::{on_message, on_owned_message};
 use crate::interfaces::types::failure;
@@ -39,19 +39,28 @@ pub(super) const DEF: StyleDef = StyleDef {
 };
 
 fn bind(pre: &InstancePre<Guest>) -> wasmtime::Result<Bound> {
-    let bound = match on_message::GuestIndices::new(pre) {
-        Ok(lent) => OnMessage::Lent(lent),
+    let export = match on_message::GuestIndices::new(pre) {
+        Ok(lent) => Export::Lent(lent),
         Err(error) => match on_owned_message::GuestIndices::new(pre) {
-            Ok(owned) => OnMessage::Owned(owned),
+            Ok(owned) => Export::Owned(owned),
             // It has neither: the usual one is what to say.
             Err(_) => return Err(error),
         },
     };
-    Ok(Bound::EachMessage(Box::new(bound)))
+    let is_python = unawaited::is_python(pre);
+    Ok(Bound::EachMessage(Box::new(OnMessage {
+        export,
+        is_python,
+    })))
+}
+
+struct OnMessage {
+    export: Export,
+    is_python: bool,
 }
 
 /// How the message is handed over.
-enum OnMessage {
+enum Export {
     /// For the call.
     Lent(on_message::GuestIndices),
     /// For good: it is the guest's to drop.
@@ -64,9 +73,9 @@ impl Caller for OnMessage {
         store: StoreContextMut<'_, Guest>,
         instance: &Instance,
     ) -> wasmtime::Result<()> {
-        match self {
-            Self::Lent(indices) => indices.load(store, instance).map(drop),
-            Self::Owned(indices) => indices.load(store, instance).map(drop),
+        match &self.export {
+            Export::Lent(indices) => indices.load(store, instance).map(drop),
+            Export::Owned(indices) => indices.load(store, instance).map(drop),
         }
     }
 
@@ -86,8 +95,8 @@ async fn call(
     instance: &Instance,
     message: &Arc<Delivered>,
 ) -> Answer {
-    let answer = match bound {
-        OnMessage::Lent(indices) => {
+    let answer = match &bound.export {
+        Export::Lent(indices) => {
             let handler = indices.load(&mut *store, instance)?;
             let given = store.data_mut().give(Arc::clone(message))?;
             let lent = Resource::new_borrow(given.rep());
@@ -95,11 +104,14 @@ async fn call(
             store.data_mut().table.delete(given)?;
             answer
         }
-        OnMessage::Owned(indices) => {
+        Export::Owned(indices) => {
             let handler = indices.load(&mut *store, instance)?;
             let given = store.data_mut().give(Arc::clone(message))?;
             handler.call_handle(&mut *store, given).await?
         }
     };
+    if bound.is_python && answer.is_ok() {
+        return Ok(unawaited::check(&store.data().log));
+    }
     Ok(answer.map_err(failure))
 }

@@ -28,6 +28,7 @@ mod output;
 mod sending;
 mod spin_sqs;
 mod trigger;
+mod unawaited;
 mod wasi_http;
 mod wasi_messaging;
 mod wasmcloud_messaging;

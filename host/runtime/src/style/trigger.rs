@@ -6,7 +6,7 @@ use oncue_core::trigger::message::TriggerMessage;
 use wasmtime::component::{Instance, InstancePre};
 use wasmtime::{Store, StoreContextMut};
 
-use super::{Answer, Bound, StyleDef, Wanted};
+use super::{Answer, Bound, StyleDef, Wanted, unawaited};
 use crate::interfaces::Guest;
 use crate::interfaces::bindings::exports::oncue::handler::on_trigger::GuestIndices;
 use crate::interfaces::types::{failure, trigger_message};
@@ -28,11 +28,17 @@ pub(super) const DEF: StyleDef = StyleDef {
 };
 
 fn bind(pre: &InstancePre<Guest>) -> wasmtime::Result<Bound> {
-    Ok(Bound::Queue(OnTrigger(GuestIndices::new(pre)?)))
+    Ok(Bound::Queue(OnTrigger {
+        indices: GuestIndices::new(pre)?,
+        is_python: unawaited::is_python(pre),
+    }))
 }
 
 /// A component that works its queue itself.
-pub(crate) struct OnTrigger(GuestIndices);
+pub(crate) struct OnTrigger {
+    indices: GuestIndices,
+    is_python: bool,
+}
 
 impl OnTrigger {
     /// Checks the type of what an instance exports.
@@ -44,7 +50,7 @@ impl OnTrigger {
         store: StoreContextMut<'_, Guest>,
         instance: &Instance,
     ) -> wasmtime::Result<()> {
-        self.0.load(store, instance).map(drop)
+        self.indices.load(store, instance).map(drop)
     }
 
     /// Calls the handler with the trigger message.
@@ -54,10 +60,13 @@ impl OnTrigger {
         instance: &Instance,
         message: &TriggerMessage,
     ) -> Answer {
-        let handler = self.0.load(&mut *store, instance)?;
+        let handler = self.indices.load(&mut *store, instance)?;
         let answer = handler
             .call_handle(&mut *store, &trigger_message(message))
             .await?;
+        if self.is_python && answer.is_ok() {
+            return Ok(unawaited::check(&store.data().log));
+        }
         Ok(answer.map_err(failure))
     }
 }

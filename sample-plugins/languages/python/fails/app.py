@@ -13,7 +13,7 @@ PLAIN = PutOptions(
 
 
 class OnMessage(exports.OnMessage):
-    def handle(self, message: Message) -> None:
+    def handle(self, message: Message) -> object:
         # Not caught: a body that is no text is an exception.
         text = message.text()
         if text == "panic":
@@ -22,6 +22,13 @@ class OnMessage(exports.OnMessage):
             hoards()
         elif text.startswith("huge"):
             weighs(message, text)
+        elif text == "async":
+            return works_later()
+        return None
+
+
+async def works_later() -> None:
+    """Never runs: this sample is built without the entry module of the template."""
 
 
 def panics() -> None:
