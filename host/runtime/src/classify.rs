@@ -12,6 +12,7 @@ use wasmtime_wasi::I32Exit;
 
 use crate::interfaces::Guest;
 use crate::limiter::Denied;
+use crate::repair::quickjs;
 use crate::sink::cut;
 use crate::task::limits::Limits;
 
@@ -187,7 +188,11 @@ fn trap_sentence(error: &wasmtime::Error, backtrace: Option<&WasmBacktrace>, tex
     }
     let recursion = backtrace.and_then(recursion);
     let trap = error.downcast_ref::<Trap>();
+    let innermost = backtrace.and_then(|trace| trace.frames().first()?.func_name());
     match (trap, recursion) {
+        (Some(Trap::UnreachableCodeReached), _) if innermost == Some(quickjs::GUARD) => {
+            quickjs::DROPPED_PROMISE.to_owned()
+        }
         (Some(Trap::StackOverflow), None) => "ran out of stack: it recursed too deeply".to_owned(),
         (Some(Trap::StackOverflow | Trap::MemoryOutOfBounds), Some(function)) => {
             format!("ran out of stack: {function} calls itself too deeply")

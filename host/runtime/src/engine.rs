@@ -21,6 +21,7 @@ use crate::classify::{Facts, classify, sentence};
 use crate::error::PluginError;
 use crate::interfaces::Guest;
 use crate::pool::{Place, Pool, Pools, TABLE_ELEMENTS, host_fault, settings};
+use crate::repair::{self, repair};
 use crate::sink::Log;
 use crate::task::deadline::{Deadline, Ended, within};
 use crate::task::instance::new_store;
@@ -108,8 +109,10 @@ pub fn compile(component: &[u8]) -> Result<Vec<u8>, PluginError> {
         };
         return Err(PluginError::NotComponent(what.to_owned()));
     }
+    let component = repair(component)
+        .map_err(|fault| PluginError::CompileFailed(format!("the component {fault}")))?;
     let engine = Engine::new(&settings()).map_err(host_fault)?;
-    engine.precompile_component(component).map_err(|error| {
+    engine.precompile_component(&component).map_err(|error| {
         PluginError::CompileFailed(format!("the component does not compile: {error:#}"))
     })
 }
@@ -122,11 +125,13 @@ pub fn compile(component: &[u8]) -> Result<Vec<u8>, PluginError> {
 pub fn compile_compatibility() -> Result<String, PluginError> {
     Ok(compatibility(
         &Engine::new(&settings()).map_err(host_fault)?,
+        repair::VERSION,
     ))
 }
 
-/// The engine's own compatibility hash under a hash that is the same in every run.
-fn compatibility(engine: &Engine) -> String {
+/// The engine's own compatibility hash and the version of the host's adaptation of files, under a
+/// hash that is the same in every run.
+fn compatibility(engine: &Engine, adaptation: u32) -> String {
     struct Stable(Sha256);
     impl Hasher for Stable {
         fn write(&mut self, bytes: &[u8]) {
@@ -139,6 +144,7 @@ fn compatibility(engine: &Engine) -> String {
     }
     let mut hasher = Stable(Sha256::new());
     engine.precompile_compatibility_hash().hash(&mut hasher);
+    adaptation.hash(&mut hasher);
     hasher
         .0
         .finalize()
@@ -163,7 +169,7 @@ impl Sandbox {
             max_table_elements: TABLE_ELEMENTS as u64,
             pooled: pools.pooled,
         };
-        let compatibility = compatibility(&pools.first().engine);
+        let compatibility = compatibility(&pools.first().engine, repair::VERSION);
         Ok(Self(Arc::new(Inner {
             pools,
             ticker,
@@ -275,6 +281,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_key_of_the_cache_changes_with_the_adaptation() {
+        let engine = Engine::new(&settings()).expect("an engine");
+        let key = compile_compatibility().expect("a key");
+        assert_eq!(key, compatibility(&engine, repair::VERSION));
+        assert_ne!(key, compatibility(&engine, repair::VERSION + 1));
+    }
+
+    #[test]
     fn code_compiled_by_the_child_fits_the_pool() {
         let sandbox = Sandbox::new(SandboxConfig {
             slots: Some(16),
@@ -286,7 +300,10 @@ mod tests {
         assert_eq!(child.len(), 64);
         let mut other = settings();
         other.consume_fuel(false);
-        assert_ne!(compatibility(&Engine::new(&other).expect("made")), child);
+        assert_ne!(
+            compatibility(&Engine::new(&other).expect("made"), repair::VERSION),
+            child
+        );
     }
 
     #[test]

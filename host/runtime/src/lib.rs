@@ -21,6 +21,7 @@ mod classify;
 mod interfaces;
 mod limiter;
 mod loaded;
+mod repair;
 mod sink;
 mod style;
 mod task;

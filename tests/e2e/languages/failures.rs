@@ -48,7 +48,20 @@ fn huge(host: &Host, language: &str) {
     assert!(fuel < MOST_FUEL, "{fuel}");
 }
 
+/// Each instance has random numbers of its own, and an `async` function that neither waits nor
+/// throws does its work.
+fn draws_anew(host: &Host) {
+    host.put_together("fails", &["random", "random"]);
+    host.wait_for_depth("fails.out", 3);
+    let drawn = host.bodies("fails.out");
+    assert_ne!(drawn[1], drawn[2]);
+}
+
 fn check(language: &str, tools: &[&str], failures: &[Failure<'_>]) {
+    check_then(language, tools, failures, |_| {});
+}
+
+fn check_then(language: &str, tools: &[&str], failures: &[Failure<'_>], more: fn(&Host)) {
     if !has(tools) {
         return;
     }
@@ -62,6 +75,7 @@ fn check(language: &str, tools: &[&str], failures: &[Failure<'_>]) {
         failure.check(&host);
     }
     huge(&host, language);
+    more(&host);
     host.wait_for_capacity();
 }
 
@@ -128,10 +142,9 @@ fn the_go_failures_are_readable() {
             words: &["the body is no text"],
         },
         Failure {
-            // Its memory has an end of its own, below the limit; it ends as a program does.
             body: b"oom",
-            outcome: "retry",
-            words: &["out of memory", "goroutine", "main.hoards"],
+            outcome: "over-memory",
+            words: &["raise memory", "out of memory", "goroutine", "main.hoards"],
         },
     ];
     check("go", &["go"], &failures);
@@ -139,6 +152,11 @@ fn the_go_failures_are_readable() {
 
 #[test]
 fn the_javascript_failures_are_readable() {
+    let dropped = |body| Failure {
+        body,
+        outcome: "trapped",
+        words: &["promise", "oncue new"],
+    };
     let failures = [
         Failure {
             body: b"panic",
@@ -159,8 +177,13 @@ fn the_javascript_failures_are_readable() {
             outcome: "over-memory",
             words: &["may have 64 MiB", "raise memory"],
         },
+        // Built without the template's event loop: the host ends what would be dropped.
+        dropped(b"awaits"),
+        dropped(b"throws in async"),
+        dropped(b"waits for ever"),
+        dropped(b"queues"),
     ];
-    check("javascript", &["componentize-qjs"], &failures);
+    check_then("javascript", &["componentize-qjs"], &failures, draws_anew);
 }
 
 #[test]
@@ -211,6 +234,12 @@ fn the_python_failures_are_readable() {
             body: b"oom",
             outcome: "over-memory",
             words: &["may have 64 MiB", "raise memory", "MemoryError"],
+        },
+        // Built without the template's entry module: the host sees what was dropped.
+        Failure {
+            body: b"async",
+            outcome: "retry",
+            words: &["works_later", "never awaited"],
         },
     ];
     check("python", &["componentize-py"], &failures);

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use super::cases::{MOST_MEMORY, MOST_MEMORY_OF_GO, shared, suite, within};
+use super::cases::{MOST_MEMORY, shared, suite, within};
 use super::project::{build, has};
 use crate::host::{Home, oncue};
 use crate::work::sample;
@@ -38,7 +38,7 @@ fn the_go_sample_routes_orders_as_far_as_a_command_can() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("sample-plugins/languages/go");
     let cases = within(&folder.join("route-orders/cases"));
     assert!(cases.len() >= CASES_OF_COMMANDS, "{} cases", cases.len());
-    check("go", &["go"], MOST_MEMORY_OF_GO);
+    check("go", &["go"], MOST_MEMORY);
 }
 
 #[test]

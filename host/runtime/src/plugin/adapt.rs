@@ -24,8 +24,8 @@ use wit_component::ComponentEncoder;
 use wit_component::metadata::Bindgen;
 use wit_parser::WorldItem;
 
-use super::go_memory;
 use super::module::{Module, malformed, name_all};
+use crate::repair::repair;
 
 /// Whether the bytes begin as a core module's do.
 pub(crate) fn is_core_module(bytes: &[u8]) -> bool {
@@ -59,8 +59,6 @@ fn encode(bytes: &[u8]) -> Result<Vec<u8>, String> {
     if !faults.is_empty() {
         return Err(faults.join("; also "));
     }
-    let spaced = go_memory::set_apart(bytes);
-    let bytes = spaced.as_deref().unwrap_or(bytes);
     let adapter = if module.has_start() { COMMAND } else { REACTOR };
     let encoder = ComponentEncoder::default().validate(true);
     let encoder = encoder
@@ -68,7 +66,11 @@ fn encode(bytes: &[u8]) -> Result<Vec<u8>, String> {
         .map_err(|error| misfit(error.root_cause()))?;
     let encoder = encoder.adapter(PREVIEW_1, adapter);
     let mut encoder = encoder.map_err(|error| misfit(error.root_cause()))?;
-    encoder.encode().map_err(|error| misfit(error.root_cause()))
+    let component = encoder
+        .encode()
+        .map_err(|error| misfit(error.root_cause()))?;
+    // Compiling would do it too; this makes the component right for any other host.
+    Ok(repair(&component)?.into_owned())
 }
 
 /// The world that bindings left in the module; an empty one if they left none.

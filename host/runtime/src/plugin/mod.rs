@@ -27,7 +27,6 @@ mod componentize;
 pub(crate) mod contract;
 mod digest;
 mod directory;
-mod go_memory;
 mod inspect;
 mod keeper;
 mod kept;

@@ -1,0 +1,135 @@
+//! A module or component as its list of sections, for small edits that leave all else byte for
+//! byte as it is. Every function answers `None` for what is malformed.
+
+use std::borrow::Cow;
+
+use wasm_encoder::{ConstExpr, Encode, GlobalType, SectionId, ValType};
+use wasmparser::{BinaryReader, FromReader, FunctionBody, SectionLimited};
+
+/// Bytes of the magic number and the version.
+const HEADER: usize = 8;
+
+/// A module or a component.
+pub(super) struct Binary<'a> {
+    header: &'a [u8],
+    sections: Vec<(u8, Cow<'a, [u8]>)>,
+}
+
+impl<'a> Binary<'a> {
+    pub(super) fn read(bytes: &'a [u8]) -> Option<Self> {
+        let mut reader = BinaryReader::new(bytes, 0);
+        let header = reader.read_bytes(HEADER).ok()?;
+        let mut sections = Vec::new();
+        while !reader.eof() {
+            let id = reader.read_u8().ok()?;
+            let length = reader.read_var_u32().ok()?;
+            sections.push((id, reader.read_bytes(length as usize).ok()?.into()));
+        }
+        Some(Self { header, sections })
+    }
+
+    pub(super) fn write(&self) -> Vec<u8> {
+        let mut bytes = self.header.to_vec();
+        for (id, content) in &self.sections {
+            bytes.push(*id);
+            content.encode(&mut bytes);
+        }
+        bytes
+    }
+
+    /// Whether any section was replaced or added.
+    pub(super) fn is_changed(&self) -> bool {
+        let mut sections = self.sections.iter();
+        sections.any(|(_, content)| matches!(content, Cow::Owned(_)))
+    }
+
+    /// The contents of all sections of a kind.
+    pub(super) fn all(&self, wanted: SectionId) -> impl Iterator<Item = &[u8]> {
+        let sections = self.sections.iter();
+        sections.filter_map(move |(id, content)| (*id == wanted as u8).then_some(&**content))
+    }
+
+    /// The contents of all sections of a kind, to be replaced.
+    pub(super) fn all_mut(
+        &mut self,
+        wanted: impl Into<u8>,
+    ) -> impl Iterator<Item = &mut Cow<'a, [u8]>> {
+        let wanted = wanted.into();
+        let sections = self.sections.iter_mut();
+        sections.filter_map(move |(id, content)| (*id == wanted).then_some(content))
+    }
+
+    /// The content of the custom section of that name.
+    pub(super) fn custom(&self, name: &str) -> Option<&[u8]> {
+        let name = encoded(name);
+        self.all(SectionId::Custom)
+            .find_map(|content| content.strip_prefix(name.as_slice()))
+    }
+
+    /// Adds a custom section at the end.
+    pub(super) fn add_custom(&mut self, name: &str, content: &[u8]) {
+        let content = [encoded(name).as_slice(), content].concat();
+        self.sections
+            .push((SectionId::Custom as u8, content.into()));
+    }
+
+    /// The items of a section.
+    pub(super) fn items<'b, T: FromReader<'b>>(&'b self, id: SectionId) -> Option<Vec<T>> {
+        let section = SectionLimited::<T>::new(BinaryReader::new(self.all(id).next()?, 0));
+        section.ok()?.into_iter().map(Result::ok).collect()
+    }
+
+    /// Replaces the content of a section.
+    pub(super) fn replace(&mut self, id: SectionId, content: Vec<u8>) -> Option<()> {
+        *self.all_mut(id).next()? = content.into();
+        Some(())
+    }
+
+    /// Adds an encoded item at the end of a section; answers its position there.
+    pub(super) fn append(&mut self, id: SectionId, item: &[u8]) -> Option<u32> {
+        let before = self.all(id).next()?;
+        let mut reader = BinaryReader::new(before, 0);
+        let count = reader.read_var_u32().ok()?;
+        let mut after = encoded(&count.checked_add(1)?);
+        after.extend_from_slice(&before[reader.current_position()..]);
+        after.extend_from_slice(item);
+        self.replace(id, after)?;
+        Some(count)
+    }
+
+    /// Adds a mutable `i32` global; answers its position among those that the module defines.
+    pub(super) fn add_variable(&mut self, initial: i32) -> Option<u32> {
+        let mut global = encoded(&GlobalType {
+            val_type: ValType::I32,
+            mutable: true,
+            shared: false,
+        });
+        ConstExpr::i32_const(initial).encode(&mut global);
+        self.append(SectionId::Global, &global)
+    }
+
+    /// Puts instructions at the start of a function, by its position among those that the module
+    /// defines.
+    pub(super) fn prepend(&mut self, function: usize, instructions: &[u8]) -> Option<()> {
+        let bodies: Vec<FunctionBody<'_>> = self.items(SectionId::Code)?;
+        let mut code = encoded(&bodies.len());
+        for (position, body) in bodies.iter().enumerate() {
+            let bytes = body.as_bytes();
+            if position == function {
+                let operators = body.get_binary_reader_for_operators().ok()?;
+                let (locals, rest) = bytes.split_at(bytes.len() - operators.bytes_remaining());
+                [locals, instructions, rest].concat().encode(&mut code);
+            } else {
+                bytes.encode(&mut code);
+            }
+        }
+        self.replace(SectionId::Code, code)
+    }
+}
+
+/// A value in the binary format.
+pub(super) fn encoded(value: &(impl Encode + ?Sized)) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    value.encode(&mut bytes);
+    bytes
+}
