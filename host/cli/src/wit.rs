@@ -38,6 +38,7 @@ pub(crate) const FILES: &[(&str, &str)] = files![
     "deps/config/store.wit",
     "deps/config/world.wit",
     "deps/filesystem/filesystem.wit",
+    "deps/http/http.wit",
     "deps/io/io.wit",
     "deps/keyvalue/atomic.wit",
     "deps/keyvalue/batch.wit",
