@@ -84,6 +84,26 @@ const GREETED: File = text!(
     "shared/cases/greets/expected.json"
 );
 
+/// A project for QuickJS: its own files, and those that run a handler there.
+macro_rules! with_quickjs {
+    ($($file:expr),* $(,)?) => {
+        &[
+            $($file,)*
+            text!("wit/project.wit", "quickjs/project.wit"),
+            text!("oncue/bundle.js", "quickjs/bundle.js"),
+            text!("oncue/componentize.js", "quickjs/componentize.js"),
+            text!("oncue/entry.js", "quickjs/entry.js"),
+            text!("oncue/fetch.js", "quickjs/fetch.js"),
+            text!("oncue/globals.js", "quickjs/globals.js"),
+            text!("oncue/interfaces.js", "quickjs/interfaces.js"),
+            text!("oncue/loop.js", "quickjs/loop.js"),
+            text!("oncue/promise.js", "quickjs/promise.js"),
+            text!("oncue/snapshot.js", "quickjs/snapshot.js"),
+            text!("oncue/text.js", "quickjs/text.js"),
+        ]
+    };
+}
+
 /// Every language, in the order in which they are listed.
 pub(crate) const TEMPLATES: &[Template] = &[
     Template {
@@ -106,7 +126,7 @@ pub(crate) const TEMPLATES: &[Template] = &[
         also: &["javascript"],
         about: "JavaScript, run by QuickJS; needs Node",
         wit: true,
-        files: &[
+        files: with_quickjs![
             MANIFEST,
             GREETED,
             text!("package.json", "js/package.json"),
@@ -121,13 +141,14 @@ pub(crate) const TEMPLATES: &[Template] = &[
         also: &["typescript"],
         about: "TypeScript, run by QuickJS; needs Node",
         wit: true,
-        files: &[
+        files: with_quickjs![
             MANIFEST,
             GREETED,
             text!("package.json", "ts/package.json"),
             text!("package-lock.json", "ts/package-lock.json"),
             text!("tsconfig.json", "ts/tsconfig.json"),
             text!("oncue.d.ts", "ts/oncue.d.ts"),
+            text!("oncue/globals.d.ts", "ts/globals.d.ts"),
             text!("handler.ts", "ts/handler.ts"),
             text!("oncue-project.toml", "ts/oncue-project.toml"),
             text!("README.md", "ts/README.md"),
@@ -143,6 +164,23 @@ pub(crate) const TEMPLATES: &[Template] = &[
             GREETED,
             text!("app.py", "python/app.py"),
             text!("build.sh", "python/build.sh"),
+            text!("oncue_entry/__init__.py", "python/oncue_entry/__init__.py"),
+            text!(
+                "oncue_entry/event_loop.py",
+                "python/oncue_entry/event_loop.py"
+            ),
+            text!(
+                "oncue_entry/http_client.py",
+                "python/oncue_entry/http_client.py"
+            ),
+            text!("oncue_entry/imports.py", "python/oncue_entry/imports.py"),
+            text!("oncue_entry/snapshot.py", "python/oncue_entry/snapshot.py"),
+            text!(
+                "oncue_entry/unfinished.py",
+                "python/oncue_entry/unfinished.py"
+            ),
+            text!("wit/project.wit", "python/project.wit"),
+            text!("build-requirements.txt", "python/build-requirements.txt"),
             text!("requirements.txt", "python/requirements.txt"),
             text!("oncue-project.toml", "python/oncue-project.toml"),
             text!("README.md", "python/README.md"),
@@ -157,6 +195,10 @@ pub(crate) const TEMPLATES: &[Template] = &[
             MANIFEST,
             GREETED,
             text!("handler.c", "c/handler.c"),
+            text!("oncue/http.c", "c/http.c"),
+            text!("oncue/http.h", "c/http.h"),
+            text!("oncue/seed.c", "c/seed.c"),
+            text!("wit/project.wit", "c/project.wit"),
             text!("bindings/README.md", "c/bindings/README.md"),
             text!("bindings/message_handler.h", "c/bindings/message_handler.h"),
             text!("bindings/message_handler.c", "c/bindings/message_handler.c"),

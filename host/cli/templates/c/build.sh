@@ -3,9 +3,14 @@
 # libclang-rt-19-dev-wasm32 wasi-libc.
 set -eu
 cd "$(dirname "$0")"
-# Debug data goes; names stay, so that a backtrace can be read.
+# Debug data goes; names stay, so that a backtrace can be read. The stack comes first in memory: one
+# that overflows then traps instead of overwriting the program's data. Every C file beside this
+# script is compiled, and those of libraries that are copied to vendor/.
+set -- ./*.c oncue/*.c bindings/*.c bindings/*.o
+for file in vendor/*.c vendor/*/*.c; do
+    [ ! -f "$file" ] || set -- "$@" "$file"
+done
 "${CC:-clang-19}" --target=wasm32-wasi -mexec-model=reactor -std=c11 -Os -Wall -Wextra \
-    -Wl,--strip-debug \
-    handler.c bindings/message_handler.c bindings/message_handler_component_type.o -o core.wasm
-oncue plugin componentize core.wasm -O {{name}}.wasm
+    -Wl,--strip-debug -Wl,--stack-first -Wl,-z,stack-size=1048576 -Ivendor "$@" -o core.wasm
+oncue plugin componentize core.wasm --wit wit --world project -O {{name}}.wasm
 rm core.wasm

@@ -1,9 +1,23 @@
 #!/bin/sh
-# Builds {{name}}.wasm. Installs componentize-py beside the project unless it is on PATH.
+# Builds {{name}}.wasm. Installs the packages of requirements.txt into .venv, and componentize-py
+# too unless it is on PATH. `sh build.sh bindings DIR` writes the host's modules for an editor.
 set -eu
+cd "$(dirname "$0")"
 PATH="$PWD/.venv/bin:$PATH"
-if ! command -v componentize-py >/dev/null; then
-    python3 -m venv .venv
-    .venv/bin/pip install --quiet --requirement requirements.txt
+
+install() {
+    [ -x .venv/bin/pip ] || python3 -m venv .venv
+    .venv/bin/pip install --quiet --disable-pip-version-check --requirement "$1"
+}
+command -v componentize-py >/dev/null || install build-requirements.txt
+if grep -q '^[[:space:]]*[^#[:space:]]' requirements.txt; then
+    install requirements.txt
 fi
-componentize-py -d wit -w message-handler componentize app -o {{name}}.wasm
+if [ -d .venv ]; then
+    export VIRTUAL_ENV="$PWD/.venv"
+fi
+
+[ $# -gt 0 ] || set -- componentize oncue_entry -o {{name}}.wasm
+componentize-py -d wit -w project \
+    --import-interface-name oncue:handler/types@0.1.0=types \
+    --import-interface-name wasi:http/types@0.2.12=http_types "$@"

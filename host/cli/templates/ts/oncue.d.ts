@@ -104,7 +104,7 @@ declare module "oncue:handler/on-owned-message@0.1.0" {
   /** Export a constant `onOwnedMessage` of this type. */
   export interface OnOwnedMessage {
     /** Handles one message. Returning commits; throwing a `Failure` undoes. */
-    handle(message: Message): void;
+    handle(message: Message): void | Promise<void>;
   }
 }
 
@@ -114,7 +114,7 @@ declare module "oncue:handler/on-trigger@0.1.0" {
   /** Export a constant `onTrigger` of this type. */
   export interface OnTrigger {
     /** Works the triggered queue until `get` answers `empty` or `stop`. */
-    handle(trigger: TriggerMessage): void;
+    handle(trigger: TriggerMessage): void | Promise<void>;
   }
 }
 
@@ -170,7 +170,8 @@ declare module "wasi:keyvalue/store@0.2.0-draft2" {
   export class Bucket {
     private constructor();
     get(key: string): Uint8Array | null;
-    set(key: string, value: Uint8Array): void;
+    /** Text is stored as UTF-8. */
+    set(key: string, value: Uint8Array | string): void;
     delete(key: string): void;
     exists(key: string): boolean;
     listKeys(cursor: string | null): KeyResponse;

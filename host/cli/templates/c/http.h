@@ -1,0 +1,30 @@
+// HTTP requests, to the origins that the manifest names: `http` under [process.grants].
+
+#ifndef ONCUE_HTTP_H
+#define ONCUE_HTTP_H
+
+#include <stddef.h>
+
+typedef struct {
+    const char *method;
+    const char *url;
+    // Name, value, name, value, ..., NULL; or NULL for none.
+    const char *const *headers;
+    // NULL for none.
+    const void *body;
+    size_t length;
+} http_request_t;
+
+typedef struct {
+    int status;
+    // The caller frees it. A zero byte follows it, which `length` does not count.
+    char *body;
+    size_t length;
+} http_response_t;
+
+// Sends a request and waits for the whole response; no redirect is followed. Answers NULL, or why
+// there is no response: a text that holds until the next call.
+__attribute__((warn_unused_result)) const char *http_send(const http_request_t *request,
+                                                          http_response_t *response);
+
+#endif

@@ -1,0 +1,91 @@
+"""A running handler has no files, so all that it will import is imported at build time."""
+
+import dis
+import importlib
+import sys
+from collections.abc import Iterator, Sequence
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from os.path import dirname
+from types import CodeType, ModuleType
+
+PROJECT = dirname(dirname(__file__)) + "/"
+
+# Modules of the standard library that need help here, and the module that gives it. Each costs
+# megabytes, so only a handler that imports one has it.
+ADAPTED = {"asyncio": ".event_loop", "urllib.request": ".http_client"}
+
+# What the standard library imports when it is first used, by a name in the code that leads there.
+ON_FIRST_USE = {"strptime": "_strptime"}
+ENCODINGS = (
+    "ascii cp437 cp850 cp1250 cp1251 cp1252 iso8859_15 latin_1 unicode_escape "
+    "utf_8_sig utf_16 utf_16_be utf_16_le utf_32 utf_32_be utf_32_le"
+)
+
+# The project's own modules, by name: how each was found, and its code.
+own: dict[str, tuple[ModuleSpec, CodeType]] = {}
+
+
+class _Own(SourceFileLoader):
+    def get_code(self, fullname: str) -> CodeType:
+        return own[fullname][1]
+
+
+class _Adapted(SourceFileLoader):
+    def exec_module(self, module: ModuleType) -> None:
+        super().exec_module(module)
+        parent, _, name = self.name.rpartition(".")
+        if parent:
+            setattr(sys.modules[parent], name, module)
+        importlib.import_module(ADAPTED[self.name], __package__).install()
+
+
+class Finder:
+    """Keeps the code of the project's modules, so that they can be imported again without files."""
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        if name in own:
+            return own[name][0]
+        spec = PathFinder.find_spec(name, path, target)
+        if spec is None or not isinstance(spec.loader, SourceFileLoader):
+            return spec
+        file = spec.loader.path
+        if name in ADAPTED:
+            spec.loader = _Adapted(name, file)
+        elif file.startswith(PROJECT) and dirname(file) != dirname(__file__):
+            own[name] = (spec, compile(spec.loader.get_data(file), file, "exec"))
+            spec.loader = _Own(name, file)
+        return spec
+
+
+def _functions(code: CodeType) -> Iterator[CodeType]:
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType):
+            yield constant
+            yield from _functions(constant)
+
+
+def _import_for(function: CodeType, package: str | None) -> None:
+    for name in ON_FIRST_USE.keys() & function.co_names:
+        importlib.import_module(ON_FIRST_USE[name])
+    steps = [step for step in dis.get_instructions(function) if step.opname != "EXTENDED_ARG"]
+    for level, names, step in zip(steps, steps[1:], steps[2:], strict=False):
+        if step.opname == "IMPORT_NAME":
+            try:
+                __import__(step.argval, {"__package__": package}, None, names.argval, level.argval)
+            except ImportError:
+                # It may be optional. The function meets the same error when it runs.
+                continue
+
+
+def import_late_modules() -> None:
+    """Imports what the project's functions import, and the usual encodings."""
+    for encoding in ENCODINGS.split():
+        importlib.import_module(f"encodings.{encoding}")
+    seen: set[str] = set()
+    while unseen := sorted(own.keys() - seen):
+        seen.update(unseen)
+        for spec, code in (own[name] for name in unseen):
+            for function in _functions(code):
+                _import_for(function, spec.parent)

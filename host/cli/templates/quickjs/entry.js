@@ -1,0 +1,79 @@
+// Stands between the host and the handler. The binding takes any return for a success; here a
+// message commits only when all of the handler's work, awaited or not, has ended well.
+
+import { show } from "./globals.js";
+import { hostInterface } from "./interfaces.js";
+import { runToEnd } from "./loop.js";
+import { Promise } from "./promise.js";
+import { snapshot } from "./snapshot.js";
+
+const EXPORTS = ["onOwnedMessage", "onTrigger"];
+
+const isFailure = (value) => ["retry", "reject", "defer"].includes(value?.tag);
+
+/**
+ * The component's exports. `evaluate` is the bundle, `interfaces` what it imports of the host, and
+ * `origins` has a line for each of its lines: the file and line that it comes from.
+ */
+export function start(evaluate, interfaces, origins) {
+  const load = () => {
+    const module = { exports: {} };
+    evaluate(module, module.exports, (name) => hostInterface(interfaces, name));
+    if (!EXPORTS.some((name) => typeof module.exports[name]?.handle === "function")) {
+      throw new Error("no handler; write: export const onOwnedMessage = { handle(message) {} }");
+    }
+    return module.exports;
+  };
+  const reporting = (work) => {
+    try {
+      return work();
+    } catch (thrown) {
+      throw forTheHost(thrown, origins);
+    }
+  };
+  let handlers = reporting(() => snapshot(load));
+  const exported = (name) => ({
+    handle: (input) => reporting(() => finish((handlers ??= load())[name].handle(input))),
+  });
+  return Object.fromEntries(EXPORTS.map((name) => [name, exported(name)]));
+}
+
+/** Runs all that the handler has begun, and throws unless it ended with nothing to say. */
+function finish(returned) {
+  let isDone = returned === undefined;
+  if (!isDone) {
+    Promise.resolve(returned).then((answer) => {
+      if (isFailure(answer) || answer instanceof Error) throw answer;
+      if (answer !== undefined && answer !== null) {
+        const kind = answer[Symbol.toStringTag] ?? typeof answer;
+        throw new Error(
+          `handle returned a value (${kind}), which goes nowhere; ` +
+            "return nothing to commit, put a result, throw a failure",
+        );
+      }
+      isDone = true;
+    });
+  }
+  runToEnd();
+  if (!isDone) throw new Error("handle waits for a promise that nothing is left to settle");
+}
+
+/** What was thrown, in a form of which the binding loses nothing. */
+function forTheHost(thrown, origins) {
+  if (isFailure(thrown)) return { tag: thrown.tag, val: thrown.val };
+  if (!(thrown instanceof Error)) return new Error(`handle threw ${show(thrown)}`);
+  const { payload } = thrown;
+  if (isFailure(payload)) return payload;
+  if (typeof payload?.tag === "string") {
+    // A call that the host refused, and nobody caught.
+    const reason = typeof payload.val === "string" ? payload.val : payload.tag;
+    return { tag: "retry", val: { reason, after: null } };
+  }
+  const lines = origins.split("\n");
+  const error = new Error(String(thrown));
+  error.stack = String(thrown.stack).replace(
+    /\/out\/bundle\.js:(\d+):\d+/g,
+    (place, line) => lines[line - 1] || place,
+  );
+  return error;
+}

@@ -1,0 +1,77 @@
+// Gives QuickJS the globals that handlers and packages expect.
+
+import { Bucket } from "wasi:keyvalue/store@0.2.0-draft2";
+import { log } from "wasi:logging/logging@0.1.0-draft";
+import { getRandomBytes } from "wasi:random/random@0.2.12";
+import { fetch } from "./fetch.js";
+import { clearTimeout, queueMicrotask, setInterval, setTimeout } from "./loop.js";
+import { Promise } from "./promise.js";
+import { needInstance } from "./snapshot.js";
+import { TextDecoder, TextEncoder, bytesOf } from "./text.js";
+
+/** A value as a log line shows it. */
+export function show(value) {
+  if (typeof value !== "object" || value instanceof Error) return String(value);
+  try {
+    return JSON.stringify(value);
+  } catch {
+    return Object.prototype.toString.call(value);
+  }
+}
+
+function logAt(level) {
+  return (...values) => {
+    needInstance();
+    log(level, "console", values.map(show).join(" ").toWellFormed());
+  };
+}
+
+function getRandomValues(array) {
+  needInstance();
+  bytesOf(array).set(getRandomBytes(array.byteLength));
+  return array;
+}
+
+function randomUUID() {
+  const bytes = getRandomValues(new Uint8Array(16));
+  bytes[6] = 0x40 | (bytes[6] & 0x0f);
+  bytes[8] = 0x80 | (bytes[8] & 0x3f);
+  const digits = Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
+  return digits.replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+}
+
+// The engine's own generator is seeded at build time. This one draws from the host, in batches.
+const drawn = new Uint32Array(128);
+let left = 0;
+Math.random = function random() {
+  if (left === 0) left = getRandomValues(drawn).length;
+  return ((drawn[--left] >>> 11) * 2 ** 32 + drawn[--left]) / 2 ** 53;
+};
+
+// State takes text too, as UTF-8.
+const setBytes = Bucket.prototype.set;
+Bucket.prototype.set = function set(key, value) {
+  setBytes.call(this, key, typeof value === "string" ? new TextEncoder().encode(value) : value);
+};
+
+Object.assign(globalThis, {
+  Promise,
+  TextDecoder,
+  TextEncoder,
+  clearInterval: clearTimeout,
+  clearTimeout,
+  console: {
+    trace: logAt("trace"),
+    debug: logAt("debug"),
+    log: logAt("info"),
+    info: logAt("info"),
+    warn: logAt("warn"),
+    error: logAt("error"),
+  },
+  crypto: { getRandomValues, randomUUID },
+  fetch,
+  queueMicrotask,
+  self: globalThis,
+  setInterval,
+  setTimeout,
+});

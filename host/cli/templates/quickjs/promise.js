@@ -1,0 +1,80 @@
+// Promises whose reactions run in loop.js: the engine's own queue cannot be run from JavaScript.
+
+import { queueMicrotask, unhandled } from "./loop.js";
+import { needInstance } from "./snapshot.js";
+
+export class Promise {
+  #state = "pending";
+  #value;
+  #reactions = [];
+
+  constructor(executor) {
+    if (typeof executor !== "function") throw new TypeError("a promise needs a function");
+    this.#follow(executor);
+  }
+
+  then(onFulfilled, onRejected) {
+    const { promise, resolve, reject } = Promise.withResolvers();
+    const react = () => {
+      const isFulfilled = this.#state === "fulfilled";
+      const callback = isFulfilled ? onFulfilled : onRejected;
+      try {
+        if (typeof callback === "function") resolve(callback(this.#value));
+        else (isFulfilled ? resolve : reject)(this.#value);
+      } catch (error) {
+        reject(error);
+      }
+    };
+    unhandled.delete(this);
+    if (this.#state === "pending") this.#reactions.push(react);
+    else queueMicrotask(react);
+    return promise;
+  }
+
+  static resolve(value) {
+    const isOne = value instanceof Promise && value.constructor === this;
+    return isOne ? value : new this((resolve) => resolve(value));
+  }
+
+  /** Gives `executor` the two functions that decide this promise; the first call counts. */
+  #follow(executor) {
+    let isDecided = false;
+    const once = (decide) => (value) => {
+      if (isDecided) return;
+      isDecided = true;
+      decide(value);
+    };
+    const resolve = once((value) => this.#resolve(value));
+    const reject = once((reason) => this.#settle("rejected", reason));
+    try {
+      executor(resolve, reject);
+    } catch (error) {
+      reject(error);
+    }
+  }
+
+  #resolve(value) {
+    try {
+      if (value === this) throw new TypeError("a promise cannot be resolved with itself");
+      const then = Object(value) === value ? value.then : undefined;
+      if (typeof then === "function") queueMicrotask(() => this.#follow(then.bind(value)));
+      else this.#settle("fulfilled", value);
+    } catch (error) {
+      this.#settle("rejected", error);
+    }
+  }
+
+  #settle(state, value) {
+    this.#state = state;
+    this.#value = value;
+    if (state === "rejected" && this.#reactions.length === 0) {
+      needInstance();
+      unhandled.set(this, value);
+    }
+    for (const react of this.#reactions.splice(0)) queueMicrotask(react);
+  }
+}
+
+// The language defines all the rest (all, race, catch, finally, ...) by the constructor and `then`.
+Object.setPrototypeOf(Promise, globalThis.Promise);
+Object.setPrototypeOf(Promise.prototype, globalThis.Promise.prototype);

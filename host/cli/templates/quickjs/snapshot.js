@@ -1,0 +1,38 @@
+// A component starts from a snapshot, taken at build time after the modules have been evaluated.
+// A random number or a time in it would be the same for every message, so modules that ask for one
+// are left out of the snapshot and evaluated in each instance.
+
+let isBuilding = false;
+let wasAsked = false;
+
+/** Called by all that only a running instance can answer. */
+export function needInstance() {
+  if (!isBuilding) return;
+  wasAsked = true;
+  throw new Error("not available at build time");
+}
+
+/** What `evaluate` answers at build time, or undefined if it needs an instance. */
+export function snapshot(evaluate) {
+  const RealDate = Date;
+  const { now } = Date;
+  Date.now = () => needInstance() ?? now();
+  globalThis.Date = new Proxy(RealDate, {
+    apply: () => needInstance() ?? RealDate(),
+    construct(target, parts, derived) {
+      if (parts.length === 0) needInstance();
+      return Reflect.construct(target, parts, derived);
+    },
+  });
+  isBuilding = true;
+  try {
+    const evaluated = evaluate();
+    return wasAsked ? undefined : evaluated;
+  } catch (error) {
+    if (!wasAsked) throw error;
+  } finally {
+    isBuilding = false;
+    globalThis.Date = RealDate;
+    Date.now = now;
+  }
+}

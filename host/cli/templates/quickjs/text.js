@@ -1,0 +1,65 @@
+// TextEncoder and TextDecoder for UTF-8, on top of the engine's coding of URIs.
+
+/** Bytes that are passed to one call as arguments. */
+const CHUNK = 8192;
+
+/** A run of bytes that starts a character; it is either whole or replaced as one. */
+const SEQUENCE = new RegExp(
+  [
+    "[\xc2-\xdf][\x80-\xbf]",
+    "(?:\xe0[\xa0-\xbf]|\xed[\x80-\x9f]|[\xe1-\xec\xee\xef][\x80-\xbf])[\x80-\xbf]?",
+    "(?:\xf0[\x90-\xbf]|\xf4[\x80-\x8f]|[\xf1-\xf3][\x80-\xbf])[\x80-\xbf]{0,2}",
+    "[\x80-\xff]",
+  ].join("|"),
+  "g",
+);
+
+/** The bytes of a buffer or of a view of one. */
+export function bytesOf(source) {
+  if (source instanceof ArrayBuffer) return new Uint8Array(source);
+  if (!ArrayBuffer.isView(source)) throw new TypeError("expected an ArrayBuffer or a view of one");
+  return new Uint8Array(source.buffer, source.byteOffset, source.byteLength);
+}
+
+/** The text of a string with one character for each byte; undefined if it is not UTF-8. */
+function strictly(binary) {
+  try {
+    return decodeURIComponent(escape(binary));
+  } catch (error) {
+    if (!(error instanceof URIError)) throw error;
+  }
+}
+
+export class TextEncoder {
+  encoding = "utf-8";
+
+  encode(text = "") {
+    const binary = unescape(encodeURIComponent(String(text).toWellFormed()));
+    const bytes = new Uint8Array(binary.length);
+    for (let at = 0; at < bytes.length; at++) bytes[at] = binary.charCodeAt(at);
+    return bytes;
+  }
+}
+
+export class TextDecoder {
+  encoding = "utf-8";
+
+  constructor(label = "utf-8", { fatal = false, ignoreBOM = false } = {}) {
+    if (!/^utf-?8$/i.test(label)) throw new RangeError(`only UTF-8 is decoded here, not ${label}`);
+    Object.assign(this, { fatal, ignoreBOM });
+  }
+
+  decode(source = new Uint8Array(), { stream = false } = {}) {
+    if (stream) throw new TypeError("streams are not decoded here; join the bytes first");
+    const bytes = bytesOf(source);
+    const parts = [];
+    for (let at = 0; at < bytes.length; at += CHUNK) {
+      parts.push(String.fromCharCode.apply(null, bytes.subarray(at, at + CHUNK)));
+    }
+    const binary = parts.join("");
+    let text = strictly(binary);
+    if (text === undefined && this.fatal) throw new TypeError("the bytes are not UTF-8");
+    text ??= binary.replace(SEQUENCE, (sequence) => strictly(sequence) ?? "\ufffd");
+    return !this.ignoreBOM && text.startsWith("\ufeff") ? text.slice(1) : text;
+  }
+}

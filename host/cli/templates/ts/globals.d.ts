@@ -1,0 +1,50 @@
+// The globals that globals.js adds to the language's own.
+
+declare const console: Record<
+  "trace" | "debug" | "log" | "info" | "warn" | "error",
+  (...values: unknown[]) => void
+>;
+
+declare const crypto: {
+  getRandomValues<T extends ArrayBufferView>(array: T): T;
+  randomUUID(): string;
+};
+
+declare function queueMicrotask(task: () => void): void;
+declare function setTimeout(callback: (value: void) => void, delay?: number): number;
+declare function setTimeout<T extends unknown[]>(
+  callback: (...values: T) => void,
+  delay: number,
+  ...values: T
+): number;
+declare const setInterval: typeof setTimeout;
+declare function clearTimeout(id: number | undefined): void;
+declare const clearInterval: typeof clearTimeout;
+
+declare class TextEncoder {
+  encode(text?: string): Uint8Array;
+}
+
+declare class TextDecoder {
+  constructor(label?: "utf-8" | "utf8", options?: { fatal?: boolean; ignoreBOM?: boolean });
+  decode(bytes?: ArrayBuffer | ArrayBufferView): string;
+}
+
+interface RequestInit {
+  method?: string;
+  headers?: Record<string, string> | Iterable<[string, string]>;
+  body?: string | ArrayBuffer | ArrayBufferView | null;
+}
+
+interface Response {
+  readonly status: number;
+  readonly ok: boolean;
+  readonly headers: { get(name: string): string | null; has(name: string): boolean };
+  bytes(): Promise<Uint8Array>;
+  arrayBuffer(): Promise<ArrayBuffer>;
+  text(): Promise<string>;
+  json(): Promise<unknown>;
+}
+
+/** Asks an origin of the manifest's `grants.http`. No redirect is followed. */
+declare function fetch(url: string, options?: RequestInit): Promise<Response>;
