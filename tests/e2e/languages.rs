@@ -5,6 +5,7 @@
 
 mod cases;
 mod failures;
+mod matrix;
 mod native;
 mod project;
 mod script;

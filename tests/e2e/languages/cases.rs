@@ -20,8 +20,6 @@ use crate::work::outcome_of;
 pub const MOST_FUEL: u64 = 10_000_000_000 / 4;
 /// The same for memory, in bytes.
 pub const MOST_MEMORY: u64 = (64 << 20) / 4;
-/// Go has memory set apart from the start that it never uses: half of the default covers it.
-pub const MOST_MEMORY_OF_GO: u64 = (64 << 20) / 2;
 
 /// The longest body that is a usual one, in bytes.
 const USUAL: usize = 64 << 10;

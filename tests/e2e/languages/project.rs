@@ -170,11 +170,7 @@ fn guests() -> PathBuf {
 fn make(files: &[(PathBuf, Vec<u8>)], build: &str, place: &Path) {
     let partial = place.with_extension(format!("partial.{}", std::process::id()));
     let _ = fs::remove_dir_all(&partial);
-    for (path, content) in files {
-        let path = partial.join(path);
-        fs::create_dir_all(path.parent().expect("it lies in a folder")).expect("a folder");
-        fs::write(path, content).expect("a copy");
-    }
+    write_all(files, &partial);
     let output = Command::new("sh")
         .args(["-c", build])
         .current_dir(&partial)
@@ -195,6 +191,33 @@ fn make(files: &[(PathBuf, Vec<u8>)], build: &str, place: &Path) {
     );
     let _ = fs::remove_dir_all(place);
     fs::rename(&partial, place).expect("the folder moves");
+}
+
+/// Makes a project with `oncue new` within `place`; answers its folder.
+pub fn new_project(place: &Path, name: &str, lang: &str) -> PathBuf {
+    let folder = place.join(name);
+    let status = Command::new(env!("CARGO_BIN_EXE_oncue"))
+        .args(["new", name, "--lang", lang, "--dir"])
+        .arg(&folder)
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .status()
+        .expect("the binary runs");
+    assert!(status.success(), "{status}");
+    folder
+}
+
+/// Copies the sources of a folder over those of a project.
+pub fn copy_into(source: &Path, project: &Path) {
+    write_all(&files(source), project);
+}
+
+fn write_all(files: &[(PathBuf, Vec<u8>)], folder: &Path) {
+    for (path, content) in files {
+        let path = folder.join(path);
+        fs::create_dir_all(path.parent().expect("it lies in a folder")).expect("a folder");
+        fs::write(path, content).expect("a copy");
+    }
 }
 
 /// The sources of a project, links followed, sorted by path.

@@ -4,8 +4,8 @@ use std::process::{Command, Stdio};
 
 use serde_json::json;
 
-use super::cases::{MOST_FUEL, MOST_MEMORY, MOST_MEMORY_OF_GO};
-use super::project::{build_from, has, large_plugin};
+use super::cases::{MOST_FUEL, MOST_MEMORY};
+use super::project::{build_from, has, large_plugin, new_project};
 use crate::host::Home;
 use crate::work::outcome_of;
 
@@ -18,15 +18,7 @@ fn check(lang: &str, tools: &[&str]) {
         return;
     }
     let place = tempfile::tempdir().expect("a temporary directory");
-    let folder = place.path().join("greeter");
-    let status = Command::new(env!("CARGO_BIN_EXE_oncue"))
-        .args(["new", "greeter", "--lang", lang, "--dir"])
-        .arg(&folder)
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .status()
-        .expect("the binary runs");
-    assert!(status.success(), "{status}");
+    let folder = new_project(place.path(), "greeter", lang);
     let project = build_from(&folder, &format!("template-{lang}"));
     project.passes(&project.folder.join("cases"));
 
@@ -43,12 +35,7 @@ fn check(lang: &str, tools: &[&str]) {
     let (fuel, memory) = (cost("fuel"), cost("peak-memory"));
     eprintln!("{lang}: a first message: fuel {fuel}, peak memory {memory}");
     assert!(fuel < MOST_FUEL, "{fuel}");
-    let most = if lang == "go" {
-        MOST_MEMORY_OF_GO
-    } else {
-        MOST_MEMORY
-    };
-    assert!(memory < most, "{memory}");
+    assert!(memory < MOST_MEMORY, "{memory}");
     if ["js", "ts", "python"].contains(&lang) {
         let log = record["cost"]["log-tail"].as_str().expect("a log");
         assert!(log.contains("greets Ada"), "{log}");

@@ -1,0 +1,268 @@
+//! What authors do, in every language of a template, with one right outcome each. A handler of
+//! `tests/fixtures/matrix` is copied into a project of `oncue new`, a dependency is added as the
+//! language does it, and the project's own command builds it. A message names the case.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use super::project::{Project, build_from, copy_into, has, large_plugin, new_project};
+use crate::host::{Home, Host};
+use crate::web::Web;
+use crate::work::outcome_of;
+
+const QUEUE: &str = "matrix";
+const OUTPUT: &str = "matrix.out";
+
+const NPM_INSTALL: &str =
+    "npm install --install-links --prefer-offline --no-audit --no-fund ./library";
+
+fn build(lang: &str, add_dependency: &str) -> Project {
+    let place = tempfile::tempdir().expect("a temporary directory");
+    let folder = new_project(place.path(), QUEUE, lang);
+    let handlers = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/matrix");
+    copy_into(&handlers.join(lang), &folder);
+    let file = folder.join("oncue-project.toml");
+    let mut settings = read_toml(&file);
+    let build = &mut settings["project"]["build"];
+    *build = format!("{add_dependency} && {}", build.as_str().expect("a command")).into();
+    fs::write(file, settings.to_string()).expect("written");
+    build_from(&folder, &format!("matrix-{lang}"))
+}
+
+fn read_toml(file: &Path) -> toml::Table {
+    let text = fs::read_to_string(file).expect("a file");
+    text.parse().expect("TOML")
+}
+
+/// A host with the component of one language, and a web server that it may ask.
+struct Matrix {
+    host: Host,
+    web: Web,
+    _home: Home,
+}
+
+impl Matrix {
+    fn start(lang: &str, add_dependency: &str) -> Self {
+        let project = build(lang, add_dependency);
+        let (home, web) = (Home::new(), Web::start());
+        let mut manifest = json!(read_toml(&project.manifest));
+        manifest["process"]["grants"]["http"] = json!([web.origin()]);
+        // A first failure is the last.
+        manifest["queue"][QUEUE]["backout-threshold"] = json!(1);
+        home.write("matrix.toml", toml::to_string(&manifest).expect("TOML"));
+        home.copy(&project.component, "matrix.wasm");
+        let host = home.start();
+        large_plugin(&host, QUEUE);
+        Self {
+            host,
+            web,
+            _home: home,
+        }
+    }
+
+    /// Puts a message and demands its outcome; answers its id and its task's record.
+    #[track_caller]
+    fn ends(&self, body: &str, outcome: &str) -> (String, Value) {
+        let id = self.host.put(QUEUE, body.as_bytes());
+        let record = self.host.record_of(QUEUE, &id);
+        assert_eq!(outcome_of(&record, &id), outcome, "{body:.40}: {record}");
+        (id, record)
+    }
+
+    /// What a message that commits has put: exactly one message.
+    #[track_caller]
+    fn answer(&self, body: &str) -> String {
+        self.ends(body, "committed");
+        let mut put = self.host.bodies(OUTPUT);
+        assert_eq!(put.len(), 1, "{body:.40}");
+        self.host
+            .post("/v1/queues/matrix.out/clear", b"")
+            .expect(200);
+        put.remove(0)
+    }
+
+    /// Demands that a message fails, puts nothing, and that an operator can read these words.
+    #[track_caller]
+    fn fails(&self, body: &str, outcome: &str, words: &str) {
+        let (id, record) = self.ends(body, outcome);
+        let letter = self.host.dead_letter(&id);
+        let told = format!("{letter} {}", record["cost"]["log-tail"]);
+        assert!(told.contains(words), "{body:.40}: no {words:?} in {told}");
+        assert_eq!(self.host.depth(OUTPUT), 0, "{body:.40}");
+    }
+
+    /// The cases that end alike in every language.
+    fn common(&self) {
+        let (id, _) = self.ends("module Ada", "retry");
+        let refusal = self.host.dead_letter(&id)["detail"].to_string();
+        assert!(refusal.contains(OUTPUT), "{refusal}");
+        self.host.define_plain(OUTPUT);
+
+        assert_eq!(self.answer("module Ada"), "hello Ada");
+        assert_eq!(self.answer("dependency 1205"), "12.05");
+        assert_eq!(self.answer("async one two three"), "ONE TWO THREE");
+        assert_eq!(self.answer(r#"json {"a": [1]}"#), "JSON");
+        self.fails(r#"json {"a": [1}"#, "rejected", "not JSON");
+        assert_eq!(self.answer("recurse 900"), "900");
+        self.fails("hoard all", "over-memory", "raise memory");
+        self.large(8);
+        self.random();
+        self.time();
+    }
+
+    fn large(&self, mebibytes: usize) {
+        // Of a length that no page or buffer is a multiple of.
+        let piece = "abcdefghijklmnopqrstuvw";
+        let text = piece.repeat((mebibytes << 20) / piece.len());
+        let answer = self.answer(&format!("large {text}"));
+        assert!(answer == text.to_ascii_uppercase(), "{mebibytes} MiB");
+    }
+
+    fn random(&self) {
+        let answers = [(); 3].map(|()| self.answer("random two"));
+        let numbers: BTreeSet<&str> = answers.iter().flat_map(|it| it.split(' ')).collect();
+        assert_eq!(numbers.len(), 6, "{answers:?}");
+    }
+
+    /// The guest's time lies between that of a file made before and that of one made afterwards.
+    fn time(&self) {
+        let seconds = || {
+            let made = tempfile::tempfile().and_then(|file| file.metadata()?.modified());
+            let since = made.expect("a time").duration_since(std::time::UNIX_EPOCH);
+            since.expect("after 1970").as_secs()
+        };
+        let before = seconds();
+        let told: u64 = self.answer("time now").parse().expect("milliseconds");
+        // The times of files lag by a tick.
+        assert!((before..=seconds() + 1).contains(&(told / 1000)), "{told}");
+    }
+
+    /// State and HTTP, for the languages whose template binds the host's interfaces.
+    fn interfaces(&self, denied: &str) {
+        assert_eq!(self.answer("state Zoë 🦀"), "was ");
+        assert_eq!(self.answer("state Ada"), "was Zoë 🦀");
+        let ask = |web: &Web| format!("http {}/echo", web.origin());
+        assert_eq!(self.answer(&ask(&self.web)), "200 ping");
+        assert_eq!(self.web.requests(), [("POST /echo".into(), "ping".into())]);
+        let not_granted = Web::start();
+        self.fails(&ask(&not_granted), denied, "enied");
+        assert_eq!(not_granted.requests(), []);
+    }
+
+    /// The answers that the bindings of JavaScript and Python drop, left to themselves.
+    fn no_answer_is_dropped(&self) {
+        self.fails("rejects-late no stock", "rejected", "no stock");
+        self.fails("returns-failure no price", "rejected", "no price");
+        assert_eq!(self.answer("leaves-task done"), "done");
+        self.fails("leaves-failure unseen", "trapped", "unseen");
+        self.fails("yields once", "trapped", "goes nowhere");
+        self.fails("hangs on", "trapped", "nothing is left");
+    }
+
+    fn deep_json(&self) {
+        let nested = format!("json {}{}", "[".repeat(3_000), "]".repeat(3_000));
+        assert_eq!(self.answer(&nested), "JSON");
+    }
+}
+
+fn compiled(lang: &str, add_dependency: &str) {
+    let matrix = Matrix::start(lang, add_dependency);
+    matrix.common();
+    matrix.interfaces("retry");
+    matrix.fails("recurse 100000000", "trapped", "out of stack");
+}
+
+fn quickjs(lang: &str) {
+    let matrix = Matrix::start(lang, NPM_INSTALL);
+    matrix.common();
+    matrix.interfaces("trapped");
+    matrix.no_answer_is_dropped();
+    matrix.deep_json();
+    assert_eq!(matrix.answer("recurse 3000"), "3000");
+    matrix.fails("recurse 100000000", "trapped", "out of stack");
+    matrix.fails("misspells key", "trapped", "is not an option");
+    // A stack names the author's file, not the bundle.
+    matrix.fails("leaves-failure x", "trapped", &format!("(handler.{lang}:"));
+}
+
+#[test]
+fn rust_is_never_wrong_quietly() {
+    if has(&["cargo"]) {
+        compiled("rust", "cargo add serde_json@1");
+    }
+}
+
+#[test]
+fn c_is_never_wrong_quietly() {
+    if has(&["clang-19"]) {
+        compiled("c", "mkdir vendor && cp -R library vendor/json");
+    }
+}
+
+#[test]
+fn javascript_is_never_wrong_quietly() {
+    if has(&["npm", "componentize-qjs"]) {
+        quickjs("js");
+    }
+}
+
+#[test]
+fn typescript_is_never_wrong_quietly() {
+    if has(&["npm", "tsc", "componentize-qjs"]) {
+        quickjs("ts");
+    }
+}
+
+#[test]
+fn python_is_never_wrong_quietly() {
+    if !has(&["python3", "componentize-py"]) {
+        return;
+    }
+    let wheel = "./money-1.0-py3-none-any.whl";
+    let add = format!("python3 -m zipfile -c {wheel} library/* && echo {wheel} >>requirements.txt");
+    let matrix = Matrix::start("python", &add);
+    matrix.common();
+    matrix.interfaces("trapped");
+    matrix.no_answer_is_dropped();
+    assert_eq!(matrix.answer("asyncio-run a b"), "A B");
+    matrix.fails("forgets-await x", "trapped", "never awaited");
+    assert_eq!(
+        matrix.answer("late-imports 31.01.2026"),
+        "2026-01-31 1.10 80"
+    );
+    matrix.fails("recurse 100000000", "trapped", "RecursionError");
+    matrix.deep_json();
+}
+
+#[test]
+fn go_is_never_wrong_quietly() {
+    if !has(&["go"]) {
+        return;
+    }
+    let add = "go mod edit -replace example.com/money=./library && go mod tidy";
+    let matrix = Matrix::start("go", add);
+    matrix.common();
+    matrix.deep_json();
+    for mebibytes in [1, 5, 12] {
+        matrix.large(mebibytes);
+    }
+    assert_eq!(matrix.answer("fresh 50"), "0 bytes are not zero");
+    matrix.fails("fresh 100", "over-memory", "out of memory");
+    matrix.fails("recurse 100000000", "trapped", "out of stack");
+    // A program for preview 1 has neither state nor a network, and is told so.
+    matrix.fails("state Ada", "retry", "open name");
+    matrix.fails(
+        &format!("http {}/echo", matrix.web.origin()),
+        "retry",
+        "dial tcp",
+    );
+    assert_eq!(matrix.web.requests(), []);
+    // Its heap is as large as `memory` says.
+    let (code, _, errors) =
+        crate::host::oncue(&matrix.host, &["process", "alter", QUEUE, "memory=128MiB"]);
+    assert_eq!(code, 0, "{errors}");
+    assert_eq!(matrix.answer("fresh 100"), "0 bytes are not zero");
+}
