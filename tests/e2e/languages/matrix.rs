@@ -184,6 +184,7 @@ fn quickjs(lang: &str) {
     assert_eq!(matrix.answer("recurse 3000"), "3000");
     matrix.fails("recurse 100000000", "trapped", "out of stack");
     matrix.fails("misspells key", "trapped", "is not an option");
+    matrix.fails("zone Asia/Tokyo", "trapped", "time zones");
     // A stack names the author's file, not the bundle.
     matrix.fails("leaves-failure x", "trapped", &format!("(handler.{lang}:"));
 }

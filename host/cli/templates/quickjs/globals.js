@@ -48,6 +48,20 @@ Math.random = function random() {
   return ((drawn[--left] >>> 11) * 2 ** 32 + drawn[--left]) / 2 ** 53;
 };
 
+// The engine has no Intl and passes over a locale or a time zone: the text would be wrong.
+for (const [{ prototype }, name] of [
+  [Date, "toLocaleString"],
+  [Date, "toLocaleDateString"],
+  [Date, "toLocaleTimeString"],
+  [Number, "toLocaleString"],
+]) {
+  const plain = prototype[name];
+  prototype[name] = function (locale, options) {
+    if (locale === undefined && options === undefined) return plain.call(this);
+    throw new RangeError(`${name} has no locales or time zones here; use toISOString or toFixed`);
+  };
+}
+
 // State takes text too, as UTF-8.
 const setBytes = Bucket.prototype.set;
 Bucket.prototype.set = function set(key, value) {
