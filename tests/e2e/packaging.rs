@@ -138,3 +138,13 @@ fn every_packaging_waits_longer_than_the_host_takes_to_stop() {
         assert!(deadline + 3 <= grace, "{deadline} s of {grace} s");
     }
 }
+
+#[test]
+fn probes_pass_while_applications_are_over_the_rate_limit() {
+    let home = Home::new();
+    let host = home.start_with(&["--rate-limit", "1"], &[]);
+    for path in ["/livez", "/readyz", "/startupz"] {
+        until("the limit", || host.get("/v1/status").status == 429);
+        host.get(path).expect(200);
+    }
+}

@@ -271,7 +271,11 @@ fn identify(
         if asked.rule.is_none_or(|rule| rule.action.is_some()) {
             asked.identity = Some(Arc::clone(access.local()));
         }
-        return access.check_rate(access.local());
+        // A busy application must not use up what the probes need.
+        return match access.check_rate(access.local()) {
+            Err(_) if ALWAYS.contains(&request.uri().path()) => Ok(()),
+            rate => rate,
+        };
     }
     security.look_at_tokens(false);
     if found.is_some_and(|found| found.rule.need == rights::Need::Nothing) {
