@@ -1,5 +1,5 @@
-//! The allocator of the programs, and how long it keeps memory that nobody uses. The reasons stand
-//! in decision record 0021.
+//! The allocator of the programs, and how long it keeps memory that nobody uses. The reasons are in
+//! `host/docs/architecture.md`.
 
 use libmimalloc_sys::{mi_option_set_default, mi_option_t};
 

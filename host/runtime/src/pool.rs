@@ -4,8 +4,8 @@
 //! Each pool has an engine of its own. Threads that make instances in one engine hinder each other
 //! at every step, since its locks and counts are shared; so a host has a pool for each worker, up
 //! to [`MAX_POOLS`], and a worker makes its instances in its own while there is room. The reasons
-//! and figures stand in decision record 0042. Together the pools have as many places as one would
-//! have: they share the address space and the memory mappings that the system allows.
+//! are in `host/docs/design/sandbox.md`. Together the pools have as many places as one would have:
+//! they share the address space and the memory mappings that the system allows.
 
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -3,7 +3,7 @@
 //!
 //! `parking_lot` has a waiting thread give way after less than a microsecond. While more threads
 //! want to run than there are cores, it gets its processor back milliseconds later, when whoever
-//! held the lock has long been done (decision record 0044).
+//! held the lock has long been done (`host/docs/design/wake-ups.md`).
 
 use parking_lot::{Mutex, MutexGuard};
 

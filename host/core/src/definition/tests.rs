@@ -210,7 +210,7 @@ fn an_attribute_may_be_given_once() {
     );
 }
 
-/// The scalars of the documented manifest, as it stands in the format's description.
+/// The scalars of the documented manifest, as released.
 const PROMISED_QUEUE: &str = r#"{
     "trigger": "first", "trigger-depth": 100, "trigger-max-wait": "never", "trigger-priority": 0,
     "trigger-data": "", "rearm": "auto", "max-tasks": 1, "refire-interval": "1s",

@@ -3,8 +3,8 @@
 //! To wake the loop for each of them costs more than a short handler: a thread wakes, asks the rule
 //! and finds the message taken. So a message is left to a task that is *at hand*; the task wakes
 //! the loop when more is left than it works off soon, and when it is at hand no longer. Soon is
-//! before another task, started for it, would begin ([`super::TaskHost::begins_in`]). The rules
-//! stand in decision record 0041.
+//! before another task, started for it, would begin ([`super::TaskHost::begins_in`]). The rules are
+//! in `host/docs/design/wake-ups.md`.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;

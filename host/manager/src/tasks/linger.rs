@@ -2,8 +2,8 @@
 //!
 //! Under a load that leaves the queue empty now and then, each message would else cost a turn of
 //! the loop, a start and an end, and two threads would have to wake for it one after the other. The
-//! rules stand in decision record 0023: only what the trigger rule would start at once is waited
-//! for, one task a queue waits, and nobody else's start is held up by it.
+//! rules are in `host/docs/design/wake-ups.md`: only what the trigger rule would start at once is
+//! waited for, one task a queue waits, and nobody else's start is held up by it.
 
 use std::future::Future;
 use std::pin::pin;

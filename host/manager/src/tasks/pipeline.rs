@@ -1,5 +1,5 @@
 //! Units of work that were submitted and are not yet known to be durable, and messages that were
-//! fetched ahead of their calls. The rules stand in decision record 0017.
+//! fetched ahead of their calls. The rules are in `host/docs/design/durability.md`.
 //!
 //! All units of a task that wait for their sync form one chain and one owner holds all their
 //! messages: the store applies them in order, and a refused one undoes every later one. Here they

@@ -3,7 +3,7 @@
 //! A span is made from facts once they are finished, as a plain value, and handed over without
 //! waiting; whoever exports spans takes them from a bounded channel, and what does not fit is
 //! counted and lost. With no [`Tracer`] nothing is made: a context that a message carries is passed
-//! on to what its handler puts, and that is all. Rules: decision record 0033.
+//! on to what its handler puts, and that is all. Rules: `host/docs/operate/traces.md`.
 //!
 //! | span | is made when | its parent |
 //! |---|---|---|

@@ -126,7 +126,7 @@ fn busy(time: Duration) {
 fn what_comes_while_a_quick_task_is_there_is_left_to_it_and_the_loop_sleeps_on() {
     let mut case = Case::quick();
     let mut run = case.waits(quietly);
-    // The first is that of the task that waits (0023); more come before it goes on.
+    // The first is that of the task that waits; more come before it goes on.
     for body in ["b", "c", "d"] {
         assert!(!case.put(body), "{body}: no turn is wanted");
     }
@@ -221,7 +221,7 @@ fn a_call_that_took_longer_wakes_the_loop_for_what_was_left() {
 fn a_task_whose_calls_take_longer_is_left_nothing() {
     let mut case = Case::new(MANY, Duration::ZERO, &[]);
     let _run = case.waits(quietly);
-    assert!(!case.put("b"), "it waits for one (0023)");
+    assert!(!case.put("b"), "it waits for one");
     assert!(case.put("c"), "a turn is wanted");
 }
 
@@ -352,7 +352,7 @@ fn more_messages_at_once_than_the_one_waited_for_wake_the_loop() {
     at_once(case.rig.handle.put(puts, None)).expect("the put is taken");
     assert!(case.rig.manager.wants_turn());
     case.rig.settle();
-    assert_eq!(case.rig.waiting(), 1, "another task is started (0023)");
+    assert_eq!(case.rig.waiting(), 1, "another task is started");
     assert!(!run.go(&mut case.rig));
 }
 

@@ -1,9 +1,9 @@
 //! Metrics as monitoring systems read them: the Prometheus text format and OpenMetrics.
 //!
 //! A page is made from one look at the queue manager, at the time of a scrape; nothing is kept
-//! between two. Every name stands in `METRICS.md` beside this crate's manifest, which a test holds
-//! to. No label's value comes from outside: names of queues and process definitions have no
-//! character that would have to be escaped.
+//! between two. Every name stands in `host/docs/operate/metrics.md`, which a test holds to. No
+//! label's value comes from outside: names of queues and process definitions have no character that
+//! would have to be escaped.
 
 use std::fmt;
 

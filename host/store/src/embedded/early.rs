@@ -1,6 +1,6 @@
 //! Messages that were put and are not yet durable, for tasks that may begin on them: what such a
-//! task does is durable only after them, or together with them. The rules stand in decision
-//! record 0040.
+//! task does is durable only after them, or together with them. The rules are in
+//! `host/docs/design/durability.md`.
 //!
 //! A queue is followed from the first time a running task asks for such messages. Then every put
 //! to it is noted here from its submission until its unit is applied or refused. Those that no

@@ -3,7 +3,7 @@
 //!
 //! What is made here is a guess: the committer uses a row if the queue still has the number that
 //! stands in it, and else makes it anew. Puts that a task may take before they are durable have
-//! none, since most of them are never written (decision record 0040).
+//! none, since most of them are never written (`host/docs/design/durability.md`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
