@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use oncue_manager::status::BuildView;
+use oncue_manager::contract::status::BuildView;
 use oncue_runtime::WASMTIME_VERSION;
 
 /// The version alone.

@@ -7,46 +7,16 @@
 //!
 //! Refuses to do: know wasmtime, HTTP, or files other than the in-hand file.
 
-pub mod alarms;
-mod checkpoint;
-pub mod clock;
-pub mod command;
-pub mod commits;
-pub mod dead_letters;
-pub mod definition_set;
-pub mod definitions;
-pub mod due;
-pub mod error;
-pub mod event;
-pub mod handle;
-mod holders;
-pub mod idempotency;
-pub mod in_hand;
-pub mod main_loop;
-pub mod metrics;
-pub mod plugins;
-pub mod put;
+pub mod api;
+pub mod contract;
+pub mod observe;
 pub mod queue_manager;
-pub mod recovery;
-pub mod reload;
-mod requesters;
-pub mod retention;
-mod rows;
-pub mod schedules;
-pub mod shared;
-pub mod status;
-mod suspects;
-pub mod sweep;
-mod task_ends;
+pub mod queues;
+pub mod scheduler;
 pub mod tasks;
-pub mod time;
-pub mod traces;
-pub mod trigger_process;
-mod unserved;
-pub mod views;
 
-pub use clock::{Clock, ManualClock, SystemClock};
-pub use error::ApiError;
-pub use handle::Handle;
-pub use main_loop::Manager;
+pub use api::Handle;
+pub use contract::clock::{Clock, ManualClock, SystemClock};
+pub use contract::error::ApiError;
 pub use queue_manager::{ManagerConfig, QueueManager};
+pub use scheduler::main_loop::Manager;

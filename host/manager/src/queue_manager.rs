@@ -23,20 +23,20 @@ use oncue_core::trigger::process::HostState;
 use oncue_store::Store;
 use tokio::sync::mpsc;
 
-use crate::checkpoint::Checkpoint;
-use crate::clock::Clock;
-use crate::error::ApiError;
-use crate::handle::Handle;
-use crate::in_hand::InHand;
-use crate::main_loop::Manager;
-use crate::reload::PluginCommand;
-use crate::retention::Retention;
-use crate::shared::{Phase, Shared};
-use crate::status::BuildView;
-use crate::sweep::Sweep;
+use crate::api::Handle;
+use crate::contract::clock::Clock;
+use crate::contract::error::ApiError;
+use crate::contract::plugin::PluginCommand;
+use crate::contract::status::BuildView;
+use crate::observe::traces::{TraceConfig, Tracer};
+use crate::queues::in_hand::InHand;
+use crate::queues::{Phase, Shared};
+use crate::scheduler::checkpoint::Checkpoint;
+use crate::scheduler::main_loop::Manager;
+use crate::scheduler::retention::Retention;
+use crate::scheduler::sweep::Sweep;
 use crate::tasks::TaskHost;
 use crate::tasks::probe::Probe;
-use crate::traces::{TraceConfig, Tracer};
 
 /// Commands to the plugins directory that may wait.
 const PLUGIN_COMMANDS: usize = 16;
@@ -156,8 +156,8 @@ impl Manager {
             pending: Vec::new(),
             next_task: TaskId(1),
             sweep: Sweep::new(config.sweep_period, now),
-            alarms: crate::alarms::Alarms::after(checkpoint.alarms),
-            schedules: crate::schedules::Schedules::default(),
+            alarms: crate::scheduler::alarms::Alarms::after(checkpoint.alarms),
+            schedules: crate::scheduler::schedules::Schedules::default(),
             next_checkpoint: now,
             retention: config.retention,
             records_looked: now,
@@ -171,7 +171,7 @@ impl Manager {
             triggers: 0,
             asked: 0,
             outcomes: std::collections::BTreeMap::new(),
-            counts: crate::metrics::LoopCounts::default(),
+            counts: crate::observe::metrics::LoopCounts::default(),
             quiet: Vec::new(),
             headroom: config.headroom,
         };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use oncue_manager::handle::Handle;
+use oncue_manager::api::Handle;
 use tokio::sync::watch;
 
 use crate::audit::Entry;

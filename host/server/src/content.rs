@@ -8,8 +8,8 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use oncue_core::message::{Body, Message};
-use oncue_manager::error::ApiError;
-use oncue_manager::handle::Handle;
+use oncue_manager::api::Handle;
+use oncue_manager::contract::error::ApiError;
 use tokio::sync::mpsc;
 
 use crate::app::App;

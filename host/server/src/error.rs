@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use oncue_core::code::{Class, Code};
 use oncue_core::definition::Fault;
 use oncue_core::names::NameError;
-use oncue_manager::error::ApiError;
+use oncue_manager::contract::error::ApiError;
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -1,4 +1,4 @@
-//! HTTP `/v1`: routes, wire types, errors. A thin adapter over [`oncue_manager::handle::Handle`].
+//! HTTP `/v1`: routes, wire types, errors. A thin adapter over [`oncue_manager::api::Handle`].
 //!
 //! Refuses: to listen where another machine could reach it, without tokens and TLS; to decide
 //! anything about messages or triggers, which is the manager's; to hold more than its

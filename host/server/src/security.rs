@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use oncue_manager::handle::Handle;
-use oncue_manager::status::HostEvent;
+use oncue_manager::api::Handle;
+use oncue_manager::contract::status::HostEvent;
 use tokio::sync::Notify;
 use tokio::sync::broadcast::error::RecvError;
 

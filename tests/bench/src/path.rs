@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use oncue_manager::status::StatusView;
+use oncue_manager::contract::status::StatusView;
 use oncue_runtime::{Loaded, Sandbox};
 use oncue_store::Store;
 

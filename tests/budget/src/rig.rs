@@ -7,8 +7,8 @@ use bytes::Bytes;
 use oncue_core::definition::{ProcessPatch, QueuePatch, Style};
 use oncue_core::names::{PluginName, QueueName};
 use oncue_core::outcome::CallEnd;
-use oncue_manager::reload::{PluginDefinitions, PluginState, PluginUpdate};
-use oncue_manager::tasks::port::{PutOptions, PutRequest};
+use oncue_manager::contract::plugin::{PluginDefinitions, PluginState, PluginUpdate};
+use oncue_manager::contract::port::{PutOptions, PutRequest};
 use oncue_manager::tasks::{
     CallReport, ComponentVersion, Delivered, Handler, StartError, TaskCost, TaskHost, TaskSession,
     drain,

@@ -21,7 +21,8 @@ A change builds again, one build at a time; a build that fails leaves the versio
 Ctrl-C ends all of it.";
 
 /// Failed tasks and refused plugins are news already.
-const QUIET_LOG: &str = "warn,oncue_manager::main_loop=error,oncue_manager::plugins=error";
+const QUIET_LOG: &str =
+    "warn,oncue_manager::scheduler::main_loop=error,oncue_manager::scheduler::plugins=error";
 
 /// Arguments of `dev`.
 #[derive(Args, Clone, Debug)]

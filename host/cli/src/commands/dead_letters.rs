@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use oncue_core::message::MessageId;
 use oncue_core::printable::escape_json;
-use oncue_manager::handle::MAX_REDRIVE;
+use oncue_manager::api::MAX_REDRIVE;
 use serde_json::{Map, Value, json};
 
 use super::browse::{self, DETAIL_LENGTH};

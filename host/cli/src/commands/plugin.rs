@@ -1,7 +1,7 @@
 //! `plugin`: what the host serves; with no host, what a component is and whether it would load.
 
 use oncue_core::quantity::number_of;
-use oncue_manager::reload::NEXT_VERSION;
+use oncue_manager::contract::plugin::NEXT_VERSION;
 use serde_json::Value;
 
 use super::{Context, done, short_digest};

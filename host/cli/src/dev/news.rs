@@ -7,7 +7,7 @@ use oncue_core::message::Message;
 use oncue_core::names::{PluginName, QueueName};
 use oncue_core::outcome::Outcome;
 use oncue_manager::Handle;
-use oncue_manager::status::HostEvent;
+use oncue_manager::contract::status::HostEvent;
 use oncue_manager::tasks::TaskId;
 use oncue_manager::tasks::record::{MessageOutcome, PutCount, TaskRecord};
 use serde_json::{Value, json};

@@ -25,8 +25,8 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use oncue_core::admission::{Demand, Resources};
 use oncue_core::code::Code;
-use oncue_manager::retention::Retention;
-use oncue_manager::traces::TraceConfig;
+use oncue_manager::observe::traces::TraceConfig;
+use oncue_manager::scheduler::retention::Retention;
 use oncue_manager::{Handle, ManagerConfig, QueueManager, SystemClock};
 use oncue_runtime::engine::pools;
 use oncue_runtime::plugin::{

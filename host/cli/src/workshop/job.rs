@@ -10,8 +10,8 @@ use oncue_core::definition::{
 };
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
-use oncue_manager::put;
-use oncue_manager::tasks::port::{PutOptions, PutRequest};
+use oncue_manager::contract::port::{PutOptions, PutRequest};
+use oncue_manager::contract::put;
 use oncue_runtime::plugin::SinglePlugin;
 use serde_json::{Map, Value};
 

@@ -9,7 +9,7 @@ use oncue_core::message::{DeadLetter, Header, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_core::unit_of_work::{Disposition, Put};
-use oncue_manager::handle::Browsed;
+use oncue_manager::api::Browsed;
 use oncue_manager::tasks::record::TaskRecord;
 
 use super::bench::{BUCKET, ORIGIN};

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use oncue_core::names::QueueName;
-use oncue_manager::tasks::port::PortError;
+use oncue_manager::contract::port::PortError;
 use oncue_manager::tasks::probe::{Probe, SessionCall};
 use parking_lot::Mutex;
 

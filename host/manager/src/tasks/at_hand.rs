@@ -16,7 +16,7 @@ use oncue_core::definition::TriggerType;
 use oncue_core::message::Message;
 
 use super::session::TaskSession;
-use crate::shared::{QueueCell, Shared};
+use crate::queues::{QueueCell, Shared};
 
 /// What a session knows of it. Changed by the one task only.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ pub(crate) struct AtHand {
     is: AtomicBool,
     /// It waits for its turn, or for a message: it looks for one as soon as it goes on.
     stands_by: AtomicBool,
-    /// When its last call began, by [`crate::metrics::Metrics::micros`].
+    /// When its last call began, by [`crate::observe::metrics::Metrics::micros`].
     call_began: AtomicU64,
     /// What its last call took, in nanoseconds.
     call_nanos: AtomicU64,

@@ -20,11 +20,11 @@ use oncue_store::{CommitError, Select};
 use super::at_hand::give_way;
 use super::linger::Waited;
 use super::open_unit::Savepoint;
-use super::port::PortError;
 use super::seen::Seen;
 use super::session::TaskSession;
 use super::settle::is_blamed;
 use super::{CallReport, Delivered, Handler};
+use crate::contract::port::PortError;
 
 /// Messages of one fetch, at most.
 const FETCH_MAX: usize = 16;
@@ -91,7 +91,7 @@ async fn work_off<H: Handler>(session: &Arc<TaskSession>, handler: &mut H) {
 #[derive(Default)]
 struct Pace {
     came: usize,
-    /// When they were fetched, by [`Clock::ran`](crate::clock::Clock::ran).
+    /// When they were fetched, by [`Clock::ran`](crate::contract::clock::Clock::ran).
     began: Millis,
 }
 

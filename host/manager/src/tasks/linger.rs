@@ -13,7 +13,7 @@ use oncue_core::definition::TriggerType;
 use oncue_core::queue::Counts;
 
 use super::session::TaskSession;
-use crate::shared::QueueCell;
+use crate::queues::QueueCell;
 
 /// A queue has a task that waits for its next message, until this is dropped.
 struct Lingers<'a>(&'a AtomicBool);

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use oncue_core::quantity::format_bytes;
 
 use super::open_unit::OpenUnit;
-use super::port::PortError;
 use super::session::TaskSession;
+use crate::contract::port::PortError;
 
 /// Bytes that all tasks together may hold beyond their grants.
 const RESERVE_BYTES: u64 = 256 << 20;

@@ -23,7 +23,6 @@ mod masking;
 mod memory;
 pub mod open_unit;
 pub mod pipeline;
-pub mod port;
 pub mod probe;
 pub mod puts;
 pub mod record;
@@ -133,7 +132,7 @@ impl Delivered {
             Body::Whole(bytes) => bytes.len() as u64,
             Body::Stored { .. } => 0,
         };
-        body + crate::put::property_bytes(&self.message.header.properties)
+        body + crate::contract::put::property_bytes(&self.message.header.properties)
     }
 }
 

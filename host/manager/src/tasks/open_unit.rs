@@ -16,8 +16,8 @@ use oncue_core::unit_of_work::{
 
 use super::Delivered;
 use super::seen::Seen;
-use crate::put::property_bytes;
-use crate::traces::call::CallTrace;
+use crate::contract::put::property_bytes;
+use crate::observe::traces::call::CallTrace;
 
 /// A taken message, and what was decided about it.
 #[derive(Clone, Debug)]

@@ -21,14 +21,14 @@ use tokio::sync::OwnedRwLockReadGuard;
 
 use super::TaskSpec;
 use super::open_unit::{OpenUnit, TakenMessage};
-use super::port::PortError;
 use super::record::{PutCount, count_puts};
 use super::session::TaskSession;
-use crate::commits::Pending;
-use crate::event::Event;
-use crate::metrics::By;
-use crate::shared::Shared;
-use crate::traces::call::CallTrace;
+use crate::contract::port::PortError;
+use crate::observe::metrics::By;
+use crate::observe::traces::call::CallTrace;
+use crate::queues::Shared;
+use crate::queues::event::Event;
+use crate::scheduler::commits::Pending;
 
 /// Units of one task that may wait for their sync. It must cover what a fast handler does during a
 /// sync; it bounds how much is run again after a refusal, and how many suspects a crash makes.

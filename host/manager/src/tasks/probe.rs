@@ -10,8 +10,8 @@ use std::fmt;
 use oncue_core::names::QueueName;
 
 use super::Delivered;
-use super::port::PortError;
 use super::session::TaskSession;
+use crate::contract::port::PortError;
 
 /// A call of a guest, as far as it reaches the queue manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Puts of a handler: granted, bounded, counted into its unit of work, and dead letters past the
 //! hop limit.
 //!
-//! What a putter may say of a message is checked in [`crate::put`], for handlers and applications
+//! What a putter may say of a message is checked in [`crate::contract::put`], for handlers and applications
 //! alike.
 
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use oncue_core::unit_of_work::{IdempotencyKey, Put};
 
 use super::Delivered;
 use super::open_unit::OpenUnit;
-use super::port::{PortError, PutRequest};
 use super::probe::SessionCall;
 use super::session::TaskSession;
-use crate::idempotency::body_digest;
-use crate::put::property_bytes;
-use crate::shared::QueueCell;
-use crate::traces::Sending;
+use crate::contract::idempotency::body_digest;
+use crate::contract::port::{PortError, PutRequest};
+use crate::contract::put::property_bytes;
+use crate::observe::traces::Sending;
+use crate::queues::QueueCell;
 
 /// Where an output goes, and how much of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -114,7 +114,7 @@ impl TaskSession {
         let now = self.shared.now();
         let id = self.shared.store.next_id();
         let hop = unit.hop.saturating_add(1);
-        let mut put = crate::put::build(request, attributes, now, id, Some(putter))
+        let mut put = crate::contract::put::build(request, attributes, now, id, Some(putter))
             .map_err(|error| PortError::Other(error.message))?;
         put.header.hop_count = hop;
         if hop > attributes.hop_limit {
@@ -183,7 +183,7 @@ impl TaskSession {
         &self,
         message: &Delivered,
         body: bytes::Bytes,
-        mut options: super::port::PutOptions,
+        mut options: crate::contract::port::PutOptions,
     ) -> Result<Option<MessageId>, PortError> {
         let Some(queue) = self.output_queue(message) else {
             return Ok(None);
@@ -231,7 +231,7 @@ impl TaskSession {
         let header = &message.message.header;
         let body = self.read_body(message, 0, header.size)?;
         let now = message.skew.to_wall(self.shared.now());
-        let options = super::port::PutOptions {
+        let options = crate::contract::port::PutOptions {
             correlation_id: header.correlation_id.clone(),
             reply_to: header.reply_to.clone(),
             group: header.group.clone(),

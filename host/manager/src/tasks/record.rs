@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::{TaskCost, TaskId, TaskSpec};
-use crate::traces::call::TriggerTrace;
+use crate::observe::traces::call::TriggerTrace;
 
 /// Message outcomes kept one by one in a record; later ones are only counted.
 pub const MAX_MESSAGE_OUTCOMES: usize = 32;

@@ -14,13 +14,13 @@ use oncue_store::{CommitError, Select};
 use tokio::sync::oneshot;
 
 use super::Delivered;
-use super::port::{MAX_WAIT, PortError, PutRequest};
 use super::probe::SessionCall;
 use super::puts::takes;
 use super::session::TaskSession;
-use crate::event::Event;
-use crate::shared::QueueCell;
-use crate::traces::Sending;
+use crate::contract::port::{MAX_WAIT, PortError, PutRequest};
+use crate::observe::traces::Sending;
+use crate::queues::QueueCell;
+use crate::queues::event::Event;
 
 /// How long a request's key is remembered: far beyond any retry of its input, in milliseconds (7
 /// days).

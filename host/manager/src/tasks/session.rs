@@ -23,13 +23,13 @@ use super::at_hand::AtHand;
 use super::memory::MemoryAccount;
 use super::open_unit::OpenUnit;
 use super::pipeline::{Pipeline, may_pipeline};
-use super::port::{GetOptions, Got, MAX_WAIT, PortError};
 use super::probe::SessionCall;
 use super::record::{Progress, TaskEnd};
 use super::{Delivered, Refusal, TaskCost, TaskSpec};
-use crate::event::Event;
-use crate::shared::{Moment, Phase, QueueCell, Shared};
-use crate::traces::call::TriggerTrace;
+use crate::contract::port::{GetOptions, Got, MAX_WAIT, PortError};
+use crate::observe::traces::call::TriggerTrace;
+use crate::queues::event::Event;
+use crate::queues::{Moment, Phase, QueueCell, Shared};
 
 /// Messages of one browse page for a guest.
 pub const MAX_BROWSE: u32 = 100;
@@ -50,7 +50,7 @@ pub struct TaskSession {
     pub(crate) pipelines: bool,
     pub(crate) progress: Mutex<Progress>,
     pub(crate) started: Timestamp,
-    /// When the change came that triggered, by [`Metrics::micros`](crate::metrics::Metrics); 0 once
+    /// When the change came that triggered, by [`Metrics::micros`](crate::observe::metrics::Metrics); 0 once
     /// the guest was entered, or for none.
     event_micros: AtomicU64,
     /// The same, kept for its trace.

@@ -15,7 +15,7 @@ use tokio::sync::OwnedRwLockReadGuard;
 
 use super::session::TaskSession;
 use super::{CallReport, Delivered};
-use crate::traces::call::CallTrace;
+use crate::observe::traces::call::CallTrace;
 
 /// State conflicts in a row after which a unit runs alone in its namespace.
 const CONFLICTS_BEFORE_ALONE: u32 = 3;
@@ -102,7 +102,7 @@ impl TaskSession {
             attributes: &attributes,
             attempts: first.message.attempts,
             culprit: &culprit,
-            room: crate::dead_letters::room(&self.shared, &attributes),
+            room: crate::queues::dead_letters::room(&self.shared, &attributes),
             now: self.shared.now(),
             random: fastrand::u64(..),
         };

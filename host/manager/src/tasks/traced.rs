@@ -10,8 +10,8 @@ use oncue_core::unit_of_work::Put;
 
 use super::Delivered;
 use super::session::TaskSession;
-use crate::traces::call::{Begin, CallTrace, TriggerTrace};
-use crate::traces::{Sending, Span, Tracer, What, new_span};
+use crate::observe::traces::call::{Begin, CallTrace, TriggerTrace};
+use crate::observe::traces::{Sending, Span, Tracer, What, new_span};
 
 impl TaskSession {
     /// The trace of the work on a message, if it carries one.

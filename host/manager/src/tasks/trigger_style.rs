@@ -10,9 +10,9 @@ use oncue_core::unit_of_work::Disposition;
 use oncue_store::CommitError;
 
 use super::CallReport;
-use super::port::PortError;
 use super::probe::SessionCall;
 use super::session::TaskSession;
+use crate::contract::port::PortError;
 
 impl TaskSession {
     /// The handler commits its unit of work and begins another.

@@ -4,9 +4,9 @@ use oncue_core::alarm::Alarm;
 use oncue_core::outcome::{CallEnd, Failure};
 use oncue_core::time::Timestamp;
 use oncue_manager::ManagerConfig;
-use oncue_manager::reload::PluginState;
-use oncue_manager::status::HostEvent;
-use oncue_manager::tasks::port::PortError;
+use oncue_manager::contract::plugin::PluginState;
+use oncue_manager::contract::port::PortError;
+use oncue_manager::contract::status::HostEvent;
 use oncue_store::Store;
 use tokio::sync::broadcast::Receiver;
 

@@ -3,8 +3,8 @@
 
 use oncue_core::outcome::CallEnd;
 use oncue_manager::ManagerConfig;
-use oncue_manager::reload::{PluginState, PluginUpdate};
-use oncue_manager::tasks::port::{GetOptions, Got};
+use oncue_manager::contract::plugin::{PluginState, PluginUpdate};
+use oncue_manager::contract::port::{GetOptions, Got};
 
 use crate::rig::Rig;
 use crate::values::{Pairs, name, plain, process_name, ready, update};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use oncue_core::time::Timestamp;
-use oncue_manager::tasks::port::PutOptions;
+use oncue_manager::contract::port::PutOptions;
 use oncue_manager::{ManagerConfig, ManualClock};
 use oncue_store::CommitError;
 use oncue_store::memory::MemoryStore;

@@ -1,7 +1,7 @@
 //! Outside consumers: leases, what counts as an attempt, and what holds a queue open for input.
 
 use oncue_core::outcome::CallEnd;
-use oncue_manager::handle::{DeadLetterFilter, GetRequest, Leased};
+use oncue_manager::api::{DeadLetterFilter, GetRequest, Leased};
 
 use crate::rig::Rig;
 use crate::trigger_types::outside_get;

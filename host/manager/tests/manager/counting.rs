@@ -1,7 +1,7 @@
 //! Which messages count: priority, expiry, delay, units that are open, and what a person decided.
 
 use oncue_core::outcome::{CallEnd, Failure};
-use oncue_manager::tasks::port::PutOptions;
+use oncue_manager::contract::port::PutOptions;
 
 use crate::rig::Rig;
 use crate::values::{Pairs, plain, trapped};

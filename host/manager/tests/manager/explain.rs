@@ -7,10 +7,10 @@ use oncue_core::admission::Resources;
 use oncue_core::outcome::{CallEnd, Failure};
 use oncue_core::trigger::hold::ALL_NAMES;
 use oncue_manager::ManagerConfig;
-use oncue_manager::handle::GetRequest;
-use oncue_manager::reload::PluginState;
+use oncue_manager::api::GetRequest;
+use oncue_manager::contract::plugin::PluginState;
+use oncue_manager::contract::port::PutOptions;
 use oncue_manager::tasks::TaskCost;
-use oncue_manager::tasks::port::PutOptions;
 use oncue_store::Store;
 
 use crate::rig::Rig;
@@ -100,7 +100,7 @@ fn in_open_unit(group: Option<&str>) -> Rig {
     }
     rig.put("other", "x");
     let task = rig.next_task();
-    let get = oncue_manager::tasks::port::GetOptions {
+    let get = oncue_manager::contract::port::GetOptions {
         queue: Some(name("q")),
         ..Default::default()
     };

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use oncue_core::message::MessageId;
 use oncue_core::outcome::{CallEnd, Outcome};
-use oncue_manager::handle::Failure;
+use oncue_manager::api::Failure;
+use oncue_manager::contract::port::PutOptions;
 use oncue_manager::tasks::failures::{KeptState, MAX_BODY_BYTES};
-use oncue_manager::tasks::port::PutOptions;
 use oncue_manager::tasks::{TaskId, TaskSession};
 use oncue_manager::{ApiError, ManagerConfig};
 

@@ -3,7 +3,7 @@
 use oncue_core::admission::Resources;
 use oncue_core::outcome::CallEnd;
 use oncue_manager::ManagerConfig;
-use oncue_manager::status::Seen;
+use oncue_manager::contract::status::Seen;
 
 use crate::rig::Rig;
 use crate::values::{Pairs, name, plain};

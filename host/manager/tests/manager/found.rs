@@ -1,6 +1,6 @@
 //! What a crowd of clients at once brought to light, each case brought down to one thread.
 
-use oncue_manager::handle::GetRequest;
+use oncue_manager::api::GetRequest;
 
 use crate::rig::Rig;
 use crate::trigger_types::outside_get;

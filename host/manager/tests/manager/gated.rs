@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use oncue_core::outcome::CallEnd;
 use oncue_manager::ManagerConfig;
-use oncue_manager::tasks::port::PortError;
+use oncue_manager::contract::port::PortError;
 use oncue_manager::tasks::record::TaskRecord;
 use oncue_manager::tasks::{CallReport, Delivered, Handler, TaskCost, TaskSession, drain};
 use oncue_store::faulty::Faulty;

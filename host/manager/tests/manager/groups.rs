@@ -2,7 +2,7 @@
 
 use oncue_core::outcome::CallEnd;
 use oncue_manager::ManagerConfig;
-use oncue_manager::tasks::port::{Got, PutOptions};
+use oncue_manager::contract::port::{Got, PutOptions};
 
 use crate::rig::Rig;
 use crate::values::{Pairs, on_disk, retry};

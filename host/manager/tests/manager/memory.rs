@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use oncue_core::outcome::CallEnd;
+use oncue_manager::contract::port::PortError;
 use oncue_manager::tasks::TaskSession;
-use oncue_manager::tasks::port::PortError;
 
 use crate::rig::Rig;
 use crate::values::plain;

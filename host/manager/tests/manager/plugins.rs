@@ -2,9 +2,9 @@
 //! messages back to them.
 
 use oncue_manager::ManagerConfig;
-use oncue_manager::handle::DeadLetterFilter;
-use oncue_manager::reload::{NEXT_VERSION, PluginUpdate};
-use oncue_manager::status::HostEvent;
+use oncue_manager::api::DeadLetterFilter;
+use oncue_manager::contract::plugin::{NEXT_VERSION, PluginUpdate};
+use oncue_manager::contract::status::HostEvent;
 
 use crate::rig::Rig;
 use crate::values::{name, ready, retry, update};

@@ -4,7 +4,7 @@
 
 use oncue_core::outcome::{CallEnd, Failure};
 use oncue_manager::ManagerConfig;
-use oncue_manager::tasks::port::PutOptions;
+use oncue_manager::contract::port::PutOptions;
 use proptest::prelude::*;
 use proptest::test_runner::Config;
 

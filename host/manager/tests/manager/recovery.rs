@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use oncue_core::outcome::CallEnd;
 use oncue_manager::ManagerConfig;
+use oncue_manager::contract::port::Got;
 use oncue_manager::tasks::TaskSession;
-use oncue_manager::tasks::port::Got;
 
 use crate::gated::{Run, gated, kill, plainly, start_again};
 use crate::rig::Rig;

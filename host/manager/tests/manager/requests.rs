@@ -7,7 +7,7 @@ use oncue_core::admission::Resources;
 use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_core::time::Millis;
 use oncue_manager::ManagerConfig;
-use oncue_manager::tasks::port::{Got, PortError, PutOptions};
+use oncue_manager::contract::port::{Got, PortError, PutOptions};
 use oncue_manager::tasks::{Delivered, TaskCost, TaskSession};
 
 use crate::rig::Rig;

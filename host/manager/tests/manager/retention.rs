@@ -1,8 +1,8 @@
 //! Task records are kept by bytes and by age, in memory and in the store.
 
 use oncue_manager::ManagerConfig;
-use oncue_manager::handle::TaskFilter;
-use oncue_manager::retention::Retention;
+use oncue_manager::api::TaskFilter;
+use oncue_manager::scheduler::retention::Retention;
 use oncue_manager::tasks::TaskId;
 use oncue_store::Store;
 

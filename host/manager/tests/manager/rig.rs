@@ -12,10 +12,10 @@ use std::time::Duration;
 use oncue_core::definition::Style;
 use oncue_core::outcome::CallEnd;
 use oncue_core::time::Timestamp;
-use oncue_manager::handle::{Browsed, TaskFilter};
-use oncue_manager::reload::{PluginState, PluginUpdate};
-use oncue_manager::status::{AlarmView, Explanation, QueueView};
-use oncue_manager::tasks::port::{GetOptions, Got, PutOptions, PutRequest};
+use oncue_manager::api::{Browsed, TaskFilter};
+use oncue_manager::contract::plugin::{PluginState, PluginUpdate};
+use oncue_manager::contract::port::{GetOptions, Got, PutOptions, PutRequest};
+use oncue_manager::contract::status::{AlarmView, Explanation, QueueView};
 use oncue_manager::tasks::record::TaskRecord;
 use oncue_manager::tasks::{
     CallReport, ComponentVersion, Delivered, Handler, StartError, TaskCost, TaskHost, TaskId,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use oncue_core::admission::Resources;
 use oncue_core::outcome::CallEnd;
 use oncue_manager::ManagerConfig;
-use oncue_manager::tasks::port::Got;
+use oncue_manager::contract::port::Got;
 
 use crate::rig::Rig;
 use crate::steps::room_for;
@@ -311,7 +311,7 @@ fn a_task_that_waits_in_a_get_is_woken_when_its_quantum_is_spent_and_another_que
     let task = rig.next_task();
     rig.got(&task);
     rig.drive(task.commit()).unwrap();
-    let options = oncue_manager::tasks::port::GetOptions {
+    let options = oncue_manager::contract::port::GetOptions {
         wait: Some(60_000),
         ..Default::default()
     };

@@ -2,7 +2,7 @@
 
 use oncue_core::time::Timestamp;
 use oncue_manager::ManagerConfig;
-use oncue_manager::schedules::{MISSED_PROPERTY, PUT_BY, TIME_PROPERTY};
+use oncue_manager::scheduler::schedules::{MISSED_PROPERTY, PUT_BY, TIME_PROPERTY};
 
 use crate::rig::Rig;
 use crate::values::{name, queue_patch};

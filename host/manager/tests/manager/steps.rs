@@ -3,7 +3,7 @@
 use oncue_core::admission::{Demand, Resources};
 use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_manager::ManagerConfig;
-use oncue_manager::reload::PluginState;
+use oncue_manager::contract::plugin::PluginState;
 
 use crate::rig::Rig;
 use crate::values::{Pairs, name, plain, update};

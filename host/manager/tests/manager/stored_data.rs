@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{LeaseToken, Wait};
-use oncue_manager::handle::DeadLetterFilter;
-use oncue_manager::tasks::port::PutOptions;
+use oncue_manager::api::DeadLetterFilter;
+use oncue_manager::contract::port::PutOptions;
 use oncue_manager::{ManagerConfig, ManualClock};
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 use oncue_store::memory::MemoryStore;

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use oncue_core::outcome::CallEnd;
 use oncue_core::time::Timestamp;
-use oncue_manager::main_loop::MAX_SLEEP;
+use oncue_manager::scheduler::main_loop::MAX_SLEEP;
 use oncue_manager::tasks::{CallReport, Delivered, Handler, TaskCost, TaskSession, drain};
 use oncue_manager::{Clock, Handle, ManagerConfig, ManualClock};
 use oncue_store::Store;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use oncue_core::outcome::CallEnd;
-use oncue_manager::handle::GetRequest;
+use oncue_manager::api::GetRequest;
+use oncue_manager::contract::port::{GetOptions, Got};
 use oncue_manager::tasks::TaskCost;
-use oncue_manager::tasks::port::{GetOptions, Got};
 
 use crate::rig::Rig;
 use crate::values::{Pairs, name, plain, retry, trapped};
@@ -62,7 +62,7 @@ fn a3_a_message_after_the_task_was_told_empty_starts_a_new_task() {
     assert_eq!(rig.got(&task), "one");
     rig.drive(task.commit()).unwrap();
     let told = rig.get(&task);
-    assert!(matches!(told, oncue_manager::tasks::port::Got::Empty));
+    assert!(matches!(told, oncue_manager::contract::port::Got::Empty));
     rig.put("echo", "two");
     assert_eq!(
         rig.waiting(),
@@ -365,7 +365,7 @@ fn a_start_is_under_way_until_the_first_get_is_answered() {
     let get = second.get(GetOptions::default());
     assert!(matches!(
         rig.drive(get),
-        Ok(oncue_manager::tasks::port::Got::Empty)
+        Ok(oncue_manager::contract::port::Got::Empty)
     ));
     for task in [Arc::clone(&first), second] {
         rig.end(&task, CallEnd::Ok);

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use oncue_core::outcome::{CallEnd, Failure, Outcome};
-use oncue_manager::tasks::port::{GetOptions, Got, PutOptions};
+use oncue_manager::contract::port::{GetOptions, Got, PutOptions};
 
 use crate::rig::Rig;
 use crate::values::{Pairs, at_once, name, plain, request, retry, text, trapped};

@@ -1,6 +1,6 @@
 //! A trigger or a schedule that no process serves is told of before the first message.
 
-use oncue_manager::reload::PluginState;
+use oncue_manager::contract::plugin::PluginState;
 
 use crate::rig::Rig;
 use crate::values::{Pairs, update};

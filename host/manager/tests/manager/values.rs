@@ -7,8 +7,8 @@ use oncue_core::definition::Style;
 use oncue_core::definition::{ProcessPatch, QueuePatch};
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_core::outcome::{CallEnd, Failure, Outcome};
-use oncue_manager::reload::{PluginDefinitions, PluginState, PluginUpdate};
-use oncue_manager::tasks::port::{PutOptions, PutRequest};
+use oncue_manager::contract::plugin::{PluginDefinitions, PluginState, PluginUpdate};
+use oncue_manager::contract::port::{PutOptions, PutRequest};
 use oncue_manager::tasks::{CallReport, ComponentVersion, Delivered, TaskSession};
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 

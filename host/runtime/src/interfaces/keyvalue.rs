@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use oncue_core::outcome::Outcome;
 use oncue_core::quantity::format_bytes;
-use oncue_manager::tasks::port::PortError;
+use oncue_manager::contract::port::PortError;
 use wasmtime::component::{HasSelf, Linker, Resource};
 
 use super::Guest;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::QueueName;
-use oncue_manager::tasks::port;
+use oncue_manager::contract::port;
 use wasmtime::StoreContextMut;
 use wasmtime::component::{Linker, Resource};
 

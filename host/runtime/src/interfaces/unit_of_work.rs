@@ -1,7 +1,7 @@
 //! `oncue:handler/unit-of-work`: ending a unit within a task. Trigger style only; the session
 //! refuses it elsewhere.
 
-use oncue_manager::tasks::port::PortError;
+use oncue_manager::contract::port::PortError;
 
 use super::Guest;
 use super::bindings::oncue::handler::types::Error;

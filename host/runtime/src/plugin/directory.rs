@@ -10,8 +10,8 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use oncue_manager::command::Answer;
-use oncue_manager::reload::{Loading, PluginCommand};
+use oncue_manager::contract::command::Answer;
+use oncue_manager::contract::plugin::{Loading, PluginCommand};
 use oncue_manager::{ApiError, Handle};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{mpsc, watch};

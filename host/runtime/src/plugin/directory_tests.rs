@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use oncue_core::admission::Demand;
 use oncue_core::names::PluginName;
-use oncue_manager::reload::PluginView;
+use oncue_manager::contract::plugin::PluginView;
 use oncue_manager::{ManagerConfig, QueueManager, SystemClock};
 use oncue_store::memory::MemoryStore;
 use tempfile::TempDir;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use oncue_core::definition::{ProcessAttributes, ProcessPatch};
 use oncue_core::names::PluginName;
-use oncue_manager::reload::PluginDefinitions;
+use oncue_manager::contract::plugin::PluginDefinitions;
 use serde::Serialize;
 
 use super::bounds::{COMPILE_MEMORY, COMPILE_TIMEOUT};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use oncue_core::code::Code;
 use oncue_core::names::PluginName;
-use oncue_manager::reload::Loading;
+use oncue_manager::contract::plugin::Loading;
 use tracing::{debug, info, warn};
 
 use super::bounds::{MAX_KEPT_BYTES, MAX_ROUNDS};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use oncue_core::definition::{ProcessAttributes, Style};
 use oncue_core::names::PluginName;
 use oncue_core::quantity::format_bytes;
-use oncue_manager::reload::{PluginDefinitions, PluginState, PluginUpdate};
+use oncue_manager::contract::plugin::{PluginDefinitions, PluginState, PluginUpdate};
 use oncue_manager::tasks::ComponentVersion;
 
 use super::catalog::{NotPassed, State, Update, Version};

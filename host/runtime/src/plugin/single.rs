@@ -17,7 +17,7 @@ use std::time::Duration;
 use oncue_core::code::Code;
 use oncue_core::definition::ProcessAttributes;
 use oncue_core::names::PluginName;
-use oncue_manager::reload::PluginDefinitions;
+use oncue_manager::contract::plugin::PluginDefinitions;
 use oncue_manager::tasks::ComponentVersion;
 
 use super::bounds::{COMPILE_MEMORY, COMPILE_TIMEOUT, MAX_CACHE_BYTES};

@@ -4,7 +4,7 @@
 //! Grants and limits are the session's; the shapes turn what it refuses into errors of their own.
 
 use oncue_core::names::QueueName;
-use oncue_manager::tasks::port::{PortError, PutRequest};
+use oncue_manager::contract::port::{PortError, PutRequest};
 use oncue_manager::tasks::puts::correlation;
 use wasmtime::StoreContextMut;
 use wasmtime::component::{

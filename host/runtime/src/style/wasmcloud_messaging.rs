@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use oncue_core::definition::Style;
+use oncue_manager::contract::port::{PortError, PutOptions, PutRequest};
 use oncue_manager::tasks::Delivered;
-use oncue_manager::tasks::port::{PortError, PutOptions, PutRequest};
 use wasmtime::component::{
     ComponentExportIndex, ComponentType, Instance, InstancePre, Lift, Linker, Lower,
 };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use oncue_core::definition::Grants;
 use oncue_core::names::QueueName;
-use oncue_manager::status::{DeadLettersView, ProcessView};
+use oncue_manager::contract::status::{DeadLettersView, ProcessView};
 use oncue_manager::tasks::failures::FailedUnit;
 use oncue_manager::tasks::record::TaskRecord;
 

@@ -10,7 +10,7 @@ use oncue_core::code::Code;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
-use oncue_manager::handle::{Browsed, Handle};
+use oncue_manager::api::{Browsed, Handle};
 use tokio::sync::mpsc;
 
 use super::form::{Form, back, confirmed};

@@ -1,6 +1,6 @@
 //! What stands around every page: the navigation, the state of the host, what needs a person now.
 
-use oncue_manager::status::StatusView;
+use oncue_manager::contract::status::StatusView;
 
 use super::assets;
 use super::format;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use axum::extract::State;
-use oncue_manager::handle::TaskFilter;
-use oncue_manager::status::{LedgerView, ResourcesView};
+use oncue_manager::api::TaskFilter;
+use oncue_manager::contract::status::{LedgerView, ResourcesView};
 use oncue_manager::tasks::record::TaskRecord;
 
 use super::format;
@@ -178,7 +178,7 @@ fn processes(
 mod tests {
     use oncue_core::names::{ProcessName, QueueName};
     use oncue_core::outcome::Outcome;
-    use oncue_manager::status::{RefusalsView, ResourcesView};
+    use oncue_manager::contract::status::{RefusalsView, ResourcesView};
     use oncue_manager::tasks::{TaskCost, TaskId};
 
     use super::*;

@@ -4,8 +4,8 @@
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
-use oncue_manager::error::ApiError;
-use oncue_manager::handle::{Browsed, DeadLetterFilter, DeadLettersDone, Handle};
+use oncue_manager::api::{Browsed, DeadLetterFilter, DeadLettersDone, Handle};
+use oncue_manager::contract::error::ApiError;
 
 use super::message::reason_of;
 

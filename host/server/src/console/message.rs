@@ -4,7 +4,7 @@ use askama::Template;
 use axum::extract::State;
 use oncue_core::message::{DeadLetter, Message};
 use oncue_core::time::Timestamp;
-use oncue_manager::handle::Browsed;
+use oncue_manager::api::Browsed;
 
 use super::body::{self, Body};
 use super::format;

@@ -4,8 +4,8 @@ use askama::Template;
 use axum::extract::State;
 use oncue_core::message::Message;
 use oncue_core::names::QueueName;
-use oncue_manager::error::ApiError;
-use oncue_manager::handle::{Browsed, Handle};
+use oncue_manager::api::{Browsed, Handle};
+use oncue_manager::contract::error::ApiError;
 
 use super::frame::Frame;
 use super::message::{Row, reason_of};

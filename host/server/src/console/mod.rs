@@ -1,5 +1,5 @@
 //! The web console: pages for the operator, made on the server from the same service functions
-//! ([`oncue_manager::handle::Handle`]) that stand behind `/v1`.
+//! ([`oncue_manager::api::Handle`]) that stand behind `/v1`.
 //!
 //! Every page is whole without script; with script it asks for itself again when something has
 //! changed ([`live`]). Every action is a form that is sent by POST with a token ([`csrf`]) and

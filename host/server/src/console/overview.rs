@@ -3,9 +3,9 @@
 use askama::Template;
 use axum::extract::State;
 use oncue_core::time::Timestamp;
-use oncue_manager::error::ApiError;
-use oncue_manager::handle::{MAX_TASKS, TaskFilter};
-use oncue_manager::status::{AlarmView, QueueFilter, QueueSort, StatusView};
+use oncue_manager::api::{MAX_TASKS, TaskFilter};
+use oncue_manager::contract::error::ApiError;
+use oncue_manager::contract::status::{AlarmView, QueueFilter, QueueSort, StatusView};
 use oncue_manager::tasks::record::TaskRecord;
 
 use super::format;

@@ -5,7 +5,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
 use oncue_core::code::Code;
-use oncue_manager::error::ApiError;
+use oncue_manager::contract::error::ApiError;
 
 use super::frame::Frame;
 use super::viewer::Viewer;

@@ -9,10 +9,10 @@ use axum::response::Response;
 use oncue_core::code::Code;
 use oncue_core::definition::PROCESS_ATTRIBUTES;
 use oncue_core::names::{PluginName, ProcessName};
-use oncue_manager::error::ApiError;
-use oncue_manager::handle::TaskFilter;
-use oncue_manager::reload::PluginView;
-use oncue_manager::status::ProcessView;
+use oncue_manager::api::TaskFilter;
+use oncue_manager::contract::error::ApiError;
+use oncue_manager::contract::plugin::PluginView;
+use oncue_manager::contract::status::ProcessView;
 
 use super::form::{Form, back};
 use super::format;

@@ -12,7 +12,7 @@ use oncue_core::code::Code;
 use oncue_core::definition::limits::MAX_FAULTS;
 use oncue_core::definition::{Fault, Raw};
 use oncue_core::names::QueueName;
-use oncue_manager::tasks::port::{PutOptions, PutRequest};
+use oncue_manager::contract::port::{PutOptions, PutRequest};
 use serde::de::IgnoredAny;
 
 use super::form::Form;

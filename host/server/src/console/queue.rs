@@ -7,8 +7,8 @@ use askama::Template;
 use axum::extract::State;
 use oncue_core::definition::{Origin, QUEUE_ATTRIBUTES};
 use oncue_core::trigger::Step;
-use oncue_manager::handle::TaskFilter;
-use oncue_manager::status::{ConditionView, Explanation, QueueView};
+use oncue_manager::api::TaskFilter;
+use oncue_manager::contract::status::{ConditionView, Explanation, QueueView};
 use serde_json::Value;
 
 use super::flow::{Flow, flow};

@@ -4,7 +4,7 @@ use askama::Template;
 use axum::extract::State;
 use oncue_core::definition::TriggerType;
 use oncue_core::time::Timestamp;
-use oncue_manager::status::{QueueFilter, QueueSort, QueueView};
+use oncue_manager::contract::status::{QueueFilter, QueueSort, QueueView};
 
 use super::format;
 use super::frame::Frame;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
-use oncue_manager::handle::QueueFlow;
+use oncue_manager::api::QueueFlow;
 use parking_lot::Mutex;
 
 use crate::app::App;

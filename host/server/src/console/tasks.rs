@@ -6,7 +6,7 @@ use oncue_core::definition::ProcessAttributes;
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_core::time::Timestamp;
-use oncue_manager::handle::TaskFilter;
+use oncue_manager::api::TaskFilter;
 use oncue_manager::tasks::TaskId;
 use oncue_manager::tasks::record::TaskRecord;
 

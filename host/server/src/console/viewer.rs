@@ -7,7 +7,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{Extensions, Method};
 use oncue_core::names::QueueName;
-use oncue_manager::status::{HostEvent, Seen};
+use oncue_manager::contract::status::{HostEvent, Seen};
 use oncue_manager::tasks::record::TaskRecord;
 
 use crate::app::App;

@@ -7,7 +7,7 @@
 
 use std::fmt;
 
-use oncue_manager::metrics::{BOUNDS, Distribution};
+use oncue_manager::observe::metrics::{BOUNDS, Distribution};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, MetricEncoder, NoLabelSet,

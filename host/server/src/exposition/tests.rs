@@ -8,7 +8,7 @@ use axum::http::Request;
 use oncue_core::alarm::Alarm;
 use oncue_core::definition::QueuePatch;
 use oncue_core::names::QueueName;
-use oncue_manager::tasks::port::{PutOptions, PutRequest};
+use oncue_manager::contract::port::{PutOptions, PutRequest};
 use tower::ServiceExt as _;
 
 use super::Format;

@@ -2,7 +2,7 @@
 //! with them when they do.
 
 use oncue_core::outcome::Outcome;
-use oncue_manager::status::QueueSort;
+use oncue_manager::contract::status::QueueSort;
 use utoipa::openapi::path::Operation;
 use utoipa::openapi::{Object, ObjectBuilder, RefOr, Schema, Type};
 

@@ -5,7 +5,7 @@ use axum::{Extension, Json};
 use oncue_core::definition::{Raw, nearest};
 use oncue_core::message::{DeadLetterReason, MessageId};
 use oncue_core::names::{PluginName, QueueName};
-use oncue_manager::handle::{DeadLetterFilter, MAX_REDRIVE};
+use oncue_manager::api::{DeadLetterFilter, MAX_REDRIVE};
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;

@@ -8,7 +8,9 @@ use oncue_core::code::Code;
 use oncue_core::definition::limits::MAX_FAULTS;
 use oncue_core::definition::{Fault, ProcessPatch, QueuePatch, Raw};
 use oncue_core::names::{ProcessName, QueueName};
-use oncue_manager::definition_set::{Defined, DefinitionChange, DefinitionSet, MAX_DEFINITIONS};
+use oncue_manager::scheduler::definition_set::{
+    Defined, DefinitionChange, DefinitionSet, MAX_DEFINITIONS,
+};
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;

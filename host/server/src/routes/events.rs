@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::response::Response;
 use axum::response::sse::Event;
 use oncue_core::names::QueueName;
-use oncue_manager::status::HostEvent;
+use oncue_manager::contract::status::HostEvent;
 use serde_json::{Value, json};
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;

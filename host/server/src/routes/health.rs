@@ -10,7 +10,7 @@ use axum::extract::State;
 use oncue_core::code::Code;
 use oncue_core::names::QueueName;
 use oncue_core::quantity::format_bytes;
-use oncue_manager::status::store_word;
+use oncue_manager::contract::status::store_word;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 

@@ -7,7 +7,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use bytes::Bytes;
 use oncue_core::code::Code;
-use oncue_manager::status::store_word;
+use oncue_manager::contract::status::store_word;
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;

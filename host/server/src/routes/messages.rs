@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
-use oncue_manager::tasks::port::{PutOptions, PutRequest};
+use oncue_manager::contract::port::{PutOptions, PutRequest};
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;

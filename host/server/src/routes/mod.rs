@@ -1,7 +1,7 @@
 //! The routes, one file for each resource.
 
 use axum::{Json, Router};
-use oncue_manager::handle::Handle;
+use oncue_manager::api::Handle;
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::openapi::OpenApi;

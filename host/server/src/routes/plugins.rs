@@ -6,7 +6,7 @@ use oncue_core::definition::Raw;
 use oncue_core::names::PluginName;
 use oncue_core::quantity::format_millis;
 use oncue_core::time::Millis;
-use oncue_manager::handle::MAX_LOAD_WAIT;
+use oncue_manager::api::MAX_LOAD_WAIT;
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;

@@ -8,7 +8,7 @@ use oncue_core::code::Code;
 use oncue_core::cursor;
 use oncue_core::definition::{QueuePatch, Raw};
 use oncue_core::names::QueueName;
-use oncue_manager::status::{QueueFilter, QueuePlace, QueueSort, Seen};
+use oncue_manager::contract::status::{QueueFilter, QueuePlace, QueueSort, Seen};
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;

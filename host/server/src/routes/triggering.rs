@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
-use oncue_manager::status::Seen;
+use oncue_manager::contract::status::Seen;
 use serde_json::Value;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;

@@ -12,7 +12,7 @@ use oncue_core::definition::TriggerType;
 use oncue_core::message::{Header, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
-use oncue_manager::handle::Failure;
+use oncue_manager::api::Failure;
 use oncue_manager::tasks::failures::{FailedUnit, KeptBody, KeptMessage, KeptPut};
 use serde::Serialize;
 use serde_json::{Map, Value};

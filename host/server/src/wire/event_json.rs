@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use oncue_manager::put::MAX_PROPERTIES;
+use oncue_manager::contract::put::MAX_PROPERTIES;
 use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;

@@ -9,7 +9,7 @@ use oncue_core::quantity::format_millis;
 use oncue_core::time::Timestamp;
 use oncue_core::trace;
 use oncue_core::unit_of_work::{LeaseToken, Wait};
-use oncue_manager::handle::MessageState;
+use oncue_manager::api::MessageState;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use utoipa::ToSchema;

@@ -3,8 +3,8 @@
 use oncue_core::code::Code;
 use oncue_core::cursor;
 use oncue_core::definition::Raw;
-use oncue_manager::reload::PluginView;
-use oncue_manager::status::{ProcessView, QueueView};
+use oncue_manager::contract::plugin::PluginView;
+use oncue_manager::contract::status::{ProcessView, QueueView};
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -11,7 +11,7 @@ use oncue_core::message::MAX_PRIORITY;
 use oncue_core::names::QueueName;
 use oncue_core::time::Millis;
 use oncue_core::trace;
-use oncue_manager::tasks::port::PutOptions;
+use oncue_manager::contract::port::PutOptions;
 
 use super::fields::{Faults, integer, join, millis, millis_or_never, shown, text};
 use super::text::decode;

@@ -1,7 +1,7 @@
 //! A host with tokens: who is refused what.
 
 use axum::http::StatusCode;
-use oncue_manager::status::HostEvent;
+use oncue_manager::contract::status::HostEvent;
 use oncue_server::auth::identity::{Grants, Role};
 use oncue_server::auth::tokens::{self, Tokens};
 use oncue_server::auth::{Access, Mode};

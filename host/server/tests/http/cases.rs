@@ -1,8 +1,8 @@
 //! What readers with few rights learn of a handler that reaches further than they do.
 
 use oncue_core::names::QueueName;
-use oncue_manager::status::HostEvent;
-use oncue_manager::tasks::port::{GetOptions, PutOptions, PutRequest};
+use oncue_manager::contract::port::{GetOptions, PutOptions, PutRequest};
+use oncue_manager::contract::status::HostEvent;
 use oncue_manager::tasks::{Delivered, TaskSession};
 use oncue_server::auth::identity::{Grants, Role};
 use serde_json::json;

@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::http::Request;
-use oncue_manager::status::HostEvent;
+use oncue_manager::contract::status::HostEvent;
 use oncue_server::auth::identity::{Grants, Role};
 
 use crate::console::{Page, send};

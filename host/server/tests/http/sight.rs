@@ -1,6 +1,6 @@
 //! What somebody sees of what handlers said, and of queues that a grant of all does not reach.
 
-use oncue_manager::status::HostEvent;
+use oncue_manager::contract::status::HostEvent;
 use oncue_server::auth::identity::{Grants, Role};
 use serde_json::json;
 

@@ -3,8 +3,8 @@
 use oncue_core::definition::Style;
 use oncue_core::definition::{ProcessPatch, QueuePatch, Raw};
 use oncue_core::names::{PluginName, QueueName};
-use oncue_manager::reload::{PluginDefinitions, PluginState, PluginUpdate};
-use oncue_manager::status::HostEvent;
+use oncue_manager::contract::plugin::{PluginDefinitions, PluginState, PluginUpdate};
+use oncue_manager::contract::status::HostEvent;
 use oncue_manager::tasks::ComponentVersion;
 
 use crate::harness::Server;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use oncue_core::names::QueueName;
 use oncue_manager::Handle;
-use oncue_manager::tasks::port::{PutOptions, PutRequest};
+use oncue_manager::contract::port::{PutOptions, PutRequest};
 use oncue_runtime::{Loaded, Sandbox};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use oncue_core::definition::QueuePatch;
-use oncue_manager::tasks::port::{PutOptions, PutRequest};
+use oncue_manager::contract::port::{PutOptions, PutRequest};
 use oncue_runtime::{Loaded, Sandbox};
 use serde_json::json;
 

@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use oncue_core::names::QueueName;
 use oncue_manager::Handle;
-use oncue_manager::tasks::port::{PutOptions, PutRequest};
+use oncue_manager::contract::port::{PutOptions, PutRequest};
 use oncue_runtime::Sandbox;
 
 use super::Scenario;

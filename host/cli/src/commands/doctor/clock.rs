@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use oncue_core::time::{Millis, Timestamp};
-use oncue_manager::time::ClockStep;
+use oncue_manager::contract::time::ClockStep;
 
 use super::Line;
 use crate::render::time::{format_duration, format_timestamp};

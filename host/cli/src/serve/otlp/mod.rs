@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use oncue_core::code::Code;
 use oncue_core::printable::mask_url;
-use oncue_manager::traces::{Span, TraceConfig, TraceCounts, WAITING_SPANS};
+use oncue_manager::observe::traces::{Span, TraceConfig, TraceCounts, WAITING_SPANS};
 use opentelemetry_otlp::{Protocol, SpanExporter, WithExportConfig as _, WithHttpConfig as _};
 use opentelemetry_sdk::trace::SpanExporter as _;
 use tokio::sync::{mpsc, oneshot};

@@ -23,8 +23,8 @@ use std::sync::Arc;
 use oncue_core::code::Code;
 use oncue_core::definition::{ProcessAttributes, Style};
 use oncue_core::names::{PluginName, QueueName};
-pub(crate) use oncue_manager::reload::NEXT_VERSION;
-use oncue_manager::reload::{LoadStage, Loading};
+pub(crate) use oncue_manager::contract::plugin::NEXT_VERSION;
+use oncue_manager::contract::plugin::{LoadStage, Loading};
 
 use super::digest::Digest;
 use super::kept::Record;

@@ -6,8 +6,8 @@
 
 use oncue_core::message::Header;
 use oncue_core::names::QueueName;
+use oncue_manager::contract::port::{PortError, PutOptions};
 use oncue_manager::tasks::Delivered;
-use oncue_manager::tasks::port::{PortError, PutOptions};
 
 use super::super::sending::queue_name;
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use oncue_core::definition::Style;
 use oncue_core::outcome::Failure;
+use oncue_manager::contract::port::PortError;
 use oncue_manager::tasks::Delivered;
-use oncue_manager::tasks::port::PortError;
 use wasmtime::component::{
     ComponentExportIndex, ComponentType, Instance, InstancePre, Lift, Linker, Lower, Resource,
 };

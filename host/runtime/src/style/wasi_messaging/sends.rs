@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use oncue_core::names::QueueName;
-use oncue_manager::tasks::port::{MAX_WAIT, PutRequest};
+use oncue_manager::contract::port::{MAX_WAIT, PutRequest};
 use oncue_manager::tasks::puts::correlation;
 use wasmtime::component::{LinkerInstance, Resource, ResourceType};
 
@@ -139,7 +139,7 @@ fn send(
 fn options(
     message: &Message,
     queue: &QueueName,
-) -> Result<oncue_manager::tasks::port::PutOptions, No> {
+) -> Result<oncue_manager::contract::port::PutOptions, No> {
     let options = metadata::options(message.metadata(), message.content_type(), queue);
     Ok(options.map_err(Refused)?)
 }

@@ -1,0 +1,274 @@
+//! Dead letters: what there is, by groups; back to where they came from; away for good.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oncue_core::message::{Attempts, DeadLetter, MessageId};
+use oncue_core::names::{PluginName, QueueName};
+use oncue_core::unit_of_work::Disposition;
+use oncue_store::Browsed;
+
+use super::Handle;
+use super::bulk::{BULK_PAGE, MAX_BULK_PAGES, interrupted};
+use super::messages::MAX_PAGE;
+use crate::contract::error::ApiError;
+use crate::contract::status::{DeadLetterGroup, DeadLettersView};
+
+/// Dead letters of one redrive or discard.
+pub const MAX_REDRIVE: usize = 100_000;
+
+/// Messages that one summary of dead letters looks at.
+pub const MAX_DEAD_LETTERS: usize = 10_000;
+
+/// Longest detail of a group, in characters.
+const DETAIL_LENGTH: usize = 400;
+
+/// Which dead letters are meant. Messages without a dead-letter record are never among them.
+#[derive(Clone, Debug, Default)]
+pub struct DeadLetterFilter {
+    /// Only these; all when empty.
+    pub ids: Vec<MessageId>,
+    /// Only those that came from this queue.
+    pub from: Option<QueueName>,
+    /// Only those with this reason, or whose last attempt ended so: `rejected`, `trapped`.
+    pub reason: Option<String>,
+    /// Only those whose detail contains this text.
+    pub detail: Option<String>,
+    /// At most so many; 0 means [`MAX_REDRIVE`].
+    pub max: usize,
+}
+
+impl DeadLetterFilter {
+    fn wants(&self, browsed: &Browsed) -> bool {
+        let Some(record) = &browsed.message.dead_letter else {
+            return false;
+        };
+        let (reason, outcome) = record.reason.words();
+        let id = browsed.message.header.id;
+        (self.ids.is_empty() || self.ids.contains(&id))
+            && self.from.as_ref().is_none_or(|from| record.queue == *from)
+            && self
+                .reason
+                .as_deref()
+                .is_none_or(|word| word == reason || Some(word) == outcome)
+            && self
+                .detail
+                .as_ref()
+                .is_none_or(|text| record.detail.contains(text))
+    }
+
+    fn max(&self) -> usize {
+        match self.max {
+            0 => MAX_REDRIVE,
+            max => max.min(MAX_REDRIVE),
+        }
+    }
+}
+
+/// What became of the dead letters that were meant.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DeadLettersDone {
+    /// Redriven, or discarded.
+    pub done: u64,
+    /// Still there: the queue they came from is gone, or somebody has them in hand.
+    pub stayed: u64,
+    /// Plugins of the queues to which messages went back, of which a next version is being
+    /// compiled that came during the redrive: until it is ready, the version before it gets them.
+    pub compiling: Vec<PluginName>,
+    /// Plugins of those queues whose latest file was refused: the version before it gets them.
+    pub quarantined: Vec<PluginName>,
+}
+
+impl Handle {
+    /// The dead letters of a queue by groups, the largest first. Looks at [`MAX_DEAD_LETTERS`]
+    /// messages at most.
+    ///
+    /// # Errors
+    /// `unknown-queue`, or a failed read.
+    pub fn dead_letters(&self, queue: &QueueName) -> Result<DeadLettersView, ApiError> {
+        let mut groups = Groups::default();
+        let mut view = DeadLettersView {
+            queue: queue.clone(),
+            groups: Vec::new(),
+            scanned: 0,
+            without_record: 0,
+            more: false,
+            now: self.shared.wall(),
+        };
+        let mut cursor = None;
+        loop {
+            let left = MAX_DEAD_LETTERS - view.scanned as usize;
+            let page = self.browse(queue, cursor, left.min(MAX_PAGE), false)?;
+            view.scanned += page.messages.len() as u64;
+            for browsed in &page.messages {
+                match &browsed.message.dead_letter {
+                    Some(record) => groups.add(browsed, record),
+                    None => view.without_record += 1,
+                }
+            }
+            cursor = page.next;
+            if cursor.is_none() || view.scanned as usize >= MAX_DEAD_LETTERS {
+                break;
+            }
+        }
+        view.more = cursor.is_some();
+        view.groups = groups.0.into_values().collect();
+        view.groups
+            .sort_by_key(|group| std::cmp::Reverse(group.count));
+        Ok(view)
+    }
+
+    /// Puts dead letters back on the queue that each came from, with attempts at zero. Waits first
+    /// until new files of those queues' plugins serve or are refused.
+    ///
+    /// # Errors
+    /// `unknown-queue`, `plugin-loading`, or a store that does not write. Those whose queue is gone
+    /// stay.
+    pub async fn redrive(
+        &self,
+        queue: &QueueName,
+        filter: &DeadLetterFilter,
+    ) -> Result<DeadLettersDone, ApiError> {
+        self.handlers_current(self.origins(queue, filter)).await?;
+        let mut origins = BTreeSet::new();
+        let settled = self.settle_dead_letters(queue, filter, |record| {
+            self.cell(&record.queue).ok()?;
+            if !origins.contains(&record.queue) {
+                origins.insert(record.queue.clone());
+            }
+            Some(Disposition::Move {
+                to: record.queue.clone(),
+                record: None,
+                attempts: Attempts::default(),
+            })
+        });
+        let mut answer = settled.await?;
+        // The messages have moved, which must be told even if the manager does not answer.
+        let handlers = self.handlers(Some(origins)).await.unwrap_or_default();
+        for (name, plugin) in handlers.plugins {
+            if plugin.awaits_next() {
+                answer.compiling.push(name);
+            } else if plugin.reason.is_some() && plugin.digest.is_some() {
+                answer.quarantined.push(name);
+            }
+        }
+        Ok(answer)
+    }
+
+    /// The queues to which a redrive would put messages.
+    async fn origins(
+        &self,
+        queue: &QueueName,
+        filter: &DeadLetterFilter,
+    ) -> Result<BTreeSet<QueueName>, ApiError> {
+        if let Some(from) = &filter.from {
+            return Ok(BTreeSet::from([from.clone()]));
+        }
+        let (mut origins, mut left, mut cursor) = (BTreeSet::new(), filter.max(), None);
+        for _ in 0..MAX_BULK_PAGES {
+            let page = self.browse(queue, cursor, BULK_PAGE, false)?;
+            let wanted = page.messages.iter().filter(|browsed| filter.wants(browsed));
+            for browsed in wanted.take(left) {
+                left -= 1;
+                let record = browsed.message.dead_letter.as_ref();
+                origins.extend(record.map(|record| record.queue.clone()));
+            }
+            cursor = page.next;
+            if cursor.is_none() || left == 0 {
+                break;
+            }
+            self.give_way().await?;
+        }
+        Ok(origins)
+    }
+
+    /// Removes dead letters for good.
+    ///
+    /// # Errors
+    /// `unknown-queue`, or a store that does not write.
+    pub async fn discard(
+        &self,
+        queue: &QueueName,
+        filter: &DeadLetterFilter,
+    ) -> Result<DeadLettersDone, ApiError> {
+        self.settle_dead_letters(queue, filter, |_| Some(Disposition::Remove))
+            .await
+    }
+
+    /// Settles those that are meant, a unit for each page; `None` leaves one where it is.
+    async fn settle_dead_letters(
+        &self,
+        queue: &QueueName,
+        filter: &DeadLetterFilter,
+        mut decide: impl FnMut(&DeadLetter) -> Option<Disposition> + Send,
+    ) -> Result<DeadLettersDone, ApiError> {
+        let mut left = filter.max();
+        let mut answer = DeadLettersDone::default();
+        let mut cursor = None;
+        for _ in 0..MAX_BULK_PAGES {
+            let page = self.browse(queue, cursor, BULK_PAGE, false);
+            let page = page.map_err(|error| interrupted(error, queue, answer.done))?;
+            let wanted = page.messages.iter().filter(|browsed| filter.wants(browsed));
+            let meant: Vec<_> = wanted.take(left).collect();
+            left -= meant.len();
+            let settles = meant.iter().filter_map(|browsed| {
+                let record = browsed.message.dead_letter.as_ref()?;
+                Some((*browsed, decide(record)?))
+            });
+            let done = self.settle_page(queue, settles).await;
+            let done = done.map_err(|error| interrupted(error, queue, answer.done))?;
+            answer.done += done;
+            answer.stayed += meant.len() as u64 - done;
+            cursor = page.next;
+            if cursor.is_none() || left == 0 {
+                break;
+            }
+            let goes_on = self.give_way().await;
+            goes_on.map_err(|error| interrupted(error, queue, answer.done))?;
+        }
+        Ok(answer)
+    }
+}
+
+/// By origin, reason, outcome and process: at most one group for each message looked at.
+#[derive(Default)]
+struct Groups(BTreeMap<GroupKey, DeadLetterGroup>);
+
+type GroupKey = (
+    QueueName,
+    &'static str,
+    Option<&'static str>,
+    Option<String>,
+);
+
+impl Groups {
+    fn add(&mut self, browsed: &Browsed, record: &DeadLetter) {
+        let (reason, outcome) = record.reason.words();
+        let header = &browsed.message.header;
+        let key = (
+            record.queue.clone(),
+            reason,
+            outcome,
+            record.process.clone(),
+        );
+        let group = self.0.entry(key).or_insert_with(|| DeadLetterGroup {
+            reason,
+            outcome,
+            queue: record.queue.clone(),
+            process: record.process.clone(),
+            count: 0,
+            oldest: header.put_time,
+            newest: header.put_time,
+            last: record.time,
+            message: header.id,
+            detail: String::new(),
+        });
+        group.count += 1;
+        group.oldest = group.oldest.min(header.put_time);
+        group.newest = group.newest.max(header.put_time);
+        if group.count == 1 || record.time >= group.last {
+            group.last = record.time;
+            group.message = header.id;
+            group.detail = record.detail.chars().take(DETAIL_LENGTH).collect();
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Waiting until the files in the plugins directory serve or are refused. A copy into the directory
+//! returns before that, and what follows it in a script would meet the version before.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use oncue_core::code::Code;
+use oncue_core::names::{PluginName, QueueName};
+use oncue_core::time::Millis;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::{Handle, stopping};
+use crate::contract::command::Command;
+use crate::contract::error::ApiError;
+use crate::contract::plugin::{Handlers, LoadStage, Loading, PluginCommand};
+use crate::queues::Phase;
+
+/// Longest wait that a caller may ask for, in milliseconds.
+pub const MAX_LOAD_WAIT: Millis = 3_600_000;
+
+/// How long a rollback waits, in milliseconds: less than clients wait for an answer.
+pub(super) const ROLLBACK_WAIT: Millis = 20_000;
+
+/// How long a redrive waits: as long as a compilation may take.
+const REDRIVE_WAIT: Duration = Duration::from_secs(300);
+
+/// How long one look at the directory may take; its mount may hang.
+const LOOK_WAIT: Duration = Duration::from_secs(20);
+
+/// Time between two looks for tasks of a replaced version.
+const TASK_LOOK: Duration = Duration::from_millis(50);
+
+impl Handle {
+    /// Waits until the files of one plugin, or of all, serve or are refused; for `wait`
+    /// milliseconds at most. Whatever was written before the call counts.
+    ///
+    /// # Errors
+    /// `plugin-loading` when the time is over, or `draining`.
+    pub async fn plugins_loaded(
+        &self,
+        plugin: Option<&PluginName>,
+        wait: Millis,
+    ) -> Result<(), ApiError> {
+        let end = Instant::now() + Duration::from_millis(wait.min(MAX_LOAD_WAIT));
+        let is_meant = |name: &PluginName| plugin.is_none_or(|plugin| plugin == name);
+        let mut loading = self.look_at_plugins().await?;
+        self.until_loaded(&mut loading, is_meant, end).await
+    }
+
+    /// Waits until messages put on some queues would go to what the plugins' files hold now, unless
+    /// that is refused. `queues` is awaited only while some plugin is being replaced.
+    pub(super) async fn handlers_current(
+        &self,
+        queues: impl Future<Output = Result<BTreeSet<QueueName>, ApiError>>,
+    ) -> Result<(), ApiError> {
+        let mut loading = self.look_at_plugins().await?;
+        let all_loaded = loading.borrow().is_empty();
+        if all_loaded && self.handlers(None).await?.outdated.is_none() {
+            return Ok(());
+        }
+        let (queues, end) = (queues.await?, Instant::now() + REDRIVE_WAIT);
+        let plugins = self.handlers(Some(queues.clone())).await?.plugins;
+        for plugin in loading
+            .borrow()
+            .keys()
+            .filter(|name| plugins.contains_key(*name))
+        {
+            tracing::info!(%plugin, "a redrive waits until the plugin's new file is loaded");
+        }
+        self.until_loaded(&mut loading, |name| plugins.contains_key(name), end)
+            .await?;
+        while let Some(task) = self.handlers(Some(queues.clone())).await?.outdated {
+            if Instant::now() >= end {
+                let fact = format!("task {task} still runs the version before");
+                return Err(not_yet(&fact, "it has ended"));
+            }
+            sleep(TASK_LOOK).await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn handlers(
+        &self,
+        queues: Option<BTreeSet<QueueName>>,
+    ) -> Result<Handlers, ApiError> {
+        self.ask(|answer| Command::Handlers(queues, answer)).await
+    }
+
+    async fn look_at_plugins(&self) -> Result<watch::Receiver<Loading>, ApiError> {
+        if !self.has_directory {
+            return Ok(watch::channel(Loading::new()).1);
+        }
+        let (answer, wait) = oneshot::channel();
+        let looked = timeout(LOOK_WAIT, async {
+            self.plugins.send(PluginCommand::Look(answer)).await.ok()?;
+            wait.await.ok()
+        });
+        let hangs = |_| not_yet("the plugins directory does not answer", "it can be read");
+        looked.await.map_err(hangs)?.ok_or_else(stopping)
+    }
+
+    async fn until_loaded(
+        &self,
+        loading: &mut watch::Receiver<Loading>,
+        is_meant: impl Fn(&PluginName) -> bool,
+        end: Instant,
+    ) -> Result<(), ApiError> {
+        loop {
+            let all = loading.borrow_and_update().clone();
+            let Some((plugin, stage)) = all.into_iter().find(|(name, _)| is_meant(name)) else {
+                return Ok(());
+            };
+            let changed = tokio::select! {
+                changed = timeout_at(end, loading.changed()) => changed,
+                () = self.shared.reached(Phase::Draining) => return Err(stopping()),
+            };
+            changed
+                .map_err(|_| still_loading(&plugin, stage))?
+                .map_err(|_| stopping())?;
+        }
+    }
+}
+
+fn still_loading(plugin: &PluginName, stage: LoadStage) -> ApiError {
+    let (fact, when) = match stage {
+        LoadStage::Writing => (
+            "has a file that is still being written",
+            "its writer has closed it",
+        ),
+        LoadStage::Compiling => ("is still being compiled", "it is ready"),
+    };
+    not_yet(&format!("plugin \"{plugin}\" {fact}"), when)
+}
+
+fn not_yet(fact: &str, when: &str) -> ApiError {
+    ApiError::new(
+        Code::PluginLoading,
+        format!("{fact}; nothing was changed, try again when {when}"),
+    )
+}

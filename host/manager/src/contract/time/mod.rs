@@ -1,0 +1,177 @@
+//! The host's *steady time*, by which every length of time goes.
+//!
+//! It begins as the wall clock at a data directory's first start and then runs by the monotonic
+//! clock. Every moment in the store and on the loop is a steady time, so setting the wall clock
+//! changes one number, the [`Skew`], however many messages wait. The skew is added to each moment
+//! that leaves the manager (`wall`). Only schedules go by the wall clock.
+//!
+//! A note in the store carries steady time over a restart. Within one boot the machine's uptime
+//! says how long the host was down. After a boot only the wall clock can; it is believed unless it
+//! is behind the note.
+
+mod wall;
+
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+
+use oncue_core::time::{Millis, Skew, Timestamp};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::clock::{Clock, Uptime};
+
+pub(crate) use wall::ToWall;
+
+/// The clocks may be so far apart before the skew follows, milliseconds.
+const TOLERANCE: Millis = 100;
+
+/// The least step that people are told of, milliseconds: more than a leap second.
+const LEAST_STEP: Millis = 1_500;
+
+/// Readings of the clocks count as simultaneous within so many milliseconds.
+const SIMULTANEOUS: Millis = 2;
+
+/// How often the clocks are read at most, until the thread was not interrupted in between.
+const READ_ATTEMPTS: usize = 8;
+
+/// The wall clock was set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClockStep {
+    /// Milliseconds ahead; back when negative.
+    pub by: i64,
+    /// When it was noticed.
+    pub at: Timestamp,
+}
+
+/// How the clocks stood to each other at one moment. Durable.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub(crate) struct TimeNote {
+    steady: Timestamp,
+    skew: Skew,
+    uptime: Option<Uptime>,
+    last_step: Option<ClockStep>,
+}
+
+impl TimeNote {
+    /// The note of a host of which only this is known.
+    pub(crate) fn not_before(steady: Timestamp) -> Self {
+        Self {
+            steady,
+            ..Self::default()
+        }
+    }
+
+    /// Steady time at a later reading, if that is of the same boot.
+    fn steady_by_uptime(&self, reading: &Reading) -> Option<Timestamp> {
+        let passed = reading.uptime.as_ref()?.since(self.uptime.as_ref()?)?;
+        Some(self.steady.after(passed))
+    }
+}
+
+/// All clocks at one moment.
+struct Reading {
+    ran: Millis,
+    wall: Timestamp,
+    uptime: Option<Uptime>,
+}
+
+impl Reading {
+    fn of(clock: &dyn Clock) -> Self {
+        let read = || Self {
+            ran: clock.ran(),
+            wall: clock.now(),
+            uptime: clock.uptime(),
+        };
+        std::iter::repeat_with(read)
+            .take(READ_ATTEMPTS)
+            .find(|reading| clock.ran().saturating_sub(reading.ran) <= SIMULTANEOUS)
+            .unwrap_or_else(read)
+    }
+}
+
+/// Steady time and the skew. Any thread reads them; only the loop changes them.
+#[derive(Debug, Default)]
+pub(crate) struct SteadyTime {
+    /// Steady time less [`Clock::ran`], wrapping.
+    offset: AtomicU64,
+    skew: AtomicI64,
+    /// As of the last comparison of the clocks.
+    note: Mutex<TimeNote>,
+}
+
+impl SteadyTime {
+    /// Steady time at a reading of [`Clock::ran`].
+    pub(crate) fn at(&self, ran: Millis) -> Timestamp {
+        Timestamp(self.offset.load(Ordering::Relaxed).wrapping_add(ran))
+    }
+
+    /// How far the wall clock is ahead of steady time.
+    pub(crate) fn skew(&self) -> Skew {
+        Skew(self.skew.load(Ordering::Relaxed))
+    }
+
+    /// The last time that the wall clock was set, over restarts too.
+    pub(crate) fn last_step(&self) -> Option<ClockStep> {
+        self.note.lock().last_step
+    }
+
+    /// Goes on from the note of the last run. A step meanwhile is found by the first comparison.
+    pub(crate) fn resume(&self, note: TimeNote, clock: &dyn Clock) {
+        let reading = Reading::of(clock);
+        let by_wall = note.skew.to_steady(reading.wall);
+        let steady = note
+            .steady_by_uptime(&reading)
+            // While the two agree the wall clock is taken, so that roundings do not add up.
+            .filter(|steady| steady.0.abs_diff(by_wall.0) > TOLERANCE)
+            .unwrap_or_else(|| by_wall.max(note.steady));
+        self.offset
+            .store(steady.0.wrapping_sub(reading.ran), Ordering::Relaxed);
+        self.skew.store(note.skew.0, Ordering::Relaxed);
+        *self.note.lock() = TimeNote {
+            steady,
+            uptime: reading.uptime,
+            ..note
+        };
+    }
+
+    /// What the next start goes on from.
+    pub(crate) fn note(&self, clock: &dyn Clock) -> TimeNote {
+        let reading = Reading::of(clock);
+        TimeNote {
+            steady: self.at(reading.ran),
+            uptime: reading.uptime,
+            ..self.note.lock().clone()
+        }
+    }
+
+    /// Whether the wall clock shows what it should at a reading of [`Clock::ran`].
+    pub(crate) fn agrees(&self, ran: Millis, wall: Timestamp) -> bool {
+        self.skew().to_wall(self.at(ran)).0.abs_diff(wall.0) <= TOLERANCE
+    }
+
+    /// Compares the clocks with care and has the skew follow; answers a step worth telling.
+    pub(crate) fn follow(&self, clock: &dyn Clock) -> Option<ClockStep> {
+        let reading = Reading::of(clock);
+        let mut note = self.note.lock();
+        // The monotonic clock stands still while the machine is suspended, yet that time passed.
+        let by_uptime = note.steady_by_uptime(&reading);
+        let suspended = by_uptime.map_or(0, |steady| steady.since(self.at(reading.ran)));
+        if suspended > TOLERANCE {
+            self.offset.fetch_add(suspended, Ordering::Relaxed);
+        }
+        note.steady = self.at(reading.ran);
+        note.uptime = reading.uptime;
+        if self.agrees(reading.ran, reading.wall) {
+            return None;
+        }
+        note.skew = Skew::between(note.steady, reading.wall);
+        let before = self.skew.swap(note.skew.0, Ordering::Relaxed);
+        let by = note.skew.0.saturating_sub(before);
+        let step = (by.unsigned_abs() >= LEAST_STEP).then_some(ClockStep {
+            by,
+            at: note.steady,
+        });
+        note.last_step = step.or(note.last_step);
+        step
+    }
+}

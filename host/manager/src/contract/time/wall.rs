@@ -1,0 +1,109 @@
+//! Moments on their way out of the manager: from steady time to what the wall clock shows.
+
+use oncue_core::message::Message;
+use oncue_core::time::{Skew, Timestamp};
+use oncue_core::trigger::TriggerMessage;
+use oncue_store::{Browsed, MessageState, Page};
+
+use super::ClockStep;
+use crate::api::Leased;
+use crate::contract::status::HostEvent;
+use crate::tasks::record::TaskRecord;
+
+/// A value with moments in it that people, applications or handlers see.
+pub(crate) trait ToWall {
+    /// Adds the skew to each of them.
+    fn shift(&mut self, skew: Skew);
+}
+
+impl ToWall for Timestamp {
+    fn shift(&mut self, skew: Skew) {
+        *self = skew.to_wall(*self);
+    }
+}
+
+impl<T: ToWall> ToWall for Option<T> {
+    fn shift(&mut self, skew: Skew) {
+        if let Some(value) = self {
+            value.shift(skew);
+        }
+    }
+}
+
+impl<T: ToWall> ToWall for Vec<T> {
+    fn shift(&mut self, skew: Skew) {
+        for value in self {
+            value.shift(skew);
+        }
+    }
+}
+
+impl ToWall for Message {
+    /// Its attempts stay as they are: they go back into the store, and nobody is shown their time.
+    fn shift(&mut self, skew: Skew) {
+        self.header.put_time.shift(skew);
+        self.header.expires.shift(skew);
+        if let Some(record) = &mut self.dead_letter {
+            record.time.shift(skew);
+        }
+    }
+}
+
+impl ToWall for Browsed {
+    fn shift(&mut self, skew: Skew) {
+        self.message.shift(skew);
+        if let MessageState::Leased(until) | MessageState::Waiting(_, until) = &mut self.state {
+            until.shift(skew);
+        }
+    }
+}
+
+impl ToWall for Page {
+    fn shift(&mut self, skew: Skew) {
+        self.messages.shift(skew);
+    }
+}
+
+impl ToWall for Leased {
+    fn shift(&mut self, skew: Skew) {
+        self.until.shift(skew);
+        self.message.shift(skew);
+    }
+}
+
+impl ToWall for TriggerMessage {
+    fn shift(&mut self, skew: Skew) {
+        self.fired_at.shift(skew);
+    }
+}
+
+impl ToWall for TaskRecord {
+    fn shift(&mut self, skew: Skew) {
+        self.started.shift(skew);
+        self.ended.shift(skew);
+    }
+}
+
+impl ToWall for ClockStep {
+    fn shift(&mut self, skew: Skew) {
+        self.at.shift(skew);
+    }
+}
+
+impl ToWall for HostEvent {
+    fn shift(&mut self, skew: Skew) {
+        match self {
+            Self::Alarm { since, time, .. } => {
+                since.shift(skew);
+                time.shift(skew);
+            }
+            Self::TaskStarted { time, .. }
+            | Self::TaskEnded { time, .. }
+            | Self::Held { time, .. }
+            | Self::Parked { time, .. }
+            | Self::Plugin { time, .. }
+            | Self::Defined { time, .. }
+            | Self::Store { time, .. } => time.shift(skew),
+        }
+    }
+}

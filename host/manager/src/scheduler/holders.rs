@@ -1,0 +1,129 @@
+//! Who has what a queue lacks at step 52, in words for `explain`.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use oncue_core::names::{ProcessName, QueueName};
+use oncue_core::quantity::{format_bytes, format_count, number_of};
+use oncue_core::time::Timestamp;
+use oncue_core::trigger::HoldReason;
+
+use super::main_loop::{Manager, Running};
+use crate::contract::status::Seen;
+
+/// Processes that are named, and queues of each.
+const NAMED: usize = 3;
+
+/// The resource that lacks.
+#[derive(Clone, Copy)]
+enum Resource {
+    Slots,
+    Memory,
+    Fuel,
+}
+
+/// What some tasks hold of it.
+#[derive(Default)]
+struct Holding<'a> {
+    tasks: u64,
+    amount: u64,
+    /// How many of the tasks each queue has.
+    queues: BTreeMap<&'a QueueName, u64>,
+}
+
+impl Holding<'_> {
+    fn add(&mut self, tasks: u64, amount: u64) {
+        self.tasks += tasks;
+        self.amount = self.amount.saturating_add(amount);
+    }
+
+    fn share(&self, resource: Resource) -> String {
+        let tasks = number_of(self.tasks, "task");
+        match resource {
+            Resource::Slots => tasks,
+            Resource::Memory => format!("{} in {tasks}", format_bytes(self.amount)),
+            Resource::Fuel => format!("{} in {tasks}", format_count(self.amount)),
+        }
+    }
+
+    fn busiest_queues(&self) -> String {
+        let mut queues: Vec<_> = self.queues.iter().collect();
+        queues.sort_by_key(|(_, tasks)| Reverse(**tasks));
+        let named = queues.iter().take(NAMED);
+        let named: Vec<_> = named.map(|(queue, _)| format!("\"{queue}\"")).collect();
+        match queues.len() - named.len() {
+            0 => named.join(", "),
+            more => format!("{} and {more} more", named.join(", ")),
+        }
+    }
+}
+
+impl Manager {
+    /// What follows the reason of a queue that lacks resources: who holds them, and the setting
+    /// that gives more. Empty for other reasons. Only queues that the asker may see are named.
+    pub(crate) fn holders(
+        &self,
+        queue: &QueueName,
+        reason: &HoldReason,
+        seen: &Seen,
+        now: Timestamp,
+    ) -> String {
+        let (resource, setting) = match reason {
+            HoldReason::NoTaskSlot { .. } => (Resource::Slots, Some("slots")),
+            HoldReason::InsufficientMemory { .. } => (Resource::Memory, Some("memory")),
+            HoldReason::InsufficientHostMemory { .. } => (Resource::Memory, None),
+            HoldReason::InsufficientFuel { .. } => (Resource::Fuel, Some("fuel")),
+            _ => return String::new(),
+        };
+        let mut text = String::new();
+        let holders = self.largest_holders(resource, seen);
+        if !holders.is_empty() {
+            text.push_str(&format!("; held by {}", holders.join(", ")));
+        }
+        if let Some((longest, _)) = self.ledger.starved(now)
+            && longest != queue
+            && seen.has(longest)
+        {
+            text.push_str(&format!(
+                "; queue \"{longest}\" has waited longer and comes first"
+            ));
+        }
+        text.extend(setting.map(|name| format!("; the host's setting \"{name}\" gives more")));
+        text
+    }
+
+    fn largest_holders(&self, resource: Resource, seen: &Seen) -> Vec<String> {
+        let amount = |task: &Running| match resource {
+            // Also of a task that has lent its slot: it keeps its instance.
+            Resource::Slots => 1,
+            Resource::Memory => self.ledger.holding(&task.grant).memory,
+            Resource::Fuel => self.ledger.holding(&task.grant).fuel,
+        };
+        let mut processes: BTreeMap<&ProcessName, Holding<'_>> = BTreeMap::new();
+        let mut others = Holding::default();
+        for task in self.running.values().filter(|task| amount(task) > 0) {
+            if seen.has(&task.queue) {
+                let holding = processes.entry(&task.process).or_default();
+                holding.add(1, amount(task));
+                *holding.queues.entry(&task.queue).or_default() += 1;
+            } else {
+                others.add(1, amount(task));
+            }
+        }
+        let mut processes: Vec<_> = processes.into_iter().collect();
+        processes.sort_by_key(|(_, holding)| Reverse(holding.amount));
+        let mut named = Vec::new();
+        for (process, holding) in processes {
+            if named.len() < NAMED {
+                let (share, queues) = (holding.share(resource), holding.busiest_queues());
+                named.push(format!("process \"{process}\" ({share} on {queues})"));
+            } else {
+                others.add(holding.tasks, holding.amount);
+            }
+        }
+        if others.tasks > 0 {
+            named.push(format!("others ({})", others.share(resource)));
+        }
+        named
+    }
+}

@@ -1,0 +1,26 @@
+//! The loop. It alone writes gates, indicators, the tables and the ledger.
+//!
+//! [`main_loop`] has one turn; every other file is one job of that turn.
+
+pub mod alarms;
+pub(crate) mod checkpoint;
+pub(crate) mod clock_steps;
+pub mod commits;
+pub mod definition_set;
+pub mod definitions;
+pub mod due;
+pub(crate) mod holders;
+pub mod main_loop;
+pub mod numbers;
+pub mod plugins;
+pub mod recovery;
+pub(crate) mod requesters;
+pub mod retention;
+pub(crate) mod rows;
+pub mod schedules;
+pub(crate) mod suspects;
+pub mod sweep;
+pub(crate) mod task_ends;
+pub mod trigger_process;
+pub(crate) mod unserved;
+pub mod views;
