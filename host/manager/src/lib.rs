@@ -1,9 +1,17 @@
 //! The queue manager: one loop that evaluates queues and starts tasks, and the sessions that tasks
 //! run in.
 //!
-//! Start at [`main_loop`] for what happens when, at [`trigger_process`] for steps 10 to 66, at
-//! [`tasks`] for the seam to the sandbox, at [`handle`] for what applications and operators may do.
-//! The loop owns gates, indicators, counts and the ledger; nothing else writes them.
+//! Each folder imports only those below it; `tests/tidy` holds the order.
+//!
+//! | Folder | What |
+//! |---|---|
+//! | [`queue_manager`] | opens, runs and ends it all |
+//! | [`api`] | what front doors call |
+//! | [`scheduler`] | the loop; only it writes gates, tables and the ledger |
+//! | [`tasks`] | one task's unit of work, and the seam to the sandbox |
+//! | [`queues`] | per-queue shared state, wake-ups, the loop's inbox |
+//! | [`observe`] | metrics, traces, records |
+//! | [`contract`] | plain types that cross threads |
 //!
 //! Refuses to do: know wasmtime, HTTP, or files other than the in-hand file.
 

@@ -27,6 +27,7 @@ use crate::api::Handle;
 use crate::contract::clock::Clock;
 use crate::contract::error::ApiError;
 use crate::contract::plugin::PluginCommand;
+use crate::contract::probe::Probe;
 use crate::contract::status::BuildView;
 use crate::observe::traces::{TraceConfig, Tracer};
 use crate::queues::in_hand::InHand;
@@ -36,7 +37,6 @@ use crate::scheduler::main_loop::Manager;
 use crate::scheduler::retention::Retention;
 use crate::scheduler::sweep::Sweep;
 use crate::tasks::TaskHost;
-use crate::tasks::probe::Probe;
 
 /// Commands to the plugins directory that may wait.
 const PLUGIN_COMMANDS: usize = 16;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use oncue_core::definition::ProcessAttributes;
-use oncue_manager::tasks::Delivered;
+use oncue_manager::contract::task::Delivered;
 use wasmtime::component::{
     Component, ComponentExportIndex, HasSelf, InstancePre, Linker, Resource, ResourceTable,
 };

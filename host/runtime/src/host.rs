@@ -8,7 +8,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use oncue_manager::tasks::{StartError, TaskHost, TaskId, TaskSession};
+use oncue_manager::contract::task::TaskId;
+use oncue_manager::tasks::{StartError, TaskHost, TaskSession};
 use parking_lot::RwLock;
 
 use crate::engine::{Loaded, Sandbox};

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use oncue_core::message::{Attempts, Body, Header, Message, MessageId, Sequence};
 use oncue_core::time::Timestamp;
-use oncue_manager::tasks::Delivered;
+use oncue_manager::contract::task::Delivered;
 use oncue_runtime::bare::Bare;
 
 use crate::cpu::Cpu;

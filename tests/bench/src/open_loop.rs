@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use oncue_manager::Handle;
 use oncue_manager::contract::port::{PortError, PutOptions, PutRequest};
-use oncue_manager::tasks::Delivered;
-use oncue_manager::tasks::probe::{Probe, SessionCall};
+use oncue_manager::contract::probe::{Probe, SessionCall};
+use oncue_manager::contract::task::Delivered;
 use oncue_runtime::bare::Bare;
 use tokio::task::JoinSet;
 

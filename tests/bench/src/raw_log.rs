@@ -11,7 +11,7 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use oncue_manager::tasks::Delivered;
+use oncue_manager::contract::task::Delivered;
 use oncue_runtime::bare::Bare;
 
 use crate::cpu::Cpu;

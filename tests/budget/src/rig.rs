@@ -9,10 +9,8 @@ use oncue_core::names::{PluginName, QueueName};
 use oncue_core::outcome::CallEnd;
 use oncue_manager::contract::plugin::{PluginDefinitions, PluginState, PluginUpdate};
 use oncue_manager::contract::port::{PutOptions, PutRequest};
-use oncue_manager::tasks::{
-    CallReport, ComponentVersion, Delivered, Handler, StartError, TaskCost, TaskHost, TaskSession,
-    drain,
-};
+use oncue_manager::contract::task::{CallReport, ComponentVersion, Delivered, TaskCost};
+use oncue_manager::tasks::{Handler, StartError, TaskHost, TaskSession, drain};
 use oncue_manager::{Handle, Manager, ManagerConfig, ManualClock};
 use oncue_store::memory::{MEMORY_STORE_MAX_BYTES, MemoryStore};
 use parking_lot::Mutex;

@@ -104,6 +104,47 @@ fn crates_depend_in_one_direction() {
     none("against the direction", found);
 }
 
+/// The parts of the manager, from the bottom up.
+const MANAGER_ORDER: [&str; 7] = [
+    "contract",
+    "observe",
+    "queues",
+    "tasks",
+    "scheduler",
+    "api",
+    "queue_manager",
+];
+
+#[test]
+fn the_folders_of_the_manager_import_in_one_direction() {
+    let level = |text: &str| {
+        let name = text
+            .split(|c: char| !c.is_alphanumeric() && c != '_')
+            .next();
+        MANAGER_ORDER.iter().position(|part| Some(*part) == name)
+    };
+    let mut found = Vec::new();
+    for source in rust() {
+        let path = source.path.strip_prefix("host/manager/src/");
+        let Some(path) = path.filter(|path| *path != "lib.rs") else {
+            continue;
+        };
+        let own = level(path).unwrap_or_else(|| panic!("{path} is in none of the folders"));
+        // So many of them lead to the root, as `crate::` does.
+        let depth = path.trim_end_matches("/mod.rs").split('/').count();
+        let product = source.text.split("#[cfg(test)]").next().unwrap_or_default();
+        let code = product.replace(&"super::".repeat(depth), "crate::");
+        for line in code.lines().filter(|line| !line.trim().starts_with("//")) {
+            // A name that the root re-exports hides its folder, so it counts as upward.
+            let mut named = line.split("crate::").skip(1).map(level);
+            if named.any(|other| other.is_none_or(|other| other > own)) {
+                found.push(format!("{path}: {}", line.trim()));
+            }
+        }
+    }
+    none("imports that point upward", found);
+}
+
 #[test]
 fn core_does_no_io_and_knows_no_time() {
     let banned = [

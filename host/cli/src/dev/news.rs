@@ -8,8 +8,8 @@ use oncue_core::names::{PluginName, QueueName};
 use oncue_core::outcome::Outcome;
 use oncue_manager::Handle;
 use oncue_manager::contract::status::HostEvent;
-use oncue_manager::tasks::TaskId;
-use oncue_manager::tasks::record::{MessageOutcome, PutCount, TaskRecord};
+use oncue_manager::contract::task::TaskId;
+use oncue_manager::contract::task_record::{MessageOutcome, PutCount, TaskRecord};
 use serde_json::{Value, json};
 
 use crate::commands::short_digest;

@@ -10,7 +10,7 @@ use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_core::unit_of_work::{Disposition, Put};
 use oncue_manager::api::Browsed;
-use oncue_manager::tasks::record::TaskRecord;
+use oncue_manager::contract::task_record::TaskRecord;
 
 use super::bench::{BUCKET, ORIGIN};
 use super::body::Wanted;

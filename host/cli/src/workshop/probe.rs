@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use oncue_core::names::QueueName;
 use oncue_manager::contract::port::PortError;
-use oncue_manager::tasks::probe::{Probe, SessionCall};
+use oncue_manager::contract::probe::{Probe, SessionCall};
 use parking_lot::Mutex;
 
 /// Calls of one run that are remembered in words; all are counted.

@@ -2,7 +2,7 @@
 
 use oncue_core::outcome::Outcome;
 use oncue_core::unit_of_work::Put;
-use oncue_manager::tasks::record::TaskRecord;
+use oncue_manager::contract::task_record::TaskRecord;
 use oncue_runtime::plugin::SinglePlugin;
 use serde_json::{Map, Value, json};
 

@@ -10,9 +10,9 @@ use oncue_core::outcome::Outcome;
 
 use super::Handle;
 use crate::contract::error::ApiError;
-use crate::tasks::TaskId;
-use crate::tasks::failures::{FailedUnit, KeptBody, KeptMessage};
-use crate::tasks::record::TaskRecord;
+use crate::contract::task::TaskId;
+use crate::contract::task_record::TaskRecord;
+use crate::observe::failed_units::{FailedUnit, KeptBody, KeptMessage};
 
 /// Bytes of bodies that are read from queues for one answer, beside those kept in memory.
 const MAX_FOUND: u64 = 64 << 20;

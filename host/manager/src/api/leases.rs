@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use oncue_core::backout::{self, Case, Culprit, Decision, Trouble};
+use oncue_core::backout::Trouble;
 use oncue_core::code::Code;
 use oncue_core::message::{Message, MessageId};
 use oncue_core::names::QueueName;
@@ -17,8 +17,11 @@ use super::messages::Held;
 use crate::contract::error::ApiError;
 use crate::contract::port::MAX_WAIT;
 use crate::contract::put::MAX_DELAY;
+use crate::contract::status::Leased;
 use crate::observe::metrics::By;
-use crate::queues::consumer_trace::{Step, Stepping};
+use crate::observe::traces::consumer::Step;
+use crate::queues::consumer_trace::Stepping;
+use crate::queues::lease_end::consumer_failed;
 use crate::queues::{Phase, QueueCell, Shared};
 
 /// Most messages of one get.
@@ -48,17 +51,6 @@ pub struct GetRequest {
     pub id: Option<MessageId>,
     /// Only messages with this correlation id.
     pub correlation_id: Option<String>,
-}
-
-/// A leased message.
-#[derive(Clone, Debug)]
-pub struct Leased {
-    /// What it is settled by.
-    pub token: LeaseToken,
-    /// When the lease ends.
-    pub until: Timestamp,
-    /// The message.
-    pub message: Message,
 }
 
 /// Holds a queue open for input while an unselective get waits.
@@ -338,44 +330,6 @@ impl Handle {
             step.tell(&self.shared);
         }
         Ok(())
-    }
-}
-
-/// What becomes of a message that an outside consumer did not settle well; `None` gives it back as
-/// it was.
-pub(crate) fn consumer_failed(
-    shared: &Shared,
-    queue: &QueueName,
-    message: &Message,
-    trouble: &Trouble,
-    delay: Option<Millis>,
-) -> Option<Disposition> {
-    let cell = shared.cell(queue)?;
-    let attributes = cell.attributes.load();
-    let now = shared.now();
-    let case = Case {
-        queue,
-        attributes: &attributes,
-        attempts: message.attempts,
-        culprit: &Culprit::default(),
-        room: crate::queues::dead_letters::room(shared, &attributes),
-        now,
-        random: fastrand::u64(..),
-    };
-    let decision = backout::after_failure(&case, trouble);
-    if decision.is_parked() {
-        shared.alarm_parked(queue, message.header.id);
-    }
-    match (decision, delay) {
-        (Decision::Release, _) => None,
-        (Decision::Settle(Disposition::Later { wait, attempts, .. }), Some(delay)) => {
-            Some(Disposition::Later {
-                until: now.after(delay),
-                wait,
-                attempts,
-            })
-        }
-        (Decision::Settle(disposition), _) => Some(disposition),
     }
 }
 

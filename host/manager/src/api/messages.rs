@@ -12,6 +12,7 @@ use oncue_store::{Browse, Browsed, MessageState, Page};
 use super::Handle;
 use crate::contract::error::ApiError;
 use crate::contract::port::PutRequest;
+use crate::contract::put;
 use crate::observe::traces::{Sending, Span, What};
 use crate::queues::{Phase, QueueCell};
 
@@ -93,20 +94,19 @@ impl Handle {
             }
             if let Some(tracer) = &self.shared.tracer {
                 // Before the context is followed it must be one.
-                crate::observe::traces::clean(&mut request.options.properties);
+                crate::contract::trace_headers::clean(&mut request.options.properties);
                 let sending = tracer.sending(&mut request.options.properties);
                 traced.push((request.queue.clone(), size, sending));
             }
             let id = self.shared.store.next_id();
-            let mut put =
-                crate::contract::put::build(request, &attributes, now, id, putter.clone())?;
+            let mut put = put::build(request, &attributes, now, id, putter.clone())?;
             put.max_depth = Some(attributes.max_depth);
             unit.puts.push(put);
             cells.push(cell);
         }
         let began = self.shared.trace_time();
         let commit = self.shared.store.commit(unit);
-        cells.each(crate::tasks::linger::tell_of_put);
+        cells.each(crate::queues::wake::tell_of_put);
         let answer = commit.await;
         if let Err(error) = &answer {
             self.shared.note_refusal(error);

@@ -6,7 +6,8 @@ use oncue_core::time::Timestamp;
 use super::Handle;
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
-use crate::scheduler::numbers::{MetricsView, QueuesView, QueuesWanted};
+use crate::contract::numbers::{QueuesView, QueuesWanted};
+use crate::observe::snapshot::MetricsView;
 
 impl Handle {
     /// Sums over all queues, and what was counted since the start; ages are missing.

@@ -16,16 +16,16 @@ use oncue_store::StoreStatus;
 use tokio::sync::{broadcast, mpsc, oneshot};
 
 use crate::contract::command::{Answer, Command, PauseTarget};
+use crate::contract::definition_set::{DefinitionChange, DefinitionSet};
 use crate::contract::error::ApiError;
 use crate::contract::plugin::{PluginCommand, PluginRefusal, PluginUpdate, PluginView};
 use crate::contract::status::{
     AlarmsView, Explanation, HostEvent, LedgerView, ProcessView, QueueFilter, QueuePage, QueueView,
     Seen, StatusView,
 };
+use crate::observe::alarm_counts::AlarmCount;
 use crate::queues::event::Refused;
 use crate::queues::{Phase, QueueCell, Shared};
-use crate::scheduler::alarms::AlarmCount;
-use crate::scheduler::definition_set::{DefinitionChange, DefinitionSet};
 
 mod bulk;
 mod dead_letters;
@@ -38,8 +38,9 @@ mod tasks;
 
 pub use dead_letters::{DeadLetterFilter, DeadLettersDone, MAX_DEAD_LETTERS, MAX_REDRIVE};
 pub use failures::Failure;
-pub(crate) use leases::consumer_failed;
-pub use leases::{DEFAULT_LEASE, GetRequest, Leased, MAX_GET, MAX_LEASE, MIN_LEASE};
+pub use leases::{DEFAULT_LEASE, GetRequest};
+
+pub use leases::{MAX_GET, MAX_LEASE, MIN_LEASE};
 pub use loading::MAX_LOAD_WAIT;
 pub use messages::{MAX_PAGE, MAX_UNIT_PUTS};
 pub use oncue_store::{Browsed, MessageState, Page};

@@ -12,8 +12,8 @@ use super::Handle;
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
 use crate::contract::status::Seen;
-use crate::tasks::TaskId;
-use crate::tasks::record::TaskRecord;
+use crate::contract::task::TaskId;
+use crate::contract::task_record::TaskRecord;
 
 /// Task records of one answer.
 pub const MAX_TASKS: usize = 1000;

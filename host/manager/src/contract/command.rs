@@ -7,15 +7,15 @@ use oncue_core::definition::{ProcessPatch, QueuePatch};
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use tokio::sync::oneshot;
 
+use super::definition_set::{DefinitionChange, DefinitionSet};
 use super::error::ApiError;
+use super::numbers::{LoopView, QueuesView, QueuesWanted};
 use super::plugin::{Handlers, PluginRefusal, PluginUpdate, PluginView};
 use super::status::{
     AlarmsView, Explanation, LedgerView, ProcessView, QueueFilter, QueuePage, QueueView, Seen,
     StatusView,
 };
-use crate::scheduler::definition_set::{DefinitionChange, DefinitionSet};
-use crate::scheduler::numbers::{LoopView, QueuesView, QueuesWanted};
-use crate::tasks::record::TaskRecord;
+use super::task_record::TaskRecord;
 
 /// Where an answer goes. Dropped unanswered when the manager has ended.
 pub type Answer<T> = oneshot::Sender<T>;

@@ -1,5 +1,7 @@
 //! What makes two puts under one idempotency key the same put.
 
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::IdempotencyKey;
 use sha2::{Digest, Sha256};
 
 use super::port::PutRequest;
@@ -24,4 +26,17 @@ pub fn body_digest(request: &PutRequest) -> [u8; 32] {
         digest.update(part);
     }
     digest.finalize().into()
+}
+
+/// An idempotency key for a put, from what the putter gave.
+pub(crate) fn key_for(request: &PutRequest, window: u64, now: Timestamp) -> Option<IdempotencyKey> {
+    request
+        .options
+        .idempotency_key
+        .as_ref()
+        .map(|key| IdempotencyKey {
+            key: key.clone(),
+            body_digest: Some(body_digest(request)),
+            until: now.after(window),
+        })
 }

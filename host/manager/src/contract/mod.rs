@@ -4,10 +4,16 @@
 
 pub mod clock;
 pub mod command;
+pub mod definition_set;
 pub mod error;
 pub mod idempotency;
+pub mod numbers;
 pub mod plugin;
 pub mod port;
+pub mod probe;
 pub mod put;
 pub mod status;
+pub mod task;
+pub mod task_record;
 pub mod time;
+pub(crate) mod trace_headers;

@@ -12,7 +12,7 @@ use oncue_core::process_table::ComponentState;
 use serde::Serialize;
 use tokio::sync::watch;
 
-use crate::tasks::{ComponentVersion, TaskId};
+use super::task::{ComponentVersion, TaskId};
 
 /// What the plugins directory tells of one plugin. Each update replaces the one before.
 #[derive(Clone, Debug)]

@@ -8,7 +8,7 @@ use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::time::Millis;
 
-use crate::tasks::Delivered;
+use super::task::Delivered;
 
 /// Longest wait of one get or request, in milliseconds. A task deadline bounds it too.
 pub const MAX_WAIT: Millis = 60_000;

@@ -10,8 +10,8 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Put;
 
 use super::error::ApiError;
+use super::idempotency::key_for;
 use super::port::{PutOptions, PutRequest};
-use crate::tasks::puts::key_for;
 
 /// Longest correlation id, group, content type or idempotency key, in bytes.
 pub const MAX_TEXT: usize = 256;
@@ -37,7 +37,7 @@ pub fn build(
     id: MessageId,
     put_by: Option<String>,
 ) -> Result<Put, ApiError> {
-    crate::observe::traces::clean(&mut request.options.properties);
+    super::trace_headers::clean(&mut request.options.properties);
     let faults = faults(&request.options);
     if !faults.is_empty() {
         return Err(ApiError::with_faults(
@@ -130,7 +130,7 @@ pub fn faults(options: &PutOptions) -> Vec<Fault> {
         );
     }
     // A trace context is bounded by itself, and may have been added here.
-    let own = |(name, _): &&(String, String)| !crate::observe::traces::is_ours(name);
+    let own = |(name, _): &&(String, String)| !super::trace_headers::is_ours(name);
     let count = options.properties.iter().filter(own).count();
     if count > MAX_PROPERTIES {
         fault(

@@ -5,14 +5,15 @@ use std::fmt;
 use std::sync::Arc;
 
 use oncue_core::definition::{Origin, ProcessAttributes, QueueAttributes};
-use oncue_core::message::MessageId;
+use oncue_core::message::{Message, MessageId};
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::outcome::Outcome;
 use oncue_core::queue::Counts;
 use oncue_core::time::{Millis, Timestamp};
+use oncue_core::unit_of_work::LeaseToken;
 use serde::Serialize;
 
-use crate::tasks::TaskId;
+use super::task::TaskId;
 
 /// A queue.
 #[derive(Clone, Debug, Serialize)]
@@ -517,4 +518,15 @@ pub fn store_word(why: Option<oncue_store::StopReason>) -> &'static str {
         Some(oncue_store::StopReason::SyncFailed) => "sync-failed",
         Some(oncue_store::StopReason::Closed) => "closed",
     }
+}
+
+/// A leased message.
+#[derive(Clone, Debug)]
+pub struct Leased {
+    /// What it is settled by.
+    pub token: LeaseToken,
+    /// When the lease ends.
+    pub until: Timestamp,
+    /// The message.
+    pub message: Message,
 }

@@ -13,11 +13,13 @@ use oncue_core::message::DeadLetterReason;
 use oncue_core::names::ProcessName;
 use oncue_core::outcome::Outcome;
 use oncue_core::unit_of_work::{Disposition, Wait};
-pub use oncue_store::count::Count;
 use oncue_store::histogram::Histogram;
-pub use oncue_store::histogram::{BOUNDS, Distribution};
 
-use crate::tasks::record::TaskRecord;
+use crate::contract::numbers::ProcessCounts;
+use crate::contract::task_record::TaskRecord;
+
+pub use oncue_store::count::Count;
+pub use oncue_store::histogram::{BOUNDS, Distribution};
 
 /// Process definitions that are counted one by one; the others are counted together.
 pub const MAX_PROCESSES: usize = 1000;
@@ -169,21 +171,6 @@ impl Metrics {
             count.add(messages);
         }
     }
-}
-
-/// What tasks of one process definition did.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ProcessCounts {
-    /// Tasks ended.
-    pub tasks: u64,
-    /// Those that failed.
-    pub failed: u64,
-    /// Fuel burnt.
-    pub fuel: u64,
-    /// Microseconds inside guests.
-    pub guest_micros: u64,
-    /// The largest memory of any instance so far, in bytes.
-    pub peak_memory: u64,
 }
 
 /// What the loop counts: it alone writes it.

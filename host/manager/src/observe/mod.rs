@@ -2,5 +2,10 @@
 //!
 //! Nothing that handles a message waits for any of it.
 
+pub mod alarm_counts;
+pub mod failed_units;
+pub(crate) mod masking;
 pub mod metrics;
+pub mod records;
+pub mod snapshot;
 pub mod traces;

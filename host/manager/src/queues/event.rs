@@ -18,10 +18,11 @@ use oncue_store::StopReason;
 use parking_lot::{Condvar, Mutex};
 
 use super::QueueCell;
+use super::pending::Pending;
 use crate::contract::command::{Answer, Command};
-use crate::scheduler::commits::Pending;
-use crate::tasks::TaskId;
-use crate::tasks::record::TaskEnd;
+use crate::contract::task::TaskId;
+use crate::contract::task_record::TaskRecord;
+use crate::observe::traces::call::TriggerTrace;
 
 /// Commands that may wait at once. One more is refused with `too-many-requests`. Events of tasks
 /// are bounded by the number of task slots instead, and are never refused.
@@ -213,4 +214,17 @@ pub struct Timer {
     pub at: Timestamp,
     /// Which queue.
     pub queue: QueueName,
+}
+
+/// The news of a task's end, as the manager gets it.
+#[derive(Debug)]
+pub struct TaskEnd {
+    /// The record, whole but for the steps.
+    pub record: TaskRecord,
+    /// A message left the counted set durably.
+    pub progressed: bool,
+    /// It looked for messages and was given none, in all its time.
+    pub found_none: bool,
+    /// The trigger in the trace of its first recorded message.
+    pub trigger: Option<TriggerTrace>,
 }

@@ -9,7 +9,10 @@ pub mod consumer_trace;
 pub mod dead_letters;
 pub mod event;
 pub mod in_hand;
+pub(crate) mod lease_end;
+pub mod pending;
 mod recent;
+pub(crate) mod wake;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,17 +33,16 @@ use tokio::sync::{Notify, broadcast};
 
 use crate::contract::clock::Clock;
 use crate::contract::error::ApiError;
+use crate::contract::probe::Probe;
 use crate::contract::status::HostEvent;
 use crate::contract::time::{SteadyTime, ToWall};
+use crate::observe::alarm_counts::AlarmCounts;
+use crate::observe::failed_units::Failures;
 use crate::observe::metrics::Metrics;
+use crate::observe::records::Records;
 use crate::observe::traces::Tracer;
 use crate::queues::event::{Event, Inbox};
 use crate::queues::in_hand::InHand;
-use crate::scheduler::alarms::AlarmCounts;
-use crate::tasks::failures::Failures;
-use crate::tasks::probe::Probe;
-use crate::tasks::record::Records;
-use crate::tasks::{at_hand, linger};
 use cell::{CLEAN, WAITS, WANTED};
 
 pub(crate) use cell::Moment;
@@ -287,10 +289,10 @@ impl Shared {
         let heeded = || came && cell.heeds_messages.load(Ordering::SeqCst);
         if moves_time(delta) {
             self.put_on_ring(cell, WANTED);
-        } else if came && linger::is_met(cell, delta) {
+        } else if came && wake::is_met(cell, delta) {
             self.put_on_ring(cell, WAITS);
         } else if heeded() {
-            let dirty = if at_hand::is_left(self, cell) {
+            let dirty = if wake::is_left(self, cell) {
                 WAITS
             } else {
                 WANTED

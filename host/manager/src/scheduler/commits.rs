@@ -6,27 +6,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use oncue_core::message::Sequence;
-use oncue_core::names::QueueName;
-use oncue_core::unit_of_work::{OwnerId, Unit};
-use oncue_store::Commit;
+use oncue_core::unit_of_work::Unit;
 
 use super::main_loop::Manager;
 use crate::observe::traces::Span;
 use crate::queues::event::Nudge;
-
-/// Messages that an owner holds.
-pub(crate) type HeldBy = (OwnerId, Vec<(QueueName, Sequence)>);
-
-/// A commit of the manager's own or of a task that is lost, not yet answered.
-#[derive(Debug)]
-pub struct Pending {
-    pub(crate) commit: Commit,
-    /// What to give back if it is refused.
-    pub(crate) held: Option<HeldBy>,
-    /// What is told in traces once it is durable.
-    pub(crate) told: Vec<Span>,
-}
+use crate::queues::pending::{HeldBy, Pending};
 
 impl Manager {
     /// Submits a commit of the manager's own. What `held` names is given back if it is refused.

@@ -7,70 +7,16 @@ use std::collections::BTreeMap;
 
 use oncue_core::code::Code;
 use oncue_core::definition::{
-    AttributeInfo, Fault, Layered, PROCESS_ATTRIBUTES, Patch, ProcessDefinition, ProcessPatch,
-    QUEUE_ATTRIBUTES, QueueDefinition, QueuePatch, Raw,
+    AttributeInfo, Fault, Layered, PROCESS_ATTRIBUTES, Patch, ProcessDefinition, QUEUE_ATTRIBUTES,
+    QueueDefinition, Raw,
 };
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::time::Timestamp;
-use serde::Serialize;
 
 use super::definitions::circle;
 use super::main_loop::Manager;
+use crate::contract::definition_set::{Defined, DefinitionChange, DefinitionSet};
 use crate::contract::error::ApiError;
-
-/// Definitions of one order.
-pub const MAX_DEFINITIONS: usize = 10_000;
-
-/// The operator's layers that definitions shall have. What is not named stays as it is.
-#[derive(Clone, Debug, Default)]
-pub struct DefinitionSet {
-    /// Process definitions; each name once.
-    pub processes: Vec<(ProcessName, ProcessPatch)>,
-    /// Queues; each name once.
-    pub queues: Vec<(QueueName, QueuePatch)>,
-}
-
-/// A kind of definition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Defined {
-    /// A process definition.
-    Process,
-    /// A queue.
-    Queue,
-}
-
-impl Defined {
-    /// The word for it.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Process => "process",
-            Self::Queue => "queue",
-        }
-    }
-}
-
-/// One change of one attribute of the operator's layer, or a definition that is new.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct DefinitionChange {
-    /// `+` set, `~` set to another value, `-` taken away.
-    pub change: &'static str,
-    /// Of what.
-    pub what: Defined,
-    /// Of which.
-    pub name: String,
-    /// Which attribute; none when the definition itself is new.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub attribute: Option<&'static str>,
-    /// The operator's value before.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub from: Option<Raw>,
-    /// The operator's value afterwards.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub to: Option<Raw>,
-}
 
 /// What an order comes to: definitions that change, and how.
 struct Plan {

@@ -7,10 +7,11 @@ use oncue_core::unit_of_work::{Disposition, Settle, Unit};
 use oncue_store::{Due, DueWhat};
 
 use super::main_loop::Manager;
-use crate::api::consumer_failed;
 use crate::observe::metrics::By;
 use crate::observe::traces::Span;
-use crate::queues::consumer_trace::{Step, Stepping};
+use crate::observe::traces::consumer::Step;
+use crate::queues::consumer_trace::Stepping;
+use crate::queues::lease_end::consumer_failed;
 
 /// Messages of one unit.
 const DUE_BATCH: usize = 1000;

@@ -20,7 +20,6 @@ use oncue_core::trigger::process::HostState;
 use oncue_core::trigger::{TaskId, Trace};
 
 use super::alarms::Alarms;
-use super::commits::Pending;
 use super::definitions::Definition;
 use super::retention::Retention;
 use super::schedules::Schedules;
@@ -30,6 +29,7 @@ use crate::contract::plugin::PluginUpdate;
 use crate::contract::status::HostEvent;
 use crate::observe::metrics::LoopCounts;
 use crate::queues::event::{Event, Timer};
+use crate::queues::pending::Pending;
 use crate::queues::{Moment, Phase, QueueCell, Shared};
 use crate::tasks::{TaskHost, TaskSession};
 

@@ -8,7 +8,7 @@ use oncue_core::unit_of_work::{KeepTasks, Unit};
 use oncue_store::StoreError;
 
 use super::main_loop::Manager;
-use crate::tasks::record::TaskRecord;
+use crate::contract::task_record::TaskRecord;
 
 /// How often old records are looked for, milliseconds.
 const LOOK_PERIOD: Millis = 60_000;

@@ -9,9 +9,10 @@ use oncue_core::unit_of_work::{TaskRow, Unit};
 
 use super::main_loop::Manager;
 use crate::contract::status::HostEvent;
+use crate::contract::task_record::TaskRecord;
 use crate::observe::traces::call::TriggerTrace;
 use crate::observe::traces::{Fired, Span, What};
-use crate::tasks::record::{TaskEnd, TaskRecord};
+use crate::queues::event::TaskEnd;
 
 impl Manager {
     /// Step 68.

@@ -16,7 +16,8 @@ use oncue_store::Store;
 
 use super::main_loop::{Manager, Running};
 use crate::contract::status::HostEvent;
-use crate::tasks::{TaskSession, TaskSpec};
+use crate::contract::task::TaskSpec;
+use crate::tasks::TaskSession;
 
 /// Reasons to hold that are kept of one queue between two triggers, for traces.
 const MAX_HELD: usize = 16;

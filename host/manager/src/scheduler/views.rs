@@ -21,8 +21,8 @@ use crate::contract::status::{
     ConditionView, Explanation, LedgerView, ProcessView, QueueFilter, QueuePage, QueuePlace,
     QueueSort, QueueView, RefusalsView, ResourcesView, Seen, StatusView,
 };
+use crate::contract::task_record::TaskRecord;
 use crate::queues::Phase;
-use crate::tasks::record::TaskRecord;
 
 /// Longest part of a failure's detail in the sentence of an explanation, in characters.
 const SHOWN_DETAIL: usize = 200;

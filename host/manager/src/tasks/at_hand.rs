@@ -16,7 +16,7 @@ use oncue_core::definition::TriggerType;
 use oncue_core::message::Message;
 
 use super::session::TaskSession;
-use crate::queues::{QueueCell, Shared};
+use crate::queues::wake::leave;
 
 /// What a session knows of it. Changed by the one task only.
 #[derive(Debug, Default)]
@@ -29,27 +29,6 @@ pub(crate) struct AtHand {
     call_began: AtomicU64,
     /// What its last call took, in nanoseconds.
     call_nanos: AtomicU64,
-}
-
-/// Leaves messages that became ready to the tasks at hand. False when there is none, when a task
-/// waits for one message and more came, and while other tasks may keep workers and processors from
-/// those at hand: the loop must be woken.
-pub(crate) fn is_left(shared: &Shared, cell: &QueueCell) -> bool {
-    let are_all = || {
-        let at_hand = shared.at_hand.load(Ordering::SeqCst);
-        at_hand >= shared.running.load(Ordering::SeqCst)
-    };
-    !cell.lingers.load(Ordering::SeqCst)
-        && cell.at_hand.load(Ordering::SeqCst) > 0
-        && are_all()
-        && leave(cell, |at_hand| at_hand > 0)
-}
-
-/// Notes that something is left, and looks again whether it may be: a task that was at hand either
-/// sees the note, or has been seen to go.
-fn leave(cell: &QueueCell, may_be: impl Fn(u32) -> bool) -> bool {
-    cell.left.store(true, Ordering::SeqCst);
-    may_be(cell.at_hand.load(Ordering::SeqCst)) || !cell.left.swap(false, Ordering::SeqCst)
 }
 
 impl TaskSession {

@@ -17,14 +17,15 @@ use oncue_core::time::Millis;
 use oncue_core::unit_of_work::Disposition;
 use oncue_store::{CommitError, Select};
 
+use super::Handler;
 use super::at_hand::give_way;
 use super::linger::Waited;
 use super::open_unit::Savepoint;
 use super::seen::Seen;
 use super::session::TaskSession;
 use super::settle::is_blamed;
-use super::{CallReport, Delivered, Handler};
 use crate::contract::port::PortError;
+use crate::contract::task::{CallReport, Delivered};
 
 /// Messages of one fetch, at most.
 const FETCH_MAX: usize = 16;

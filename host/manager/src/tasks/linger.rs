@@ -10,7 +10,6 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use oncue_core::definition::TriggerType;
-use oncue_core::queue::Counts;
 
 use super::session::TaskSession;
 use crate::queues::QueueCell;
@@ -79,20 +78,6 @@ impl Drop for EarlyWait<'_> {
             cell.early_waits.fetch_sub(1, Ordering::SeqCst);
         }
     }
-}
-
-/// Messages were put that are not yet durable: tasks that wait and may begin on them are told.
-pub(crate) fn tell_of_put(cell: &QueueCell) {
-    if cell.early_waits.load(Ordering::SeqCst) > 0 {
-        cell.arrivals.notify_waiters();
-    }
-}
-
-/// True when a change is one message that a waiting task takes: it need not wake the loop. The
-/// caller then wakes the task. More than one are for more than one task.
-pub(crate) fn is_met(cell: &QueueCell, delta: &Counts) -> bool {
-    let more: i64 = delta.ready.iter().sum();
-    more == 1 && cell.lingers.swap(false, Ordering::SeqCst)
 }
 
 impl TaskSession {

@@ -14,9 +14,9 @@ use oncue_core::unit_of_work::{
     Disposition, OwnerId, Put, Revision, Settle, StateRead, StateWrite, Unit,
 };
 
-use super::Delivered;
 use super::seen::Seen;
 use crate::contract::put::property_bytes;
+use crate::contract::task::Delivered;
 use crate::observe::traces::call::CallTrace;
 
 /// A taken message, and what was decided about it.

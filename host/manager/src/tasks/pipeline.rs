@@ -19,16 +19,17 @@ use oncue_core::unit_of_work::{Chain, OwnerId, Receipt, Unit};
 use oncue_store::{Commit, CommitError};
 use tokio::sync::OwnedRwLockReadGuard;
 
-use super::TaskSpec;
 use super::open_unit::{OpenUnit, TakenMessage};
-use super::record::{PutCount, count_puts};
+use super::progress::count_puts;
 use super::session::TaskSession;
 use crate::contract::port::PortError;
+use crate::contract::task::TaskSpec;
+use crate::contract::task_record::PutCount;
 use crate::observe::metrics::By;
 use crate::observe::traces::call::CallTrace;
 use crate::queues::Shared;
 use crate::queues::event::Event;
-use crate::scheduler::commits::Pending;
+use crate::queues::pending::Pending;
 
 /// Units of one task that may wait for their sync. It must cover what a fast handler does during a
 /// sync; it bounds how much is run again after a refusal, and how many suspects a crash makes.

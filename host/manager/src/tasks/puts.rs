@@ -1,8 +1,8 @@
 //! Puts of a handler: granted, bounded, counted into its unit of work, and dead letters past the
 //! hop limit.
 //!
-//! What a putter may say of a message is checked in [`crate::contract::put`], for handlers and applications
-//! alike.
+//! What a putter may say of a message is checked in [`crate::contract::put`], for handlers and
+//! applications alike.
 
 use std::sync::Arc;
 
@@ -10,15 +10,14 @@ use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{DeadLetter, DeadLetterReason, Header, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{IdempotencyKey, Put};
+use oncue_core::unit_of_work::Put;
 
-use super::Delivered;
 use super::open_unit::OpenUnit;
-use super::probe::SessionCall;
 use super::session::TaskSession;
-use crate::contract::idempotency::body_digest;
 use crate::contract::port::{PortError, PutRequest};
+use crate::contract::probe::SessionCall;
 use crate::contract::put::property_bytes;
+use crate::contract::task::Delivered;
 use crate::observe::traces::Sending;
 use crate::queues::QueueCell;
 
@@ -279,17 +278,4 @@ pub(crate) fn takes(
         )));
     }
     Ok(())
-}
-
-/// An idempotency key for a put, from what the putter gave.
-pub(crate) fn key_for(request: &PutRequest, window: u64, now: Timestamp) -> Option<IdempotencyKey> {
-    request
-        .options
-        .idempotency_key
-        .as_ref()
-        .map(|key| IdempotencyKey {
-            key: key.clone(),
-            body_digest: Some(body_digest(request)),
-            until: now.after(window),
-        })
 }

@@ -13,11 +13,11 @@ use oncue_core::unit_of_work::{IdempotencyKey, Put, Unit};
 use oncue_store::{CommitError, Select};
 use tokio::sync::oneshot;
 
-use super::Delivered;
-use super::probe::SessionCall;
 use super::puts::takes;
 use super::session::TaskSession;
 use crate::contract::port::{MAX_WAIT, PortError, PutRequest};
+use crate::contract::probe::SessionCall;
+use crate::contract::task::Delivered;
 use crate::observe::traces::Sending;
 use crate::queues::QueueCell;
 use crate::queues::event::Event;

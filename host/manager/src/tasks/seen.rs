@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use oncue_core::names::QueueName;
 
-use super::Delivered;
+use crate::contract::task::Delivered;
 
 /// Bytes of state values that are held for one call; of later values only the length is noted.
 pub const MAX_BYTES: usize = 1 << 20;

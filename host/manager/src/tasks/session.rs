@@ -23,12 +23,13 @@ use super::at_hand::AtHand;
 use super::memory::MemoryAccount;
 use super::open_unit::OpenUnit;
 use super::pipeline::{Pipeline, may_pipeline};
-use super::probe::SessionCall;
-use super::record::{Progress, TaskEnd};
-use super::{Delivered, Refusal, TaskCost, TaskSpec};
+use super::progress::Progress;
 use crate::contract::port::{GetOptions, Got, MAX_WAIT, PortError};
+use crate::contract::probe::SessionCall;
+use crate::contract::task::{Delivered, Refusal, TaskCost, TaskSpec};
+use crate::observe::masking::MIN_HIDDEN;
 use crate::observe::traces::call::TriggerTrace;
-use crate::queues::event::Event;
+use crate::queues::event::{Event, TaskEnd};
 use crate::queues::{Moment, Phase, QueueCell, Shared};
 
 /// Messages of one browse page for a guest.
@@ -50,8 +51,9 @@ pub struct TaskSession {
     pub(crate) pipelines: bool,
     pub(crate) progress: Mutex<Progress>,
     pub(crate) started: Timestamp,
-    /// When the change came that triggered, by [`Metrics::micros`](crate::observe::metrics::Metrics); 0 once
-    /// the guest was entered, or for none.
+    /// When the change came that triggered, by
+    /// [`Metrics::micros`](crate::observe::metrics::Metrics); 0 once the guest was entered, or for
+    /// none.
     event_micros: AtomicU64,
     /// The same, kept for its trace.
     pub(crate) event_began: AtomicU64,
@@ -88,9 +90,6 @@ impl std::fmt::Debug for TaskSession {
             .finish_non_exhaustive()
     }
 }
-
-/// Shortest text that is hidden, in bytes: a shorter one would be found everywhere.
-pub(super) const MIN_HIDDEN: usize = 8;
 
 /// Messages after which a task gives way to queues that are held for want of resources.
 pub const QUANTUM_MESSAGES: u32 = 256;

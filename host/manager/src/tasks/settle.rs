@@ -14,7 +14,7 @@ use oncue_store::CommitError;
 use tokio::sync::OwnedRwLockReadGuard;
 
 use super::session::TaskSession;
-use super::{CallReport, Delivered};
+use crate::contract::task::{CallReport, Delivered};
 use crate::observe::traces::call::CallTrace;
 
 /// State conflicts in a row after which a unit runs alone in its namespace.

@@ -6,9 +6,9 @@
 
 use bytes::Bytes;
 
-use super::probe::SessionCall;
 use super::session::TaskSession;
 use crate::contract::port::PortError;
+use crate::contract::probe::SessionCall;
 
 /// Stands between bucket and key in the stored key.
 const SEPARATOR: char = '\u{1f}';

@@ -8,8 +8,8 @@ use oncue_core::message::MessageId;
 use oncue_core::trace::{TraceContext, state_of};
 use oncue_core::unit_of_work::Put;
 
-use super::Delivered;
 use super::session::TaskSession;
+use crate::contract::task::Delivered;
 use crate::observe::traces::call::{Begin, CallTrace, TriggerTrace};
 use crate::observe::traces::{Sending, Span, Tracer, What, new_span};
 

@@ -9,10 +9,10 @@ use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_core::unit_of_work::Disposition;
 use oncue_store::CommitError;
 
-use super::CallReport;
-use super::probe::SessionCall;
 use super::session::TaskSession;
 use crate::contract::port::PortError;
+use crate::contract::probe::SessionCall;
+use crate::contract::task::CallReport;
 
 impl TaskSession {
     /// The handler commits its unit of work and begins another.

@@ -2,9 +2,9 @@
 
 use oncue_core::outcome::CallEnd;
 use oncue_core::time::Timestamp;
-use oncue_manager::api::{GetRequest, Leased, MessageState};
+use oncue_manager::api::{GetRequest, MessageState};
 use oncue_manager::contract::port::{Got, PutOptions};
-use oncue_manager::contract::status::HostEvent;
+use oncue_manager::contract::status::{HostEvent, Leased};
 use oncue_manager::{Clock, ManagerConfig};
 
 use crate::rig::Rig;

@@ -1,7 +1,8 @@
 //! Outside consumers: leases, what counts as an attempt, and what holds a queue open for input.
 
 use oncue_core::outcome::CallEnd;
-use oncue_manager::api::{DeadLetterFilter, GetRequest, Leased};
+use oncue_manager::api::{DeadLetterFilter, GetRequest};
+use oncue_manager::contract::status::Leased;
 
 use crate::rig::Rig;
 use crate::trigger_types::outside_get;

@@ -1,6 +1,6 @@
 //! A queue or a process that is deleted and defined again while its plugin stays.
 
-use oncue_manager::scheduler::definition_set::DefinitionSet;
+use oncue_manager::contract::definition_set::DefinitionSet;
 
 use crate::rig::Rig;
 use crate::values::{name, process_name, process_patch, queue_patch};

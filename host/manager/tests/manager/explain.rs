@@ -10,7 +10,7 @@ use oncue_manager::ManagerConfig;
 use oncue_manager::api::GetRequest;
 use oncue_manager::contract::plugin::PluginState;
 use oncue_manager::contract::port::PutOptions;
-use oncue_manager::tasks::TaskCost;
+use oncue_manager::contract::task::TaskCost;
 use oncue_store::Store;
 
 use crate::rig::Rig;

@@ -8,7 +8,8 @@ use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_core::time::Millis;
 use oncue_manager::ManagerConfig;
 use oncue_manager::contract::port::{Got, PortError, PutOptions};
-use oncue_manager::tasks::{Delivered, TaskCost, TaskSession};
+use oncue_manager::contract::task::{Delivered, TaskCost};
+use oncue_manager::tasks::TaskSession;
 
 use crate::rig::Rig;
 use crate::steps::room_for;

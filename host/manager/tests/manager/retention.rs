@@ -2,8 +2,8 @@
 
 use oncue_manager::ManagerConfig;
 use oncue_manager::api::TaskFilter;
+use oncue_manager::contract::task::TaskId;
 use oncue_manager::scheduler::retention::Retention;
-use oncue_manager::tasks::TaskId;
 use oncue_store::Store;
 
 use crate::rig::Rig;
@@ -29,7 +29,7 @@ fn fail(rig: &mut Rig) {
 fn stored(rig: &Rig) -> Vec<u64> {
     let rows = rig.memory.tasks(None, 10_000).expect("the records");
     let started = rows.into_iter().map(|(_, row)| {
-        let record: oncue_manager::tasks::record::TaskRecord =
+        let record: oncue_manager::contract::task_record::TaskRecord =
             serde_json::from_slice(&row).expect("a record");
         record.started.0
     });

@@ -16,11 +16,9 @@ use oncue_manager::api::{Browsed, TaskFilter};
 use oncue_manager::contract::plugin::{PluginState, PluginUpdate};
 use oncue_manager::contract::port::{GetOptions, Got, PutOptions, PutRequest};
 use oncue_manager::contract::status::{AlarmView, Explanation, QueueView};
-use oncue_manager::tasks::record::TaskRecord;
-use oncue_manager::tasks::{
-    CallReport, ComponentVersion, Delivered, Handler, StartError, TaskCost, TaskHost, TaskId,
-    TaskSession, drain, trigger_style,
-};
+use oncue_manager::contract::task::{CallReport, ComponentVersion, Delivered, TaskCost, TaskId};
+use oncue_manager::contract::task_record::TaskRecord;
+use oncue_manager::tasks::{Handler, StartError, TaskHost, TaskSession, drain, trigger_style};
 use oncue_manager::{ApiError, Handle, Manager, ManagerConfig, ManualClock};
 use oncue_store::Store;
 use oncue_store::faulty::Faulty;

@@ -343,7 +343,7 @@ fn a_large_task_is_not_starved_by_small_ones() {
     // From now on what is freed is set aside for it: none of the small ones is started anew.
     for left in (0..4).rev() {
         let task = rig.task_of("small");
-        task.finish(oncue_manager::tasks::TaskCost::default());
+        task.finish(oncue_manager::contract::task::TaskCost::default());
         rig.settle();
         rig.advance(100);
         assert_eq!(rig.queue("small").running, left);

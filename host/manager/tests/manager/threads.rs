@@ -12,8 +12,9 @@ use std::time::{Duration, Instant};
 
 use oncue_core::outcome::CallEnd;
 use oncue_core::time::Timestamp;
+use oncue_manager::contract::task::{CallReport, Delivered, TaskCost};
 use oncue_manager::scheduler::main_loop::MAX_SLEEP;
-use oncue_manager::tasks::{CallReport, Delivered, Handler, TaskCost, TaskSession, drain};
+use oncue_manager::tasks::{Handler, TaskSession, drain};
 use oncue_manager::{Clock, Handle, ManagerConfig, ManualClock};
 use oncue_store::Store;
 use oncue_store::memory::MemoryStore;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use oncue_core::outcome::CallEnd;
 use oncue_manager::api::GetRequest;
 use oncue_manager::contract::port::{GetOptions, Got};
-use oncue_manager::tasks::TaskCost;
+use oncue_manager::contract::task::TaskCost;
 
 use crate::rig::Rig;
 use crate::values::{Pairs, name, plain, retry, trapped};

@@ -9,7 +9,8 @@ use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_core::outcome::{CallEnd, Failure, Outcome};
 use oncue_manager::contract::plugin::{PluginDefinitions, PluginState, PluginUpdate};
 use oncue_manager::contract::port::{PutOptions, PutRequest};
-use oncue_manager::tasks::{CallReport, ComponentVersion, Delivered, TaskSession};
+use oncue_manager::contract::task::{CallReport, ComponentVersion, Delivered};
+use oncue_manager::tasks::TaskSession;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 
 /// Attributes as a person writes them.

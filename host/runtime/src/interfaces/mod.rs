@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use oncue_core::outcome::Outcome;
 use oncue_core::quantity::format_bytes;
-use oncue_manager::tasks::{Delivered, TaskSession};
+use oncue_manager::contract::task::Delivered;
+use oncue_manager::tasks::TaskSession;
 use wasmtime::component::{HasSelf, Linker, ResourceTable};
 use wasmtime_wasi::WasiCtx;
 

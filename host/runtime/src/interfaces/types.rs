@@ -9,7 +9,7 @@ use oncue_core::outcome::{Failure, Outcome};
 use oncue_core::quantity::format_bytes;
 use oncue_core::trigger::message::TriggerMessage;
 use oncue_manager::contract::port::PortError;
-use oncue_manager::tasks::Delivered;
+use oncue_manager::contract::task::Delivered;
 use wasmtime::component::Resource;
 
 use super::Guest;

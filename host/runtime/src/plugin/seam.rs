@@ -7,7 +7,7 @@ use oncue_core::definition::{ProcessAttributes, Style};
 use oncue_core::names::PluginName;
 use oncue_core::quantity::format_bytes;
 use oncue_manager::contract::plugin::{PluginDefinitions, PluginState, PluginUpdate};
-use oncue_manager::tasks::ComponentVersion;
+use oncue_manager::contract::task::ComponentVersion;
 
 use super::catalog::{NotPassed, State, Update, Version};
 use super::digest::Digest;

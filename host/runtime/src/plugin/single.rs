@@ -18,7 +18,7 @@ use oncue_core::code::Code;
 use oncue_core::definition::ProcessAttributes;
 use oncue_core::names::PluginName;
 use oncue_manager::contract::plugin::PluginDefinitions;
-use oncue_manager::tasks::ComponentVersion;
+use oncue_manager::contract::task::ComponentVersion;
 
 use super::bounds::{COMPILE_MEMORY, COMPILE_TIMEOUT, MAX_CACHE_BYTES};
 use super::cache::{Cache, Form};

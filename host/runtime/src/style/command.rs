@@ -14,7 +14,7 @@ use std::sync::Arc;
 use oncue_core::definition::Style;
 use oncue_core::outcome::Failure;
 use oncue_manager::contract::port::PutOptions;
-use oncue_manager::tasks::Delivered;
+use oncue_manager::contract::task::Delivered;
 use wasmtime::component::{Instance, InstancePre};
 use wasmtime::{Store, StoreContextMut, Trap, format_err};
 use wasmtime_wasi::I32Exit;

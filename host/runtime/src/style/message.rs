@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use oncue_core::definition::Style;
-use oncue_manager::tasks::Delivered;
+use oncue_manager::contract::task::Delivered;
 use wasmtime::component::{Instance, InstancePre, Resource};
 use wasmtime::{Store, StoreContextMut};
 

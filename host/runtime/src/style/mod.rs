@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use oncue_core::definition::Style;
 use oncue_core::outcome::Failure;
-use oncue_manager::tasks::Delivered;
+use oncue_manager::contract::task::Delivered;
 use wasmtime::component::{Instance, InstancePre, Linker};
 use wasmtime::{Store, StoreContextMut};
 use wasmtime_wasi::WasiCtxBuilder;

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use oncue_core::outcome::Failure;
 use oncue_core::time::Millis;
 use oncue_manager::contract::port::{PortError, PutOptions};
-use oncue_manager::tasks::Delivered;
+use oncue_manager::contract::task::Delivered;
 
 use super::Answer;
 use crate::interfaces::Guest;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use oncue_core::definition::Style;
-use oncue_manager::tasks::Delivered;
+use oncue_manager::contract::task::Delivered;
 use tokio::sync::oneshot;
 use tokio::task::unconstrained;
 use wasmtime::component::{Instance, InstancePre};

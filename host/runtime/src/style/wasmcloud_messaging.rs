@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use oncue_core::definition::Style;
 use oncue_manager::contract::port::{PortError, PutOptions, PutRequest};
-use oncue_manager::tasks::Delivered;
+use oncue_manager::contract::task::Delivered;
 use wasmtime::component::{
     ComponentExportIndex, ComponentType, Instance, InstancePre, Lift, Linker, Lower,
 };

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use oncue_core::definition::Style;
 use oncue_core::outcome::CallEnd;
-use oncue_manager::tasks::{CallReport, Delivered, Handler};
+use oncue_manager::contract::task::{CallReport, Delivered};
+use oncue_manager::tasks::Handler;
 use wasmtime::Store;
 use wasmtime::component::Instance;
 

@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_core::quantity::format_millis;
+use oncue_manager::contract::task::{CallReport, Delivered, TaskCost};
+use oncue_manager::tasks::TaskSession;
 use oncue_manager::tasks::drain::drain;
-use oncue_manager::tasks::{CallReport, Delivered, TaskCost, TaskSession};
 use wasmtime::Store;
 
 use self::deadline::{Deadline, Ended};

@@ -1,6 +1,7 @@
 //! A task whose handler works the queue itself: one call with the trigger message.
 
-use oncue_manager::tasks::{CallReport, trigger_style};
+use oncue_manager::contract::task::CallReport;
+use oncue_manager::tasks::trigger_style;
 use wasmtime::Store;
 
 use super::Run;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use oncue_core::outcome::Outcome;
-use oncue_manager::tasks::record::TaskRecord;
+use oncue_manager::contract::task_record::TaskRecord;
 
 use crate::harness::{Host, load_bytes};
 

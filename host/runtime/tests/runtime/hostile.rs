@@ -1,7 +1,7 @@
 //! Guests that a host must withstand: each ends as documented, and nothing of its unit remains.
 
 use oncue_core::outcome::Outcome;
-use oncue_manager::tasks::record::TaskRecord;
+use oncue_manager::contract::task_record::TaskRecord;
 
 use crate::harness::Host;
 

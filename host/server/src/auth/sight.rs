@@ -6,8 +6,8 @@ use std::sync::Arc;
 use oncue_core::definition::Grants;
 use oncue_core::names::QueueName;
 use oncue_manager::contract::status::{DeadLettersView, ProcessView};
-use oncue_manager::tasks::failures::FailedUnit;
-use oncue_manager::tasks::record::TaskRecord;
+use oncue_manager::contract::task_record::TaskRecord;
+use oncue_manager::observe::failed_units::FailedUnit;
 
 use super::identity::{Identity, Right};
 

@@ -7,7 +7,7 @@ use askama::Template;
 use axum::extract::State;
 use oncue_manager::api::TaskFilter;
 use oncue_manager::contract::status::{LedgerView, ResourcesView};
-use oncue_manager::tasks::record::TaskRecord;
+use oncue_manager::contract::task_record::TaskRecord;
 
 use super::format;
 use super::frame::Frame;
@@ -179,7 +179,7 @@ mod tests {
     use oncue_core::names::{ProcessName, QueueName};
     use oncue_core::outcome::Outcome;
     use oncue_manager::contract::status::{RefusalsView, ResourcesView};
-    use oncue_manager::tasks::{TaskCost, TaskId};
+    use oncue_manager::contract::task::{TaskCost, TaskId};
 
     use super::*;
 

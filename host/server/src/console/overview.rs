@@ -6,7 +6,7 @@ use oncue_core::time::Timestamp;
 use oncue_manager::api::{MAX_TASKS, TaskFilter};
 use oncue_manager::contract::error::ApiError;
 use oncue_manager::contract::status::{AlarmView, QueueFilter, QueueSort, StatusView};
-use oncue_manager::tasks::record::TaskRecord;
+use oncue_manager::contract::task_record::TaskRecord;
 
 use super::format;
 use super::frame::Frame;

@@ -239,7 +239,7 @@ pub(super) async fn show(
 async fn tasks_of(
     app: &App,
     process: Option<&ProcessView>,
-) -> Result<Vec<oncue_manager::tasks::record::TaskRecord>, ApiError> {
+) -> Result<Vec<oncue_manager::contract::task_record::TaskRecord>, ApiError> {
     let mut found = Vec::new();
     let queues = process
         .map(|process| process.queues.as_slice())

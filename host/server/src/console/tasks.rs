@@ -7,8 +7,8 @@ use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_core::time::Timestamp;
 use oncue_manager::api::TaskFilter;
-use oncue_manager::tasks::TaskId;
-use oncue_manager::tasks::record::TaskRecord;
+use oncue_manager::contract::task::TaskId;
+use oncue_manager::contract::task_record::TaskRecord;
 
 use super::body::Body;
 use super::flow::{Flow, flow};

@@ -8,7 +8,7 @@ use axum::http::request::Parts;
 use axum::http::{Extensions, Method};
 use oncue_core::names::QueueName;
 use oncue_manager::contract::status::{HostEvent, Seen};
-use oncue_manager::tasks::record::TaskRecord;
+use oncue_manager::contract::task_record::TaskRecord;
 
 use crate::app::App;
 use crate::auth::Csrf;

@@ -4,8 +4,8 @@
 use std::fmt;
 
 use oncue_core::trigger::hold::ALL_NAMES;
-use oncue_manager::scheduler::alarms::AlarmCount;
-use oncue_manager::scheduler::numbers::{MessageCounts, MetricsView};
+use oncue_manager::observe::alarm_counts::AlarmCount;
+use oncue_manager::observe::snapshot::{MessageCounts, MetricsView};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
@@ -221,7 +221,7 @@ impl HostPage {
 
     fn processes(&self, page: &mut Page<'_>) -> fmt::Result {
         let processes = &self.view.state.processes;
-        let of = |value: fn(&oncue_manager::observe::metrics::ProcessCounts) -> u64| {
+        let of = |value: fn(&oncue_manager::contract::numbers::ProcessCounts) -> u64| {
             let all = processes.iter();
             all.map(move |(name, counts)| (name.as_str(), value(counts)))
         };

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use oncue_manager::scheduler::numbers::{QueueNumbers, QueuesView};
+use oncue_manager::contract::numbers::{QueueNumbers, QueuesView};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;

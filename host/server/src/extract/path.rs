@@ -9,7 +9,7 @@ use oncue_core::definition::Fault;
 use oncue_core::message::MessageId;
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_core::unit_of_work::LeaseToken;
-use oncue_manager::tasks::TaskId;
+use oncue_manager::contract::task::TaskId;
 
 use crate::error::Problem;
 use crate::routes::health::Check;

@@ -8,7 +8,7 @@ use oncue_core::code::Code;
 use oncue_core::definition::limits::MAX_FAULTS;
 use oncue_core::definition::{Fault, ProcessPatch, QueuePatch, Raw};
 use oncue_core::names::{ProcessName, QueueName};
-use oncue_manager::scheduler::definition_set::{
+use oncue_manager::contract::definition_set::{
     Defined, DefinitionChange, DefinitionSet, MAX_DEFINITIONS,
 };
 use serde::Serialize;

@@ -4,7 +4,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use oncue_core::definition::{Pattern, Raw, nearest};
-use oncue_manager::scheduler::numbers::{MAX_QUEUES, QueuesWanted};
+use oncue_manager::contract::numbers::{MAX_QUEUES, QueuesWanted};
 use prometheus_client::collector::Collector;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;

@@ -9,7 +9,7 @@ use oncue_core::message::MessageId;
 use oncue_core::outcome::Outcome;
 use oncue_manager::api::{MAX_TASKS, TaskFilter};
 use oncue_manager::contract::status::Seen;
-use oncue_manager::tasks::TaskId;
+use oncue_manager::contract::task::TaskId;
 use serde_json::Value;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;

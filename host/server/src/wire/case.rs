@@ -13,7 +13,7 @@ use oncue_core::message::{Header, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_manager::api::Failure;
-use oncue_manager::tasks::failures::{FailedUnit, KeptBody, KeptMessage, KeptPut};
+use oncue_manager::observe::failed_units::{FailedUnit, KeptBody, KeptMessage, KeptPut};
 use serde::Serialize;
 use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};

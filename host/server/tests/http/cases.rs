@@ -3,7 +3,8 @@
 use oncue_core::names::QueueName;
 use oncue_manager::contract::port::{GetOptions, PutOptions, PutRequest};
 use oncue_manager::contract::status::HostEvent;
-use oncue_manager::tasks::{Delivered, TaskSession};
+use oncue_manager::contract::task::Delivered;
+use oncue_manager::tasks::TaskSession;
 use oncue_server::auth::identity::{Grants, Role};
 use serde_json::json;
 

@@ -7,10 +7,9 @@ use axum::http::{HeaderMap, Request, StatusCode};
 use bytes::Bytes;
 use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_core::time::Timestamp;
+use oncue_manager::contract::task::{CallReport, Delivered, TaskCost};
 use oncue_manager::tasks::drain::drain;
-use oncue_manager::tasks::{
-    CallReport, Delivered, Handler, StartError, TaskCost, TaskHost, TaskSession,
-};
+use oncue_manager::tasks::{Handler, StartError, TaskHost, TaskSession};
 use oncue_manager::{Handle, ManagerConfig, ManualClock, QueueManager};
 use oncue_server::{Api, ServerOptions, api};
 use oncue_store::Store;

@@ -5,7 +5,7 @@ use oncue_core::definition::{ProcessPatch, QueuePatch, Raw};
 use oncue_core::names::{PluginName, QueueName};
 use oncue_manager::contract::plugin::{PluginDefinitions, PluginState, PluginUpdate};
 use oncue_manager::contract::status::HostEvent;
-use oncue_manager::tasks::ComponentVersion;
+use oncue_manager::contract::task::ComponentVersion;
 
 use crate::harness::Server;
 

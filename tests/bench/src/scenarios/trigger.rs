@@ -9,7 +9,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use oncue_manager::tasks::Delivered;
+use oncue_manager::contract::task::Delivered;
 use oncue_runtime::bare::{Bare, Calling};
 use oncue_runtime::{Loaded, Sandbox};
 

@@ -11,7 +11,7 @@ use oncue_core::names::{PluginName, QueueName};
 use oncue_manager::contract::plugin::{PluginDefinitions, PluginState, PluginUpdate};
 use oncue_manager::contract::port::{PutOptions, PutRequest};
 use oncue_manager::contract::status::HostEvent;
-use oncue_manager::tasks::ComponentVersion;
+use oncue_manager::contract::task::ComponentVersion;
 use oncue_manager::{Handle, ManagerConfig, QueueManager, SystemClock};
 use oncue_runtime::engine::compile;
 use oncue_runtime::{Components, Sandbox, SandboxConfig, WasmTaskHost};

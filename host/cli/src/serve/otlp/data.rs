@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use oncue_core::outcome::Outcome;
 use oncue_core::trace::{SpanId, TraceContext};
+use oncue_manager::observe::traces::consumer::Consumed;
 use oncue_manager::observe::traces::{Fired, Span, What, Work};
-use oncue_manager::queues::consumer_trace::Consumed;
 use opentelemetry::trace::{Event, Link, SpanContext, SpanKind, Status, TraceFlags, TraceState};
 use opentelemetry::{InstrumentationScope, KeyValue, Value};
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};

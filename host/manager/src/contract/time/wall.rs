@@ -6,9 +6,8 @@ use oncue_core::trigger::TriggerMessage;
 use oncue_store::{Browsed, MessageState, Page};
 
 use super::ClockStep;
-use crate::api::Leased;
-use crate::contract::status::HostEvent;
-use crate::tasks::record::TaskRecord;
+use crate::contract::status::{HostEvent, Leased};
+use crate::contract::task_record::TaskRecord;
 
 /// A value with moments in it that people, applications or handlers see.
 pub(crate) trait ToWall {

@@ -9,7 +9,7 @@ use oncue_core::trace::{PARENT, STATE, SpanId, TraceContext, state_of};
 use oncue_core::unit_of_work::Put;
 
 use super::{MAX_LINKS, Sending, Span, What, Work, new_span, set};
-use crate::tasks::TaskSpec;
+use crate::contract::task::TaskSpec;
 
 /// Puts of one call that have spans of their own; further ones are only counted.
 const MAX_SENDS: usize = 128;

@@ -19,15 +19,15 @@ use oncue_core::message::MessageId;
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::outcome::Outcome;
 use oncue_core::time::Timestamp;
-use oncue_core::trace::{PARENT, STATE, SpanId, TraceContext, TraceId, is_state, state_of};
+use oncue_core::trace::{PARENT, SpanId, TraceContext, TraceId, state_of};
 use tokio::sync::mpsc;
 
 use super::metrics::Count;
-use crate::tasks::TaskId;
+use super::traces::consumer::Consumed;
+use crate::contract::task::TaskId;
 
 pub mod call;
-
-use crate::queues::consumer_trace::Consumed;
+pub mod consumer;
 
 /// Spans that may wait for their exporter, unless the host says otherwise.
 pub const WAITING_SPANS: usize = 8192;
@@ -261,30 +261,11 @@ pub(crate) fn set(properties: &mut Vec<(String, String)>, context: &TraceContext
     }
 }
 
-/// Whether a property is part of a trace context.
-pub(crate) fn is_ours(name: &str) -> bool {
-    name == PARENT || name == STATE
-}
-
-/// Drops a trace context that cannot be understood, as the W3C wants it: state goes with its
-/// parent, and one that is given twice is none.
-pub(crate) fn clean(properties: &mut Vec<(String, String)>) {
-    if !properties.iter().any(|(name, _)| is_ours(name)) {
-        return;
-    }
-    let count = |wanted: &str| properties.iter().filter(|(name, _)| name == wanted).count();
-    let parent = count(PARENT) == 1 && TraceContext::of(properties).is_some();
-    let state = parent && count(STATE) == 1 && state_of(properties).is_some_and(is_state);
-    properties.retain(|(name, _)| match name.as_str() {
-        PARENT => parent,
-        STATE => state,
-        _ => true,
-    });
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::contract::trace_headers::clean;
+    use oncue_core::trace::STATE;
 
     const WRITTEN: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 

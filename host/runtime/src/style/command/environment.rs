@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use oncue_core::definition::TriggerType;
 use oncue_core::message::Header;
-use oncue_manager::tasks::{Delivered, TaskSpec};
+use oncue_manager::contract::task::{Delivered, TaskSpec};
 
 use crate::secrets;
 

@@ -12,7 +12,7 @@ use oncue_core::outcome::{Failure, Outcome};
 use oncue_core::quantity::format_bytes;
 use oncue_core::time::Millis;
 use oncue_manager::contract::port::PutOptions;
-use oncue_manager::tasks::Delivered;
+use oncue_manager::contract::task::Delivered;
 use tokio::sync::oneshot::Receiver;
 use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;

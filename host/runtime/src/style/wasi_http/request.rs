@@ -12,7 +12,8 @@ use hyper::body::{Body, Frame, SizeHint};
 use oncue_core::escape::{encode, encode_name};
 use oncue_core::message::Message;
 use oncue_core::trace;
-use oncue_manager::tasks::{Delivered, TaskSession};
+use oncue_manager::contract::task::Delivered;
+use oncue_manager::tasks::TaskSession;
 use parking_lot::Mutex;
 use wasmtime_wasi_http::Error;
 

@@ -7,7 +7,7 @@
 use oncue_core::message::Header;
 use oncue_core::names::QueueName;
 use oncue_manager::contract::port::{PortError, PutOptions};
-use oncue_manager::tasks::Delivered;
+use oncue_manager::contract::task::Delivered;
 
 use super::super::sending::queue_name;
 

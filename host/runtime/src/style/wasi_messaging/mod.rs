@@ -10,7 +10,7 @@ use std::sync::Arc;
 use oncue_core::definition::Style;
 use oncue_core::outcome::Failure;
 use oncue_manager::contract::port::PortError;
-use oncue_manager::tasks::Delivered;
+use oncue_manager::contract::task::Delivered;
 use wasmtime::component::{
     ComponentExportIndex, ComponentType, Instance, InstancePre, Lift, Linker, Lower, Resource,
 };

@@ -8,15 +8,14 @@ use std::fmt;
 
 use oncue_core::message::Header;
 
-use super::failures::{FailedUnit, KeptBody};
-use super::session::MIN_HIDDEN;
+use super::failed_units::{FailedUnit, KeptBody};
 
 /// Shortest beginning of a value, in bytes, that is dropped where a body was cut in its midst.
 const MIN_BEGINNING: usize = 4;
 
 /// Values and what is shown in their place; the longest first, as one may be part of another.
 #[derive(Clone, Default)]
-pub(super) struct Secrets(Vec<(String, String)>);
+pub(crate) struct Secrets(Vec<(String, String)>);
 
 impl fmt::Debug for Secrets {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -26,7 +25,7 @@ impl fmt::Debug for Secrets {
 
 impl Secrets {
     /// From pairs of name and value.
-    pub(super) fn new(granted: &[(String, String)]) -> Self {
+    pub(crate) fn new(granted: &[(String, String)]) -> Self {
         let mut masks = Vec::new();
         for (name, value) in granted {
             let mask = format!("[secret {name}]");
@@ -42,7 +41,7 @@ impl Secrets {
     }
 
     /// The memory that they take.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.0
             .iter()
             .map(|(value, mask)| value.len() + mask.len())
@@ -129,6 +128,9 @@ impl FailedUnit {
         }
     }
 }
+
+/// Shortest text that is hidden, in bytes: a shorter one would be found everywhere.
+pub(crate) const MIN_HIDDEN: usize = 8;
 
 #[cfg(test)]
 mod tests {

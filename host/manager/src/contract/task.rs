@@ -1,0 +1,97 @@
+//! What a task is given and what it reports: plain values between the manager and a sandbox.
+
+use std::sync::Arc;
+
+use oncue_core::definition::{ProcessAttributes, QueueAttributes};
+use oncue_core::message::{Body, Message};
+use oncue_core::names::{ProcessName, QueueName};
+use oncue_core::outcome::CallEnd;
+pub use oncue_core::process_table::ComponentVersion;
+pub use oncue_core::trigger::TaskId;
+use oncue_core::trigger::message::TriggerMessage;
+use serde::{Deserialize, Serialize};
+
+/// Everything settled at step 62 about a task that is about to start.
+#[derive(Clone, Debug)]
+pub struct TaskSpec {
+    /// Its identity.
+    pub id: TaskId,
+    /// The triggered queue.
+    pub queue: QueueName,
+    /// That queue's attributes at the start.
+    pub queue_attributes: Arc<QueueAttributes>,
+    /// The process definition's name.
+    pub process: ProcessName,
+    /// Its attributes at the start: limits and grants.
+    pub attributes: Arc<ProcessAttributes>,
+    /// What to run.
+    pub component: ComponentVersion,
+    /// The trigger message.
+    pub trigger: TriggerMessage,
+}
+
+/// A message in a task's hand.
+#[derive(Clone, Debug)]
+pub struct Delivered {
+    /// Where it was taken from.
+    pub queue: QueueName,
+    /// The message, with its moments by the wall clock.
+    pub message: Message,
+    /// What was added to them for that; the clock may be set while the message is in hand.
+    pub skew: oncue_core::time::Skew,
+    /// Attempts left before it is moved to the backout queue, this one included.
+    pub attempts_left: u32,
+    /// True when this task has not had it before: a fresh message renews fuel and deadline in
+    /// trigger style.
+    pub fresh: bool,
+}
+
+impl Delivered {
+    /// Bytes of its properties, and of its body unless that is read from the store on demand.
+    #[must_use]
+    pub fn bytes_in_memory(&self) -> u64 {
+        let body = match &self.message.body {
+            Body::Whole(bytes) => bytes.len() as u64,
+            Body::Stored { .. } => 0,
+        };
+        body + super::put::property_bytes(&self.message.header.properties)
+    }
+}
+
+/// How one call ended, and what it cost.
+#[derive(Clone, Debug)]
+pub struct CallReport {
+    /// How it ended.
+    pub end: CallEnd,
+    /// Fuel burnt by this call, instantiation included.
+    pub fuel: u64,
+    /// The end of what the guest wrote so far: it goes into the dead-letter record.
+    pub log_tail: String,
+}
+
+/// What a whole task cost, for its record.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct TaskCost {
+    /// Fuel burnt.
+    pub fuel: u64,
+    /// Largest linear memory of any instance, in bytes.
+    pub peak_memory: u64,
+    /// Time inside the guest, in microseconds, waits in the host excluded where they can be told.
+    pub guest_micros: u64,
+    /// The end of standard output, standard error and log calls.
+    pub log_tail: String,
+    /// Bytes of log that were cut.
+    pub log_cut: u64,
+    /// What was asked for without a grant, each once, with how often.
+    pub refused: Vec<Refusal>,
+}
+
+/// Something asked for without a grant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Refusal {
+    /// `put orders`, `connect 10.0.0.1:80`, ...
+    pub what: String,
+    /// How often.
+    pub times: u64,
+}

@@ -1,0 +1,86 @@
+//! Recent task records in memory, bounded by bytes.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use oncue_core::time::Timestamp;
+use parking_lot::Mutex;
+
+use crate::contract::task::TaskId;
+use crate::contract::task_record::TaskRecord;
+
+/// Records that are dropped at a time because of their age.
+pub const MAX_DROPPED: usize = 10_000;
+
+/// Recent task records in memory, bounded by bytes.
+#[derive(Debug)]
+pub struct Records {
+    bound: usize,
+    kept: Mutex<(VecDeque<Arc<TaskRecord>>, usize)>,
+}
+
+impl Records {
+    /// Keeps up to `bound` bytes of records.
+    #[must_use]
+    pub fn new(bound: usize) -> Self {
+        Self {
+            bound,
+            kept: Mutex::new((VecDeque::new(), 0)),
+        }
+    }
+
+    /// Adds a record, and answers with it as it is kept; the oldest go.
+    pub fn add(&self, record: TaskRecord) -> Arc<TaskRecord> {
+        let record = Arc::new(record);
+        let mut kept = self.kept.lock();
+        kept.1 += size(&record);
+        kept.0.push_back(Arc::clone(&record));
+        while kept.1 > self.bound && kept.0.len() > 1 {
+            if let Some(old) = kept.0.pop_front() {
+                kept.1 -= size(&old);
+            }
+        }
+        record
+    }
+
+    /// Drops the oldest that were started before `limit`, up to [`MAX_DROPPED`].
+    pub fn drop_before(&self, limit: Timestamp) {
+        let mut kept = self.kept.lock();
+        for _ in 0..MAX_DROPPED {
+            let old = kept.0.pop_front_if(|record| record.started < limit);
+            let Some(old) = old else { return };
+            kept.1 -= size(&old);
+        }
+    }
+
+    /// All of them, newest first.
+    #[must_use]
+    pub fn newest_first(&self) -> Vec<Arc<TaskRecord>> {
+        self.kept.lock().0.iter().rev().cloned().collect()
+    }
+
+    /// One of them.
+    #[must_use]
+    pub fn find(&self, id: TaskId) -> Option<Arc<TaskRecord>> {
+        self.kept
+            .lock()
+            .0
+            .iter()
+            .rev()
+            .find(|record| record.id == id)
+            .cloned()
+    }
+}
+
+/// Bytes a record takes, nearly: its texts and a constant for the rest.
+fn size(record: &TaskRecord) -> usize {
+    let texts = record.cost.log_tail.len()
+        + record.detail.as_ref().map_or(0, String::len)
+        + record.backtrace.as_ref().map_or(0, String::len);
+    let messages: usize = record
+        .messages
+        .iter()
+        .map(|m| 64 + m.detail.as_ref().map_or(0, String::len))
+        .sum();
+    512 + texts + messages
+}

@@ -1,0 +1,111 @@
+//! One reading of all counters, together with the loop's numbers.
+
+use oncue_core::outcome::Outcome;
+use oncue_core::time::Millis;
+use oncue_store::StoreStatus;
+use oncue_store::histogram::Distribution;
+
+use super::metrics::{Count, DEAD_LETTER_REASONS, Messages, Metrics};
+use super::traces::Tracer;
+use crate::contract::numbers::LoopView;
+
+/// What of a queue manager is counted together.
+#[derive(Clone, Debug)]
+pub struct MetricsView {
+    /// What the loop told.
+    pub state: LoopView,
+    /// What handlers did with messages.
+    pub handlers: MessageCounts,
+    /// What applications did with messages.
+    pub applications: MessageCounts,
+    /// Messages removed because their life was over.
+    pub expired: u64,
+    /// Messages moved to a backout or dead-letter queue, by reason.
+    pub dead_lettered: [(&'static str, u64); DEAD_LETTER_REASONS.len()],
+    /// Calls of handlers, by outcome.
+    pub calls: Vec<(&'static str, u64)>,
+    /// How long calls of handlers took.
+    pub call_times: Distribution,
+    /// From the change that made a queue trigger until its guest was entered.
+    pub start_times: Distribution,
+    /// Age of the oldest ready message of all queues; see [`crate::api::Handle::oldest_ages`].
+    pub oldest_age: Option<Millis>,
+    /// The store.
+    pub store: StoreStatus,
+    /// Spans by what became of them.
+    pub spans: SpanCounts,
+}
+
+/// Spans by what became of them; all 0 when nobody traces.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SpanCounts {
+    /// Taken by the collector.
+    pub exported: u64,
+    /// Lost because the collector did not take them.
+    pub lost: u64,
+    /// Lost because too many waited for the exporter.
+    pub full: u64,
+}
+
+/// [`Messages`] as they were read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(missing_docs, reason = "as in Messages, field by field")]
+pub struct MessageCounts {
+    pub put: u64,
+    pub repeated: u64,
+    pub refused: u64,
+    pub got: u64,
+    pub committed: u64,
+    pub backed_out: u64,
+    pub deferred: u64,
+}
+
+impl From<&Messages> for MessageCounts {
+    fn from(messages: &Messages) -> Self {
+        Self {
+            put: messages.put.read(),
+            repeated: messages.repeated.read(),
+            refused: messages.refused.read(),
+            got: messages.got.read(),
+            committed: messages.committed.read(),
+            backed_out: messages.backed_out.read(),
+            deferred: messages.deferred.read(),
+        }
+    }
+}
+
+impl MetricsView {
+    /// The loop's part and the counts, as they are now; without the age.
+    pub(crate) fn new(
+        state: LoopView,
+        metrics: &Metrics,
+        store: StoreStatus,
+        tracer: Option<&Tracer>,
+    ) -> Self {
+        let spans = tracer.map(|tracer| SpanCounts {
+            exported: tracer.counts().exported.read(),
+            lost: tracer.counts().lost.read(),
+            full: tracer.counts().full.read(),
+        });
+        let outcomes = Outcome::ALL.into_iter().map(Outcome::as_str);
+        let mut reasons = DEAD_LETTER_REASONS.map(|reason| (reason, 0));
+        for (reason, count) in reasons.iter_mut().zip(&metrics.dead_lettered) {
+            reason.1 = count.read();
+        }
+        Self {
+            state,
+            handlers: (&metrics.handlers).into(),
+            applications: (&metrics.applications).into(),
+            expired: metrics.expired.read(),
+            dead_lettered: reasons,
+            calls: outcomes
+                .zip(metrics.calls.iter().map(Count::read))
+                .collect(),
+            call_times: metrics.call_times.read(),
+            start_times: metrics.start_times.read(),
+            oldest_age: None,
+            store,
+            spans: spans.unwrap_or_default(),
+        }
+    }
+}

@@ -1,0 +1,21 @@
+//! A commit that the loop watches because no task waits for it.
+
+use oncue_core::message::Sequence;
+use oncue_core::names::QueueName;
+use oncue_core::unit_of_work::OwnerId;
+use oncue_store::Commit;
+
+use crate::observe::traces::Span;
+
+/// Messages that an owner holds.
+pub(crate) type HeldBy = (OwnerId, Vec<(QueueName, Sequence)>);
+
+/// A commit of the manager's own or of a task that is lost, not yet answered.
+#[derive(Debug)]
+pub struct Pending {
+    pub(crate) commit: Commit,
+    /// What to give back if it is refused.
+    pub(crate) held: Option<HeldBy>,
+    /// What is told in traces once it is durable.
+    pub(crate) told: Vec<Span>,
+}

@@ -1,0 +1,173 @@
+//! What a running task has done so far; its record is made from this.
+//!
+//! Records of failed tasks are durable too: they are written with the failure's own commit
+//! ([`super::settle`]), so they cost no sync.
+
+use std::collections::HashSet;
+
+use oncue_core::message::{MessageId, Sequence};
+use oncue_core::names::QueueName;
+use oncue_core::outcome::Outcome;
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::Put;
+
+use crate::contract::task::{TaskCost, TaskSpec};
+use crate::contract::task_record::{MessageOutcome, PutCount, TaskRecord};
+use crate::queues::event::TaskEnd;
+
+/// Message outcomes kept one by one in a record; later ones are only counted.
+pub const MAX_MESSAGE_OUTCOMES: usize = 32;
+
+/// Queues of a task's puts that are counted one by one; puts to others are counted nowhere.
+pub const MAX_PUT_QUEUES: usize = 32;
+
+/// Messages that a task remembers having had, to tell fresh ones.
+const MAX_SEEN: usize = 65_536;
+
+/// What a task has done so far. Lives in the session.
+#[derive(Debug, Default)]
+pub struct Progress {
+    /// Messages settled well.
+    pub committed: u64,
+    /// Messages that failed.
+    pub failed: u64,
+    /// A message left the counted set durably.
+    pub moved_on: bool,
+    /// State conflicts in a row.
+    pub conflicts: u32,
+    /// The last thing that went wrong.
+    pub outcome: Option<Outcome>,
+    /// It is not yet in a durable record.
+    pub(crate) unrecorded: bool,
+    /// The end of what the failed call wrote to its log.
+    pub log_tail: String,
+    detail: Option<String>,
+    backtrace: Option<String>,
+    messages: Vec<MessageOutcome>,
+    puts: Vec<PutCount>,
+    had: HashSet<Sequence>,
+}
+
+impl Progress {
+    /// Notes that the task has a message; true when it had not had it before.
+    pub fn seen(&mut self, id: MessageId) -> bool {
+        if self.had.len() >= MAX_SEEN {
+            self.had.clear();
+        }
+        self.had.insert(id.sequence)
+    }
+
+    /// Notes how a message ended.
+    pub fn note(&mut self, id: MessageId, outcome: Outcome, detail: Option<String>) {
+        if outcome == Outcome::Committed {
+            self.committed += 1;
+        } else {
+            self.failed += 1;
+        }
+        if self.messages.len() < MAX_MESSAGE_OUTCOMES {
+            self.messages.push(MessageOutcome {
+                id,
+                outcome,
+                detail,
+            });
+        }
+    }
+
+    /// Notes puts that were committed.
+    pub fn put(&mut self, puts: &[PutCount]) {
+        for put in puts {
+            add(&mut self.puts, &put.queue, put.messages);
+        }
+    }
+
+    /// Notes that something went wrong: the latest is the task's outcome.
+    pub fn fail(
+        &mut self,
+        id: Option<MessageId>,
+        outcome: Outcome,
+        detail: String,
+        backtrace: Option<String>,
+    ) {
+        if let Some(id) = id {
+            self.note(id, outcome, Some(detail.clone()));
+        }
+        self.outcome = Some(outcome);
+        self.unrecorded = true;
+        self.detail = Some(detail);
+        self.backtrace = backtrace;
+    }
+
+    /// The record as far as it goes, without the end.
+    #[must_use]
+    pub fn record(&self, spec: &TaskSpec, started: Timestamp) -> TaskRecord {
+        TaskRecord {
+            id: spec.id,
+            queue: spec.queue.clone(),
+            process: spec.process.clone(),
+            plugin: spec.component.plugin.to_string(),
+            digest: spec.component.digest.clone(),
+            outcome: self.outcome,
+            detail: self.detail.clone(),
+            backtrace: self.backtrace.clone(),
+            started,
+            ended: None,
+            committed: self.committed,
+            failed: self.failed,
+            messages: self.messages.clone(),
+            puts: self.puts.clone(),
+            steps: Vec::new(),
+            start_latency: 0,
+            trace: None,
+            cost: TaskCost::default(),
+        }
+    }
+}
+
+/// The puts of a unit, by queue.
+#[must_use]
+pub fn count_puts(puts: &[Put]) -> Vec<PutCount> {
+    let mut counts: Vec<PutCount> = Vec::new();
+    for put in puts {
+        add(&mut counts, &put.queue, 1);
+    }
+    counts
+}
+
+fn add(counts: &mut Vec<PutCount>, queue: &QueueName, messages: u64) {
+    if let Some(known) = counts.iter_mut().find(|known| known.queue == *queue) {
+        known.messages += messages;
+    } else if counts.len() < MAX_PUT_QUEUES {
+        let queue = queue.clone();
+        counts.push(PutCount { queue, messages });
+    }
+}
+
+impl TaskEnd {
+    /// The end of a task; `tried` when it has looked for a message at least once.
+    #[must_use]
+    pub fn new(
+        spec: &TaskSpec,
+        started: Timestamp,
+        ended: Timestamp,
+        progress: Progress,
+        tried: bool,
+        cost: TaskCost,
+    ) -> Self {
+        let found_none = tried && progress.had.is_empty();
+        let mut record = progress.record(spec, started);
+        let quiet = if progress.moved_on {
+            Outcome::Committed
+        } else {
+            Outcome::NoProgress
+        };
+        record.outcome = Some(progress.outcome.unwrap_or(quiet));
+        record.ended = Some(ended);
+        record.cost = cost;
+        Self {
+            record,
+            progressed: progress.moved_on,
+            found_none,
+            trigger: None,
+        }
+    }
+}
