@@ -106,7 +106,7 @@ impl Handle {
         }
         let began = self.shared.trace_time();
         let commit = self.shared.store.commit(unit);
-        cells.each(crate::queues::wake::tell_of_put);
+        cells.each(QueueCell::wake_for_uncommitted);
         let answer = commit.await;
         if let Err(error) = &answer {
             self.shared.note_refusal(error);

@@ -4,7 +4,7 @@
 //! Nothing here decides. When a cell is put on the ready ring, [`super::Shared`] says.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use oncue_core::backout::UnitLimit;
@@ -15,6 +15,8 @@ use oncue_core::queue::{Counts, SparseCounts};
 use oncue_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+
+use super::wake::Wakeups;
 
 /// One queue as everybody sees it.
 #[derive(Debug)]
@@ -41,32 +43,17 @@ pub struct QueueCell {
     /// The loop has found it idle, and nothing has been heard of it since: a sweep passes over it.
     /// Only the loop writes it.
     quiet: AtomicBool,
-    /// What the rule said last could be changed by messages that become ready. Kept by the loop.
-    pub(super) heeds_messages: AtomicBool,
-    /// A task waits for the next message ([`crate::tasks::linger`]).
-    pub(crate) lingers: AtomicBool,
-    /// Tasks that wait beside it.
-    pub(crate) beside: AtomicU32,
-    /// Tasks at hand ([`crate::tasks::at_hand`]).
-    pub(crate) at_hand: AtomicU32,
-    /// Messages were left to them since one of them took some.
-    pub(crate) left: AtomicBool,
-    /// Tasks that wait and are to be told of puts that are not yet durable.
-    pub(crate) early_waits: AtomicU32,
     /// A put was refused for want of room, and the loop has not seen it yet.
     pub(super) refused: AtomicBool,
 }
 
 /// What moves with each message, in memory of its own: who asks for the rest need not
 /// wait for another core that changes it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Moving {
     pub(super) depth: AtomicI64,
-    /// Committed messages that can be taken now.
-    pub(super) ready: AtomicI64,
+    wakeups: Wakeups,
     pub(super) delta: Mutex<SparseCounts>,
-    /// One of [`CLEAN`], [`WAITS`], [`WANTED`].
-    pub(super) dirty: AtomicU8,
     /// Commits that took messages off the queue for good.
     pub(super) removals: AtomicU64,
     /// Messages that applications and handlers put.
@@ -86,13 +73,6 @@ pub(crate) struct Moment {
     pub(crate) micros: u64,
 }
 
-/// Not on the ready ring.
-pub(super) const CLEAN: u8 = 0;
-/// On the ring; the next turn is early enough.
-pub(super) const WAITS: u8 = 1;
-/// On the ring, and a turn is wanted for it.
-pub(super) const WANTED: u8 = 2;
-
 impl QueueCell {
     /// A cell for a queue with these messages on it.
     #[must_use]
@@ -108,17 +88,15 @@ impl QueueCell {
             conflicts: AtomicU32::new(0),
             moving: Box::new(Moving {
                 depth: AtomicI64::new(counts.depth()),
-                ready: AtomicI64::new(counts.ready.iter().sum()),
-                ..Moving::default()
+                wakeups: Wakeups::new(counts.ready.iter().sum()),
+                delta: Mutex::default(),
+                removals: AtomicU64::new(0),
+                puts: AtomicU64::new(0),
+                marked: AtomicU64::new(0),
+                marked_micros: AtomicU64::new(0),
             }),
             gone: AtomicBool::new(false),
             quiet: AtomicBool::new(false),
-            heeds_messages: AtomicBool::new(true),
-            lingers: AtomicBool::new(false),
-            beside: AtomicU32::new(0),
-            at_hand: AtomicU32::new(0),
-            left: AtomicBool::new(false),
-            early_waits: AtomicU32::new(0),
             refused: AtomicBool::new(false),
         })
     }
@@ -129,16 +107,21 @@ impl QueueCell {
         u64::try_from(self.moving.depth.load(Ordering::Relaxed)).unwrap_or(0)
     }
 
-    /// Committed messages that can be taken now.
-    #[must_use]
-    pub(crate) fn ready(&self) -> i64 {
-        self.moving.ready.load(Ordering::SeqCst)
+    pub(crate) fn wakeups(&self) -> &Wakeups {
+        &self.moving.wakeups
+    }
+
+    /// Messages were put that are not yet durable: wakes the waiting tasks that may begin on them.
+    pub(crate) fn wake_for_uncommitted(&self) {
+        if self.wakeups().has_uncommitted_waits() {
+            self.arrivals.notify_waiters();
+        }
     }
 
     /// Takes the change that has gathered. The dirty bit falls first, so a change that comes
     /// meanwhile puts the queue on the ring again.
     pub fn take_delta(&self) -> Counts {
-        self.moving.dirty.store(CLEAN, Ordering::SeqCst);
+        self.wakeups().clean();
         self.quiet.store(false, Ordering::Relaxed);
         self.moving.delta.lock().take()
     }
@@ -153,7 +136,7 @@ impl QueueCell {
     /// Nothing has been heard of the queue since it was found idle. The dirty bit is set with every
     /// change, so a change whose event was lost shows here all the same.
     pub(crate) fn is_quiet(&self) -> bool {
-        self.quiet.load(Ordering::Relaxed) && self.moving.dirty.load(Ordering::SeqCst) == CLEAN
+        self.quiet.load(Ordering::Relaxed) && self.wakeups().is_clean()
     }
 
     /// The queue was deleted.

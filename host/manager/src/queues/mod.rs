@@ -16,7 +16,7 @@ pub(crate) mod wake;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{self, AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use oncue_core::code::Code;
@@ -43,7 +43,7 @@ use crate::observe::records::Records;
 use crate::observe::traces::Tracer;
 use crate::queues::event::{Event, Inbox};
 use crate::queues::in_hand::InHand;
-use cell::{CLEAN, WAITS, WANTED};
+use wake::{CountChange, WakeTarget};
 
 pub(crate) use cell::Moment;
 pub use cell::QueueCell;
@@ -253,22 +253,7 @@ impl Shared {
 
     /// Puts a queue on the ready ring, once, and asks for a turn.
     pub fn mark(&self, cell: &Arc<QueueCell>) {
-        self.put_on_ring(cell, WANTED);
-    }
-
-    fn put_on_ring(&self, cell: &Arc<QueueCell>, dirty: u8) {
-        if dirty == WANTED && cell.moving.marked.load(Ordering::Relaxed) == 0 {
-            // First the one that is read first: a mark that is seen is whole.
-            let micros = self.metrics.micros();
-            cell.moving.marked_micros.store(micros, Ordering::Relaxed);
-            cell.moving.marked.store(self.now().0, Ordering::Relaxed);
-        }
-        let before = cell.moving.dirty.fetch_max(dirty, Ordering::SeqCst);
-        if before == CLEAN {
-            self.inbox.ready(Arc::clone(cell), dirty == WANTED);
-        } else if before < dirty {
-            self.inbox.nudge();
-        }
+        cell.wakeups().mark(true, &ToLoop(self, cell));
     }
 
     /// Takes a change over; answers the cell when messages became ready and waiting gets must know.
@@ -281,43 +266,19 @@ impl Shared {
             cell.moving.removals.fetch_add(1, Ordering::Relaxed);
         }
         *cell.moving.delta.lock() += delta;
-        let ready = delta.ready.iter().sum::<i64>();
-        if ready != 0 {
-            cell.moving.ready.fetch_add(ready, Ordering::SeqCst);
-        }
-        let came = delta.ready.iter().any(|n| *n > 0);
-        let heeded = || came && cell.heeds_messages.load(Ordering::SeqCst);
-        if moves_time(delta) {
-            self.put_on_ring(cell, WANTED);
-        } else if came && wake::is_met(cell, delta) {
-            self.put_on_ring(cell, WAITS);
-        } else if heeded() {
-            let dirty = if wake::is_left(self, cell) {
-                WAITS
-            } else {
-                WANTED
-            };
-            self.put_on_ring(cell, dirty);
-        } else {
-            self.put_on_ring(cell, WAITS);
-            // Looked at again with the cell on the ring: either the loop, which begins to heed
-            // messages, sees it there, or this sees that the loop does.
-            if heeded() {
-                self.put_on_ring(cell, WANTED);
-            }
-        }
-        came.then(|| Arc::clone(cell))
+        let change = CountChange {
+            ready: delta.ready.iter().sum(),
+            arrived: delta.ready.iter().any(|n| *n > 0),
+            moves_time: moves_time(delta),
+        };
+        cell.wakeups().changed(change, &ToLoop(self, cell));
+        change.arrived.then(|| Arc::clone(cell))
     }
 
     /// The rule was asked for a queue: whether messages that become ready there can change its
     /// answer. While they cannot, they do not wake the loop.
     pub(crate) fn heed_messages(&self, cell: &QueueCell, heed: bool) {
-        if cell.heeds_messages.load(Ordering::Relaxed) == heed {
-            return;
-        }
-        cell.heeds_messages.store(heed, Ordering::SeqCst);
-        // Messages that came in between went by the old answer: they are looked at again.
-        if heed && cell.moving.dirty.load(Ordering::SeqCst) != CLEAN {
+        if cell.wakeups().set_wakes_loop(heed) {
             self.inbox.nudge();
         }
     }
@@ -335,7 +296,7 @@ impl Shared {
         if let Some(cell) = self.cell(queue)
             && !cell.refused.swap(true, Ordering::Relaxed)
         {
-            self.put_on_ring(&cell, WAITS);
+            cell.wakeups().mark(false, &ToLoop(self, &cell));
         }
     }
 
@@ -450,6 +411,34 @@ impl Shared {
             value.shift(skew);
         }
         skew
+    }
+}
+
+/// The way of one queue's changes to the loop.
+struct ToLoop<'a>(&'a Shared, &'a Arc<QueueCell>);
+
+impl WakeTarget for ToLoop<'_> {
+    fn note_time(&self) {
+        let Self(shared, cell) = self;
+        if cell.moving.marked.load(Ordering::Relaxed) == 0 {
+            // First the one that is read first: a mark that is seen is whole.
+            let micros = shared.metrics.micros();
+            cell.moving.marked_micros.store(micros, Ordering::Relaxed);
+            cell.moving.marked.store(shared.now().0, Ordering::Relaxed);
+        }
+    }
+
+    fn list(&self, wake: bool) {
+        self.0.inbox.ready(Arc::clone(self.1), wake);
+    }
+
+    fn wake(&self) {
+        self.0.inbox.nudge();
+    }
+
+    fn are_all_polling(&self) -> bool {
+        let polling = self.0.at_hand.load(Ordering::SeqCst);
+        polling >= self.0.running.load(Ordering::SeqCst)
     }
 }
 

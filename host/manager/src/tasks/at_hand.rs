@@ -16,7 +16,6 @@ use oncue_core::definition::TriggerType;
 use oncue_core::message::Message;
 
 use super::session::TaskSession;
-use crate::queues::wake::leave;
 
 /// What a session knows of it. Changed by the one task only.
 #[derive(Debug, Default)]
@@ -91,7 +90,7 @@ impl TaskSession {
             self.leaves();
         } else if !self.at_hand.is.swap(true, Ordering::Relaxed) {
             self.shared.at_hand.fetch_add(1, Ordering::SeqCst);
-            self.cell.at_hand.fetch_add(1, Ordering::SeqCst);
+            self.cell.wakeups().start_polling();
         }
     }
 
@@ -99,8 +98,7 @@ impl TaskSession {
     fn leaves(&self) {
         if self.at_hand.is.swap(false, Ordering::Relaxed) {
             self.shared.at_hand.fetch_sub(1, Ordering::SeqCst);
-            self.cell.at_hand.fetch_sub(1, Ordering::SeqCst);
-            if self.cell.left.swap(false, Ordering::SeqCst) {
+            if self.cell.wakeups().stop_polling() {
                 self.shared.mark(&self.cell);
             }
         }
@@ -111,11 +109,11 @@ impl TaskSession {
     /// after each message that it was given; where what is ready cannot be taken it waits, and the
     /// loop is woken for what was left.
     pub(crate) fn looks_again(&self, looked_again: &mut bool) -> bool {
-        if self.cell.ready() <= 0 {
+        if self.cell.wakeups().ready() <= 0 {
             return false;
         }
         let again = !std::mem::replace(looked_again, true);
-        if !again && self.cell.left.swap(false, Ordering::SeqCst) {
+        if !again && self.cell.wakeups().take_left() {
             self.shared.mark(&self.cell);
         }
         again
@@ -142,13 +140,13 @@ impl TaskSession {
     /// that is not at hand leaves it to those that are.
     fn takes_note(&self) -> bool {
         self.at_hand.is.load(Ordering::Relaxed)
-            && self.cell.left.load(Ordering::SeqCst)
-            && self.cell.left.swap(false, Ordering::SeqCst)
+            && self.cell.wakeups().is_left()
+            && self.cell.wakeups().take_left()
     }
 
     fn leave_the_rest(&self, was_left: bool, taken: usize) {
         let stays = |at_hand| self.is_worked_off_soon(at_hand, taken);
-        if was_left && self.cell.ready() > 0 && !leave(&self.cell, stays) {
+        if was_left && self.cell.wakeups().ready() > 0 && !self.cell.wakeups().leave(stays) {
             self.shared.mark(&self.cell);
         }
     }
@@ -157,7 +155,7 @@ impl TaskSession {
     /// off soon, this one after what it has `taken`, or they keep all workers busy. The message
     /// whose turn it is does not count: another task would not call its handler before.
     fn is_worked_off_soon(&self, at_hand: u32, taken: usize) -> bool {
-        let ready = u128::try_from(self.cell.ready()).unwrap_or(0);
+        let ready = u128::try_from(self.cell.wakeups().ready()).unwrap_or(0);
         let before = taken.saturating_sub(1) as u128;
         let nanos = (ready + before) * u128::from(self.at_hand.call_nanos.load(Ordering::Relaxed));
         at_hand > 0

@@ -7,47 +7,12 @@
 
 use std::future::Future;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::Ordering;
 
 use oncue_core::definition::TriggerType;
 
 use super::session::TaskSession;
-use crate::queues::QueueCell;
-
-/// A queue has a task that waits for its next message, until this is dropped.
-struct Lingers<'a>(&'a AtomicBool);
-
-impl<'a> Lingers<'a> {
-    /// `None` while another task waits there.
-    fn begin(cell: &'a QueueCell) -> Option<Self> {
-        let taken = cell.lingers.swap(true, Ordering::SeqCst);
-        (!taken).then(|| Self(&cell.lingers))
-    }
-}
-
-impl Drop for Lingers<'_> {
-    fn drop(&mut self) {
-        self.0.store(false, Ordering::SeqCst);
-    }
-}
-
-/// A task waits beside the one that lingers, until this is dropped.
-struct Beside<'a>(&'a AtomicU32);
-
-impl<'a> Beside<'a> {
-    /// `None` when so many wait that all could not be on a worker at the same time.
-    fn begin(session: &'a TaskSession) -> Option<Self> {
-        let before = session.cell.beside.fetch_add(1, Ordering::SeqCst);
-        let beside = Self(&session.cell.beside);
-        (before as usize + 1 < session.shared.workers).then_some(beside)
-    }
-}
-
-impl Drop for Beside<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::SeqCst);
-    }
-}
+use crate::queues::wake::CountedWait;
 
 /// How a task has waited since the last message that it was given.
 #[derive(Debug, Default)]
@@ -58,34 +23,19 @@ pub(crate) struct Waited {
     beside: bool,
 }
 
-/// A task that may begin on messages before they are durable waits for one, until this is dropped:
-/// it is told of puts.
-struct EarlyWait<'a>(Option<&'a QueueCell>);
-
-impl<'a> EarlyWait<'a> {
-    fn begin(session: &'a TaskSession) -> Self {
-        let cell = session.may_begin_early().then_some(&*session.cell);
-        if let Some(cell) = cell {
-            cell.early_waits.fetch_add(1, Ordering::SeqCst);
-        }
-        Self(cell)
-    }
-}
-
-impl Drop for EarlyWait<'_> {
-    fn drop(&mut self) {
-        if let Some(cell) = self.0 {
-            cell.early_waits.fetch_sub(1, Ordering::SeqCst);
-        }
-    }
-}
-
 impl TaskSession {
+    /// Has puts wake the task before they are durable, if it may begin on those.
+    fn uncommitted_wait(&self) -> Option<CountedWait<'_>> {
+        let wakeups = self.cell.wakeups();
+        self.may_begin_early()
+            .then(|| wakeups.begin_uncommitted_wait())
+    }
+
     /// Waits until a message is put or becomes ready, since the last look for one.
     pub(crate) async fn put_comes(&self, waited: &mut Waited) {
         let mut arrival = pin!(self.cell.arrivals.notified());
         arrival.as_mut().enable();
-        let _early = EarlyWait::begin(self);
+        let _early = self.uncommitted_wait();
         if !self.looks_again(&mut waited.looked_again) {
             arrival.await;
         }
@@ -110,13 +60,14 @@ impl TaskSession {
         arrival.as_mut().enable();
         boundary.as_mut().enable();
         stop.as_mut().enable();
-        let first = Lingers::begin(&self.cell);
-        let beside = first.is_none().then(|| Beside::begin(self)).flatten();
+        let first = self.cell.wakeups().begin_idle_wait();
+        let extra = || self.cell.wakeups().begin_extra_wait(self.shared.workers);
+        let beside = first.is_none().then(extra).flatten();
         if first.is_none() && beside.is_none() {
             return false;
         }
         waited.beside = beside.is_some();
-        let _early = EarlyWait::begin(self);
+        let _early = self.uncommitted_wait();
         let comes = async {
             tokio::select! {
                 biased;

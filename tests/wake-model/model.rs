@@ -1,0 +1,186 @@
+//! No wake-up is lost: the product's own `Wakeups` under a model checker.
+
+#![expect(clippy::unwrap_used, reason = "a test may")]
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+
+use wake::{CountChange, WakeTarget, Wakeups};
+
+#[path = "../../host/manager/src/queues/wake.rs"]
+#[expect(dead_code, reason = "the counted waits take part in no hand-over")]
+mod wake;
+
+/// loom takes `SeqCst` loads and stores for weaker ones, and would report lost wake-ups that are
+/// none. Here each is a read-modify-write, which sees the latest value. One of a weaker order stays
+/// a plain load or store, so the model fails where an order is weakened that matters.
+mod atomic {
+    use std::sync::atomic::Ordering::{self, SeqCst};
+
+    macro_rules! sequential {
+        ($($name:ident($value:ty)),*) => {$(
+            #[derive(Debug)]
+            pub(crate) struct $name(loom::sync::atomic::$name);
+
+            impl $name {
+                pub(crate) fn new(value: $value) -> Self {
+                    Self(loom::sync::atomic::$name::new(value))
+                }
+
+                pub(crate) fn load(&self, order: Ordering) -> $value {
+                    match order {
+                        SeqCst => self.0.fetch_or(<$value>::default(), order),
+                        _ => self.0.load(order),
+                    }
+                }
+
+                #[allow(dead_code, reason = "counters are never stored to")]
+                pub(crate) fn store(&self, value: $value, order: Ordering) {
+                    match order {
+                        SeqCst => _ = self.0.swap(value, order),
+                        _ => self.0.store(value, order),
+                    }
+                }
+            }
+
+            impl std::ops::Deref for $name {
+                type Target = loom::sync::atomic::$name;
+
+                fn deref(&self) -> &Self::Target {
+                    &self.0
+                }
+            }
+        )*};
+    }
+
+    sequential!(
+        AtomicBool(bool),
+        AtomicU8(u8),
+        AtomicU32(u32),
+        AtomicI64(i64)
+    );
+}
+
+/// A queue, and what its loop was told.
+struct Queue {
+    flags: Wakeups,
+    listed: std::sync::atomic::AtomicU32,
+    woken: std::sync::atomic::AtomicBool,
+}
+
+impl WakeTarget for Queue {
+    fn note_time(&self) {}
+
+    fn list(&self, wake: bool) {
+        self.listed.fetch_add(1, SeqCst);
+        self.woken.fetch_or(wake, SeqCst);
+    }
+
+    fn wake(&self) {
+        self.woken.store(true, SeqCst);
+    }
+
+    fn are_all_polling(&self) -> bool {
+        true
+    }
+}
+
+impl Queue {
+    fn new() -> Arc<Self> {
+        Arc::new(Self {
+            flags: Wakeups::new(0),
+            listed: 0.into(),
+            woken: false.into(),
+        })
+    }
+
+    fn put(&self) {
+        let one = CountChange {
+            ready: 1,
+            arrived: true,
+            moves_time: false,
+        };
+        self.flags.changed(one, self);
+    }
+
+    /// The last poll of a task, and its end as a poller. Answers how many messages it saw.
+    fn poll_and_stop(&self) -> i64 {
+        let _ = self.flags.is_left() && self.flags.take_left();
+        let seen = self.flags.ready();
+        if self.flags.stop_polling() {
+            self.flags.mark(true, self);
+        }
+        seen
+    }
+
+    fn beside<T: 'static>(self: &Arc<Self>, work: fn(&Self) -> T) -> loom::thread::JoinHandle<T> {
+        let queue = Arc::clone(self);
+        loom::thread::spawn(move || work(&queue))
+    }
+
+    fn is_woken(&self) -> bool {
+        self.woken.load(SeqCst)
+    }
+}
+
+/// Tries every interleaving in which threads are preempted at most four times.
+fn check(case: fn()) {
+    let mut model = loom::model::Builder::new();
+    model.preemption_bound = Some(4);
+    model.check(case);
+}
+
+#[test]
+fn a_put_while_the_loop_begins_to_want_arrivals_is_seen_or_wakes_it() {
+    check(|| {
+        let queue = Queue::new();
+        assert!(!queue.flags.set_wakes_loop(false));
+        let putter = queue.beside(Queue::put);
+        queue.flags.clean();
+        let seen = queue.flags.ready();
+        let turns_again = queue.flags.set_wakes_loop(true);
+        putter.join().unwrap();
+        assert!(seen == 1 || turns_again || queue.is_woken());
+    });
+}
+
+#[test]
+fn a_put_while_the_polling_tasks_go_is_seen_by_one_or_wakes_the_loop() {
+    check(|| {
+        let queue = Queue::new();
+        queue.flags.start_polling();
+        queue.flags.start_polling();
+        let putter = queue.beside(Queue::put);
+        let other = queue.beside(Queue::poll_and_stop);
+        let seen = queue.poll_and_stop() + other.join().unwrap();
+        putter.join().unwrap();
+        assert!(seen > 0 || queue.is_woken());
+    });
+}
+
+#[test]
+fn an_idle_wait_stands_for_one_put_and_the_second_wakes_the_loop() {
+    check(|| {
+        let queue = Queue::new();
+        let putters = [queue.beside(Queue::put), queue.beside(Queue::put)];
+        let _wait = queue.flags.begin_idle_wait();
+        for putter in putters {
+            putter.join().unwrap();
+        }
+        assert!(queue.is_woken());
+        assert_eq!(queue.listed.load(SeqCst), 1, "listed once");
+    });
+}
+
+#[test]
+fn a_put_while_the_loop_takes_the_counts_is_in_them_or_lists_the_queue_again() {
+    check(|| {
+        let queue = Queue::new();
+        queue.put();
+        let putter = queue.beside(Queue::put);
+        queue.flags.clean();
+        let seen = queue.flags.ready();
+        putter.join().unwrap();
+        assert!(seen == 2 || queue.listed.load(SeqCst) == 2);
+    });
+}
