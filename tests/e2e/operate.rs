@@ -542,7 +542,7 @@ fn completions_and_man_pages_are_written() {
 }
 
 /// Every command that prints data prints JSON with `-o json`: arguments, and a path into what it
-/// prints that must be there. Commands of authors are in `workshop`, `export` and `dev`.
+/// prints that must be there. Commands of authors are in `handler_tests`, `export` and `dev`.
 #[test]
 fn every_command_that_prints_data_prints_json() {
     let (home, host) = with_queues();

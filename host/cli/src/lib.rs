@@ -3,7 +3,8 @@
 //! Most commands are clients of `/v1` and do nothing that a program could not do over HTTP. Only
 //! `serve`, `run` and `test` open a store and run plugins, and only the commands for authors
 //! (`plugin inspect`, `check`, `componentize`, `pack`) look at components by themselves. This crate
-//! decides nothing about messages or triggers.
+//! decides nothing about messages or triggers. Output and exit codes are `oncue-terminal`'s; what
+//! authors do without a host is `oncue-authors`'.
 //!
 //! | Module | What |
 //! |---|---|
@@ -11,17 +12,10 @@
 //! | `build` | what the program was built from |
 //! | `commands` | what each command asks and shows, a file for each group |
 //! | `client` | one request, one answer, refusals as failures |
-//! | `render` | tables, JSON, untrusted text; stdout and stderr |
 //! | `config` | settings and their origins |
-//! | `exit` | exit codes, and the one printer of errors |
-//! | `input` | files that commands are given, within limits |
 //! | `offline` | `plugin inspect` and `plugin check` |
-//! | `templates` | the projects that `oncue new` makes |
-//! | `project` | `oncue-project.toml` |
 //! | `serve` | the host, from its parts |
 //! | `dev` | a project, built and served as it is written |
-//! | `wit` | the WIT packages inside the binary |
-//! | `workshop` | `run` and `test`: plugins at work with no host |
 //! | `demo` | the samples on a host of their own (feature `demo`) |
 
 mod args;
@@ -32,15 +26,8 @@ mod config;
 #[cfg(feature = "demo")]
 mod demo;
 mod dev;
-mod exit;
-mod input;
 mod offline;
-mod project;
-mod render;
 mod serve;
-mod templates;
-mod wit;
-mod workshop;
 
 use std::ffi::OsString;
 use std::io::{self, Write as _};
@@ -49,10 +36,10 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use oncue_runtime::plugin::{SUBCOMMAND, compile_child};
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::text::escape_line;
 
 use args::{Cli, Command};
-use exit::{Exit, Failure};
-use render::text::escape_line;
 
 /// A sample plugin that the demo runs.
 #[derive(Clone, Debug)]

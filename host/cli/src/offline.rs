@@ -4,21 +4,21 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use oncue_authors::handler_tests;
 use oncue_core::admission::Demand;
 use oncue_runtime::plugin::{
     self, Capacity, CheckReport, CompileCommand, Compiler, InspectFault, Inspection,
 };
 use oncue_runtime::{Sandbox, SandboxConfig};
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::Screen;
+use oncue_terminal::render::table::{Cell, Table};
+use oncue_terminal::render::text::NEXT_FAULT;
+use oncue_terminal::render::time::{format_bytes, format_duration, format_number};
 use serde_json::json;
 
-use crate::commands::plugin::NEXT_FAULT;
 use crate::config::Config;
-use crate::exit::{Exit, Failure};
-use crate::render::Screen;
-use crate::render::table::{Cell, Table};
-use crate::render::time::{format_bytes, format_duration, format_number};
 use crate::serve;
-use crate::workshop;
 
 /// Instances of the sandbox: one component is tried at a time.
 const SLOTS: u32 = 16;
@@ -74,7 +74,7 @@ pub(crate) fn inspect(screen: &Screen, file: &Path) -> Result<(), Failure> {
     })?;
     let mut inspection = inspected.inspection;
     if let Some(plugin) = inspected.plugin {
-        inspection.empty_call = Some(workshop::empty_call(plugin, sandbox)?);
+        inspection.empty_call = Some(handler_tests::empty_call(plugin, sandbox)?);
     }
     if screen.is_json() {
         return screen.json(&json!(inspection));
@@ -269,8 +269,8 @@ fn report_table(report: &CheckReport) -> Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::render::Format;
-    use crate::render::tests::Shared;
+    use oncue_terminal::render::Format;
+    use oncue_terminal::render::captured::Captured;
 
     #[test]
     fn a_report_tells_faults_first() {
@@ -283,7 +283,7 @@ mod tests {
             faults: vec!["\"orders.wasm\" is no component [plugin-refused]".to_owned()],
             ..CheckReport::default()
         };
-        let shared = Shared::default();
+        let shared = Captured::default();
         let screen = Screen::buffer(Format::Table, Box::new(shared.clone()));
         print_report(&screen, &report).expect("printed");
         assert_eq!(

@@ -75,13 +75,23 @@ fn only_the_runtime_names_wasmtime() {
 }
 
 /// What each crate may depend on, of ours.
-const DIRECTION: [(&str, &[&str]); 6] = [
+const DIRECTION: [(&str, &[&str]); 8] = [
     ("core", &[]),
     ("store", &["core"]),
     ("manager", &["core", "store"]),
     ("runtime", &["core", "manager", "store"]),
     ("server", &["core", "manager", "store"]),
-    ("cli", &["core", "store", "manager", "runtime", "server"]),
+    ("terminal", &["core"]),
+    (
+        "authors",
+        &["core", "store", "manager", "runtime", "terminal"],
+    ),
+    (
+        "cli",
+        &[
+            "core", "store", "manager", "runtime", "server", "terminal", "authors",
+        ],
+    ),
 ];
 
 #[test]

@@ -10,10 +10,9 @@ use oncue_core::code::Code;
 use oncue_core::definition::{
     AttributeInfo, Fault, PROCESS_ATTRIBUTES, ProcessPatch, QUEUE_ATTRIBUTES, QueuePatch,
 };
+use oncue_terminal::exit::Failure;
+use oncue_terminal::fields::pair;
 use serde_json::Value;
-
-use super::pair;
-use crate::exit::Failure;
 
 /// Attributes that have no flag of their own: an option of every command bears the name.
 const PAIRS_ONLY: &[&str] = &["config", "output"];

@@ -2,8 +2,9 @@
 
 use clap::{Args, Subcommand};
 use oncue_core::names::QueueName;
+use oncue_terminal::fields::queue_name;
 
-use super::{millis, queue_name};
+use super::millis;
 
 pub(crate) const CHECK: &str = "\
 Examples:

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
+use oncue_terminal::fields::queue_name;
 
-use super::{message_id, queue_name};
+use super::message_id;
 
 const LIST: &str = "\
 Examples:

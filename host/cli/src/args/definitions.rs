@@ -2,9 +2,10 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 use oncue_core::names::{ProcessName, QueueName};
+use oncue_terminal::fields::queue_name;
 
 use super::attributes::{Attributes, OfProcess, OfQueue};
-use super::{process_name, queue_name};
+use super::process_name;
 
 const LIST_QUEUES: &str = "\
 Examples:

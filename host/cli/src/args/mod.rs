@@ -5,7 +5,6 @@
 //! list of commands is [`Command`]; each group has a file.
 
 pub(crate) mod attributes;
-pub(crate) mod authors;
 pub(crate) mod check;
 pub(crate) mod dead_letters;
 pub(crate) mod definitions;
@@ -15,24 +14,22 @@ pub(crate) mod dev;
 pub(crate) mod files;
 pub(crate) mod messages;
 pub(crate) mod mqsc;
-pub(crate) mod new;
 pub(crate) mod operations;
 pub(crate) mod serve;
 pub(crate) mod shell;
 pub(crate) mod tips;
 pub(crate) mod token;
 pub(crate) mod top;
-pub(crate) mod workshop;
 
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 use oncue_core::message::MessageId;
-use oncue_core::names::{ProcessName, QueueName};
+use oncue_core::names::ProcessName;
 use oncue_core::quantity::parse_millis;
+use oncue_terminal::render::Format;
 
 use crate::config::Flags;
-use crate::render::Format;
 
 const ABOUT: &str = "A durable message-queue manager that runs sandboxed WASM handlers on cue";
 
@@ -196,12 +193,12 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Plugin(operations::PluginCommand),
     /// Make a handler project from a template; no host is asked
-    #[command(after_long_help = new::after_help())]
-    New(new::NewArgs),
+    #[command(after_long_help = oncue_authors::args::new::after_help())]
+    New(oncue_authors::args::new::NewArgs),
     /// Run a plugin once with no host, and show all that it does
-    Run(Box<workshop::RunArgs>),
+    Run(Box<oncue_authors::args::handler_tests::RunArgs>),
     /// Test a plugin with golden cases and injected faults; no host is asked
-    Test(workshop::TestArgs),
+    Test(oncue_authors::args::handler_tests::TestArgs),
     /// Turn the trigger of a queue on or off
     Trigger(operations::TriggerArgs),
     /// Pause the host, a queue or a process: running tasks end, no new ones start
@@ -240,7 +237,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Config(serve::ConfigCommand),
     /// Write the WIT packages that handlers are built against
-    Wit(authors::WitArgs),
+    Wit(oncue_authors::args::components::WitArgs),
     /// Print what a shell needs to complete commands
     Completions(shell::CompletionsArgs),
     /// Write man pages, one for each command
@@ -248,11 +245,6 @@ pub(crate) enum Command {
     /// Run the samples on a host of their own and show the triggers firing
     #[cfg(feature = "demo")]
     Demo(demo::DemoArgs),
-}
-
-/// Reads a queue's name.
-pub(crate) fn queue_name(text: &str) -> Result<QueueName, String> {
-    QueueName::new(text).map_err(|error| error.to_string())
 }
 
 /// Reads a process's name.
@@ -268,16 +260,6 @@ pub(crate) fn message_id(text: &str) -> Result<MessageId, String> {
 /// Reads a time in milliseconds.
 pub(crate) fn millis(text: &str) -> Result<u64, String> {
     parse_millis(text).map_err(|error| error.to_string())
-}
-
-/// Reads `NAME=VALUE`.
-pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((name, value)) if !name.trim().is_empty() => {
-            Ok((name.trim().to_owned(), value.to_owned()))
-        }
-        _ => Err("write NAME=VALUE".to_owned()),
-    }
 }
 
 #[cfg(test)]

@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use oncue_authors::args::components::{ComponentizeArgs, PackArgs};
 use oncue_core::message::MessageId;
 use oncue_core::names::{ProcessName, QueueName};
+use oncue_terminal::fields::queue_name;
 
-use super::authors::{ComponentizeArgs, PackArgs};
-use super::{message_id, process_name, queue_name};
+use super::{message_id, process_name};
 
 const EXPLAIN: &str = "\
 Example:

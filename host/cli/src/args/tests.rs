@@ -180,7 +180,7 @@ fn all_faults_of_attributes_and_resets_are_named_at_once() {
         .attributes
         .patch("queue \"orders\"", &args.reset)
         .expect_err("faults");
-    assert_eq!(failure.exit, crate::exit::Exit::Usage);
+    assert_eq!(failure.exit, oncue_terminal::exit::Exit::Usage);
     assert_eq!(failure.faults.len(), 5, "{:#?}", failure.faults);
 }
 

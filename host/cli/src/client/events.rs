@@ -3,12 +3,11 @@
 use std::io::{BufRead, BufReader, Read};
 
 use oncue_core::code::Code;
+use oncue_terminal::exit::Failure;
 use serde_json::Value;
 use ureq::http;
 
-use super::{Answer, Client};
-use crate::client::Request;
-use crate::exit::Failure;
+use super::{Answer, Client, Request};
 
 /// Longest line of the stream, in bytes.
 const MAX_LINE: u64 = 1 << 20;

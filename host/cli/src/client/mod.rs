@@ -17,15 +17,16 @@ use std::time::Duration;
 
 use oncue_core::code::Code;
 use oncue_core::printable::mask_url;
+use oncue_terminal::exit::{Exit, Failure};
 use serde_json::Value;
 use ureq::http;
 
 use crate::config::Config;
-use crate::exit::{Exit, Failure};
 use problem::problem;
-pub(crate) use request::{Request, decode_header, property_header};
 use token::Token;
 use unanswered::Asked;
+
+pub(crate) use request::{Request, decode_header, property_header};
 pub(crate) use unanswered::unfit_certificate;
 
 /// How long a connection may take to come about.

@@ -2,10 +2,10 @@
 
 use std::collections::HashSet;
 
+use oncue_terminal::exit::{Exit, Failure};
 use serde_json::Value;
 
 use super::{Client, Request};
-use crate::exit::{Exit, Failure};
 
 /// Entries of one page: the most that a host gives.
 const PAGE: usize = 1_000;

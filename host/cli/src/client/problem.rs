@@ -1,11 +1,11 @@
 //! Refusals: `application/problem+json`, and what others send that stand between us and a host.
 
 use oncue_core::code::Code;
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::values::{first, plain};
 use serde_json::Value;
 
 use super::Answer;
-use crate::exit::{Exit, Failure};
-use crate::render::values::{first, plain};
 
 /// Longest text that is shown of an answer that is no problem document, in characters.
 const SHOWN_LENGTH: usize = 200;

@@ -5,10 +5,9 @@ use std::sync::Arc;
 
 use oncue_core::code::Code;
 use oncue_core::text::read_pem;
+use oncue_terminal::exit::Failure;
 use tokio_rustls::rustls::crypto::ring;
 use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, TlsProvider, parse_pem};
-
-use crate::exit::Failure;
 
 /// Longest file with certificates, in bytes.
 const MAX_FILE: u64 = 4 << 20;

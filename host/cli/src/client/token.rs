@@ -5,10 +5,10 @@ use std::path::Path;
 
 use oncue_core::code::Code;
 use oncue_core::text::read_text;
+use oncue_terminal::exit::Failure;
 use ureq::http::HeaderValue;
 
 use crate::config::{Config, DEFAULT_FILE, TOKEN_VARIABLE};
-use crate::exit::Failure;
 
 /// Longest file with a token, in bytes.
 const MAX_FILE: u64 = 4 << 10;
@@ -137,7 +137,7 @@ mod tests {
                 && other.message.matches("[not-authorized]").count() == 1,
             "{other}"
         );
-        assert_eq!(other.exit, crate::exit::Exit::Refused);
+        assert_eq!(other.exit, oncue_terminal::exit::Exit::Refused);
     }
 
     #[test]

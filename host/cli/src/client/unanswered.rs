@@ -6,11 +6,10 @@ use std::net::IpAddr;
 
 use oncue_core::code::Code;
 use oncue_core::quantity::format_bytes;
+use oncue_terminal::exit::{Exit, Failure};
 use tokio_rustls::rustls::{self, CertificateError};
 use ureq::Timeout;
 use ureq::http::Uri;
-
-use crate::exit::{Exit, Failure};
 
 /// Whom a request was for.
 pub(super) struct Asked<'a> {
@@ -166,7 +165,7 @@ mod tests {
     use std::time::Duration;
 
     use super::super::{Client, Request};
-    use crate::exit::Exit;
+    use oncue_terminal::exit::Exit;
 
     /// Somebody who reads a request, writes these bytes and hangs up.
     fn cut_off(answer: &'static [u8]) -> (String, std::thread::JoinHandle<()>) {

@@ -1,13 +1,13 @@
 //! `alarms`: what a person should know of.
 
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::table::{Cell, Table, Tone};
+use oncue_terminal::render::time::{format_number, format_timestamp};
+use oncue_terminal::render::values::{at, items, plain};
 use serde_json::Value;
 
 use super::Context;
 use crate::client::Request;
-use crate::exit::Failure;
-use crate::render::table::{Cell, Table, Tone};
-use crate::render::time::{format_number, format_timestamp};
-use crate::render::values::{at, items, plain};
 
 /// Lists the alarms that are raised.
 pub(super) fn run(context: &Context) -> Result<(), Failure> {

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use oncue_manager::{Clock as _, SystemClock};
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::table::{Cell, Table};
+use oncue_terminal::render::text::escape_line;
+use oncue_terminal::render::time::{format_timestamp, number_of};
+use oncue_terminal::render::values::{at, plain};
 use serde_json::Value;
 
 use super::{Context, short_digest};
 use crate::args::token::AuditArgs;
 use crate::client::Request;
-use crate::exit::Failure;
-use crate::render::table::{Cell, Table};
-use crate::render::text::escape_line;
-use crate::render::time::{format_timestamp, number_of};
-use crate::render::values::{at, plain};
 
 /// How often a follower asks for more.
 const PERIOD: Duration = Duration::from_secs(1);

@@ -1,14 +1,14 @@
 //! `browse`: the messages of a queue, left where they are.
 
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::table::{Cell, Table, Tone};
+use oncue_terminal::render::text::{cut_line, last_words};
+use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
 
 use super::Context;
 use crate::args::messages::BrowseArgs;
 use crate::client::Request;
-use crate::exit::Failure;
-use crate::render::table::{Cell, Table, Tone};
-use crate::render::text::{cut_line, last_words};
-use crate::render::values::{at, cell, items, plain};
 
 /// Longest text of a putter in a column, in characters.
 const TEXT_LENGTH: usize = 40;

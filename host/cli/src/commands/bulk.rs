@@ -8,12 +8,12 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::values::at;
 use serde_json::Value;
 
 use super::{Context, messages};
 use crate::client::Request;
-use crate::exit::{Exit, Failure};
-use crate::render::values::at;
 
 /// The longest wait for the work.
 const WORK_TIMEOUT: Duration = Duration::from_secs(24 * 3600);

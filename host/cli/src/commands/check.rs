@@ -3,15 +3,15 @@
 //! The exit codes are theirs and not those of the other commands: 0 ok, 1 warning, 2 critical,
 //! 3 unknown. So nothing here ends as a [`Failure`] does, but for an output that cannot be written.
 
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::text::escape_line;
+use oncue_terminal::render::time::{format_duration, number_of};
+use oncue_terminal::render::values::{at, plain};
 use serde_json::{Value, json};
 
 use super::Context;
 use crate::args::check::{CheckCommand, CheckQueueArgs};
 use crate::client::{Client, Request};
-use crate::exit::{Exit, Failure};
-use crate::render::text::escape_line;
-use crate::render::time::{format_duration, number_of};
-use crate::render::values::{at, plain};
 
 /// The exit code for what cannot be told, wrong usage among it.
 pub(crate) const UNKNOWN: u8 = State::Unknown as u8;

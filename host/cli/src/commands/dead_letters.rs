@@ -7,6 +7,11 @@ use anyhow::Context as _;
 use oncue_core::message::MessageId;
 use oncue_core::printable::escape_json;
 use oncue_manager::api::MAX_REDRIVE;
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::table::{Cell, Table, Tone};
+use oncue_terminal::render::text::{cut_line, last_words};
+use oncue_terminal::render::time::{format_duration, format_number};
+use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::{Map, Value, json};
 
 use super::browse::{self, DETAIL_LENGTH};
@@ -17,11 +22,6 @@ use crate::args::dead_letters::{
 };
 use crate::args::messages::RedriveArgs as PlainRedriveArgs;
 use crate::client::Request;
-use crate::exit::{Exit, Failure};
-use crate::render::table::{Cell, Table, Tone};
-use crate::render::text::{cut_line, last_words};
-use crate::render::time::{format_duration, format_number};
-use crate::render::values::{at, cell, items, plain};
 
 /// Single messages that are listed when no number is asked for.
 const LISTED: usize = 100;

@@ -1,15 +1,15 @@
 //! `explain`: the verdict on top, then each condition of the trigger rule with its present value
 //! and where the value comes from; the one that decides is marked.
 
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::table::{Cell, Table, Tone};
+use oncue_terminal::render::time::{format_duration, format_timestamp};
+use oncue_terminal::render::values::{at, cell, plain};
 use serde_json::Value;
 
 use super::Context;
 use crate::args::operations::ExplainArgs;
 use crate::client::Request;
-use crate::exit::Failure;
-use crate::render::table::{Cell, Table, Tone};
-use crate::render::time::{format_duration, format_timestamp};
-use crate::render::values::{at, cell, plain};
 
 /// Before the condition that holds the queue.
 const MARK: &str = "->";

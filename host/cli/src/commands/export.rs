@@ -3,20 +3,19 @@
 //!
 //! The host makes the case; here it becomes files. It never writes into a folder that is there.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use anyhow::Context as _;
 use oncue_core::printable::escape_json;
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::text::from_base64;
+use oncue_terminal::render::values::{at, items, plain};
 use serde_json::Value;
 
 use super::Context;
 use crate::args::operations::ExportArgs;
 use crate::client::Request;
-use crate::exit::{Exit, Failure};
-use crate::render::text::from_base64;
-use crate::render::values::{at, items, plain};
 
 /// Longest body within `input.json`, in characters; a longer one has a file of its own.
 const MAX_INLINE: usize = 64 << 10;

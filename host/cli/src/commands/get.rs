@@ -4,15 +4,15 @@
 //! loses nothing.
 
 use oncue_core::quantity::format_millis;
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::time::format_timestamp;
+use oncue_terminal::render::values::{at, plain};
 use serde_json::Value;
 
 use super::Context;
 use super::message::{body_of, fetch_omitted_body, print_body};
 use crate::args::messages::GetArgs;
 use crate::client::{Answer, Request};
-use crate::exit::{Exit, Failure};
-use crate::render::time::format_timestamp;
-use crate::render::values::{at, plain};
 
 /// Longest wait of one request, in milliseconds: the host's own bound.
 const MAX_WAIT: u64 = 60_000;

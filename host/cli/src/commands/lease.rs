@@ -1,14 +1,14 @@
 //! `lease`: settle messages that were got with `get --keep`.
 
+use oncue_core::quantity::format_millis;
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::time::format_timestamp;
+use oncue_terminal::render::values::first;
 use serde_json::{Map, Value};
 
 use super::{Context, done};
 use crate::args::messages::{ExtendArgs, LeaseCommand, NackArgs, TokenArgs};
 use crate::client::Request;
-use crate::exit::Failure;
-use crate::render::time::format_timestamp;
-use crate::render::values::first;
-use oncue_core::quantity::format_millis;
 
 /// Runs a command about leases. Each token is settled for itself, in the order given.
 pub(super) fn run(context: &Context, command: &LeaseCommand) -> Result<(), Failure> {

@@ -2,16 +2,16 @@
 
 use std::collections::HashSet;
 
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::Screen;
+use oncue_terminal::render::text::{cut_line, escape_line, last_words};
+use oncue_terminal::render::time::{format_bytes, format_timestamp};
+use oncue_terminal::render::values::{at, items, plain};
 use serde_json::Value;
 
 use super::Context;
 use crate::args::operations::LogsArgs;
 use crate::client::Request;
-use crate::exit::{Exit, Failure};
-use crate::render::Screen;
-use crate::render::text::{cut_line, escape_line, last_words};
-use crate::render::time::{format_bytes, format_timestamp};
-use crate::render::values::{at, items, plain};
 
 /// Tasks that are looked through for those that are meant.
 const LOOKED_AT: u32 = 1_000;
@@ -163,8 +163,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::render::Format;
-    use crate::render::tests::Shared;
+    use oncue_terminal::render::Format;
+    use oncue_terminal::render::captured::Captured;
 
     fn record() -> Value {
         json!({
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_log_has_a_line_of_its_task_and_cannot_move_the_cursor() {
-        let shared = Shared::default();
+        let shared = Captured::default();
         let screen = Screen::buffer(Format::Table, Box::new(shared.clone()));
         show(&screen, &record()).expect("printed");
         assert_eq!(

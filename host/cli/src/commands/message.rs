@@ -1,15 +1,15 @@
 //! `message`: one message of a queue.
 
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::Screen;
+use oncue_terminal::render::text::{BodyText, from_base64, to_base64};
+use oncue_terminal::render::values::{at, fields, plain};
 use serde_json::Value;
 
 use super::task::section;
 use super::{Context, done};
 use crate::args::messages::{MessageArgs, MessageCommand, RemoveMessageArgs, ShowMessageArgs};
 use crate::client::Request;
-use crate::exit::{Exit, Failure};
-use crate::render::Screen;
-use crate::render::text::{BodyText, from_base64, to_base64};
-use crate::render::values::{at, fields, plain};
 
 /// What a dead letter keeps of the log.
 const LOG_TAIL: &str = "dead-letter.log-tail";
@@ -137,8 +137,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::render::Format;
-    use crate::render::tests::Shared;
+    use oncue_terminal::render::Format;
+    use oncue_terminal::render::captured::Captured;
 
     #[test]
     fn bodies_come_as_text_or_base64() {
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn a_body_never_reaches_the_terminal_as_it_is() {
-        let shared = Shared::default();
+        let shared = Captured::default();
         let screen = Screen::buffer(Format::Table, Box::new(shared.clone()));
         print_body(&screen, "1", b"red \x1b[31m").expect("printed");
         print_body(&screen, "2", &[0xff, 0x1b]).expect("printed");

@@ -9,7 +9,6 @@ mod audit;
 mod browse;
 mod bulk;
 pub(crate) mod check;
-mod component;
 mod config;
 mod dead_letters;
 mod definitions;
@@ -21,7 +20,6 @@ mod lease;
 mod logs;
 mod message;
 mod mqsc;
-mod new;
 pub(crate) mod plugin;
 mod process;
 mod put;
@@ -32,19 +30,18 @@ mod task;
 mod token;
 mod top;
 mod trigger;
-mod wit;
 
+use oncue_authors::handler_tests;
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::Screen;
+use oncue_terminal::render::table::{Cell, Table};
+use oncue_terminal::render::time::number_of;
+use oncue_terminal::render::values::plain;
 use serde_json::Value;
 
 use crate::args::{Cli, Command};
 use crate::client::Client;
 use crate::config::Config;
-use crate::exit::Failure;
-use crate::render::Screen;
-use crate::render::table::{Cell, Table};
-use crate::render::time::number_of;
-use crate::render::values::plain;
-use crate::workshop;
 
 /// What a command has at hand.
 pub(crate) struct Context {
@@ -94,9 +91,9 @@ fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
         Command::Apply(args) => definitions::apply(context, args),
         Command::Mqsc(args) => mqsc::run(context, args),
         Command::Plugin(command) => plugin::run(context, command),
-        Command::New(args) => new::run(context, args),
-        Command::Run(args) => workshop::run(&context.screen, args),
-        Command::Test(args) => workshop::test(&context.screen, args),
+        Command::New(args) => oncue_authors::commands::new::run(&context.screen, args),
+        Command::Run(args) => handler_tests::run(&context.screen, args),
+        Command::Test(args) => handler_tests::test(&context.screen, args),
         Command::Trigger(args) => trigger::run(context, args),
         Command::Pause(args) => trigger::pause(context, args, "pause"),
         Command::Resume(args) => trigger::pause(context, args, "resume"),
@@ -112,7 +109,7 @@ fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
         Command::Check(command) => check::run(context, command),
         Command::Doctor(args) => doctor::run(context, cli, args),
         Command::Alarms => alarms::run(context),
-        Command::Wit(args) => wit::run(context, args),
+        Command::Wit(args) => oncue_authors::commands::wit::run(&context.screen, args),
         Command::Completions(args) => shell::completions(context, args),
         Command::Man(args) => shell::man(context, args),
         Command::Config(command) => config::run(context, cli, command),

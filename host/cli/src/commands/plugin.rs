@@ -2,18 +2,16 @@
 
 use oncue_core::quantity::number_of;
 use oncue_manager::contract::plugin::NEXT_VERSION;
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::table::{Cell, Table, Tone};
+use oncue_terminal::render::text::NEXT_FAULT;
+use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
 
 use super::{Context, done, short_digest};
 use crate::args::millis;
 use crate::args::operations::{PluginArg, PluginCommand, WaitArgs};
 use crate::client::Request;
-use crate::exit::{Exit, Failure};
-use crate::render::table::{Cell, Table, Tone};
-use crate::render::values::{at, cell, items, plain};
-
-/// Between the faults of one reason.
-pub(crate) const NEXT_FAULT: &str = "; also ";
 
 /// How long `plugin wait` waits unless told.
 const USUAL_WAIT: &str = "5m";
@@ -29,8 +27,12 @@ pub(super) fn run(context: &Context, command: &PluginCommand) -> Result<(), Fail
         PluginCommand::Check(args) => {
             crate::offline::check(&context.screen, &context.config, &args.file)
         }
-        PluginCommand::Componentize(args) => super::component::componentize(context, args),
-        PluginCommand::Pack(args) => super::component::pack(context, args),
+        PluginCommand::Componentize(args) => {
+            oncue_authors::commands::component::componentize(&context.screen, args)
+        }
+        PluginCommand::Pack(args) => {
+            oncue_authors::commands::component::pack(&context.screen, args)
+        }
     }
 }
 

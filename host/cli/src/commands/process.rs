@@ -1,13 +1,13 @@
 //! `process`: list, show, define, alter, delete.
 
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::table::{Cell, Table, Tone};
+use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
 
 use super::{Context, attributes, done, short_digest};
 use crate::args::definitions::{AlterProcessArgs, DefineProcessArgs, ProcessArg, ProcessCommand};
 use crate::client::Request;
-use crate::exit::Failure;
-use crate::render::table::{Cell, Table, Tone};
-use crate::render::values::{at, cell, items, plain};
 
 /// Runs a command about processes.
 pub(super) fn run(context: &Context, command: &ProcessCommand) -> Result<(), Failure> {

@@ -7,15 +7,16 @@ use std::path::Path;
 
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::text::utf8_start;
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::fields::FieldArgs;
+use oncue_terminal::render::text::to_base64;
+use oncue_terminal::render::time::{format_number, number_of};
+use oncue_terminal::render::values::{at, items, plain};
 use serde_json::{Map, Value, json};
 
 use super::Context;
-use crate::args::messages::{FieldArgs, PutArgs};
+use crate::args::messages::PutArgs;
 use crate::client::{Request, decode_header, property_header};
-use crate::exit::{Exit, Failure};
-use crate::render::text::to_base64;
-use crate::render::time::{format_number, number_of};
-use crate::render::values::{at, items, plain};
 
 /// Most messages of one unit.
 const MAX_UNIT_MESSAGES: usize = 500;

@@ -1,5 +1,9 @@
 //! `queue`: list, show, define, alter, delete, clear.
 
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::table::{Cell, Table, Tone};
+use oncue_terminal::render::time::{format_duration, format_number, format_timestamp};
+use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
 
 use super::process::warn;
@@ -9,10 +13,6 @@ use crate::args::definitions::{
     QueueArg, QueueCommand,
 };
 use crate::client::Request;
-use crate::exit::Failure;
-use crate::render::table::{Cell, Table, Tone};
-use crate::render::time::{format_duration, format_number, format_timestamp};
-use crate::render::values::{at, cell, items, plain};
 
 /// Runs a command about queues.
 pub(super) fn run(context: &Context, command: &QueueCommand) -> Result<(), Failure> {

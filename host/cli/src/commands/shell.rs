@@ -5,12 +5,12 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use clap::CommandFactory;
+use oncue_terminal::exit::Failure;
 use serde_json::json;
 
 use super::Context;
 use crate::args::Cli;
 use crate::args::shell::{CompletionsArgs, ManArgs};
-use crate::exit::Failure;
 
 /// The program's name.
 const NAME: &str = "oncue";

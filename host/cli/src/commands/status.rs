@@ -1,13 +1,13 @@
 //! `status` and `ledger`: the host in numbers.
 
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::table::{Cell, Table, Tone};
+use oncue_terminal::render::time::{format_bytes, format_duration, format_number};
+use oncue_terminal::render::values::{at, fields, plain};
 use serde_json::Value;
 
 use super::Context;
 use crate::client::Request;
-use crate::exit::Failure;
-use crate::render::table::{Cell, Table, Tone};
-use crate::render::time::{format_bytes, format_duration, format_number};
-use crate::render::values::{at, fields, plain};
 
 /// Shows the state of the host.
 pub(super) fn run(context: &Context) -> Result<(), Failure> {

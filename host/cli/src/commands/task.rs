@@ -1,15 +1,17 @@
 //! `tasks` and `task show`: what ran, how it ended, what it cost.
 
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::table::{Cell, Table, Tone};
+use oncue_terminal::render::text::{cut_line, last_words};
+use oncue_terminal::render::time::{
+    format_bytes, format_duration, format_number, format_timestamp,
+};
+use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
 
 use super::{Context, short_digest};
 use crate::args::operations::{TaskCommand, TasksArgs};
 use crate::client::Request;
-use crate::exit::Failure;
-use crate::render::table::{Cell, Table, Tone};
-use crate::render::text::{cut_line, last_words};
-use crate::render::time::{format_bytes, format_duration, format_number, format_timestamp};
-use crate::render::values::{at, cell, items, plain};
 
 /// Longest detail in a list, in characters.
 const DETAIL_LENGTH: usize = 60;

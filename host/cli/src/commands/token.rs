@@ -7,15 +7,15 @@ use oncue_manager::{Clock as _, SystemClock};
 use oncue_server::Owner;
 use oncue_server::auth::identity::{Grants, Identity, Role};
 use oncue_server::auth::tokens::{self, NewToken, Token, Tokens, TokensError};
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::table::{Cell, Table};
+use oncue_terminal::render::time::format_timestamp;
 use serde_json::{Value, json};
 
 use super::Context;
 use crate::args::Cli;
 use crate::args::token::{CreateArgs, DataArgs, TokenCommand};
 use crate::config::{Config, TOKEN_VARIABLE};
-use crate::exit::Failure;
-use crate::render::table::{Cell, Table};
-use crate::render::time::format_timestamp;
 use crate::serve::home::make_data;
 
 /// Runs one of the commands.

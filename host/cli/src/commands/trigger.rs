@@ -1,9 +1,10 @@
 //! `trigger`, `pause` and `resume`.
 
+use oncue_terminal::exit::Failure;
+
 use super::{Context, done};
 use crate::args::operations::{OnOff, PauseArgs, TriggerArgs};
 use crate::client::Request;
-use crate::exit::Failure;
 
 /// Turns a trigger on or off.
 pub(super) fn run(context: &Context, args: &TriggerArgs) -> Result<(), Failure> {

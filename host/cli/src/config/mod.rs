@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use oncue_core::code::Code;
 use oncue_core::definition::{Raw, nearest};
 use oncue_core::text::read_text;
+use oncue_terminal::exit::Failure;
 
-use crate::exit::Failure;
 use settings::{Setting, Value, read};
 
 pub(crate) use settings::SETTINGS;
@@ -303,7 +303,7 @@ pub(crate) fn unknown_variables(names: impl Iterator<Item = String>) -> Vec<Stri
 fn read_file(file: &File, faults: &mut Vec<String>) -> std::collections::BTreeMap<String, String> {
     let mut found = std::collections::BTreeMap::new();
     let path = file.path.display();
-    let entries = match crate::input::parse_toml(&file.text) {
+    let entries = match oncue_terminal::input::parse_toml(&file.text) {
         Ok(Raw::Table(entries)) => entries,
         Ok(_) => return found,
         Err(error) => {

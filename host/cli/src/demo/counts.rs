@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::values::{at, items, plain};
 use serde_json::Value;
 
 use crate::client::{Client, Request};
-use crate::exit::Failure;
-use crate::render::values::{at, items, plain};
 
 /// Messages or tasks of one page.
 const PAGE: u64 = 1_000;

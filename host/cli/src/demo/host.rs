@@ -8,9 +8,9 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use oncue_terminal::exit::{Exit, Failure};
 
 use crate::client::Client;
-use crate::exit::{Exit, Failure};
 
 /// How long the host may take until it is ready.
 const START_TIME: Duration = Duration::from_secs(60);

@@ -15,15 +15,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::time::{format_duration, format_number};
+use oncue_terminal::render::values::{at, items, plain};
+use oncue_terminal::render::{Format, Screen};
 use serde_json::{Value, json};
 
 use crate::args::Globals;
 use crate::args::demo::DemoArgs;
 use crate::client::{Client, Request};
-use crate::exit::{Exit, Failure};
-use crate::render::time::{format_duration, format_number};
-use crate::render::values::{at, items, plain};
-use crate::render::{Format, Screen};
 use crate::serve::signals::Signals;
 use crate::{Sample, Samples};
 use counts::Sums;

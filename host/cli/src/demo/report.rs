@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::table::{Cell, Table};
+use oncue_terminal::render::time::{format_duration, format_number};
+use oncue_terminal::render::values::{at, plain};
 use serde_json::Value;
 
 use super::counts::{browse, tasks, totals};
 use super::{DEAD_LETTERS, Demo, INPUTS, Sums, orders};
-use crate::exit::Failure;
-use crate::render::table::{Cell, Table};
-use crate::render::time::{format_duration, format_number};
-use crate::render::values::{at, plain};
 
 /// Dead letters that are shown.
 const SHOWN_DEAD: usize = 3;

@@ -17,7 +17,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use oncue_authors::project::Project;
 use oncue_manager::contract::status::HostEvent;
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::Screen;
+use oncue_terminal::render::time::format_duration;
 use serde_json::json;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc, oneshot};
@@ -25,11 +29,8 @@ use tokio::sync::{broadcast, mpsc, oneshot};
 use crate::args::Globals;
 use crate::args::dev::DevArgs;
 use crate::config::Config;
-use crate::exit::{Exit, Failure};
-use crate::project::Project;
-use crate::render::Screen;
-use crate::render::time::format_duration;
-use crate::serve::{self, Home, Host, signals::Signals};
+use crate::serve::signals::Signals;
+use crate::serve::{self, Home, Host};
 use child::{Ended, Running};
 use news::News;
 use place::{Dropped, Place};
@@ -247,7 +248,10 @@ impl Desk<'_> {
         self.chain = 0;
         self.news
             .say("changed", &format!("changed: {names}"), fields)?;
-        let file = self.project.folder.join(crate::project::PROJECT_FILE);
+        let file = self
+            .project
+            .folder
+            .join(oncue_authors::project::PROJECT_FILE);
         if files.contains(&file) && !self.reread()? {
             return Ok(());
         }

@@ -10,13 +10,13 @@ use oncue_manager::Handle;
 use oncue_manager::contract::status::HostEvent;
 use oncue_manager::contract::task::TaskId;
 use oncue_manager::contract::task_record::{MessageOutcome, PutCount, TaskRecord};
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::Screen;
+use oncue_terminal::render::text::{cut_line, escape_line, last_words};
+use oncue_terminal::render::time::{format_bytes, format_duration, format_number, number_of};
 use serde_json::{Value, json};
 
 use crate::commands::short_digest;
-use crate::exit::Failure;
-use crate::render::Screen;
-use crate::render::text::{cut_line, escape_line, last_words};
-use crate::render::time::{format_bytes, format_duration, format_number, number_of};
 
 /// Puts of a task to one queue that are shown with their bodies.
 const MAX_SHOWN_PUTS: usize = 3;

@@ -6,12 +6,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use oncue_authors::project::Project;
 use oncue_core::code::Code;
 use oncue_core::definition::Raw;
 use oncue_store::lock_file;
-
-use crate::exit::{Exit, Failure};
-use crate::project::Project;
+use oncue_terminal::exit::{Exit, Failure};
 
 /// The folder in the project's.
 const FOLDER: &str = ".oncue";
@@ -155,7 +154,7 @@ fn read(path: &Path, what: &str) -> Result<Vec<u8>, Failure> {
             io::ErrorKind::NotFound => format!(
                 "{what} \"{shown}\" is not there; the build should have made it, see \
                  {}",
-                crate::project::PROJECT_FILE
+                oncue_authors::project::PROJECT_FILE
             ),
             _ => format!("{what} \"{shown}\" cannot be read: {error}"),
         };
@@ -180,7 +179,7 @@ mod tests {
 
     fn project(folder: &Path, manifest: &str) -> Project {
         let text = "[project]\nname = \"p\"\ncomponent = \"out.wasm\"\nmanifest = \"p.toml\"\n";
-        fs::write(folder.join(crate::project::PROJECT_FILE), text).expect("written");
+        fs::write(folder.join(oncue_authors::project::PROJECT_FILE), text).expect("written");
         fs::write(folder.join("p.toml"), manifest).expect("written");
         Project::read(folder).expect("a project")
     }

@@ -5,15 +5,14 @@
 //! not seen. It neither waits nor watches; that is `watcher`'s.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::fs::Metadata;
+use std::fs::{self, Metadata};
 use std::hash::{DefaultHasher, Hasher};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use crate::project::{PROJECT_FILE, Project};
+use oncue_authors::project::{PROJECT_FILE, Project};
 
 /// Folders that are never looked into, beside those whose names start with a dot.
 const IGNORED: &[&str] = &["target", "node_modules"];

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use oncue_runtime::watch::DirectoriesWatch;
+use oncue_terminal::exit::Failure;
 use tokio::sync::mpsc::Sender;
 
 use super::Event;
 use super::tree::{Look, Tree};
-use crate::exit::Failure;
 
 /// Between two looks when the system gives hints, in case it lost one.
 const SLOW_LOOK: Duration = Duration::from_secs(5);

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use oncue_core::code::Code;
 use oncue_server::Owner;
+use oncue_terminal::exit::Failure;
 
 use crate::config::Config;
-use crate::exit::Failure;
 
 /// Where the host keeps what is its own.
 pub(crate) struct Home {

@@ -6,6 +6,7 @@ use std::io::{self, IsTerminal, Write};
 use oncue_core::code::Code;
 use oncue_core::printable::escape_json;
 use oncue_server::Audit;
+use oncue_terminal::exit::Failure;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tracing_subscriber::EnvFilter;
@@ -14,7 +15,6 @@ use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 use tracing_subscriber::reload::{Error, Handle};
 
 use crate::config::Config;
-use crate::exit::Failure;
 
 /// What a guest could make warn as often as it likes: it is told itself what went wrong. The
 /// setting may say otherwise.

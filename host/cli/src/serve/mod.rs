@@ -37,6 +37,7 @@ use oncue_server::{Doctor, Security, ServerOptions, Stopped};
 use oncue_store::Store;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
 use oncue_store::memory::MemoryStore;
+use oncue_terminal::exit::{Exit, Failure};
 use serde_json::json;
 use tokio::sync::oneshot;
 
@@ -44,10 +45,10 @@ use crate::args::Globals;
 use crate::args::serve::ServeArgs;
 use crate::commands::doctor;
 use crate::config::Config;
-use crate::exit::{Exit, Failure};
-pub(crate) use home::Home;
 use otlp::Otlp;
 use signals::Signals;
+
+pub(crate) use home::Home;
 
 /// How many seconds of all cores' work may be promised to tasks at a time.
 const FUEL_SECONDS: u64 = 30;

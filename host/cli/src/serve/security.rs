@@ -6,9 +6,9 @@ use std::path::Path;
 use oncue_core::code::Code;
 use oncue_server::auth::{Access, Mode};
 use oncue_server::{Audit, Security, Tls};
+use oncue_terminal::exit::{Exit, Failure};
 
 use crate::config::Config;
-use crate::exit::{Exit, Failure};
 
 /// Reads tokens and certificate.
 ///

@@ -1,1 +1,1 @@
-../../../../host/cli/templates/ts/oncue.d.ts
+../../../../host/authors/templates/ts/oncue.d.ts

@@ -4,17 +4,16 @@
 
 use std::collections::BTreeSet;
 
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::text::escape_line;
+use oncue_terminal::render::time::number_of;
+use oncue_terminal::render::values::{at, items, plain};
 use serde_json::{Value, json};
 
-use super::reading;
 use super::written::toml_of;
-use super::{Context, What, nested};
+use super::{Context, What, nested, reading};
 use crate::args::files::ApplyArgs;
 use crate::client::Request;
-use crate::exit::{Exit, Failure};
-use crate::render::text::escape_line;
-use crate::render::time::number_of;
-use crate::render::values::{at, items, plain};
 
 /// Lays the file over the host.
 pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<(), Failure> {

@@ -1,11 +1,11 @@
 //! `export`: definitions on stdout.
 
+use oncue_terminal::exit::Failure;
 use serde_json::{Map, Value};
 
 use super::written::{HEAD, HEAD_ALL, table};
 use super::{Context, Defined, Entry, What, defined, nested};
 use crate::args::files::ExportArgs;
-use crate::exit::Failure;
 
 /// Writes definitions.
 pub(in crate::commands) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {

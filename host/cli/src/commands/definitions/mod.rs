@@ -9,14 +9,14 @@ mod reading;
 mod written;
 
 use oncue_core::definition::{AttributeInfo, PROCESS_ATTRIBUTES, QUEUE_ATTRIBUTES};
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::values::{at, items, plain};
 use serde_json::{Map, Value};
+
+use super::Context;
 
 pub(super) use apply::run as apply;
 pub(super) use export::run as export;
-
-use super::Context;
-use crate::exit::Failure;
-use crate::render::values::{at, items, plain};
 
 /// What is defined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

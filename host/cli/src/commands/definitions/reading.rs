@@ -8,11 +8,11 @@ use oncue_core::definition::{
 };
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::text::decode;
+use oncue_terminal::exit::Failure;
+use oncue_terminal::input;
+use oncue_terminal::render::values::at;
 
-use super::{Entry, What};
-use crate::exit::Failure;
-use crate::input;
-use crate::render::values::at;
+use super::{AttributeEntry, What};
 
 /// Longest file, in bytes.
 const MAX_FILE: u64 = 64 << 20;

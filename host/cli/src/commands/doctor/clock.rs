@@ -6,9 +6,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use oncue_core::time::{Millis, Timestamp};
 use oncue_manager::contract::time::ClockStep;
+use oncue_terminal::render::time::{format_duration, format_timestamp};
 
 use super::Line;
-use crate::render::time::{format_duration, format_timestamp};
 
 /// Times before this program was written, in seconds since the epoch: 2026-01-01.
 const WRITTEN: u64 = 1_767_225_600;

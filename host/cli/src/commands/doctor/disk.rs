@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use oncue_store::histogram::{BOUNDS, Distribution};
+use oncue_terminal::render::time::{format_bytes, format_duration, format_number};
 use rustix::fs::inotify;
 
 use super::{Line, State};
 use crate::config::Config;
-use crate::render::time::{format_bytes, format_duration, format_number};
 
 /// Syncs that are timed.
 const SYNCS: usize = 16;

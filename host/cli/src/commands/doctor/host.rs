@@ -3,15 +3,15 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::time::{format_duration, format_number};
+use oncue_terminal::render::values::{at, items, plain};
 use serde_json::Value;
 
 use super::{Line, Of};
 use crate::client::Request;
 use crate::commands::Context;
 use crate::config::Config;
-use crate::exit::{Exit, Failure};
-use crate::render::time::{format_duration, format_number};
-use crate::render::values::{at, items, plain};
 
 /// How long an answer is waited for: whether a host runs is one question of many.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -2,13 +2,12 @@
 
 use std::fs;
 
-use oncue_runtime::engine;
-use oncue_runtime::{Sandbox, SandboxConfig, SandboxLimits};
+use oncue_runtime::{Sandbox, SandboxConfig, SandboxLimits, engine};
+use oncue_terminal::render::time::{format_bytes, format_number};
 use rustix::process::{Resource, getrlimit};
 
 use super::Line;
 use crate::config::Config;
-use crate::render::time::{format_bytes, format_number};
 use crate::serve::machine;
 
 /// Open files that a host needs under full load: connections, the store's files, and spare ones.

@@ -16,6 +16,8 @@ use std::path::Path;
 use oncue_manager::Handle;
 use oncue_runtime::SandboxLimits;
 use oncue_server::{Doctor, Finding, Standing};
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::table::{Cell, Table, Tone};
 use serde_json::{Value, json};
 
 use super::Context;
@@ -23,8 +25,6 @@ use crate::args::Cli;
 use crate::args::serve::DoctorArgs;
 use crate::client::Request;
 use crate::config::Config;
-use crate::exit::{Exit, Failure};
-use crate::render::table::{Cell, Table, Tone};
 
 /// How it stands with one thing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

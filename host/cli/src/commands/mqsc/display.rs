@@ -2,6 +2,8 @@
 
 use oncue_core::definition::AttributeInfo;
 use oncue_core::quantity::parse_size;
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::values::{at, items, plain};
 use serde_json::Value;
 
 use super::Report;
@@ -10,8 +12,6 @@ use super::does::what;
 use super::parse::{Command, Filter, Object};
 use crate::commands::Context;
 use crate::commands::definitions::What;
-use crate::exit::Failure;
-use crate::render::values::{at, items, plain};
 
 /// What a display shows of one object: keyword, value as it is compared, and as it is shown.
 struct Shown {

@@ -3,18 +3,17 @@
 use std::collections::BTreeMap;
 
 use oncue_core::definition::{Fault, ProcessPatch, QueuePatch};
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::values::{at, plain};
 use serde_json::Value;
 
 use super::attributes::{self, Choice, Meaning};
-use super::display;
 use super::events::Switch;
 use super::parse::{Command, Object, Verb};
-use super::{Fate, Report, Told};
+use super::{Fate, Report, Told, display};
 use crate::client::Request;
 use crate::commands::Context;
 use crate::commands::definitions::{Defined, Entry, What, nested};
-use crate::exit::{Exit, Failure};
-use crate::render::values::{at, plain};
 
 /// Does commands, one after the other.
 pub(super) struct Doer<'a> {

@@ -17,14 +17,14 @@ mod tally;
 use std::path::Path;
 
 use oncue_core::text::{decode, decode_latin1};
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::input;
+use oncue_terminal::render::table::{Cell, Table, Tone};
+use oncue_terminal::render::text::{cut_line, escape_line};
 use serde_json::{Value, json};
 
 use super::Context;
 use crate::args::mqsc::MqscArgs;
-use crate::exit::{Exit, Failure};
-use crate::input;
-use crate::render::table::{Cell, Table, Tone};
-use crate::render::text::{cut_line, escape_line};
 use does::Doer;
 use parse::Parsed;
 use tally::Tally;

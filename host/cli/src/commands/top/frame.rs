@@ -3,14 +3,14 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::table::{Cell, Table, Tone};
+use oncue_terminal::render::time::{format_bytes, format_duration, format_number, number_of};
+use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::{Value, json};
 
 use crate::args::top::Sort;
 use crate::client::{Client, Request};
-use crate::exit::{Exit, Failure};
-use crate::render::table::{Cell, Table, Tone};
-use crate::render::time::{format_bytes, format_duration, format_number, number_of};
-use crate::render::values::{at, cell, items, plain};
 
 /// Running tasks that are shown.
 const TASKS: usize = 10;

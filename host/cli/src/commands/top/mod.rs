@@ -13,10 +13,10 @@ use crossterm::terminal::{
     enable_raw_mode, size,
 };
 use crossterm::{execute, queue};
+use oncue_terminal::exit::Failure;
 
 use super::Context;
 use crate::args::top::{Sort, TopArgs};
-use crate::exit::Failure;
 use frame::{Look, View, draw};
 
 /// The least time between two looks: each asks the host five questions.

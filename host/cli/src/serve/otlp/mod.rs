@@ -16,6 +16,7 @@ use anyhow::Context as _;
 use oncue_core::code::Code;
 use oncue_core::printable::mask_url;
 use oncue_manager::observe::traces::{Span, TraceConfig, TraceCounts, WAITING_SPANS};
+use oncue_terminal::exit::Failure;
 use opentelemetry_otlp::{Protocol, SpanExporter, WithExportConfig as _, WithHttpConfig as _};
 use opentelemetry_sdk::trace::SpanExporter as _;
 use tokio::sync::{mpsc, oneshot};
@@ -23,7 +24,6 @@ use tokio::task::JoinHandle;
 use ureq::http::{HeaderName, HeaderValue};
 
 use crate::config::Config;
-use crate::exit::Failure;
 use environment::Environment;
 use tls::TlsClient;
 

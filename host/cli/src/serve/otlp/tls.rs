@@ -4,11 +4,11 @@
 use std::pin::Pin;
 use std::sync::Once;
 
+use oncue_terminal::exit::Failure;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
 
 use super::TIMEOUT;
 use crate::client::{tls, unfit_certificate};
-use crate::exit::Failure;
 
 /// Longest answer that is read, in bytes: a collector says little.
 const MAX_ANSWER: u64 = 1 << 20;

@@ -1,0 +1,22 @@
+//! `wit`: the packages that handlers are built against, written for an author with no registry.
+
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::Screen;
+use serde_json::json;
+
+use crate::args::components::WitArgs;
+use crate::wit;
+
+/// Writes the packages.
+pub fn run(screen: &Screen, args: &WitArgs) -> Result<(), Failure> {
+    let files = wit::write(&args.directory)?;
+    let directory = args.directory.display().to_string();
+    if screen.is_json() {
+        return screen.json(&json!({ "directory": directory, "files": files }));
+    }
+    let count = files.len();
+    screen.say(&format!(
+        "{count} files of oncue:handler and what it imports are in \"{directory}\""
+    ));
+    Ok(())
+}
