@@ -102,25 +102,6 @@ impl QueueEntry {
         }
     }
 
-    /// An unselective get of an outside consumer begins to wait.
-    pub fn input_opened(&mut self) {
-        self.waiting_inputs += 1;
-    }
-
-    /// Such a get was answered, gave up, or lost its connection. The linger starts when it was the
-    /// last; a lease it was given holds the queue open in its stead.
-    pub fn input_closed(&mut self, now: Timestamp) {
-        debug_assert!(
-            self.waiting_inputs > 0,
-            "an input of \"{}\" is closed twice",
-            self.name
-        );
-        self.waiting_inputs = self.waiting_inputs.saturating_sub(1);
-        if self.waiting_inputs == 0 {
-            self.last_input_closed = Some(now);
-        }
-    }
-
     /// A start owed by a depth trigger lapses when nothing is left.
     pub fn lapse_if_empty(&mut self) {
         if self.counts.depth() <= 0 {

@@ -31,6 +31,12 @@ fn verdict(entry: &QueueEntry, now: Timestamp) -> Verdict {
     evaluate(&entry.facts(&host(), &ProcessTable::default()), now)
 }
 
+/// What the loop records when a consumer's get stops waiting.
+fn close_input(entry: &mut QueueEntry, now: Timestamp) {
+    entry.waiting_inputs -= 1;
+    entry.last_input_closed = Some(now);
+}
+
 #[test]
 fn a10_a_queue_stays_open_for_input_until_the_last_consumer_has_lingered() {
     let mut entry = QueueEntry::new(queue("q"), QueueDefinition::default());
@@ -44,10 +50,10 @@ fn a10_a_queue_stays_open_for_input_until_the_last_consumer_has_lingered() {
         verdict => panic!("{verdict:?}"),
     };
     assert_eq!(open(&entry, NOW), None);
-    entry.input_opened();
-    entry.input_opened();
+    entry.waiting_inputs += 1;
+    entry.waiting_inputs += 1;
     assert_eq!(open(&entry, later(90_000)), Some(None));
-    entry.input_closed(later(1));
+    close_input(&mut entry, later(1));
     assert_eq!(open(&entry, later(2)), Some(None));
     // The last one is answered with a message under a lease, which is then lost.
     let leased = Counts {
@@ -56,7 +62,7 @@ fn a10_a_queue_stays_open_for_input_until_the_last_consumer_has_lingered() {
         ..Counts::default()
     };
     entry.apply(&leased, later(3));
-    entry.input_closed(later(3));
+    close_input(&mut entry, later(3));
     assert_eq!(open(&entry, later(30_000)), Some(None));
     entry.apply(&-leased, later(30_000));
     assert_eq!(open(&entry, later(31_999)), Some(Some(later(32_000))));
@@ -183,11 +189,11 @@ proptest! {
                     total += &counts;
                 }
                 Event::InputOpens => {
-                    entry.input_opened();
+                    entry.waiting_inputs += 1;
                     inputs += 1;
                 }
                 Event::InputCloses if inputs > 0 => {
-                    entry.input_closed(now);
+                    close_input(&mut entry, now);
                     inputs -= 1;
                 }
                 Event::InputCloses => {}

@@ -113,7 +113,7 @@ impl Handle {
             let mut stop = std::pin::pin!(self.shared.stop.notified());
             arrival.as_mut().enable();
             stop.as_mut().enable();
-            if !self.shared.is_current(cell) {
+            if cell.is_gone() {
                 return Err(ApiError::unknown_queue(&cell.name));
             }
             if let Some(taken) = self.try_take(cell, request)? {

@@ -218,13 +218,6 @@ impl Shared {
         }
     }
 
-    /// True while this is its queue's cell: a queue that was deleted and defined again has another
-    /// one.
-    #[must_use]
-    pub fn is_current(&self, cell: &Arc<QueueCell>) -> bool {
-        !cell.is_gone()
-    }
-
     /// The error for a queue that is not defined, with the name that was meant, if one is near.
     #[must_use]
     pub fn unknown_queue(&self, queue: &QueueName) -> ApiError {

@@ -142,10 +142,7 @@ impl Manager {
         }
         let mut begun = Vec::new();
         for event in events.drain(..) {
-            match event {
-                Event::FirstGet(task) => begun.extend(self.first_get(task)),
-                event => self.handle(event, now),
-            }
+            self.handle(event, now, &mut begun);
         }
         self.make_gathered(now);
         // After the events: queues that wait for capacity which a task's end has freed stand in
@@ -206,7 +203,7 @@ impl Manager {
     pub(crate) fn absorb(&mut self, cell: &Arc<QueueCell>, now: Timestamp) {
         let delta = cell.take_delta();
         // What happened to a queue that was deleted since is nothing to another one of its name.
-        if !self.shared.is_current(cell) {
+        if cell.is_gone() {
             return;
         }
         let Some(entry) = self.queues.get_mut(&cell.name) else {
@@ -235,13 +232,10 @@ impl Manager {
         }
     }
 
-    fn handle(&mut self, event: Event, now: Timestamp) {
+    /// Adds to `begun` the queue of a task that has made its first get.
+    fn handle(&mut self, event: Event, now: Timestamp, begun: &mut Vec<QueueName>) {
         match event {
-            Event::FirstGet(task) => {
-                if let Some(queue) = self.first_get(task) {
-                    self.ready.push(&queue);
-                }
-            }
+            Event::FirstGet(task) => begun.extend(self.first_get(task)),
             Event::TaskWaits(task, target) => self.task_waits(task, target),
             Event::TaskResumes(task, answer) => self.task_resumes(task, answer),
             Event::Orphaned(units) => {

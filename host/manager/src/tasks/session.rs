@@ -505,7 +505,7 @@ impl TaskSession {
 
     /// The task has ended. Called once, last; what is still open is undone, uncharged.
     pub fn finish(&self, mut cost: TaskCost) {
-        if self.is_over() {
+        if self.mark_finished() {
             return;
         }
         self.hand_over();
@@ -528,16 +528,16 @@ impl TaskSession {
 
     /// The host could not start the task: there is no end to tell of.
     pub(crate) fn abandon(&self) {
-        self.is_over();
+        self.mark_finished();
     }
 
-    /// Notes that the task is in process no longer; true when it was so before.
-    fn is_over(&self) -> bool {
-        let was_over = self.finished.swap(true, Ordering::SeqCst);
-        if !was_over {
+    /// Marks the task as finished. Returns true if it already was.
+    fn mark_finished(&self) -> bool {
+        let was_finished = self.finished.swap(true, Ordering::SeqCst);
+        if !was_finished {
             self.shared.running.fetch_sub(1, Ordering::SeqCst);
         }
-        was_over
+        was_finished
     }
 }
 
