@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::host::{Home, Host, oncue};
+use crate::host::{Dirs, Host, oncue};
 use crate::ledger::browse;
 use crate::wait::until;
 
@@ -19,7 +19,7 @@ fn raised(host: &Host) -> Vec<String> {
 
 #[test]
 fn an_alarm_is_listed_logged_counted_and_over_when_its_cause_is() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     host.define(
         "q",
@@ -67,7 +67,7 @@ fn times(host: &Host) -> Vec<String> {
 
 #[test]
 fn a_scheduled_put_happens_once_over_kills() {
-    let home = Home::new();
+    let home = Dirs::new();
     let mut host = home.start();
     host.define(
         "q",

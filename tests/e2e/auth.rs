@@ -9,13 +9,13 @@ use std::sync::mpsc;
 
 use serde_json::{Value, json};
 
-use crate::host::{Answer, Home, Host};
+use crate::host::{Answer, Dirs, Host};
 use crate::wait::until;
 use crate::work::sample;
 
 /// Runs the command line with an environment; answers exit code, standard output, standard error.
 pub(crate) fn run(
-    home: &Home,
+    home: &Dirs,
     arguments: &[&str],
     environment: &[(&str, &str)],
 ) -> (i32, String, String) {
@@ -36,7 +36,7 @@ pub(crate) fn run(
 }
 
 /// Makes a token in a home's data directory.
-pub(crate) fn token(home: &Home, arguments: &[&str]) -> String {
+pub(crate) fn token(home: &Dirs, arguments: &[&str]) -> String {
     let data = home.data().display().to_string();
     let all = [&["token", "create"], arguments, &["--data-dir", &data]].concat();
     let (code, out, err) = run(home, &all, &[]);
@@ -59,7 +59,7 @@ pub(crate) fn ask(host: &Host, token: &str, method: &str, path: &str) -> Answer 
 
 #[test]
 fn logs_are_followed_with_the_token() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample("traps"));
     let host = home.start();
     host.wait_for_plugin("traps", "ready");
@@ -92,7 +92,7 @@ fn logs_are_followed_with_the_token() {
 
 #[test]
 fn a_running_host_asks_for_tokens_as_soon_as_there_are_some() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     host.get("/v1/status").expect(200);
     let admin = token(&home, &["ops", "--role", "admin"]);
@@ -149,7 +149,7 @@ fn a_running_host_asks_for_tokens_as_soon_as_there_are_some() {
 
 #[test]
 fn the_first_token_says_whom_it_keeps_out() {
-    let home = Home::new();
+    let home = Dirs::new();
     let data = home.data().display().to_string();
     let create = |name: &str, role: &str, more: &[&str]| {
         let line = [
@@ -177,7 +177,7 @@ fn the_first_token_says_whom_it_keeps_out() {
 
 #[test]
 fn the_audit_log_is_shown_and_survives_a_restart() {
-    let home = Home::new();
+    let home = Dirs::new();
     let admin = token(&home, &["ops", "--role", "admin"]);
     let shop = token(&home, &["shop", "--role", "application", "--put", "orders"]);
     let host = home.start();
@@ -223,7 +223,7 @@ fn the_audit_log_is_shown_and_survives_a_restart() {
 }
 
 /// Starts a host at an address of all machines; its complaint if it does not.
-fn start_open(home: &Home, flags: &[&str]) -> Result<Host, String> {
+fn start_open(home: &Dirs, flags: &[&str]) -> Result<Host, String> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_oncue"));
     command
         .args(["serve", "--listen", "0.0.0.0:0", "--data-dir"])
@@ -250,7 +250,7 @@ fn certificate(folder: &Path, name: &str) -> (PathBuf, PathBuf, String) {
 
 #[test]
 fn other_machines_are_listened_to_with_tokens_and_tls_only() {
-    let home = Home::new();
+    let home = Dirs::new();
     let refused = |flags: &[&str], part: &str| {
         let complaint = start_open(&home, flags).err().expect("refused");
         assert!(complaint.contains(part), "{complaint}");
@@ -291,7 +291,7 @@ fn other_machines_are_listened_to_with_tokens_and_tls_only() {
 
 #[test]
 fn tls_is_spoken_and_a_new_certificate_is_taken_while_old_connections_go_on() {
-    let home = Home::new();
+    let home = Dirs::new();
     let (certificate_file, key_file, _) = certificate(home.path(), "host");
     let flags = [
         "--tls-cert",
@@ -376,7 +376,7 @@ fn old_greeting(minor: u8) -> Vec<u8> {
 #[test]
 fn old_protocols_are_not_spoken_and_an_expired_certificate_is_believed_by_nobody() {
     use std::io::{Read as _, Write as _};
-    let home = Home::new();
+    let home = Dirs::new();
     let (certificate_file, key_file, _) = certificate(home.path(), "host");
     let flags = [
         "--tls-cert",

@@ -6,13 +6,13 @@ use std::net::TcpListener;
 use serde_json::json;
 
 use crate::auth::{run, token};
-use crate::host::{Home, oncue};
+use crate::host::{Dirs, oncue};
 use crate::wait::until;
 
 #[test]
 fn json_exports_and_logs_escape_what_a_terminal_would_obey() {
     let (text, escaped) = ("a\u{9b}2J\u{202e}z", r"a\u009b2J\u202ez");
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start_with(
         &["--log-format", "json"],
         &[(&format!("ONCUE_{text}"), "1")],
@@ -41,7 +41,7 @@ fn json_exports_and_logs_escape_what_a_terminal_would_obey() {
 
 #[test]
 fn a_password_in_a_url_is_never_printed() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     let url = host.url.replace("://", "://me:sesame@");
     let unknown_scheme = url.replace("http", "htp");
@@ -67,7 +67,7 @@ fn a_password_in_a_url_is_never_printed() {
 
 #[test]
 fn a_settings_file_that_nobody_named_gets_no_token_from_outside_its_folder() {
-    let (home, folder) = (Home::new(), Home::new());
+    let (home, folder) = (Dirs::new(), Dirs::new());
     let admin = token(&home, &["ops", "--role", "admin"]);
     let host = home.start();
     let outside = home.path().join("token");
@@ -104,7 +104,7 @@ fn listing_of(answers: impl Iterator<Item = String> + Send + 'static) -> String 
             (&stream).write_all(answer.as_bytes()).unwrap();
         }
     });
-    run(&Home::new(), &["queue", "list", "--url", &url], &[]).2
+    run(&Dirs::new(), &["queue", "list", "--url", &url], &[]).2
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn a_certificate_with_the_defaults_of_openssl_is_answered_with_the_command_that_
         (authority, "CA:TRUE"),
         (rcgen::IsCa::ExplicitNoCa, "no subjectAltName"),
     ] {
-        let home = Home::new();
+        let home = Dirs::new();
         let key = rcgen::KeyPair::generate().unwrap();
         let mut wanted = rcgen::CertificateParams::default();
         wanted.is_ca = is_ca;
@@ -146,7 +146,7 @@ fn a_certificate_with_the_defaults_of_openssl_is_answered_with_the_command_that_
 
 #[test]
 fn a_get_in_json_prints_every_body_that_it_acknowledges() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     host.define_plain("q");
     // The first body is all that one JSON answer of the host has room for.

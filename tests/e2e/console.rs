@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::auth::token;
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::sample;
 
@@ -50,7 +50,7 @@ fn walk(script: &str, host: &Host, environment: &[(&str, &Path)]) {
 
 #[test]
 fn the_console_is_walked_in_a_browser() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     host.define_plain("settled");
     host.define_plain("echo.out");
@@ -65,7 +65,7 @@ fn the_console_is_walked_in_a_browser() {
 
 #[test]
 fn the_console_is_entered_with_a_token_and_left() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     let admin = token(&home, &["ops", "--role", "admin"]);
     until("the token to be asked for", || {

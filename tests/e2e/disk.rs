@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::host::{Home, Host, oncue};
+use crate::host::{Dirs, Host, oncue};
 use crate::ledger::{Ledger, browse};
 use crate::mount::Disk;
 use crate::wait::until;
@@ -34,7 +34,7 @@ fn store_word(host: &Host) -> String {
 
 #[test]
 fn a81_a_write_that_meets_a_full_disk_is_refused_and_service_resumes() {
-    let home = Home::new();
+    let home = Dirs::new();
     Ledger::prepare(&home);
     let ledger = Ledger::default();
     let host = home.start_with(&[], &[("ONCUE_FAIL_POINT", "commit.write.enospc:20")]);
@@ -58,7 +58,7 @@ fn a81_a_write_that_meets_a_full_disk_is_refused_and_service_resumes() {
 
 #[test]
 fn a81_below_the_reserve_puts_are_refused_and_gets_go_on() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     host.define("q", json!({"trigger": "none"}));
     let id = host.put("q", b"before");
@@ -83,7 +83,7 @@ fn a81_a_disk_that_fills_up_refuses_puts_loses_nothing_and_serves_again_when_the
     let Some(disk) = Disk::mount(1024) else {
         return;
     };
-    let home = Home::within(&disk.path());
+    let home = Dirs::within(&disk.path());
     Ledger::prepare(&home);
     let ledger = Ledger::default();
     let flags = ["--store-reserve", "16 MiB", "--store-ballast", "4 MiB"];
@@ -108,7 +108,7 @@ fn a81_a_disk_without_a_reserve_that_is_full_to_the_last_byte_loses_nothing() {
     let Some(disk) = Disk::mount(1024) else {
         return;
     };
-    let home = Home::within(&disk.path());
+    let home = Dirs::within(&disk.path());
     let flags = ["--store-reserve", "0", "--store-ballast", "4 MiB"];
     let host = home.start_with(&flags, &[]);
     host.define("q", json!({"trigger": "none"}));
@@ -179,7 +179,7 @@ fn check_failed_sync(ledger: &Ledger, host: &Host) {
 
 #[test]
 fn a81_after_a_failed_sync_the_store_stops_writing_says_so_and_recovers_on_restart() {
-    let home = Home::new();
+    let home = Dirs::new();
     Ledger::prepare(&home);
     let ledger = Ledger::default();
     for count in [1, 7, 30] {
@@ -205,7 +205,7 @@ fn a81_a_disk_that_dies_under_load_is_told_from_a_full_one() {
     let Some(disk) = Disk::mount(1024) else {
         return;
     };
-    let home = Home::within(&disk.path());
+    let home = Dirs::within(&disk.path());
     Ledger::prepare(&home);
     disk.sync();
     let ledger = Ledger::default();
@@ -233,7 +233,7 @@ fn a81_a_directory_that_can_only_be_read_is_refused_with_a_sentence_and_not_touc
     let Some(disk) = Disk::mount(1024) else {
         return;
     };
-    let home = Home::within(&disk.path());
+    let home = Dirs::within(&disk.path());
     Ledger::prepare(&home);
     let ledger = Ledger::default();
     let host = home.start();

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::auth::token;
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::{DEAD_LETTERS, sample};
 
@@ -33,7 +33,7 @@ fn program() -> PathBuf {
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 
 /// A host with something of everything. Tokens come after: with one, every request needs it.
-fn stocked(home: &Home) -> Host {
+fn stocked(home: &Dirs) -> Host {
     for name in ["echo", "traps", "route-orders"] {
         home.drop_sample(sample(name));
     }
@@ -92,7 +92,7 @@ fn try_document(host: &Host, flags: &[&str]) {
 
 #[test]
 fn the_document_is_true_of_a_host_that_asks_nobody() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = stocked(&home);
     // It is told of tokens, and takes whatever comes.
     let flags = ["--generation-with-security-parameters", "false"];
@@ -101,7 +101,7 @@ fn the_document_is_true_of_a_host_that_asks_nobody() {
 
 #[test]
 fn the_document_is_true_of_a_host_with_tokens() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = stocked(&home);
     let admin = token(&home, &["ops", "--role", "admin"]);
     until("the token to be asked for", || {

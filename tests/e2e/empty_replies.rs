@@ -1,11 +1,11 @@
 //! A handler that succeeds with nothing to say still answers whoever waits for its reply.
 
-use crate::host::Home;
+use crate::host::Dirs;
 use crate::work::{outcome_of, sample};
 
 /// Demands the replies of a sample to a body that it answers with nothing.
 fn check(name: &str, body: &str) {
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample(name));
     home.write(&format!("{name}.toml"), granted(name));
     let host = home.start();

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::host::{Home, Host, oncue};
+use crate::host::{Dirs, Host, oncue};
 use crate::work::sample;
 
 /// A file of a case.
@@ -16,7 +16,7 @@ fn json_of(folder: &Path, name: &str) -> Value {
 }
 
 /// Exports a task's failure into `cases` of the home; answers exit code, output, talk.
-fn export(host: &Host, home: &Home, task: &str) -> (i32, String, String) {
+fn export(host: &Host, home: &Dirs, task: &str) -> (i32, String, String) {
     let cases = home.path().join("cases");
     let cases = cases.to_str().expect("a path");
     oncue(host, &["task", "export", task, "-d", cases])
@@ -33,7 +33,7 @@ fn reproduces(host: &Host, plugin: &str, case: &Path) {
 
 #[test]
 fn a_failed_task_is_exported_as_it_was() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample("batch-settle"));
     let host = home.start();
     host.define_plain("settled");
@@ -78,7 +78,7 @@ fn a_failed_task_is_exported_as_it_was() {
 
 #[test]
 fn the_state_that_was_read_is_in_the_case_and_refusals_say_why() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample("running-total"));
     let host = home.start();
     host.define_plain("totals");

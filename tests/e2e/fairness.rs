@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::sample;
 
@@ -26,7 +26,7 @@ fn assert_no_start_failed(host: &Host) {
 
 #[test]
 fn a_flood_over_few_slots_fails_no_start_of_other_queues() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_as(
         "echo",
         sample("echo"),
@@ -43,7 +43,7 @@ fn a_flood_over_few_slots_fails_no_start_of_other_queues() {
 
 #[test]
 fn a_requester_in_the_only_slot_makes_way_for_the_handler_that_answers() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample("request-reply"));
     home.drop_as("quotes", sample("echo"), &[("queue.echo", "queue.quotes")]);
     let host = home.start_with(&["--slots", "1"], &[]);
@@ -62,7 +62,7 @@ fn a_requester_in_the_only_slot_makes_way_for_the_handler_that_answers() {
 
 #[test]
 fn handlers_that_sleep_hold_no_fuel() {
-    let home = Home::new();
+    let home = Dirs::new();
     let patient = [
         ("20 M", "10 G"),
         ("50ms", "5m"),

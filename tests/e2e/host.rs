@@ -11,11 +11,11 @@ use serde_json::Value;
 use crate::wait::until;
 
 /// Directories that outlive a host: what a restart finds again.
-pub struct Home {
+pub struct Dirs {
     directory: tempfile::TempDir,
 }
 
-impl Home {
+impl Dirs {
     pub fn new() -> Self {
         Self::within(&std::env::temp_dir())
     }

@@ -5,7 +5,7 @@
 
 use serde_json::json;
 
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::{has, sample, task};
 
@@ -80,7 +80,7 @@ impl Neighbours<'_> {
 /// Runs a sample beside a polite queue; the rest is in the module's words.
 fn check(name: &str, runs: u64) {
     let leaves_messages = ["idle", "traps-before-get"].contains(&name);
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample(name));
     home.drop_sample(sample("echo"));
     let host = home.start();

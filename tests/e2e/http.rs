@@ -5,14 +5,14 @@ use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::web::Web;
 use crate::work::{outcome_of, sample};
 
 /// A host with the client in it, which may call these origins.
-fn client(origins: &[&str], changes: &[(&str, &str)]) -> (Home, Host) {
-    let home = Home::new();
+fn client(origins: &[&str], changes: &[(&str, &str)]) -> (Dirs, Host) {
+    let home = Dirs::new();
     let granted = serde_json::to_string(origins).expect("JSON is TOML here");
     let mut all = vec![("[\"http://127.0.0.1:8080\"]", granted.as_str())];
     all.extend_from_slice(changes);
@@ -154,8 +154,8 @@ fn connections_of_one_task_are_capped() {
 }
 
 /// A host with the echo in it.
-fn echo(changes: &[(&str, &str)]) -> (Home, Host) {
-    let home = Home::new();
+fn echo(changes: &[(&str, &str)]) -> (Dirs, Host) {
+    let home = Dirs::new();
     home.drop_as("http-echo", sample("http-echo"), changes);
     let host = home.start();
     host.define_plain("answers");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::chance::{chance, kills};
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::ledger::{Ledger, browse};
 use crate::wait::until;
 
@@ -18,7 +18,7 @@ const LOAD_MS: std::ops::Range<u64> = 20..300;
 const QUICK: &[&str] = &["--plugin-settle", "10ms"];
 
 /// Puts a sample's component into the plugins directory with a manifest of the test's own.
-fn drop_with(home: &Home, sample: &str, manifest: &str) {
+fn drop_with(home: &Dirs, sample: &str, manifest: &str) {
     let found = oncue_artifacts::ALL
         .iter()
         .find(|s| s.name == sample)
@@ -37,7 +37,7 @@ fn only(host: &Host, queue: &str) -> Value {
 #[test]
 fn a31_killed_at_any_moment_each_acknowledged_put_is_handled_once_in_effect() {
     let mut chance = chance("a31");
-    let home = Home::new();
+    let home = Dirs::new();
     Ledger::prepare(&home);
     let ledger = Ledger::default();
     for _ in 0..kills() {
@@ -61,7 +61,7 @@ fn a31_killed_at_any_moment_each_acknowledged_put_is_handled_once_in_effect() {
 #[test]
 fn a31_killed_between_write_and_sync_and_between_sync_and_answer() {
     let mut chance = chance("a31, fail points");
-    let home = Home::new();
+    let home = Dirs::new();
     Ledger::prepare(&home);
     let ledger = Ledger::default();
     let points = [
@@ -95,7 +95,7 @@ retry = { initial = "1ms", max = "2ms" }
 "#;
 
 /// Waits until a handler has the only message of `sleeps` in hand, and answers the message.
-fn wait_for_sleeper(home: &Home, host: &Host) -> Value {
+fn wait_for_sleeper(home: &Dirs, host: &Host) -> Value {
     // The mark is what the attempt is known by after a kill; it is set before the handler runs.
     until("the message in hand", || {
         let marks = std::fs::read(home.data().join("in-hand")).unwrap_or_default();
@@ -114,7 +114,7 @@ fn check_counts(message: &Value, interrupted: u32, backout: u32) {
 
 #[test]
 fn a30_killed_in_a_task_the_message_is_a_suspect_and_charged_only_when_alone_again() {
-    let home = Home::new();
+    let home = Dirs::new();
     drop_with(&home, "sleeps", SLEEPS);
     let host = home.start();
     host.wait_for_plugin("sleeps", "ready");
@@ -133,7 +133,7 @@ fn a30_killed_in_a_task_the_message_is_a_suspect_and_charged_only_when_alone_aga
 
 #[test]
 fn killed_at_the_end_of_a_grace_period_the_message_is_back_as_it_was() {
-    let home = Home::new();
+    let home = Dirs::new();
     drop_with(&home, "sleeps", SLEEPS);
     let host = home.start();
     host.wait_for_plugin("sleeps", "ready");
@@ -150,7 +150,7 @@ fn killed_at_the_end_of_a_grace_period_the_message_is_back_as_it_was() {
 #[test]
 fn a30_outputs_of_a_dead_task_are_never_seen_and_its_messages_are_back_once() {
     const MESSAGES: usize = 6;
-    let home = Home::new();
+    let home = Dirs::new();
     let drain = oncue_artifacts::ALL
         .iter()
         .find(|s| s.name == "drain")

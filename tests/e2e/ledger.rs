@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::{holds_within, until};
 
 /// Threads that put at the same time.
@@ -59,7 +59,7 @@ fn queue_of(number: u64) -> &'static str {
 
 impl Ledger {
     /// A home with the two samples, their queues, and both plugins compiled.
-    pub fn prepare(home: &Home) {
+    pub fn prepare(home: &Dirs) {
         let samples = oncue_artifacts::ALL.iter();
         for sample in samples.filter(|s| ["echo", "running-total"].contains(&s.name)) {
             home.drop_sample(sample);
@@ -152,7 +152,7 @@ impl Ledger {
     }
 
     /// Lets a host handle all that is left, ends it by `kill -9`, and judges what the next one has.
-    pub fn drain_and_judge(&self, home: &Home) {
+    pub fn drain_and_judge(&self, home: &Dirs) {
         let host = home.start();
         drain(&host);
         host.kill();

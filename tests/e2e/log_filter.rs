@@ -1,6 +1,6 @@
 //! The log's filter is read again at SIGHUP, and nothing of the host waits for that.
 
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 
 /// Lines of the log that only the level `debug` has: one at each question to the trigger rule.
@@ -9,7 +9,7 @@ fn questions(host: &Host) -> usize {
 }
 
 /// Writes the settings file of the directory that hosts of `home` start in.
-fn settings(home: &Home, text: &str) {
+fn settings(home: &Dirs, text: &str) {
     std::fs::write(home.path().join("oncue.toml"), text).expect("written");
 }
 
@@ -25,7 +25,7 @@ fn changes(host: &Host) -> Vec<String> {
 
 #[test]
 fn a_hang_up_has_the_log_filtered_as_the_file_says_now() {
-    let home = Home::new();
+    let home = Dirs::new();
     settings(&home, "log = \"info\"\n");
     let host = home.start();
     host.define_plain("q");
@@ -68,7 +68,7 @@ fn a_hang_up_has_the_log_filtered_as_the_file_says_now() {
 
 #[test]
 fn a_flag_stays_above_the_file() {
-    let home = Home::new();
+    let home = Dirs::new();
     settings(&home, "log = \"info\"\nlog-format = \"json\"\n");
     let host = home.start_with(&["--log", "info"], &[]);
     settings(&home, "log = \"debug\"\nlog-format = \"json\"\n");

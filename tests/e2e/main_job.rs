@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use crate::host::{Home, oncue};
+use crate::host::{Dirs, oncue};
 use crate::wait::until;
 
 #[test]
 fn a65_a_component_without_a_manifest_serves_the_queue_of_its_name() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     let echo = oncue_artifacts::ALL
         .iter()
@@ -25,7 +25,7 @@ fn a65_a_component_without_a_manifest_serves_the_queue_of_its_name() {
 
 #[test]
 fn a_message_put_is_handled_and_its_reply_is_there() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     host.define("echo.out", json!({"trigger": "none"}));
     home.drop_sample(

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::{DEAD_LETTERS, sample};
 
@@ -32,7 +32,7 @@ fn check(page: &str, wanted: &[(&str, u32)]) {
 
 #[test]
 fn counts_agree_with_an_outside_ledger() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample("echo"));
     home.drop_sample(sample("traps"));
     let host = home.start();
@@ -112,7 +112,7 @@ fn counts_agree_with_an_outside_ledger() {
 
 #[test]
 fn a_queue_that_is_held_shows_its_reason_on_both_pages() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     host.define("orders", json!({"process": "no-such-process"}));
     host.put("orders", b"x");

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::host::{Home, Host, oncue};
+use crate::host::{Dirs, Host, oncue};
 use crate::text_files::as_windows_saves;
 
 /// Attributes of a local queue on every platform.
@@ -26,7 +26,7 @@ fn mqsc(host: &Host, script: impl AsRef<[u8]>) -> (i32, String) {
 
 #[test]
 fn the_queues_of_a_full_dump_and_of_makedef_come_over() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     let all = format!("{COMMON} MAXFSIZE(DEFAULT) IMGRCOVQ(QMGR) DISTL(NO) SCOPE(QMGR) REPLACE");
     let dump = format!(
@@ -62,7 +62,7 @@ fn the_queues_of_a_full_dump_and_of_makedef_come_over() {
 
 #[test]
 fn a_script_is_read_in_the_encoding_it_was_saved_in() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     let [marked, wide] = as_windows_saves("DEF QL(A) +\n DESCR('reçu')\n");
     for script in [marked, wide, b"DEF QL(A) DESCR('re\xe7u')".to_vec()] {
@@ -81,7 +81,7 @@ fn a_script_is_read_in_the_encoding_it_was_saved_in() {
 
 #[test]
 fn a_command_that_is_cut_off_is_not_done() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     let (code, said) = mqsc(&host, "DEF QL(WHOLE)\nDEF QL(HALF) +\n TRIGGER +\n");
     assert!(code == 4 && said.contains("to correct: line 2"), "{said}");
@@ -91,7 +91,7 @@ fn a_command_that_is_cut_off_is_not_done() {
 
 #[test]
 fn a_file_of_unknown_words_is_given_up() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     let words: Vec<_> = (0..250).map(|number| format!("W{number}")).collect();
     for (script, last) in [

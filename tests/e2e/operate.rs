@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::host::{Home, Host, oncue};
+use crate::host::{Dirs, Host, oncue};
 use crate::wait::until;
 use crate::work::sample;
 
@@ -24,8 +24,8 @@ fn dead_letter(host: &Host, queue: &str, reason: &str, body: &[u8]) -> String {
 }
 
 /// A host with queues `q` and `r`, whose messages are dead after one attempt.
-fn with_queues() -> (Home, Host) {
-    let home = Home::new();
+fn with_queues() -> (Dirs, Host) {
+    let home = Dirs::new();
     let host = home.start();
     for queue in ["q", "r"] {
         host.define(queue, json!({ "trigger": "none", "backout-threshold": 1 }));
@@ -161,7 +161,7 @@ fn dead_letters_are_listed_kept_redriven_and_discarded() {
 
 #[test]
 fn logs_are_shown_and_followed_as_tasks_end() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample("batch-settle"));
     let host = home.start();
     host.define_plain("settled");
@@ -217,7 +217,7 @@ fn logs_are_shown_and_followed_as_tasks_end() {
 
 #[test]
 fn definitions_go_out_and_come_in_the_same() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample("echo"));
     let host = home.start();
     host.wait_for_plugin("echo", "ready");
@@ -244,7 +244,7 @@ fn definitions_go_out_and_come_in_the_same() {
     assert!(!exported.contains("[process.echo]"), "{exported}");
     assert_eq!(exported, done(&host, &["export"]));
 
-    let other_home = Home::new();
+    let other_home = Dirs::new();
     let other = other_home.start();
     let (code, out, talk) = with_input(&other, &["apply", "-f", "-", "--dry-run"], &exported);
     assert_eq!(code, 0, "{talk}");
@@ -300,7 +300,7 @@ fn definitions_go_out_and_come_in_the_same() {
 
 #[test]
 fn a_script_of_mq_is_brought_over() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/queues.mqsc");
     let (code, dry, talk) = oncue(&host, &["mqsc", "-f", script, "--dry-run"]);
@@ -404,7 +404,7 @@ fn monitoring_gets_its_own_exit_codes() {
 
 #[test]
 fn a_doctor_looks_with_and_without_a_host() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     let data = home.data();
     let plugins = home.plugins();
@@ -617,7 +617,7 @@ fn path_of(path: &Path) -> &str {
 
 #[test]
 fn a_service_manager_is_told_that_the_host_is_ready_alive_and_stopping() {
-    let home = Home::new();
+    let home = Dirs::new();
     let path = home.path().join("notify");
     let socket = std::os::unix::net::UnixDatagram::bind(&path).expect("a socket");
     socket

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::auth::{run, token};
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 
 const DOCKERFILE: &str = include_str!("../../host/packaging/Dockerfile");
@@ -20,7 +20,7 @@ fn probe<'a>(file: &'a str, mark: &str) -> Vec<&'a str> {
 }
 
 /// A host whose certificate names a service, and not this machine.
-fn host_with_tls(home: &Home, environment: &[(&str, &str)]) -> Host {
+fn host_with_tls(home: &Dirs, environment: &[(&str, &str)]) -> Host {
     let made = rcgen::generate_simple_self_signed(["queues.test".to_owned()]).unwrap();
     let file = home.path().join("host.pem");
     std::fs::write(&file, made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
@@ -30,7 +30,7 @@ fn host_with_tls(home: &Home, environment: &[(&str, &str)]) -> Host {
 
 #[test]
 fn probes_that_restart_the_host_pass_with_tls_tokens_and_a_full_disk() {
-    let home = Home::new();
+    let home = Dirs::new();
     token(&home, &["ops", "--role", "admin"]);
     let host = host_with_tls(&home, &[("ONCUE_STORE_RESERVE", "1000000 GiB")]);
     let listen = format!("0.0.0.0:{}", host.url.rsplit(':').next().unwrap());
@@ -62,7 +62,7 @@ fn probes_that_restart_the_host_pass_with_tls_tokens_and_a_full_disk() {
 
 #[test]
 fn a_probe_sends_no_token_to_a_host_that_it_has_not_verified() {
-    let home = Home::new();
+    let home = Dirs::new();
     let admin = token(&home, &["ops", "--role", "admin"]);
     let host = host_with_tls(&home, &[]);
     let environment = [
@@ -78,7 +78,7 @@ fn a_probe_sends_no_token_to_a_host_that_it_has_not_verified() {
 
 #[test]
 fn with_a_json_log_the_ready_line_and_a_refused_start_are_json_too() {
-    let home = Home::new();
+    let home = Dirs::new();
     let flags = ["--log-format", "json"];
     let host = home.start_with(&flags, &[]);
     let ready: Value = serde_json::from_str(&host.out()).expect("JSON");
@@ -96,7 +96,7 @@ fn with_a_json_log_the_ready_line_and_a_refused_start_are_json_too() {
 
 #[test]
 fn a_certificate_that_systemd_copied_is_warned_of() {
-    let home = Home::new();
+    let home = Dirs::new();
     for (copies, is_warned) in [(home.path(), true), (&home.plugins(), false)] {
         let host = host_with_tls(
             &home,
@@ -121,7 +121,7 @@ fn every_packaging_waits_longer_than_the_host_takes_to_stop() {
         "/host/packaging/debian/oncue.toml"
     );
     let line = ["config", "show", "-o", "json", "--config", file];
-    let settings: Value = serde_json::from_str(&run(&Home::new(), &line, &[]).1).unwrap();
+    let settings: Value = serde_json::from_str(&run(&Dirs::new(), &line, &[]).1).unwrap();
     let packaged = settings["shutdown-deadline"]["value"].as_str().unwrap();
     for (deadline, grace) in [
         (seconds(packaged, ""), seconds(unit, "TimeoutStopSec=")),
@@ -141,7 +141,7 @@ fn every_packaging_waits_longer_than_the_host_takes_to_stop() {
 
 #[test]
 fn probes_pass_while_applications_are_over_the_rate_limit() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start_with(&["--rate-limit", "1"], &[]);
     for path in ["/livez", "/readyz", "/startupz"] {
         until("the limit", || host.get("/v1/status").status == 429);

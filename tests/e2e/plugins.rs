@@ -18,7 +18,7 @@ use std::fmt::Write as _;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::{outcome_of, sample};
 
@@ -44,8 +44,8 @@ fn digest(component: &[u8]) -> String {
 }
 
 /// A home with version 1 of the plugin `p`, and its host, ready.
-fn host_with_version_1() -> (Home, Host) {
-    let home = Home::new();
+fn host_with_version_1() -> (Dirs, Host) {
+    let home = Dirs::new();
     home.write("p.toml", MANIFEST);
     home.write("p.wasm", version(1));
     let host = home.start();

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::host::Home;
+use crate::host::Dirs;
 use crate::wait::until;
 
 /// More connections than a host takes at a time.
@@ -52,7 +52,7 @@ fn put(address: &str) -> String {
 
 #[test]
 fn memory_is_bounded_under_many_puts_at_once() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start_with(&["--body-limit", BODY_LIMIT], &[]);
     host.define("q", serde_json::json!({"trigger": "none"}));
     // What the store keeps in memory of so many bytes is there before.
@@ -110,7 +110,7 @@ fn memory_is_bounded_under_many_puts_at_once() {
 
 #[test]
 fn the_bound_on_connections_is_a_setting_that_the_log_names() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start_with(
         &["--max-connections", "8", "--connections-per-address", "99"],
         &[],

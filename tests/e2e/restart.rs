@@ -5,7 +5,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::ledger::browse;
 use crate::mount::contents;
 use crate::wait::until;
@@ -27,7 +27,7 @@ enum End {
 const ENDS: [End; 2] = [End::Stopped, End::Killed];
 
 /// Ends a host and starts the next one on the same directories.
-fn again(home: &Home, host: Host, end: End) -> Host {
+fn again(home: &Dirs, host: Host, end: End) -> Host {
     match end {
         End::Stopped => assert_eq!(host.stop(), 0),
         End::Killed => host.kill(),
@@ -38,7 +38,7 @@ fn again(home: &Home, host: Host, end: End) -> Host {
 #[test]
 fn a9_every_message_owed_at_a_kill_is_handled_after_the_restart_with_no_put() {
     const OWED: u64 = 50;
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     host.define("echo.out", json!({"trigger": "none"}));
     host.define("echo", json!({"trigger": "every", "process": "echo"}));
@@ -66,7 +66,7 @@ fn a9_every_message_owed_at_a_kill_is_handled_after_the_restart_with_no_put() {
 #[test]
 fn persistent_messages_survive_and_others_do_not() {
     for end in ENDS {
-        let home = Home::new();
+        let home = Dirs::new();
         let host = home.start();
         host.define("kept", json!({"trigger": "none"}));
         let fields = [
@@ -100,7 +100,7 @@ fn persistent_messages_survive_and_others_do_not() {
 #[test]
 fn leases_survive_a_restart() {
     for end in ENDS {
-        let home = Home::new();
+        let home = Dirs::new();
         let host = home.start();
         host.define("work", json!({"trigger": "none"}));
         let id = host.put("work", b"one");
@@ -123,7 +123,7 @@ fn leases_survive_a_restart() {
 
 #[test]
 fn a_lease_that_ended_while_no_host_ran_gives_the_message_back() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     host.define("work", json!({"trigger": "none"}));
     host.put("work", b"one");
@@ -137,7 +137,7 @@ fn a_lease_that_ended_while_no_host_ran_gives_the_message_back() {
 #[test]
 fn idempotency_keys_survive_a_restart() {
     for end in ENDS {
-        let home = Home::new();
+        let home = Dirs::new();
         let host = home.start();
         host.define("once", json!({"trigger": "none"}));
         let key = [("idempotency-key", "order-1")];
@@ -183,7 +183,7 @@ fn settings(host: &Host) -> Vec<Value> {
 #[test]
 fn definitions_overlays_pauses_and_trigger_control_survive() {
     for end in ENDS {
-        let home = Home::new();
+        let home = Dirs::new();
         home.drop_sample(sample("echo"));
         let host = home.start();
         host.wait_for_plugin("echo", "ready");
@@ -230,7 +230,7 @@ fn definitions_overlays_pauses_and_trigger_control_survive() {
 #[test]
 fn a_removed_queue_stays_removed() {
     for end in ENDS {
-        let home = Home::new();
+        let home = Dirs::new();
         let host = home.start();
         host.define("gone", json!({"trigger": "none"}));
         host.put("gone", b"one");
@@ -268,7 +268,7 @@ fn diagnosis(records: &[Value]) -> Vec<Value> {
 #[test]
 fn records_of_failed_tasks_and_dead_letters_survive() {
     for end in ENDS {
-        let home = Home::new();
+        let home = Dirs::new();
         home.drop_sample(sample("traps"));
         let host = home.start();
         host.wait_for_plugin("traps", "ready");
@@ -294,7 +294,7 @@ fn records_of_failed_tasks_and_dead_letters_survive() {
 
 #[test]
 fn a_second_host_on_the_same_directory_is_refused_with_a_sentence() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     host.define("q", json!({"trigger": "none"}));
     let output = home.command(&[], &[]).output().unwrap();
@@ -315,7 +315,7 @@ fn a_second_host_on_the_same_directory_is_refused_with_a_sentence() {
 }
 
 /// Unpacks the data directory that the first version of the store's format has written.
-fn restore(home: &Home) {
+fn restore(home: &Dirs) {
     let packed = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/data-v1.tar.gz");
     let status = Command::new("tar")
         .args(["--extract", "--gzip", "--file", packed, "--directory"])
@@ -326,7 +326,7 @@ fn restore(home: &Home) {
 
 #[test]
 fn a84_a_data_directory_of_the_first_format_is_opened() {
-    let home = Home::new();
+    let home = Dirs::new();
     restore(&home);
     let host = home.start();
     let orders = browse(&host, "orders");
@@ -351,7 +351,7 @@ fn a84_a_data_directory_of_the_first_format_is_opened() {
 
 #[test]
 fn a84_a_newer_format_is_refused_with_the_way_forward_and_is_not_touched() {
-    let home = Home::new();
+    let home = Dirs::new();
     restore(&home);
     let format = home.data().join("store/format");
     let text = std::fs::read_to_string(&format).unwrap();

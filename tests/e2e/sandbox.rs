@@ -3,13 +3,13 @@
 
 use serde_json::{Value, json};
 
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::{DEAD_LETTERS, outcome_of, sample};
 
 /// A host with these samples in it, ready, and plain queues.
-fn host_with(samples: &[&str], queues: &[&str]) -> (Home, Host) {
-    let home = Home::new();
+fn host_with(samples: &[&str], queues: &[&str]) -> (Dirs, Host) {
+    let home = Dirs::new();
     samples
         .iter()
         .for_each(|name| home.drop_sample(sample(name)));
@@ -23,7 +23,7 @@ fn host_with(samples: &[&str], queues: &[&str]) -> (Home, Host) {
 
 #[test]
 fn a50_other_queues_go_on_while_a_handler_spins() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample("echo"));
     let lasting = [
         ("fuel = \"20 M\"", "fuel = \"900 G\""),
@@ -54,7 +54,7 @@ fn a50_other_queues_go_on_while_a_handler_spins() {
 
 #[test]
 fn a50_with_fuel_for_the_whole_capacity_the_deadline_ends_a_loop() {
-    let home = Home::new();
+    let home = Dirs::new();
     let all = [
         ("fuel = \"20 M\"", "fuel = \"1000 G\""),
         ("\"5s\"", "\"300ms\""),
@@ -86,7 +86,7 @@ fn a50_what_a_unit_did_before_its_limit_is_undone() {
 
 #[test]
 fn a52_a_message_that_always_fails_leaves_the_queue_to_the_others() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample("batch-settle"));
     let host = home.start();
     host.define_plain("settled");
@@ -119,7 +119,7 @@ fn a52_a_message_that_always_fails_leaves_the_queue_to_the_others() {
 }
 
 /// A batch of ten with some that fail, put at once; those stay put until they are looked at.
-fn batch(bodies: &[&str; 10]) -> (Home, Host, Vec<String>) {
+fn batch(bodies: &[&str; 10]) -> (Dirs, Host, Vec<String>) {
     let (home, host) = host_with(&["batch-settle"], &["settled"]);
     host.alter(
         "batch-settle",
@@ -192,7 +192,7 @@ fn a54_a_trap_at_the_fourth_commits_three_charges_one_and_frees_the_rest() {
 
 #[test]
 fn a54_state_of_a_message_that_fails_in_a_batch_is_undone() {
-    let home = Home::new();
+    let home = Dirs::new();
     let batches = [(
         "[process.grants]",
         "batch = 10\nreuse = 10\n\n[process.grants]",

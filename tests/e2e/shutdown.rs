@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::chance::{chance, kills};
-use crate::host::Home;
+use crate::host::Dirs;
 use crate::ledger::{Ledger, browse};
 use crate::mount::Disk;
 use crate::wait::until;
@@ -16,7 +16,7 @@ const LOAD_MS: std::ops::Range<u64> = 20..300;
 #[test]
 fn a82_sigterm_under_load_drains_loses_nothing_and_the_next_host_goes_on() {
     let mut chance = chance("a82");
-    let home = Home::new();
+    let home = Dirs::new();
     Ledger::prepare(&home);
     let ledger = Ledger::default();
     for _ in 0..4 {
@@ -39,7 +39,7 @@ fn a82_sigterm_under_load_drains_loses_nothing_and_the_next_host_goes_on() {
 
 #[test]
 fn a82_a_task_that_outlives_the_deadline_is_cut_off_and_its_message_is_back_uncharged() {
-    let home = Home::new();
+    let home = Dirs::new();
     let sleeps = oncue_artifacts::ALL
         .iter()
         .find(|s| s.name == "sleeps")
@@ -74,7 +74,7 @@ fn a82_a_task_that_outlives_the_deadline_is_cut_off_and_its_message_is_back_unch
 
 #[test]
 fn a82_a_second_signal_ends_at_once_and_loses_nothing() {
-    let home = Home::new();
+    let home = Dirs::new();
     Ledger::prepare(&home);
     let ledger = Ledger::default();
     let host = home.start();
@@ -98,7 +98,7 @@ fn a83_sigterm_sigkill_and_power_cuts_in_a_loop_under_load() {
     let disk = Disk::mount(512);
     let home = disk
         .as_ref()
-        .map_or_else(Home::new, |disk| Home::within(&disk.path()));
+        .map_or_else(Dirs::new, |disk| Dirs::within(&disk.path()));
     Ledger::prepare(&home);
     if let Some(disk) = &disk {
         disk.sync();

@@ -1,12 +1,12 @@
 //! Which signals are one request to stop, and which demand the end.
 
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::ledger::browse;
 use crate::wait::until;
 use crate::work::sample;
 
 /// A host with a task that holds up its end until the deadline.
-fn busy_host(home: &Home, deadline: &str) -> Host {
+fn busy_host(home: &Dirs, deadline: &str) -> Host {
     let manifest = "[process]\ndeadline = \"10m\"\ntask-deadline = \"20m\"\n[queue.sleeps]\n";
     std::fs::write(home.plugins().join("sleeps.toml"), manifest).unwrap();
     home.copy(sample("sleeps").component.as_ref(), "sleeps.wasm");
@@ -21,7 +21,7 @@ fn busy_host(home: &Home, deadline: &str) -> Host {
 
 #[test]
 fn signals_that_arrive_together_are_one_orderly_stop() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = busy_host(&home, "300ms");
     host.freeze();
     for signal in ["TERM", "INT", "CONT"] {
@@ -33,7 +33,7 @@ fn signals_that_arrive_together_are_one_orderly_stop() {
 
 #[test]
 fn signals_that_keep_coming_end_the_host_at_once() {
-    let home = Home::new();
+    let home = Dirs::new();
     let mut host = busy_host(&home, "10m");
     until("the end", || {
         host.signal("INT");

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::auth::{run, token};
-use crate::host::Home;
+use crate::host::Dirs;
 use crate::work::sample;
 
 /// A text as Notepad saves it, and as the `>` of Windows PowerShell does.
@@ -15,7 +15,7 @@ pub fn as_windows_saves(text: &str) -> [Vec<u8>; 2] {
 
 #[test]
 fn settings_tokens_and_definitions_saved_on_windows_are_read() {
-    let home = Home::new();
+    let home = Dirs::new();
     let admin = token(&home, &["ops", "--role", "admin"]);
     let host = home.start();
     for form in 0..2 {
@@ -39,7 +39,7 @@ fn settings_tokens_and_definitions_saved_on_windows_are_read() {
 
 #[test]
 fn manifests_and_golden_cases_saved_on_windows_are_read() {
-    let home = Home::new();
+    let home = Dirs::new();
     std::fs::create_dir(home.path().join("case")).unwrap();
     std::fs::copy(sample("traps").component, home.path().join("p.wasm")).unwrap();
     for (name, text) in [
@@ -58,7 +58,7 @@ fn manifests_and_golden_cases_saved_on_windows_are_read() {
 
 #[test]
 fn a_byte_order_mark_is_no_part_of_the_first_line_that_is_put() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     host.define_plain("q");
     let codes = as_windows_saves("one\ntwo\n").map(|bytes| {
@@ -72,7 +72,7 @@ fn a_byte_order_mark_is_no_part_of_the_first_line_that_is_put() {
 
 #[test]
 fn a_wrong_file_gets_a_short_answer() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     let check = |arguments: &[&str], wanted: &str| {
         let (code, _, talk) = run(&home, arguments, &[("ONCUE_URL", &host.url)]);

@@ -15,7 +15,7 @@ use tokio_rustls::rustls;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::{DEAD_LETTERS, sample};
 
@@ -26,13 +26,13 @@ const CLIENT: &str = "00f067aa0ba902b7";
 /// What no span may hold.
 const SECRET: &str = "correct horse battery staple";
 /// A request that a collector got: its headers, and what it decoded.
-type Taken = (BTreeMap<String, String>, ExportTraceServiceRequest);
+type Collected = (BTreeMap<String, String>, ExportTraceServiceRequest);
 
 /// A collector on loopback.
 struct Collector {
     scheme: &'static str,
     port: u16,
-    requests: Arc<Mutex<Vec<Taken>>>,
+    requests: Arc<Mutex<Vec<Collected>>>,
 }
 
 impl Collector {
@@ -68,11 +68,11 @@ impl Collector {
 
     fn with(
         scheme: &'static str,
-        serve: impl Fn(TcpStream, &Mutex<Vec<Taken>>) + Send + Sync + 'static,
+        serve: impl Fn(TcpStream, &Mutex<Vec<Collected>>) + Send + Sync + 'static,
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = listener.local_addr().expect("an address").port();
-        let requests: Arc<Mutex<Vec<Taken>>> = Arc::default();
+        let requests: Arc<Mutex<Vec<Collected>>> = Arc::default();
         let sink = Arc::clone(&requests);
         let serve = Arc::new(serve);
         std::thread::spawn(move || {
@@ -111,7 +111,7 @@ impl Collector {
 }
 
 /// One request of a connection; `None` at its end.
-fn take(stream: &mut BufReader<impl Read + Write>, sink: &Mutex<Vec<Taken>>) -> Option<()> {
+fn take(stream: &mut BufReader<impl Read + Write>, sink: &Mutex<Vec<Collected>>) -> Option<()> {
     let mut line = String::new();
     stream.read_line(&mut line).ok().filter(|read| *read > 0)?;
     assert_eq!(line.trim_end(), "POST /v1/traces HTTP/1.1");
@@ -170,7 +170,7 @@ fn attribute(span: &Span, name: &str) -> String {
 
 /// A host whose queue `echo` is served by a handler of message style, which puts to `echo.out`,
 /// which is served by one of trigger style, which puts to `drained`.
-fn two_handlers(home: &Home, flags: &[&str]) -> Host {
+fn two_handlers(home: &Dirs, flags: &[&str]) -> Host {
     home.drop_sample(sample("echo"));
     let serve = ("[queue.drain]", "[queue.\"echo.out\"]");
     home.drop_as("drain", sample("drain"), &[serve]);
@@ -201,7 +201,7 @@ fn check_child(child: &Span, parent: &Span) {
 #[test]
 fn one_message_through_two_handlers_is_one_trace() {
     let collector = Collector::start();
-    let home = Home::new();
+    let home = Dirs::new();
     let host = two_handlers(&home, &["--otlp-endpoint", &collector.address()]);
     let headers = [("traceparent", PARENT), ("tracestate", "vendor=1")];
     let id = host.put_with("echo", &headers, b"hello");
@@ -262,7 +262,7 @@ fn one_message_through_two_handlers_is_one_trace() {
 #[test]
 fn a_trace_begins_at_a_put_that_has_none() {
     let collector = Collector::start();
-    let home = Home::new();
+    let home = Dirs::new();
     let host = two_handlers(&home, &["--otlp-endpoint", &collector.address()]);
     host.put("echo", b"hello");
     let spans = collector.wait(7);
@@ -305,7 +305,7 @@ fn hexless(text: &serde_json::Value) -> usize {
 #[test]
 fn messages_of_one_unit_are_linked() {
     let collector = Collector::start();
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample("drain"));
     let host = home.start_with(&["--otlp-endpoint", &collector.address()], &[]);
     host.define_plain("drained");
@@ -368,7 +368,7 @@ fn linked(span: &Span) -> Vec<String> {
 #[test]
 fn a_message_that_leaves_by_a_consumer_ends_its_trace_with_the_consumers_steps() {
     let collector = Collector::start();
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start_with(&["--otlp-endpoint", &collector.address()], &[]);
     host.define_plain("q");
     let id = host.put_with(
@@ -411,7 +411,7 @@ fn a_message_that_leaves_by_a_consumer_ends_its_trace_with_the_consumers_steps()
 #[test]
 fn a_message_that_its_consumer_fails_on_or_nobody_gets_says_so_in_its_trace() {
     let collector = Collector::start();
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start_with(&["--otlp-endpoint", &collector.address()], &[]);
     let soon = json!({"initial": "10ms", "max": "10ms"});
     host.define(
@@ -461,7 +461,7 @@ fn a_message_that_its_consumer_fails_on_or_nobody_gets_says_so_in_its_trace() {
 #[test]
 fn an_attempt_that_failed_says_so_and_put_nothing() {
     let collector = Collector::start();
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample("traps"));
     let host = home.start_with(&["--otlp-endpoint", &collector.address()], &[]);
     host.wait_for_plugin("traps", "ready");
@@ -498,7 +498,7 @@ fn an_attempt_that_failed_says_so_and_put_nothing() {
 #[test]
 fn no_secret_is_in_a_span_that_leaves_the_host() {
     let collector = Collector::start();
-    let home = Home::new();
+    let home = Dirs::new();
     let grant = (
         "deadline = \"5s\"",
         "deadline = \"5s\"\ngrants = { secrets = [\"key\"] }",
@@ -532,7 +532,7 @@ fn no_secret_is_in_a_span_that_leaves_the_host() {
 
 #[test]
 fn without_a_collector_a_context_is_passed_on_and_none_begins() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = two_handlers(&home, &[]);
     host.put("echo", b"carries none");
     // Else both may be one unit of work, which passes the context of its first message on.
@@ -564,7 +564,7 @@ fn without_a_collector_a_context_is_passed_on_and_none_begins() {
 
 #[test]
 fn a_collector_that_is_not_there_costs_its_spans_and_one_line() {
-    let home = Home::new();
+    let home = Dirs::new();
     // A port that was just free.
     let port = TcpListener::bind("127.0.0.1:0")
         .expect("a port")
@@ -594,7 +594,7 @@ fn lost(host: &Host) -> u64 {
 #[test]
 fn spans_go_over_tls_to_a_collector_that_a_file_vouches_for_and_to_no_other() {
     let (collector, certificate) = Collector::start_tls();
-    let home = Home::new();
+    let home = Dirs::new();
     let file = home.path().join("collector.pem");
     std::fs::write(&file, certificate).expect("written");
     let file = file.to_str().expect("a path");
@@ -635,7 +635,7 @@ fn spans_go_over_tls_to_a_collector_that_a_file_vouches_for_and_to_no_other() {
 
 #[test]
 fn what_cannot_be_sent_with_is_refused_at_the_start() {
-    let home = Home::new();
+    let home = Dirs::new();
     let https = ["--otlp-endpoint", "https://localhost:1"];
     let said = |flags: &[&str], variables: &[(&str, &str)]| {
         let said = home.try_start(flags, variables).map(drop);
@@ -656,7 +656,7 @@ fn what_cannot_be_sent_with_is_refused_at_the_start() {
 fn off_wins_over_the_environment_and_the_environment_names_the_service() {
     let collector = Collector::start();
     let address = collector.address();
-    let home = Home::new();
+    let home = Dirs::new();
     let serve = |flags: &[&str], variables: &[(&str, &str)]| {
         let endpoint = [("OTEL_EXPORTER_OTLP_ENDPOINT", address.as_str())];
         let host = home.start_with(flags, &[&endpoint, variables].concat());

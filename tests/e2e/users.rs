@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use crate::auth::{ask, run, token};
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::sample;
 
@@ -14,12 +14,12 @@ const SERVICE: u32 = 61_001;
 const COLLEAGUE: u32 = 61_002;
 
 /// A home whose data directory belongs to [`SERVICE`]. `None`, loudly, unless this is root.
-fn home_of_the_service() -> Option<Home> {
+fn home_of_the_service() -> Option<Dirs> {
     if !rustix::process::geteuid().is_root() {
         eprintln!("\nWARNING: only root can act as other users; this test shows nothing\n");
         return None;
     }
-    let home = Home::new();
+    let home = Dirs::new();
     fs::set_permissions(home.path(), Permissions::from_mode(0o755)).unwrap();
     fs::create_dir(home.data()).unwrap();
     chown(home.data(), Some(SERVICE), Some(SERVICE)).unwrap();
@@ -31,14 +31,14 @@ fn home_of_the_service() -> Option<Home> {
     Some(home)
 }
 
-fn as_user(home: &Home, user: u32, line: &str) -> Command {
+fn as_user(home: &Dirs, user: u32, line: &str) -> Command {
     let mut command = Command::new(home.path().join("oncue"));
     command.args(line.split(' ')).args(["--data-dir", "data"]);
     command.uid(user).gid(user).current_dir(home.path());
     command
 }
 
-fn serve(home: &Home) -> Result<Host, String> {
+fn serve(home: &Dirs) -> Result<Host, String> {
     Host::of(as_user(home, SERVICE, "serve --listen 127.0.0.1:0"))
 }
 
@@ -113,7 +113,7 @@ fn a_host_that_cannot_read_its_tokens_is_closed_and_alarmed_until_it_can() {
 
 #[test]
 fn a_malformed_tokens_file_closes_an_open_host() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     let draft = home.path().join("draft");
     fs::write(&draft, "[[token").unwrap();
@@ -124,7 +124,7 @@ fn a_malformed_tokens_file_closes_an_open_host() {
 
 #[test]
 fn a_token_in_a_directory_that_no_host_has_used_comes_with_a_warning() {
-    let home = Home::new();
+    let home = Dirs::new();
     let is_warned = |name| {
         let line = [
             "token",

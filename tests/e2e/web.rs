@@ -10,7 +10,7 @@ const PIECE: usize = 64 << 10;
 
 /// What the server has seen.
 #[derive(Default)]
-pub struct Seen {
+pub struct RequestLog {
     /// Lines such as `GET /hello`, and the body.
     requests: Mutex<Vec<(String, String)>>,
     /// Requests to `/hold` that are not answered yet, and whether they may be.
@@ -25,14 +25,14 @@ pub struct Seen {
 /// A server that runs until the test's process ends.
 pub struct Web {
     pub port: u16,
-    pub seen: Arc<Seen>,
+    pub seen: Arc<RequestLog>,
 }
 
 impl Web {
     pub fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = listener.local_addr().expect("an address").port();
-        let seen = Arc::new(Seen::default());
+        let seen = Arc::new(RequestLog::default());
         let shared = Arc::clone(&seen);
         std::thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
@@ -69,7 +69,7 @@ impl Web {
     }
 }
 
-fn serve(stream: TcpStream, seen: &Seen) -> std::io::Result<()> {
+fn serve(stream: TcpStream, seen: &RequestLog) -> std::io::Result<()> {
     let mut reader = BufReader::new(stream.try_clone()?);
     let mut out = stream;
     let mut line = String::new();
@@ -121,7 +121,7 @@ fn serve(stream: TcpStream, seen: &Seen) -> std::io::Result<()> {
 }
 
 /// Keeps a request open until all of them are released.
-fn hold(seen: &Seen) {
+fn hold(seen: &RequestLog) {
     let mut held = seen.held.lock().unwrap();
     held.0 += 1;
     seen.most_held.fetch_max(held.0, Ordering::SeqCst);
@@ -133,7 +133,7 @@ fn hold(seen: &Seen) {
 }
 
 /// Waits until the other side closes the connection.
-fn wait_for_end(reader: &mut impl Read, seen: &Seen) -> std::io::Result<()> {
+fn wait_for_end(reader: &mut impl Read, seen: &RequestLog) -> std::io::Result<()> {
     let ended = reader.read(&mut [0]);
     seen.given_up.fetch_add(1, Ordering::SeqCst);
     ended.map(drop)

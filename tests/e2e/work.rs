@@ -6,7 +6,7 @@ use std::path::Path;
 use oncue_artifacts::Artifact;
 use serde_json::{Value, json};
 
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 
 /// Most records that one answer lists.
@@ -34,7 +34,7 @@ pub fn manifest(sample: &Artifact, changes: &[(&str, &str)]) -> String {
     text
 }
 
-impl Home {
+impl Dirs {
     /// Writes a file into the plugins directory, whole at once.
     pub fn write(&self, name: &str, text: impl AsRef<[u8]>) {
         let partial = self.plugins().join(format!(".{name}.partial"));

@@ -77,7 +77,7 @@ impl Resources {
 
 /// Which resource lacked (step 52).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Refusal {
+pub enum Shortage {
     /// Every slot is taken.
     Slots {
         /// How many there are.
@@ -107,20 +107,20 @@ pub enum Refusal {
     },
 }
 
-impl From<Refusal> for HoldReason {
-    fn from(refusal: Refusal) -> Self {
+impl From<Shortage> for HoldReason {
+    fn from(refusal: Shortage) -> Self {
         match refusal {
-            Refusal::Slots { slots } => Self::NoTaskSlot { slots },
-            Refusal::Memory { wanted, free } => Self::InsufficientMemory { wanted, free },
-            Refusal::Fuel { wanted, free } => Self::InsufficientFuel { wanted, free },
-            Refusal::Headroom { wanted, free } => Self::InsufficientHostMemory { wanted, free },
+            Shortage::Slots { slots } => Self::NoTaskSlot { slots },
+            Shortage::Memory { wanted, free } => Self::InsufficientMemory { wanted, free },
+            Shortage::Fuel { wanted, free } => Self::InsufficientFuel { wanted, free },
+            Shortage::Headroom { wanted, free } => Self::InsufficientHostMemory { wanted, free },
         }
     }
 }
 
 /// How often step 50 stopped at 52, by the resource that lacked first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Refused {
+pub struct RefusalCounts {
     /// For want of a slot.
     pub slots: u64,
     /// For want of memory in the ledger.
@@ -131,13 +131,13 @@ pub struct Refused {
     pub headroom: u64,
 }
 
-impl Refused {
-    fn count(&mut self, refusal: Refusal) {
+impl RefusalCounts {
+    fn count(&mut self, refusal: Shortage) {
         match refusal {
-            Refusal::Slots { .. } => self.slots += 1,
-            Refusal::Memory { .. } => self.memory += 1,
-            Refusal::Fuel { .. } => self.fuel += 1,
-            Refusal::Headroom { .. } => self.headroom += 1,
+            Shortage::Slots { .. } => self.slots += 1,
+            Shortage::Memory { .. } => self.memory += 1,
+            Shortage::Fuel { .. } => self.fuel += 1,
+            Shortage::Headroom { .. } => self.headroom += 1,
         }
     }
 }
@@ -179,7 +179,7 @@ impl Drop for Grant {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Waiting {
+struct WaitingQueue {
     since: Timestamp,
     demand: Demand,
 }
@@ -195,8 +195,8 @@ pub struct Ledger {
     instances: Option<u32>,
     next_id: u64,
     headroom: Option<u64>,
-    refused: Refused,
-    waiting: BTreeMap<QueueName, Waiting>,
+    refused: RefusalCounts,
+    waiting: BTreeMap<QueueName, WaitingQueue>,
     /// Those that wait for a slot or memory, longest first.
     longest: BTreeSet<(Timestamp, QueueName)>,
     /// Those that wait for fuel, longest first. Each has a task, so nothing is set aside for them.
@@ -230,7 +230,7 @@ impl Ledger {
         queue: &QueueName,
         demand: Demand,
         now: Timestamp,
-    ) -> Result<Grant, Refusal> {
+    ) -> Result<Grant, Shortage> {
         self.grant(queue, demand, false, now)
     }
 
@@ -243,7 +243,7 @@ impl Ledger {
         queue: &QueueName,
         demand: Demand,
         now: Timestamp,
-    ) -> Result<Grant, Refusal> {
+    ) -> Result<Grant, Shortage> {
         self.grant(queue, demand, true, now)
     }
 
@@ -253,7 +253,7 @@ impl Ledger {
         demand: Demand,
         is_first: bool,
         now: Timestamp,
-    ) -> Result<Grant, Refusal> {
+    ) -> Result<Grant, Shortage> {
         let wanted = Resources::of(demand);
         self.admit(queue, wanted, Resources::default(), is_first, now)?;
         self.next_id += 1;
@@ -278,7 +278,7 @@ impl Ledger {
         mut grant: Grant,
         demand: Demand,
         now: Timestamp,
-    ) -> Result<Grant, (Grant, Refusal)> {
+    ) -> Result<Grant, (Grant, Shortage)> {
         let own = self.holding(&grant);
         let wanted = Resources {
             slots: own.slots,
@@ -310,10 +310,10 @@ impl Ledger {
     ///
     /// # Errors
     /// No slot is free: ask again when one is.
-    pub fn retake_slot(&mut self, grant: &Grant) -> Result<(), Refusal> {
+    pub fn retake_slot(&mut self, grant: &Grant) -> Result<(), Shortage> {
         let held = self.holding(grant).slots > 0;
         if !held && self.free().slots == 0 {
-            return Err(Refusal::Slots {
+            return Err(Shortage::Slots {
                 slots: self.capacity.slots,
             });
         }
@@ -354,7 +354,7 @@ impl Ledger {
         own: Resources,
         is_first: bool,
         now: Timestamp,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Shortage> {
         let demand = Demand {
             memory: wanted.memory,
             fuel: wanted.fuel,
@@ -366,7 +366,7 @@ impl Ledger {
             }
             Some(refusal) => {
                 self.refused.count(refusal);
-                let curable = !matches!(refusal, Refusal::Headroom { .. });
+                let curable = !matches!(refusal, Shortage::Headroom { .. });
                 if curable && self.could_ever(demand).is_ok() {
                     self.wait(queue, demand, refusal, now);
                 } else {
@@ -384,14 +384,14 @@ impl Ledger {
         own: Resources,
         is_first: bool,
         now: Timestamp,
-    ) -> Option<Refusal> {
+    ) -> Option<Shortage> {
         let aside = match self.starved(now) {
             Some((starved, demand)) if starved != queue => Resources::of(demand),
             _ => Resources::default(),
         };
         let free = self.capacity.less(self.in_use.less(own)).less(aside);
         if wanted.slots > free.slots {
-            return Some(Refusal::Slots {
+            return Some(Shortage::Slots {
                 slots: self.capacity.slots,
             });
         }
@@ -399,10 +399,10 @@ impl Ledger {
             && wanted.slots > own.slots
             && self.grants.len() >= slots.saturating_sub(aside.slots) as usize
         {
-            return Some(Refusal::Slots { slots });
+            return Some(Shortage::Slots { slots });
         }
         if wanted.memory > free.memory {
-            return Some(Refusal::Memory {
+            return Some(Shortage::Memory {
                 wanted: wanted.memory,
                 free: free.memory,
             });
@@ -413,28 +413,28 @@ impl Ledger {
             free.fuel
         };
         if wanted.fuel > fuel {
-            return Some(Refusal::Fuel {
+            return Some(Shortage::Fuel {
                 wanted: wanted.fuel,
                 free: fuel,
             });
         }
         let more = wanted.memory.saturating_sub(own.memory);
         let headroom = self.headroom.filter(|headroom| more > *headroom)?;
-        Some(Refusal::Headroom {
+        Some(Shortage::Headroom {
             wanted: more,
             free: headroom,
         })
     }
 
-    fn wait(&mut self, queue: &QueueName, demand: Demand, refusal: Refusal, now: Timestamp) {
+    fn wait(&mut self, queue: &QueueName, demand: Demand, refusal: Shortage, now: Timestamp) {
         let entry = self
             .waiting
             .entry(queue.clone())
-            .or_insert(Waiting { since: now, demand });
+            .or_insert(WaitingQueue { since: now, demand });
         entry.demand = demand;
         let place = (entry.since, queue.clone());
         let (joins, leaves) = match refusal {
-            Refusal::Fuel { .. } => (&mut self.short_of_fuel, &mut self.longest),
+            Shortage::Fuel { .. } => (&mut self.short_of_fuel, &mut self.longest),
             _ => (&mut self.longest, &mut self.short_of_fuel),
         };
         leaves.remove(&place);
@@ -488,21 +488,21 @@ impl Ledger {
     ///
     /// # Errors
     /// The first resource of which the whole capacity is too little.
-    pub fn could_ever(&self, demand: Demand) -> Result<(), Refusal> {
+    pub fn could_ever(&self, demand: Demand) -> Result<(), Shortage> {
         let Resources {
             slots,
             memory,
             fuel,
         } = self.capacity;
         if slots == 0 {
-            Err(Refusal::Slots { slots })
+            Err(Shortage::Slots { slots })
         } else if demand.memory > memory {
-            Err(Refusal::Memory {
+            Err(Shortage::Memory {
                 wanted: demand.memory,
                 free: memory,
             })
         } else if demand.fuel > fuel {
-            Err(Refusal::Fuel {
+            Err(Shortage::Fuel {
                 wanted: demand.fuel,
                 free: fuel,
             })
@@ -547,7 +547,7 @@ impl Ledger {
 
     /// How often step 50 stopped at 52.
     #[must_use]
-    pub fn refused(&self) -> Refused {
+    pub fn refused(&self) -> RefusalCounts {
         self.refused
     }
 }

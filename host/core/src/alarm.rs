@@ -176,7 +176,7 @@ pub struct Watch {
 
 /// What the rule looks at, beside the watch.
 #[derive(Clone, Copy, Debug)]
-pub struct Seen<'a> {
+pub struct AlarmInput<'a> {
     /// The queue.
     pub queue: &'a QueueName,
     /// What the trigger rule sees of it.
@@ -240,9 +240,9 @@ impl Watch {
         Some(Change { alarm, news })
     }
 
-    /// True when [`Seen::oldest`] matters. A healthy queue's is never looked for.
+    /// True when [`AlarmInput::oldest`] matters. A healthy queue's is never looked for.
     #[must_use]
-    pub fn wants_oldest(&self, seen: &Seen<'_>, now: Now) -> bool {
+    pub fn wants_oldest(&self, seen: &AlarmInput<'_>, now: Now) -> bool {
         ((self.got == 0 || self.inherited) && is_stuck(seen, now.time))
             || self.is_overdue(&seen.facts, now)
     }
@@ -263,7 +263,7 @@ impl Watch {
     }
 
     /// The rule. Costs the same whatever the queue holds; answers with nothing while all is well.
-    pub fn judge(&mut self, seen: &Seen<'_>, now: Now) -> Vec<Change> {
+    pub fn judge(&mut self, seen: &AlarmInput<'_>, now: Now) -> Vec<Change> {
         // A queue that is full when the host starts was so before: who puts there is refused.
         let mut refused = seen.refused;
         if self.got == 0 {
@@ -305,7 +305,7 @@ impl Watch {
         changes
     }
 
-    fn oldest_waiting(&self, seen: &Seen<'_>, now: Now) -> Option<String> {
+    fn oldest_waiting(&self, seen: &AlarmInput<'_>, now: Now) -> Option<String> {
         let limit = seen.facts.attributes.alarm_oldest?;
         if !self.is_overdue(&seen.facts, now) {
             return None;
@@ -328,7 +328,7 @@ impl Watch {
         })
     }
 
-    fn held_by_error(&self, seen: &Seen<'_>, now: Now) -> Option<String> {
+    fn held_by_error(&self, seen: &AlarmInput<'_>, now: Now) -> Option<String> {
         let held = seen.facts.held.filter(|held| is_error(&held.reason));
         let reason = if self.raised & Alarm::HeldByError.bit() != 0 {
             // Any change has the start tried afresh; that alone is no cure.
@@ -350,7 +350,7 @@ impl Watch {
         })
     }
 
-    fn none_got(&self, seen: &Seen<'_>, now: Now) -> Option<String> {
+    fn none_got(&self, seen: &AlarmInput<'_>, now: Now) -> Option<String> {
         let interval = seen.facts.attributes.service_interval;
         let counted = seen.facts.counted();
         let idle = self.idle(now);
@@ -396,12 +396,12 @@ fn is_down_to(depth: u64, percent: u8, max: u64) -> bool {
     depth.saturating_mul(100) <= max.saturating_mul(u64::from(percent))
 }
 
-fn filled(seen: &Seen<'_>) -> String {
+fn filled(seen: &AlarmInput<'_>) -> String {
     let depth = unsigned(seen.facts.counts.depth());
     format!("depth {depth} of {}", seen.facts.attributes.max_depth)
 }
 
-fn depth_high(seen: &Seen<'_>, was: bool) -> Option<String> {
+fn depth_high(seen: &AlarmInput<'_>, was: bool) -> Option<String> {
     let attributes = seen.facts.attributes;
     let high = attributes.alarm_depth_high?;
     let depth = unsigned(seen.facts.counts.depth());
@@ -421,7 +421,7 @@ fn depth_high(seen: &Seen<'_>, was: bool) -> Option<String> {
 
 /// The pair of [`depth_high`], asked when that is over. It may be over because its level is another
 /// now, and then the queue has not run low.
-fn depth_low(seen: &Seen<'_>) -> Option<String> {
+fn depth_low(seen: &AlarmInput<'_>) -> Option<String> {
     let attributes = seen.facts.attributes;
     let low = attributes.alarm_depth_low?;
     let depth = unsigned(seen.facts.counts.depth());
@@ -434,7 +434,7 @@ fn depth_low(seen: &Seen<'_>) -> Option<String> {
     })
 }
 
-fn queue_full(seen: &Seen<'_>, refused: bool, was: bool) -> Option<String> {
+fn queue_full(seen: &AlarmInput<'_>, refused: bool, was: bool) -> Option<String> {
     let attributes = seen.facts.attributes;
     let depth = unsigned(seen.facts.counts.depth());
     let max = attributes.max_depth;
@@ -458,7 +458,7 @@ fn is_error(reason: &HoldReason) -> bool {
 }
 
 /// Whether messages wait for a task that will not start until a person acts.
-fn is_stuck(seen: &Seen<'_>, now: Timestamp) -> bool {
+fn is_stuck(seen: &AlarmInput<'_>, now: Timestamp) -> bool {
     let facts = &seen.facts;
     let is_off = facts.control != Control::On && !facts.start_owed;
     let is_stopped = is_off || facts.paused.is_some() || !facts.attributes.get;
@@ -468,7 +468,7 @@ fn is_stuck(seen: &Seen<'_>, now: Timestamp) -> bool {
     (is_stopped || fails || seen.unserved.is_some_and(is_error)) && nothing_serves(facts, now)
 }
 
-fn parked(seen: &Seen<'_>) -> Option<String> {
+fn parked(seen: &AlarmInput<'_>) -> Option<String> {
     let parked = unsigned(seen.facts.counts.parked);
     (parked > 0).then(|| {
         format!(
@@ -485,7 +485,7 @@ fn parked(seen: &Seen<'_>) -> Option<String> {
     })
 }
 
-fn dead_letter(seen: &Seen<'_>) -> Option<String> {
+fn dead_letter(seen: &AlarmInput<'_>) -> Option<String> {
     let depth = unsigned(seen.facts.counts.depth());
     (depth > 0 && seen.queue.is_dead_letter()).then(|| {
         let letters = number_of(depth, "dead letter");

@@ -22,7 +22,7 @@ struct Account {
 
 /// Where a ready queue stands in line.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct LinePosition {
     /// The round in which it is out of debt; 0 for one that is not in debt.
     due: u64,
     /// When it became ready.
@@ -32,7 +32,7 @@ struct Place {
 /// The ready queues and what each has burnt. Bounded by the number of queues.
 #[derive(Debug, Default)]
 pub struct Fairness {
-    ready: BTreeMap<QueueName, Place>,
+    ready: BTreeMap<QueueName, LinePosition>,
     /// Ready and out of debt, by arrival.
     solvent: BTreeSet<(u64, QueueName)>,
     /// Ready and in debt, by the round in which they are out of it.
@@ -123,7 +123,8 @@ impl Fairness {
 
     fn stand(&mut self, queue: &QueueName, arrival: u64) {
         let due = self.due(queue);
-        self.ready.insert(queue.clone(), Place { due, arrival });
+        self.ready
+            .insert(queue.clone(), LinePosition { due, arrival });
         if due == 0 {
             self.solvent.insert((arrival, queue.clone()));
         } else {
@@ -131,7 +132,7 @@ impl Fairness {
         }
     }
 
-    fn leave(&mut self, queue: &QueueName) -> Option<Place> {
+    fn leave(&mut self, queue: &QueueName) -> Option<LinePosition> {
         let place = self.ready.remove(queue)?;
         self.solvent.remove(&(place.arrival, queue.clone()));
         self.debtors

@@ -31,7 +31,7 @@ use crate::contract::probe::Probe;
 use crate::contract::status::BuildView;
 use crate::observe::traces::{TraceConfig, Tracer};
 use crate::queues::in_hand::InHand;
-use crate::queues::{Phase, Shared};
+use crate::queues::{ManagerState, Phase};
 use crate::scheduler::checkpoint::Checkpoint;
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::retention::Retention;
@@ -122,7 +122,7 @@ impl Manager {
         let recovered = store.take_recovered();
         let checkpoint = Checkpoint::of(&recovered, config.in_hand.as_deref())?;
         let (in_hand, suspects) = open_in_hand(config.in_hand.as_deref())?;
-        let shared = Shared::new(
+        let shared = ManagerState::new(
             store,
             clock,
             config.name.clone(),

@@ -61,10 +61,10 @@ pub struct Bare {
 }
 
 /// A component in one pool: how it is instantiated there, and its handler.
-type Linked = (InstancePre<State>, ComponentExportIndex);
+type Linked = (InstancePre<BareData>, ComponentExportIndex);
 
 /// The data of a bare `wasmtime::Store`.
-struct State {
+struct BareData {
     wasi: WasiCtx,
     table: ResourceTable,
     limits: StoreLimits,
@@ -125,9 +125,9 @@ impl Bare {
         ended.map_err(|error| fault(&error))
     }
 
-    fn store(&self, engine: &Engine) -> wasmtime::Result<Store<State>> {
+    fn store(&self, engine: &Engine) -> wasmtime::Result<Store<BareData>> {
         let limits = StoreLimitsBuilder::new().memory_size(self.memory).build();
-        let state = State {
+        let state = BareData {
             wasi: WasiCtxBuilder::new().build(),
             table: ResourceTable::new(),
             limits,
@@ -197,7 +197,7 @@ impl Bare {
 
 type Lent = (Resource<MessageHandle>, Resource<MessageHandle>);
 
-fn lend(store: &mut Store<State>, message: &Arc<Delivered>) -> wasmtime::Result<Lent> {
+fn lend(store: &mut Store<BareData>, message: &Arc<Delivered>) -> wasmtime::Result<Lent> {
     let given = store
         .data_mut()
         .table
@@ -207,7 +207,7 @@ fn lend(store: &mut Store<State>, message: &Arc<Delivered>) -> wasmtime::Result<
 }
 
 fn take_back(
-    store: &mut Store<State>,
+    store: &mut Store<BareData>,
     given: Resource<MessageHandle>,
     answer: &Result<(), Failure>,
 ) -> wasmtime::Result<()> {
@@ -219,7 +219,7 @@ fn take_back(
 }
 
 fn link(component: &Component, calling: Calling) -> wasmtime::Result<Linked> {
-    let mut linker = Linker::<State>::new(component.engine());
+    let mut linker = Linker::<BareData>::new(component.engine());
     match calling {
         Calling::Async => wasmtime_wasi::p2::add_to_linker_async(&mut linker)?,
         Calling::Sync => wasmtime_wasi::p2::add_to_linker_sync(&mut linker)?,
@@ -240,7 +240,7 @@ type Put = (String, Content, PutOptions);
 
 /// The stub: takes what the guest puts over, and forgets it.
 fn put(
-    mut store: StoreContextMut<'_, State>,
+    mut store: StoreContextMut<'_, BareData>,
     (_, content, _): Put,
 ) -> wasmtime::Result<(Result<String, Error>,)> {
     std::hint::black_box(content);
@@ -252,7 +252,7 @@ fn fault(error: &wasmtime::Error) -> PluginError {
     PluginError::Smoke(format!("the bare engine cannot run it: {error:#}"))
 }
 
-impl WasiView for State {
+impl WasiView for BareData {
     fn ctx(&mut self) -> WasiCtxView<'_> {
         WasiCtxView {
             ctx: &mut self.wasi,
@@ -261,7 +261,7 @@ impl WasiView for State {
     }
 }
 
-impl State {
+impl BareData {
     fn body_of(&self, message: &Resource<MessageHandle>) -> wasmtime::Result<Vec<u8>> {
         let MessageHandle(delivered) = self.table.get(message)?;
         match &delivered.message.body {
@@ -273,9 +273,9 @@ impl State {
     }
 }
 
-impl types::Host for State {}
+impl types::Host for BareData {}
 
-impl HostMessage for State {
+impl HostMessage for BareData {
     fn metadata(&mut self, message: Resource<MessageHandle>) -> wasmtime::Result<Metadata> {
         let MessageHandle(delivered) = self.table.get(&message)?;
         Ok(metadata(&delivered.message, delivered.attempts_left))

@@ -20,7 +20,7 @@ use wasmtime::component::Component;
 use crate::classify::{Facts, classify, sentence};
 use crate::error::PluginError;
 use crate::interfaces::Guest;
-use crate::pool::{Place, Pool, Pools, TABLE_ELEMENTS, host_fault, settings};
+use crate::pool::{InstancePool, PoolSlot, Pools, TABLE_ELEMENTS, host_fault, settings};
 use crate::repair::{self, repair};
 use crate::sink::Log;
 use crate::task::deadline::{Deadline, Ended, within};
@@ -196,7 +196,7 @@ impl Sandbox {
     }
 
     /// A place for an instance of the worker whose thread this is.
-    pub(crate) fn place(&self) -> Place<'_> {
+    pub(crate) fn place(&self) -> PoolSlot<'_> {
         self.0.pools.place(worker::number())
     }
 
@@ -220,7 +220,8 @@ impl Sandbox {
         // SAFETY: the file is the unchanged output of `compile`, as the caller's contract above
         // says; that it is of an engine with the same settings and version is checked by wasmtime
         // itself.
-        let load = |pool: &Pool| unsafe { Component::deserialize_file(&pool.engine, serialized) };
+        let load =
+            |pool: &InstancePool| unsafe { Component::deserialize_file(&pool.engine, serialized) };
         let components = self.0.pools.iter().map(load).collect::<Result<Vec<_>, _>>();
         let components = components.map_err(|error| {
             PluginError::Incompatible(format!("the compiled component does not fit: {error:#}"))

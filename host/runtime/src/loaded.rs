@@ -15,7 +15,7 @@ use crate::engine::Sandbox;
 use crate::error::PluginError;
 use crate::interfaces::Guest;
 use crate::limiter::{MAX_MEMORIES, MAX_TABLES};
-use crate::pool::Pool;
+use crate::pool::InstancePool;
 use crate::style::{Bound, STYLES, StyleDef, is_offered};
 
 /// Bytes of a page of linear memory.
@@ -64,7 +64,7 @@ pub(crate) struct Linked {
 }
 
 impl Linked {
-    fn new(pool: &Pool, component: &Component) -> Result<Self, PluginError> {
+    fn new(pool: &InstancePool, component: &Component) -> Result<Self, PluginError> {
         let pre = pool.linker.instantiate_pre(component).map_err(|error| {
             PluginError::WrongWorld(format!("the component does not fit this host: {error:#}"))
         })?;

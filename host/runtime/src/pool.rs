@@ -173,7 +173,7 @@ fn with_pool(slots: u32, pools: u32) -> wasmtime::Result<Engine> {
 /// One pool, and what guests are linked against in its engine. On a cache line of its own: each
 /// instance is counted in and out.
 #[repr(align(128))]
-pub(crate) struct Pool {
+pub(crate) struct InstancePool {
     pub(crate) engine: Engine,
     pub(crate) linker: Linker<Guest>,
     slots: u32,
@@ -181,7 +181,7 @@ pub(crate) struct Pool {
     taken: AtomicU32,
 }
 
-impl Pool {
+impl InstancePool {
     fn new(engine: Engine, slots: u32) -> Result<Self, PluginError> {
         let mut linker = Linker::new(&engine);
         interfaces::add_to_linker(&mut linker).map_err(host_fault)?;
@@ -196,7 +196,7 @@ impl Pool {
 
 /// All pools of the process. Never empty.
 pub(crate) struct Pools {
-    all: Vec<Pool>,
+    all: Vec<InstancePool>,
     /// False when the system refused even one.
     pub(crate) pooled: bool,
 }
@@ -212,10 +212,10 @@ impl Pools {
         // A pool of few places is one that is full too often.
         let wanted = wanted.min(slots.div_ceil(MIN_SLOTS)).max(1);
         let (engine, each, pooled) = pooled(slots.div_ceil(wanted), wanted)?;
-        let mut all = vec![Pool::new(engine, each)?];
+        let mut all = vec![InstancePool::new(engine, each)?];
         while pooled && all.len() < wanted as usize {
             match with_pool(each, wanted) {
-                Ok(engine) => all.push(Pool::new(engine, each)?),
+                Ok(engine) => all.push(InstancePool::new(engine, each)?),
                 Err(error) => {
                     tracing::warn!("workers share {} pools of instances: {error:#}", all.len());
                     break;
@@ -230,23 +230,23 @@ impl Pools {
         self.all.iter().map(|pool| pool.slots).sum()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Pool> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &InstancePool> {
         self.all.iter()
     }
 
     /// The pool that all have.
-    pub(crate) fn first(&self) -> &Pool {
+    pub(crate) fn first(&self) -> &InstancePool {
         self.all.first().expect("there is always one")
     }
 
     /// A place for one instance: in the pool of that worker while there is room, else in another.
     /// When all are full it is a spare one; past those the engine refuses.
-    pub(crate) fn place(&self, worker: usize) -> Place<'_> {
+    pub(crate) fn place(&self, worker: usize) -> PoolSlot<'_> {
         let (from, to) = self.all.split_at(worker % self.all.len());
         let (from, to) = (from.iter().enumerate(), to.iter().enumerate());
         let near = to.map(|(at, pool)| (from.len() + at, pool));
         for (number, pool) in near.chain(from.clone()) {
-            let place = Place::take(number, pool);
+            let place = PoolSlot::take(number, pool);
             if place.taken <= pool.slots {
                 return place;
             }
@@ -254,20 +254,20 @@ impl Pools {
         let pools = self.all.iter().enumerate();
         let emptiest = pools.min_by_key(|(_, pool)| pool.taken.load(Ordering::Relaxed));
         let (number, pool) = emptiest.unwrap_or((0, self.first()));
-        Place::take(number, pool)
+        PoolSlot::take(number, pool)
     }
 }
 
 /// A place for one instance in a pool, until it is dropped. The instance goes first.
-pub(crate) struct Place<'a> {
+pub(crate) struct PoolSlot<'a> {
     number: usize,
-    pool: &'a Pool,
+    pool: &'a InstancePool,
     /// Places that were taken in the pool when this one was, itself among them.
     taken: u32,
 }
 
-impl<'a> Place<'a> {
-    fn take(number: usize, pool: &'a Pool) -> Self {
+impl<'a> PoolSlot<'a> {
+    fn take(number: usize, pool: &'a InstancePool) -> Self {
         let taken = pool.taken.fetch_add(1, Ordering::Relaxed) + 1;
         Self {
             number,
@@ -286,7 +286,7 @@ impl<'a> Place<'a> {
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for PoolSlot<'_> {
     fn drop(&mut self) {
         self.pool.taken.fetch_sub(1, Ordering::Relaxed);
     }
@@ -361,7 +361,7 @@ mod tests {
     #[test]
     fn a_worker_has_its_own_pool_while_there_is_room_and_then_any() {
         let pools = Pools::reserve(32, 2).expect("made");
-        let number = |places: &[Place<'_>]| places.iter().map(Place::number).sum::<usize>();
+        let number = |places: &[PoolSlot<'_>]| places.iter().map(PoolSlot::number).sum::<usize>();
         for worker in 0..4 {
             let mut places: Vec<_> = (0..16).map(|_| pools.place(worker)).collect();
             assert_eq!(

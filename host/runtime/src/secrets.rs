@@ -49,14 +49,14 @@ impl Secrets {
     ///
     /// # Errors
     /// The first one that is not there or is no text; never its value.
-    pub(crate) fn resolve(&self, names: &[String]) -> Result<Given, String> {
+    pub(crate) fn resolve(&self, names: &[String]) -> Result<TaskSecrets, String> {
         let values = names
             .iter()
             .map(|name| Ok((name.clone(), self.find(name)?)));
         let mut values = values.collect::<Result<Vec<_>, String>>()?;
         // The longest first: a value may be part of another.
         values.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
-        Ok(Given(values))
+        Ok(TaskSecrets(values))
     }
 
     fn find(&self, name: &str) -> Result<String, String> {
@@ -115,16 +115,16 @@ fn usable(name: &str, mut value: String) -> Result<String, String> {
 
 /// What one task was given: names and values, the longest value first.
 #[derive(Default)]
-pub(crate) struct Given(Vec<(String, String)>);
+pub(crate) struct TaskSecrets(Vec<(String, String)>);
 
-impl std::fmt::Debug for Given {
+impl std::fmt::Debug for TaskSecrets {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let names = self.0.iter().map(|(name, _)| name);
         formatter.debug_list().entries(names).finish()
     }
 }
 
-impl Given {
+impl TaskSecrets {
     /// The value of a name.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         let found = self.0.iter().find(|(its, _)| its == name);
@@ -173,13 +173,13 @@ impl Given {
 mod tests {
     use super::*;
 
-    fn given(values: &[(&str, &str)]) -> Given {
+    fn given(values: &[(&str, &str)]) -> TaskSecrets {
         let mut all: Vec<_> = values
             .iter()
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .collect();
         all.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
-        Given(all)
+        TaskSecrets(all)
     }
 
     #[test]

@@ -19,7 +19,7 @@ use wasmtime_wasi::async_trait;
 use wasmtime_wasi::cli::{IsTerminal, StdoutStream};
 use wasmtime_wasi::p2::{OutputStream, Pollable, StreamResult};
 
-use crate::secrets::Given;
+use crate::secrets::TaskSecrets;
 
 /// Bytes that a guest may write in one call.
 const PERMIT: usize = 64 << 10;
@@ -42,10 +42,10 @@ const PANIC: &str = " panicked at ";
 
 /// The tail of what one task wrote. Cloning shares it.
 #[derive(Clone, Debug)]
-pub(crate) struct Log(Arc<Mutex<Kept>>, Arc<Given>);
+pub(crate) struct Log(Arc<Mutex<LogBuffer>>, Arc<TaskSecrets>);
 
 #[derive(Debug)]
-struct Kept {
+struct LogBuffer {
     tail: Tail,
     errors: Tail,
 }
@@ -113,16 +113,19 @@ impl Log {
     pub(crate) fn new(limit: u64) -> Self {
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
         let (tail, errors) = (Tail::new(limit), Tail::new(ERROR_TAIL));
-        Self(Arc::new(Mutex::new(Kept { tail, errors })), Arc::default())
+        Self(
+            Arc::new(Mutex::new(LogBuffer { tail, errors })),
+            Arc::default(),
+        )
     }
 
     /// The same log, which tells nothing of these secrets.
-    pub(crate) fn without(self, secrets: Arc<Given>) -> Self {
+    pub(crate) fn without(self, secrets: Arc<TaskSecrets>) -> Self {
         Self(self.0, secrets)
     }
 
     /// The secrets of the task that writes here.
-    pub(crate) fn secrets(&self) -> &Given {
+    pub(crate) fn secrets(&self) -> &TaskSecrets {
         &self.1
     }
 

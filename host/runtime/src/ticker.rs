@@ -24,12 +24,12 @@ const IDLE_TICKS: u32 = 20;
 /// Stops the thread when dropped.
 #[derive(Debug)]
 pub(crate) struct Ticker {
-    state: Arc<State>,
+    state: Arc<TickerState>,
     thread: Option<JoinHandle<()>>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct TickerState {
     /// Guests that run now.
     active: AtomicUsize,
     parked: AtomicBool,
@@ -37,17 +37,17 @@ struct State {
     /// Ticks so far.
     ticks: AtomicU64,
     /// Who may wait for ticks: at most as many as there are tasks.
-    waiting: Mutex<Vec<Weak<Waiting>>>,
+    waiting: Mutex<Vec<Weak<TickWaiter>>>,
 }
 
 /// The tick that someone waits for, and whom to wake then.
-type Waiting = Mutex<Option<(u64, Waker)>>;
+type TickWaiter = Mutex<Option<(u64, Waker)>>;
 
 /// Waits for ticks, again and again: without a timer, which would cost a system call each time.
 #[derive(Debug)]
 pub(crate) struct Patience {
-    state: Arc<State>,
-    waiting: Arc<Waiting>,
+    state: Arc<TickerState>,
+    waiting: Arc<TickWaiter>,
 }
 
 impl Patience {
@@ -66,7 +66,7 @@ impl Patience {
     }
 }
 
-impl State {
+impl TickerState {
     /// Wakes whose tick has come; answers whether others wait on.
     fn tick(&self) -> bool {
         let ticks = self.ticks.fetch_add(1, Ordering::SeqCst) + 1;
@@ -89,12 +89,12 @@ impl State {
 
 /// A guest runs until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Running<'a>(&'a State);
+pub(crate) struct RunGuard<'a>(&'a TickerState);
 
 impl Ticker {
     /// Starts the thread. It holds the engines weakly, so that it never outlives them.
     pub(crate) fn start<'a>(engines: impl Iterator<Item = &'a Engine>) -> std::io::Result<Self> {
-        let state = Arc::new(State::default());
+        let state = Arc::new(TickerState::default());
         let (shared, engines) = (Arc::clone(&state), engines.map(Engine::weak).collect());
         let thread = std::thread::Builder::new()
             .name("oncue-ticker".to_owned())
@@ -106,12 +106,12 @@ impl Ticker {
     }
 
     /// Says that a guest runs: ticks come until the answer is dropped.
-    pub(crate) fn running(&self) -> Running<'_> {
+    pub(crate) fn running(&self) -> RunGuard<'_> {
         let before = self.state.active.fetch_add(1, Ordering::SeqCst);
         if before == 0 && self.state.parked.load(Ordering::SeqCst) {
             self.thread().unpark();
         }
-        Running(&self.state)
+        RunGuard(&self.state)
     }
 
     /// For one who will wait for ticks.
@@ -130,7 +130,7 @@ impl Ticker {
     }
 }
 
-impl Drop for Running<'_> {
+impl Drop for RunGuard<'_> {
     fn drop(&mut self) {
         self.0.active.fetch_sub(1, Ordering::SeqCst);
     }
@@ -147,7 +147,7 @@ impl Drop for Ticker {
     }
 }
 
-fn run(state: &State, engines: Vec<EngineWeak>) {
+fn run(state: &TickerState, engines: Vec<EngineWeak>) {
     let mut idle = 0;
     while !state.stop.load(Ordering::SeqCst) {
         if state.active.load(Ordering::SeqCst) == 0 && idle >= IDLE_TICKS {

@@ -110,16 +110,16 @@ const RUNNING: u8 = 2;
 const WOKEN: u8 = 3;
 
 /// A task that is under way.
-struct Work {
+struct WorkerTask {
     id: TaskId,
-    pool: Arc<Pool>,
+    pool: Arc<WorkerPool>,
     meter: Arc<Meter>,
     state: AtomicU8,
     /// Taken by the worker that polls it; none after its end.
     future: Mutex<Option<Future_>>,
 }
 
-impl Wake for Work {
+impl Wake for WorkerTask {
     fn wake(self: Arc<Self>) {
         let next = |state| match state {
             IDLE => Some(QUEUED),
@@ -138,7 +138,7 @@ impl Wake for Work {
 
 /// Takes a task off the list when its future is gone, however that came.
 struct Listed {
-    pool: Arc<Pool>,
+    pool: Arc<WorkerPool>,
     number: u64,
 }
 
@@ -151,8 +151,8 @@ impl Drop for Listed {
 /// What waits for a worker.
 #[derive(Default)]
 struct Lanes {
-    high: VecDeque<Arc<Work>>,
-    low: VecDeque<Arc<Work>>,
+    high: VecDeque<Arc<WorkerTask>>,
+    low: VecDeque<Arc<WorkerTask>>,
     /// Workers asleep that take from both lanes.
     idle: usize,
     /// Workers asleep that take from the high lane only.
@@ -163,7 +163,7 @@ struct Lanes {
 }
 
 impl Lanes {
-    fn add(&mut self, work: Arc<Work>, is_high: bool) {
+    fn add(&mut self, work: Arc<WorkerTask>, is_high: bool) {
         let lane = if is_high {
             &mut self.high
         } else {
@@ -176,7 +176,7 @@ impl Lanes {
         self.high.is_empty() && self.low.is_empty()
     }
 
-    fn take(&mut self, high_only: bool) -> Option<Arc<Work>> {
+    fn take(&mut self, high_only: bool) -> Option<Arc<WorkerTask>> {
         if high_only {
             return self.high.pop_front();
         }
@@ -191,7 +191,7 @@ impl Lanes {
     }
 }
 
-struct Pool {
+struct WorkerPool {
     lanes: Mutex<Lanes>,
     /// Wakes workers that take from both lanes.
     both: Condvar,
@@ -199,12 +199,12 @@ struct Pool {
     high: Condvar,
     sandbox: Sandbox,
     /// Tasks that have not ended, by number: those that wait are held by their wakers only.
-    tasks: Mutex<HashMap<u64, Weak<Work>>>,
+    tasks: Mutex<HashMap<u64, Weak<WorkerTask>>>,
     started: AtomicU64,
 }
 
-impl Pool {
-    fn push(&self, work: Arc<Work>) {
+impl WorkerPool {
+    fn push(&self, work: Arc<WorkerTask>) {
         let is_high = work.meter.is_high();
         let mut lanes = self.lanes.lock();
         if lanes.closed {
@@ -233,7 +233,7 @@ impl Pool {
 
     /// The next task for a worker, which may hand one in that has given way; none when the pool is
     /// closed.
-    fn next(&self, high_only: bool, gave_way: Option<Arc<Work>>) -> Option<Arc<Work>> {
+    fn next(&self, high_only: bool, gave_way: Option<Arc<WorkerTask>>) -> Option<Arc<WorkerTask>> {
         let gave_way = gave_way.map(|work| (work.meter.is_high(), work));
         let mut lanes = self.lanes.lock();
         if let Some((is_high, work)) = gave_way {
@@ -281,7 +281,7 @@ impl Pool {
 
 /// The workers. Dropping them drops every task that has not ended.
 pub(crate) struct Workers {
-    pool: Arc<Pool>,
+    pool: Arc<WorkerPool>,
     threads: Vec<JoinHandle<()>>,
     timers: Option<Runtime>,
 }
@@ -297,7 +297,7 @@ impl Workers {
             .thread_name("oncue-timers")
             .enable_all()
             .build()?;
-        let pool = Arc::new(Pool {
+        let pool = Arc::new(WorkerPool {
             lanes: Mutex::default(),
             both: Condvar::new(),
             high: Condvar::new(),
@@ -339,7 +339,7 @@ impl Workers {
             let _listed = listed;
             task.await;
         });
-        let work = Arc::new(Work {
+        let work = Arc::new(WorkerTask {
             id,
             pool: Arc::clone(&self.pool),
             meter,
@@ -418,7 +418,7 @@ pub(crate) fn number() -> usize {
 }
 
 /// A worker's life.
-fn work(pool: &Arc<Pool>, timers: &Handle, number: usize, high_only: bool) {
+fn work(pool: &Arc<WorkerPool>, timers: &Handle, number: usize, high_only: bool) {
     NUMBER.set(number);
     let _entered = timers.enter();
     let mut gave_way = None;
@@ -431,7 +431,7 @@ fn work(pool: &Arc<Pool>, timers: &Handle, number: usize, high_only: bool) {
 
 /// Polls a task once, and answers with it when it only gave way. A panic in host code ends the task
 /// and not the worker.
-fn poll(work: Arc<Work>) -> Option<Arc<Work>> {
+fn poll(work: Arc<WorkerTask>) -> Option<Arc<WorkerTask>> {
     work.state.store(RUNNING, Ordering::SeqCst);
     let mut future = work.future.lock().take()?;
     let waker = Waker::from(Arc::clone(&work));

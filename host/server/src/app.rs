@@ -94,10 +94,10 @@ impl ServerOptions {
 
 /// Shared by all routes. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct App(Arc<Shared>);
+pub(crate) struct App(Arc<AppInner>);
 
 /// What they share.
-pub(crate) struct Shared {
+pub(crate) struct AppInner {
     pub(crate) handle: Handle,
     pub(crate) options: ServerOptions,
     pub(crate) console: Console,
@@ -118,9 +118,9 @@ pub(crate) struct Shared {
 }
 
 impl Deref for App {
-    type Target = Shared;
+    type Target = AppInner;
 
-    fn deref(&self) -> &Shared {
+    fn deref(&self) -> &AppInner {
         &self.0
     }
 }
@@ -128,7 +128,7 @@ impl Deref for App {
 impl App {
     pub(crate) fn new(handle: Handle, options: ServerOptions) -> Self {
         let setting = Some("max-connections");
-        Self(Arc::new(Shared {
+        Self(Arc::new(AppInner {
             handle,
             console: Console::default(),
             connections: Pool::new(options.max_connections, "connections", setting),
@@ -148,7 +148,7 @@ impl App {
     }
 }
 
-impl Shared {
+impl AppInner {
     /// Ends what waits, so that the server can stop.
     pub(crate) fn stop(&self) {
         self.stopping.send_replace(true);

@@ -7,15 +7,15 @@ use axum::response::Response;
 use oncue_core::code::Code;
 
 use crate::app::App;
-use crate::audit::{self, Entry, Told};
+use crate::audit::{self, AuditDetail, Entry};
 use crate::auth::Caller;
 use crate::auth::identity::Identity;
-use crate::auth::rights::{Found, Rule};
+use crate::auth::rights::{MatchedRule, Rule};
 use crate::pool::Holder;
 use crate::security::Peer;
 
 /// A request, as the audit log has it.
-pub(crate) struct Asked {
+pub(crate) struct AuditedRequest {
     pub(crate) rule: Option<&'static Rule>,
     /// Only for what goes into the log when it is done.
     object: String,
@@ -29,9 +29,9 @@ pub(crate) struct Asked {
     pub(crate) peer: Option<Peer>,
 }
 
-impl Asked {
+impl AuditedRequest {
     pub(crate) fn of(
-        found: Option<&Found<'_>>,
+        found: Option<&MatchedRule<'_>>,
         request: &Request,
         peer: Option<Peer>,
         is_logged: bool,
@@ -43,8 +43,8 @@ impl Asked {
         };
         Self {
             rule: found.map(|found| found.rule),
-            object: audited.map(Found::shown).unwrap_or_default(),
-            message: audited.and_then(Found::shown_message),
+            object: audited.map(MatchedRule::shown).unwrap_or_default(),
+            message: audited.and_then(MatchedRule::shown_message),
             unnamed: (is_logged && audited.is_none()).then(shown),
             identity: None,
             caller: None,
@@ -58,7 +58,7 @@ impl Asked {
     }
 
     /// The entry of a change, or of a refusal.
-    fn entry(&self, code: Option<Code>, told: Told) -> Option<Entry> {
+    fn entry(&self, code: Option<Code>, told: AuditDetail) -> Option<Entry> {
         let action = self.rule.and_then(|rule| rule.action);
         if !is_refusal(code) && (action.is_none() || code == Some(Code::RateLimited)) {
             return None;
@@ -101,9 +101,9 @@ fn is_refusal(code: Option<Code>) -> bool {
 /// Writes what was done or refused into the audit log, if one is kept.
 pub(crate) fn note(
     app: &App,
-    asked: &Asked,
+    asked: &AuditedRequest,
     code: Option<Code>,
-    told: Option<Told>,
+    told: Option<AuditDetail>,
     response: &Response,
     id: &str,
 ) {

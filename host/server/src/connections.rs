@@ -51,7 +51,7 @@ pub(crate) struct Activity {
 }
 
 /// A connection's place, until it is dropped.
-pub(crate) struct Place {
+pub(crate) struct ConnectionSlot {
     id: usize,
     pub(crate) activity: Arc<Activity>,
 }
@@ -75,7 +75,7 @@ impl Connections {
     }
 
     /// A place for a new connection; makes room if there is none. One caller at a time.
-    pub(crate) async fn admit(self: &Arc<Self>) -> Place {
+    pub(crate) async fn admit(self: &Arc<Self>) -> ConnectionSlot {
         let places = self.max.saturating_add(MAX_SPARE.min(self.max / 8));
         loop {
             let closed = self.closed.notified();
@@ -96,7 +96,7 @@ impl Connections {
         });
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         self.open.lock().insert(id, Arc::clone(&activity));
-        Place { id, activity }
+        ConnectionSlot { id, activity }
     }
 
     /// Asks one silent connection to close: one that was never answered first, then the oldest.
@@ -176,7 +176,7 @@ impl Drop for Working<'_> {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let all = &self.activity.all;
         all.open.lock().remove(&self.id);

@@ -14,10 +14,10 @@ use tokio::sync::mpsc;
 
 use crate::app::App;
 use crate::error::Problem;
-use crate::routes::Answer;
+use crate::routes::RouteResult;
 use crate::stream::Parts;
 use crate::wire::cloud_event::essence;
-use crate::wire::message::{MessageJson, Place, headers as message_headers};
+use crate::wire::message::{MessageContext, MessageJson, headers as message_headers};
 
 /// Bytes of a large body that are read from the store at a time.
 const PART: u64 = 256 << 10;
@@ -35,7 +35,7 @@ pub(crate) const MAX_JSON_BODIES: u64 = 16 << 20;
 /// A fault of ours, when the read panicked.
 pub(crate) async fn off_the_loop<T: Send + 'static>(
     read: impl FnOnce() -> T + Send + 'static,
-) -> Answer<T> {
+) -> RouteResult<T> {
     tokio::task::spawn_blocking(read).await.map_err(|error| {
         tracing::error!("a blocking read ended: {error}");
         Problem::internal()
@@ -67,9 +67,9 @@ pub(crate) fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
 pub(crate) async fn one(
     app: &App,
     message: &Message,
-    place: Place<'_>,
+    place: MessageContext<'_>,
     asked: &HeaderMap,
-) -> Answer<Response> {
+) -> RouteResult<Response> {
     if wants_json(asked) {
         let mut left = MAX_JSON_BODIES;
         return Ok(Json(as_json(app, message, place, &mut left).await?).into_response());
@@ -98,9 +98,9 @@ pub(crate) async fn one(
 pub(crate) async fn as_json(
     app: &App,
     message: &Message,
-    place: Place<'_>,
+    place: MessageContext<'_>,
     left: &mut u64,
-) -> Answer<MessageJson> {
+) -> RouteResult<MessageJson> {
     let json = MessageJson::new(message, place);
     let Some(rest) = left.checked_sub(message.body.len()) else {
         return Ok(json.without_body());
@@ -110,7 +110,7 @@ pub(crate) async fn as_json(
 }
 
 /// The whole body in memory.
-async fn whole(handle: &Handle, body: &Body) -> Answer<Bytes> {
+async fn whole(handle: &Handle, body: &Body) -> RouteResult<Bytes> {
     match body {
         Body::Whole(bytes) => Ok(bytes.clone()),
         stored @ Body::Stored { .. } => {

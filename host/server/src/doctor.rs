@@ -35,12 +35,12 @@ pub struct Finding {
     pub cure: Option<String>,
 }
 
-type Look = dyn Fn() -> Vec<Finding> + Send + Sync;
+type Diagnose = dyn Fn() -> Vec<Finding> + Send + Sync;
 
 /// Looks at the process and its machine. Cheap to clone.
 #[derive(Clone)]
 pub struct Doctor {
-    look: Arc<Look>,
+    look: Arc<Diagnose>,
     turn: Arc<Semaphore>,
 }
 

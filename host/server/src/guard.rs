@@ -23,9 +23,9 @@ use tower::Service;
 use tracing::Instrument;
 
 use crate::app::App;
-use crate::asked::{Asked, note};
-use crate::audit::Told;
-use crate::auth::rights::{self, Found};
+use crate::asked::{AuditedRequest, note};
+use crate::audit::AuditDetail;
+use crate::auth::rights::{self, MatchedRule};
 use crate::auth::{Caller, login, not_permitted, sight};
 use crate::bulk;
 use crate::connections::Activity;
@@ -149,7 +149,7 @@ async fn answer(
         Err(problem) => refusal(&request, problem),
     };
     let problem = response.extensions_mut().remove::<Problem>();
-    let told = response.extensions_mut().remove::<Told>();
+    let told = response.extensions_mut().remove::<AuditDetail>();
     let code = problem.as_ref().map(Problem::code);
     let code = code.or_else(|| console::failure_of(&response));
     note(app, &asked, code, told, &response, &id);
@@ -177,7 +177,7 @@ async fn answer(
 fn write_problem(
     mut problem: Problem,
     response: &Response,
-    asked: &Asked,
+    asked: &AuditedRequest,
     span: &tracing::Span,
     id: &str,
 ) -> Response {
@@ -229,10 +229,10 @@ fn admit(
     app: &App,
     request: &mut Request,
     peer: Option<Peer>,
-) -> (Asked, Result<Option<Share>, Problem>) {
+) -> (AuditedRequest, Result<Option<Share>, Problem>) {
     let found = rights::find(request.method(), request.uri().path());
     let is_logged = app.options.security.audit.is_some();
-    let mut asked = Asked::of(found.as_ref(), request, peer, is_logged);
+    let mut asked = AuditedRequest::of(found.as_ref(), request, peer, is_logged);
     let named = origin::check(app, request)
         .and_then(|()| identify(app, request, &mut asked, found.as_ref()));
     if let (Some(peer), false) = (peer, rights::is_api(request.uri().path())) {
@@ -262,8 +262,8 @@ fn admit(
 fn identify(
     app: &App,
     request: &Request,
-    asked: &mut Asked,
-    found: Option<&Found<'_>>,
+    asked: &mut AuditedRequest,
+    found: Option<&MatchedRule<'_>>,
 ) -> Result<(), Problem> {
     let security = &app.options.security;
     let access = &security.access;

@@ -23,7 +23,7 @@ use tower::Service;
 
 use crate::addresses::{AddressPlace, Addresses};
 use crate::app::{App, ServerOptions};
-use crate::connections::{Connections, Place};
+use crate::connections::{ConnectionSlot, Connections};
 use crate::guard::Api;
 use crate::security::{Peer, Security};
 use crate::throttle::Throttle;
@@ -240,7 +240,7 @@ struct Connection {
     idle_time: Duration,
     idle: Pin<Box<Sleep>>,
     asked_to_close: Pin<Box<OwnedNotified>>,
-    place: Place,
+    place: ConnectionSlot,
     _of_address: Option<AddressPlace>,
 }
 
@@ -248,7 +248,7 @@ impl Connection {
     fn new(
         stream: TcpStream,
         listener: &BoundedListener,
-        place: Place,
+        place: ConnectionSlot,
         of_address: Option<AddressPlace>,
     ) -> Self {
         let (stream, first) = match &listener.tls {

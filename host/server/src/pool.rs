@@ -46,13 +46,13 @@ pub(crate) struct Pool {
     unit: &'static str,
     /// The setting that raises the total, if one does.
     setting: Option<&'static str>,
-    held: Mutex<Held>,
+    held: Mutex<PoolUsage>,
     freed: Notify,
     warnings: Throttle,
 }
 
 #[derive(Debug, Default)]
-struct Held {
+struct PoolUsage {
     all: usize,
     /// Only tokens that hold something.
     by_token: HashMap<u64, usize>,

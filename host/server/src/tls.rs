@@ -60,9 +60,9 @@ pub enum TlsError {
 
 /// The certificate of a listener. Cheap to clone.
 #[derive(Clone)]
-pub struct Tls(Arc<Shared>);
+pub struct Tls(Arc<TlsInner>);
 
-struct Shared {
+struct TlsInner {
     certificate: PathBuf,
     key: PathBuf,
     config: ArcSwap<ServerConfig>,
@@ -85,7 +85,7 @@ impl Tls {
     pub fn load(certificate: &Path, key: &Path) -> Result<Self, TlsError> {
         let stamps = [Stamp::of(certificate), Stamp::of(key)];
         let config = read(certificate, key)?;
-        Ok(Self(Arc::new(Shared {
+        Ok(Self(Arc::new(TlsInner {
             certificate: certificate.to_owned(),
             key: key.to_owned(),
             config: ArcSwap::from_pointee(config),

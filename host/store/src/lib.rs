@@ -31,7 +31,7 @@ use bytes::Bytes;
 use oncue_core::message::{Body, Message, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
-use oncue_core::queue::checks::Refused;
+use oncue_core::queue::checks::RefusedUnit;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{
     Chain, LeaseToken, OwnerId, Receipt, RecordKind, Revision, Unit, Wait,
@@ -474,17 +474,17 @@ pub enum CommitError {
     Unknown(String),
 }
 
-impl From<Refused> for CommitError {
-    fn from(refused: Refused) -> Self {
+impl From<RefusedUnit> for CommitError {
+    fn from(refused: RefusedUnit) -> Self {
         match refused {
-            Refused::Fenced => Self::Fenced,
-            Refused::Conflict(key) => Self::Conflict(key),
-            Refused::UnknownQueue(queue) => Self::UnknownQueue(queue),
-            Refused::QueueNotEmpty(queue) => Self::QueueNotEmpty(queue),
-            Refused::KeyReused { queue, key } => Self::KeyReused { queue, key },
-            Refused::QueueFull { queue, depth, max } => Self::QueueFull { queue, depth, max },
-            Refused::Full => Self::Full,
-            Refused::Undone => Self::Undone,
+            RefusedUnit::Fenced => Self::Fenced,
+            RefusedUnit::Conflict(key) => Self::Conflict(key),
+            RefusedUnit::UnknownQueue(queue) => Self::UnknownQueue(queue),
+            RefusedUnit::QueueNotEmpty(queue) => Self::QueueNotEmpty(queue),
+            RefusedUnit::KeyReused { queue, key } => Self::KeyReused { queue, key },
+            RefusedUnit::QueueFull { queue, depth, max } => Self::QueueFull { queue, depth, max },
+            RefusedUnit::Full => Self::Full,
+            RefusedUnit::Undone => Self::Undone,
         }
     }
 }

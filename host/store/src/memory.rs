@@ -258,7 +258,11 @@ impl Store for MemoryStore {
 
     fn browse(&self, browse: &Browse) -> Result<Page, StoreError> {
         let list = [browse.queue.as_str()];
-        let read = |text: &str| cursor::open(&list, text)?.parse::<model::Place>().ok();
+        let read = |text: &str| {
+            cursor::open(&list, text)?
+                .parse::<model::BrowseCursor>()
+                .ok()
+        };
         let after = match browse.cursor.as_deref() {
             Some(text) => Some(read(text).ok_or(StoreError::BadCursor)?),
             None => None,

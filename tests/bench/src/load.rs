@@ -38,7 +38,7 @@ pub(crate) struct Load {
 }
 
 /// What was measured.
-pub(crate) struct Taken {
+pub(crate) struct Measurement {
     /// Messages whose effect was committed while it was measured.
     pub(crate) messages: f64,
     pub(crate) seconds: f64,
@@ -47,7 +47,7 @@ pub(crate) struct Taken {
     pub(crate) put: u64,
 }
 
-impl Taken {
+impl Measurement {
     /// Wall time of a message, in microseconds.
     pub(crate) fn us(&self) -> f64 {
         self.seconds * 1e6 / self.messages
@@ -59,7 +59,7 @@ pub(crate) async fn run(
     handle: Handle,
     arrived: Arc<Arrived>,
     load: Load,
-) -> anyhow::Result<Taken> {
+) -> anyhow::Result<Measurement> {
     let (sender, receiver) = tokio::sync::oneshot::channel();
     std::thread::Builder::new()
         .name(cpu::LOAD.to_owned())
@@ -94,7 +94,7 @@ impl Mark {
     }
 }
 
-async fn drive(handle: &Handle, arrived: &Arrived, load: &Load) -> anyhow::Result<Taken> {
+async fn drive(handle: &Handle, arrived: &Arrived, load: &Load) -> anyhow::Result<Measurement> {
     let mut putting = JoinSet::new();
     let (begun, before) = (Instant::now(), arrived.count());
     let mut put = 0;
@@ -125,13 +125,13 @@ async fn drive(handle: &Handle, arrived: &Arrived, load: &Load) -> anyhow::Resul
         taken.messages > 0.0,
         "nothing was done while it was measured"
     );
-    Ok(Taken { put, ..taken })
+    Ok(Measurement { put, ..taken })
 }
 
-fn taken(start: &Mark, end: &Mark) -> Taken {
+fn taken(start: &Mark, end: &Mark) -> Measurement {
     #[expect(clippy::cast_precision_loss, reason = "a count of some thousands")]
     let messages = (end.arrived - start.arrived) as f64;
-    Taken {
+    Measurement {
         messages,
         seconds: end.at.duration_since(start.at).as_secs_f64(),
         spent: end.cpu.since(&start.cpu),

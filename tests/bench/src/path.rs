@@ -13,12 +13,12 @@ use oncue_store::Store;
 
 use crate::floor;
 use crate::host::{self, Flag, Setup};
-use crate::load::{self, Load, Taken};
+use crate::load::{self, Load, Measurement};
 use crate::watched::{self, Arrived};
 
 /// Where messages are.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Kept {
+pub(crate) enum Storage {
     /// In the memory store.
     Memory,
     /// In the embedded store, not persistent.
@@ -27,7 +27,7 @@ pub(crate) enum Kept {
     Durable,
 }
 
-impl Kept {
+impl Storage {
     /// A new store for them, in a folder of its own if it needs one.
     pub(crate) fn store(self, directory: &Path) -> anyhow::Result<Arc<dyn Store>> {
         match self {
@@ -39,7 +39,7 @@ impl Kept {
 
 /// How the echo sample is run.
 pub(crate) struct Way {
-    pub(crate) kept: Kept,
+    pub(crate) kept: Storage,
     /// Messages between their put and their committed effect.
     pub(crate) in_flight: u64,
     /// Bytes of a message.
@@ -56,10 +56,10 @@ pub(crate) async fn measure(
     sandbox: &Sandbox,
     echo: &Arc<Loaded>,
     way: &Way,
-) -> anyhow::Result<(Taken, StatusView)> {
+) -> anyhow::Result<(Measurement, StatusView)> {
     let directory = host::directory()?;
     let arrived = Arrived::new(host::name("echo.out"));
-    let mut setup = Setup::echo(echo, way.kept == Kept::Durable);
+    let mut setup = Setup::echo(echo, way.kept == Storage::Durable);
     setup.workers = way.workers;
     for serving in &mut setup.serving {
         serving.queue = way.queue.to_vec();

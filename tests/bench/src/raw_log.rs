@@ -72,13 +72,13 @@ struct Stages {
 
 /// What the committer and the guests' threads share.
 #[derive(Default)]
-struct Shared {
+struct LogState {
     stages: Mutex<Stages>,
     committer: Condvar,
     guests: Condvar,
 }
 
-impl Shared {
+impl LogState {
     fn lock(&self) -> std::sync::MutexGuard<'_, Stages> {
         // A panic elsewhere ends the run anyway.
         self.stages.lock().unwrap_or_else(PoisonError::into_inner)
@@ -96,7 +96,7 @@ pub(crate) fn ceiling(
     threads: usize,
     (warm, measure): (Duration, Duration),
 ) -> anyhow::Result<Cost> {
-    let shared = Shared::default();
+    let shared = LogState::default();
     shared.lock().to_put = in_flight;
     std::thread::scope(|scope| {
         for thread in 0..threads {
@@ -113,7 +113,7 @@ pub(crate) fn ceiling(
 /// The committer: until the time is over.
 fn commit(
     log: &mut RawLog,
-    shared: &Shared,
+    shared: &LogState,
     warm: Duration,
     measure: Duration,
 ) -> anyhow::Result<Cost> {
@@ -145,7 +145,7 @@ fn commit(
 }
 
 /// Takes all that waits for the disk.
-fn next_group(shared: &Shared) -> anyhow::Result<(usize, usize)> {
+fn next_group(shared: &LogState) -> anyhow::Result<(usize, usize)> {
     let mut stages = shared.lock();
     loop {
         if let Some(why) = stages.failed.take() {
@@ -163,7 +163,7 @@ fn next_group(shared: &Shared) -> anyhow::Result<(usize, usize)> {
 }
 
 /// A thread of guests.
-fn guests(shared: &Shared, thread: usize, bare: &Bare, message: &Arc<Delivered>) {
+fn guests(shared: &LogState, thread: usize, bare: &Bare, message: &Arc<Delivered>) {
     loop {
         let mut stages = shared.lock();
         while stages.to_call == 0 || stages.closed {

@@ -3,7 +3,7 @@
 
 use super::cases::MOST_FUEL;
 use super::project::{build, has, large_plugin};
-use crate::host::{Home, Host, oncue};
+use crate::host::{Dirs, Host, oncue};
 use crate::work::{outcome_of, task};
 
 /// Long enough to show what a language's text costs; half of it are characters of two bytes.
@@ -66,7 +66,7 @@ fn check_then(language: &str, tools: &[&str], failures: &[Failure<'_>], more: fn
         return;
     }
     let project = build(&format!("{language}/fails"));
-    let home = Home::new();
+    let home = Dirs::new();
     project.drop_into(&home);
     let host = home.start();
     host.define_plain("fails.out");

@@ -9,7 +9,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::project::{Project, build_from, copy_into, has, large_plugin, new_project};
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::web::Web;
 use crate::work::outcome_of;
 
@@ -41,13 +41,13 @@ fn read_toml(file: &Path) -> toml::Table {
 struct Matrix {
     host: Host,
     web: Web,
-    _home: Home,
+    _home: Dirs,
 }
 
 impl Matrix {
     fn start(lang: &str, add_dependency: &str) -> Self {
         let project = build(lang, add_dependency);
-        let (home, web) = (Home::new(), Web::start());
+        let (home, web) = (Dirs::new(), Web::start());
         let mut manifest = json!(read_toml(&project.manifest));
         manifest["process"]["grants"]["http"] = json!([web.origin()]);
         // A first failure is the last.

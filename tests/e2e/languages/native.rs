@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::cases::{MOST_MEMORY, shared, suite, within};
 use super::project::{build, has};
-use crate::host::{Home, oncue};
+use crate::host::{Dirs, oncue};
 use crate::work::sample;
 
 /// Cases that a command with one output queue has a part in, at least.
@@ -18,7 +18,7 @@ fn check(language: &str, tools: &[&str], most_memory: u64) {
     }
     let project = build(&format!("{language}/route-orders"));
     project.passes(&project.folder.join("cases"));
-    let home = Home::new();
+    let home = Dirs::new();
     project.drop_into(&home);
     let host = home.start();
     host.wait_for_plugin("route-orders", "ready");
@@ -43,7 +43,7 @@ fn the_go_sample_routes_orders_as_far_as_a_command_can() {
 
 #[test]
 fn the_rust_sample_routes_orders() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample("route-orders"));
     let host = home.start();
     host.wait_for_plugin("route-orders", "ready");

@@ -14,7 +14,7 @@ use std::time::Duration;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::holds_within;
 
 /// Files that a project's folder may hold, its interfaces counted: a folder beyond this holds what
@@ -51,7 +51,7 @@ pub struct Project {
 
 impl Project {
     /// Copies the plugin into the plugins directory, the manifest first.
-    pub fn drop_into(&self, home: &Home) {
+    pub fn drop_into(&self, home: &Dirs) {
         home.copy(&self.manifest, &format!("{}.toml", self.name));
         home.copy(&self.component, &format!("{}.wasm", self.name));
     }

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::cases::{MOST_MEMORY, shared, suite};
 use super::project::{Project, build, has, large_plugin};
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::work::{outcome_of, sample, task};
 
 /// Messages that another queue must be through while a large component compiles.
@@ -24,7 +24,7 @@ fn check(folder: &str, tools: &[&str]) {
         return;
     }
     let project = build(folder);
-    let home = Home::new();
+    let home = Dirs::new();
     project.drop_into(&home);
     let host = home.start();
     large_plugin(&host, "route-orders");
@@ -67,7 +67,7 @@ fn the_python_sample_routes_orders_and_compiles_off_the_delivery_path() {
     let project = build("python/route-orders");
     let size = project.component.metadata().expect("the component").len();
     assert!(size > 10 << 20, "{size} bytes");
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample("echo"));
     let host = home.start();
     host.define_plain("echo.out");

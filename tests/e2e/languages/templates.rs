@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::cases::{MOST_FUEL, MOST_MEMORY};
 use super::project::{build_from, has, large_plugin, new_project};
-use crate::host::Home;
+use crate::host::Dirs;
 use crate::work::outcome_of;
 
 /// Each language has a test below.
@@ -22,7 +22,7 @@ fn check(lang: &str, tools: &[&str]) {
     let project = build_from(&folder, &format!("template-{lang}"));
     project.passes(&project.folder.join("cases"));
 
-    let home = Home::new();
+    let home = Dirs::new();
     project.drop_into(&home);
     let host = home.start();
     host.define("greeter.out", json!({"trigger": "none"}));

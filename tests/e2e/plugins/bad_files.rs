@@ -4,7 +4,7 @@ use super::{
     MANIFEST, digest, fixture, handles, host_with_version_1, plugin_view, quarantined, serves,
     version,
 };
-use crate::host::{Home, oncue};
+use crate::host::{Dirs, oncue};
 use crate::wait::until;
 use crate::work::sample;
 
@@ -110,7 +110,7 @@ fn a66_of_two_plugins_that_claim_a_queue_the_bound_one_goes_on() {
 
 #[test]
 fn a66_of_two_plugins_that_claim_a_queue_at_the_start_neither_has_it() {
-    let home = Home::new();
+    let home = Dirs::new();
     for (name, number) in [("one", 1), ("two", 2)] {
         home.write(&format!("{name}.toml"), MANIFEST);
         home.write(&format!("{name}.wasm"), version(number));

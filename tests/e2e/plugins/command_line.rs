@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::{MANIFEST, digest, fixture, version};
-use crate::host::Home;
+use crate::host::Dirs;
 use crate::work::sample;
 
 /// Runs the command line with no host; answers exit code, standard output, standard error.
@@ -41,7 +41,7 @@ fn component(name: &str) -> PathBuf {
 
 #[test]
 fn a_good_plugin_passes_the_check() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.write("p.toml", MANIFEST);
     home.write("p.wasm", version(1));
     let file = home.plugins().join("p.wasm");
@@ -66,7 +66,7 @@ fn a63_the_check_says_what_a_component_exports_and_what_differs() {
     );
     let unknown = ["acme:secret/vault@1.0.0", "[plugin-refused]"];
     check(&component("unknown-import"), 4, &unknown);
-    let home = Home::new();
+    let home = Dirs::new();
     home.write("other.wasm", fixture("other-version.wasm"));
     let other = [
         "oncue:handler/types@0.9.0",
@@ -83,7 +83,7 @@ fn a63_the_check_says_what_a_component_exports_and_what_differs() {
 
 #[test]
 fn a61_the_check_lists_every_fault_of_a_manifest() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.write("p.wasm", version(1));
     home.write(
         "p.toml",
@@ -117,7 +117,7 @@ fn inspect_says_what_a_component_is_and_costs() {
     let (code, said, _) = inspect(&component("wrong-world"));
     assert_eq!(code, 0);
     assert!(said.contains("acme:weather/forecast@1.0.0"), "{said}");
-    let home = Home::new();
+    let home = Dirs::new();
     home.write("p.wasm", version(1));
     home.write("p.toml", MANIFEST);
     let (code, said, error) = alone(

@@ -7,7 +7,7 @@ use std::os::unix::fs::symlink;
 use super::{
     MANIFEST, digest, handles, host_with_version_1, plugin_view, quarantined, serves, version,
 };
-use crate::host::Home;
+use crate::host::Dirs;
 use crate::wait::until;
 
 #[test]
@@ -71,7 +71,7 @@ fn a60_a_file_that_is_filled_slowly_is_not_loaded_before_it_is_whole() {
 
 #[test]
 fn a60_a_symlink_swap_as_a_configmap_does_it_brings_the_new_version() {
-    let home = Home::new();
+    let home = Dirs::new();
     let plugins = home.plugins();
     let turn = |name: &str, number: u8, attribute: &str| {
         fs::create_dir(plugins.join(name)).unwrap();
@@ -118,7 +118,7 @@ fn a60_a_removed_plugin_takes_its_process_along_and_leaves_its_queue() {
 
 #[test]
 fn a60_a_renamed_plugin_serves_under_its_new_name() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     host.define_plain("echo.out");
     let manifest = |queue: &str| MANIFEST.replace("queue.p", &format!("queue.{queue}"));
@@ -142,7 +142,7 @@ fn a60_a_renamed_plugin_serves_under_its_new_name() {
 
 #[test]
 fn a60_manifest_and_component_may_come_in_either_order() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     host.define_plain("echo.out");
     home.write("p.toml", MANIFEST);

@@ -3,7 +3,7 @@
 use std::io::Cursor;
 use std::path::Path;
 
-use crate::host::{Home, oncue};
+use crate::host::{Dirs, oncue};
 use crate::wait::until;
 use crate::work::{outcome_of, sample};
 
@@ -11,7 +11,7 @@ const SECRET: &str = "correct horse battery staple";
 
 /// Drops the program that tells its environment, with a secret granted; what it tells goes to the
 /// log, or to its output queue.
-fn drop_teller(home: &Home, to_log: bool) {
+fn drop_teller(home: &Dirs, to_log: bool) {
     let grant = (
         "[process.grants]",
         "[process.grants]\nsecrets = [\"db-password\"]",
@@ -27,7 +27,7 @@ fn drop_teller(home: &Home, to_log: bool) {
 
 #[test]
 fn a_secret_reaches_its_plugin_and_no_record_or_answer() {
-    let home = Home::new();
+    let home = Dirs::new();
     let folder = home.path().join("secrets");
     std::fs::create_dir(&folder).expect("a directory");
     let secret = folder.join("db-password");
@@ -109,7 +109,7 @@ fn a_secret_reaches_its_plugin_and_no_record_or_answer() {
 
 #[test]
 fn a_secret_of_the_environment_is_given_too_and_the_hosts_own_is_not() {
-    let home = Home::new();
+    let home = Dirs::new();
     drop_teller(&home, false);
     let environment = [
         ("ONCUE_SECRET_DB_PASSWORD", SECRET),
@@ -146,7 +146,7 @@ fn sign(pair: &minisign::KeyPair, path: &Path) {
 
 #[test]
 fn only_what_a_key_has_signed_is_loaded() {
-    let home = Home::new();
+    let home = Dirs::new();
     let (ours, other) = (pair(), pair());
     let keys = ours.pk.to_base64();
     let echo = sample("echo");

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{MANIFEST, digest, handles, host_with_version_1, serves, version};
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::sample;
 
@@ -24,7 +24,7 @@ fn held(host: &Host, queue: &str, reason: &str) -> Value {
 
 #[test]
 fn a34_a80_a_missing_component_holds_the_queue_until_it_is_there() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     host.define_plain("echo.out");
     home.write("p.toml", MANIFEST);
@@ -37,7 +37,7 @@ fn a34_a80_a_missing_component_holds_the_queue_until_it_is_there() {
 
 #[test]
 fn a34_a80_a_quarantined_component_holds_the_queue_until_it_is_cured() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     host.define_plain("echo.out");
     home.write("p.toml", MANIFEST);
@@ -58,7 +58,7 @@ fn a34_a80_a_quarantined_component_holds_the_queue_until_it_is_cured() {
 
 #[test]
 fn a34_a80_a_component_that_compiles_holds_the_queue_until_it_is_ready() {
-    let home = Home::new();
+    let home = Dirs::new();
     // Components are compiled a few at a time: with this many, some have to wait for their turn.
     let names: Vec<String> = (0..24).map(|number| format!("p{number}")).collect();
     for (number, name) in (0..).zip(&names) {
@@ -105,7 +105,7 @@ fn a40_what_is_owed_starts_with_the_definition_of_its_own_time() {
 
 #[test]
 fn a40_an_operators_change_holds_from_the_next_start_and_over_reloads() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample("spins"));
     let host = home.start();
     host.wait_for_plugin("spins", "ready");
@@ -148,7 +148,7 @@ fn a40_an_operators_change_holds_from_the_next_start_and_over_reloads() {
 
 #[test]
 fn a65_one_component_with_no_manifest_serves_the_queue_of_its_name() {
-    let home = Home::new();
+    let home = Dirs::new();
     let host = home.start();
     host.define_plain("echo.out");
     home.write("p.wasm", version(1));

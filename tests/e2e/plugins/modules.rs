@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::{digest, fixture, handles, plugin_view, quarantined, serves};
-use crate::host::Home;
+use crate::host::Dirs;
 
 /// A handler by hand, which no other tool has touched.
 const HANDLER: &str = r#"(module
@@ -43,7 +43,7 @@ pub(super) fn check(folder: &Path, line: &str, code: i32, words: &[&str]) {
     }
 }
 
-fn adapted(home: &Home) -> PathBuf {
+fn adapted(home: &Dirs) -> PathBuf {
     let files = fs::read_dir(home.data().join("plugins-cache")).expect("the cache is read");
     let mut paths = files.map(|entry| entry.expect("an entry").path());
     let is_it = |path: &PathBuf| path.extension().is_some_and(|it| it == "adapted");
@@ -52,7 +52,7 @@ fn adapted(home: &Home) -> PathBuf {
 
 #[test]
 fn a_core_module_serves_as_it_is_and_is_made_a_component_once() {
-    let home = Home::new();
+    let home = Dirs::new();
     let module = fixture("c-handler.wasm");
     home.write("p.wasm", &module);
     let host = home.start();
@@ -84,7 +84,7 @@ fn a_core_module_serves_as_it_is_and_is_made_a_component_once() {
 
 #[test]
 fn a61_a_bad_module_over_a_good_one_is_told_what_it_lacks() {
-    let home = Home::new();
+    let home = Dirs::new();
     let module = fixture("c-handler.wasm");
     home.write("p.wasm", &module);
     let host = home.start();
@@ -107,7 +107,7 @@ fn a61_a_bad_module_over_a_good_one_is_told_what_it_lacks() {
 
 #[test]
 fn a_module_by_hand_becomes_a_plugin_with_no_other_tool() {
-    let home = Home::new();
+    let home = Dirs::new();
     fs::write(home.path().join("hand.wat"), HANDLER).expect("written");
     let folder = home.path();
     check(
@@ -145,7 +145,7 @@ fn a_module_by_hand_becomes_a_plugin_with_no_other_tool() {
 
 #[test]
 fn a63_what_cannot_be_made_a_component_is_told_in_the_authors_words() {
-    let home = Home::new();
+    let home = Dirs::new();
     let folder = home.path();
     let write = |name: &str, text: &[u8]| fs::write(folder.join(name), text).expect("written");
     write("hand.wat", HANDLER.as_bytes());

@@ -4,7 +4,7 @@ use std::fs;
 
 use super::modules::check;
 use super::{handles, plugin_view, version};
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 
 const INSIDE: &str =
@@ -26,7 +26,7 @@ fn serves_queue(host: &Host, queue: &str) -> String {
 
 #[test]
 fn the_manifest_inside_serves_and_the_one_beside_wins() {
-    let home = Home::new();
+    let home = Dirs::new();
     let folder = home.path();
     fs::write(folder.join("echo.wasm"), version(1)).expect("written");
     fs::write(folder.join("inside.toml"), INSIDE).expect("written");
@@ -82,7 +82,7 @@ fn the_manifest_inside_serves_and_the_one_beside_wins() {
 
 #[test]
 fn a61_faults_of_a_packed_manifest_are_named_at_its_lines() {
-    let home = Home::new();
+    let home = Dirs::new();
     let folder = home.path();
     fs::write(folder.join("p.wasm"), version(1)).expect("written");
     let bad = "[process]\nfuell = 1\nmemory = \"lots\"\n";

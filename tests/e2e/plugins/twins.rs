@@ -3,13 +3,13 @@
 use serde_json::{Value, json};
 
 use super::plugin_view;
-use crate::host::Home;
+use crate::host::Dirs;
 use crate::wait::until;
 use crate::work::sample;
 
 #[test]
 fn copies_of_one_component_keep_their_own_state_and_name() {
-    let home = Home::new();
+    let home = Dirs::new();
     let component = std::fs::read(sample("running-total").component).unwrap();
     for name in ["east", "west"] {
         let manifest = format!("[process.grants]\nput = [\"totals\"]\n[queue.{name}]\n");

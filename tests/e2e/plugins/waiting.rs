@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 
 use super::{MANIFEST, digest, handles, host_with_version_1, plugin_view, version};
-use crate::host::{Home, Host, oncue};
+use crate::host::{Dirs, Host, oncue};
 use crate::wait::until;
 use crate::work::{DEAD_LETTERS, sample};
 
@@ -16,7 +16,7 @@ fn check(host: &Host, command: &str, wanted: i32) -> String {
 
 #[test]
 fn a_redrive_right_after_a_copy_reaches_the_new_version_or_says_that_it_was_refused() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.write("p.toml", format!("{MANIFEST}backout-threshold = 1\n"));
     // It rejects what is no order.
     home.write(

@@ -3,7 +3,7 @@
 
 use serde_json::{Value, json};
 
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::{outcome_of, sample};
 
@@ -11,8 +11,8 @@ use crate::work::{outcome_of, sample};
 const QUEUES: &[&str] = &["echoed", "questions", "elsewhere"];
 
 /// A host with one sample in it.
-fn host_with(name: &str, style: &str) -> (Home, Host) {
-    let home = Home::new();
+fn host_with(name: &str, style: &str) -> (Dirs, Host) {
+    let home = Dirs::new();
     home.drop_sample(sample(name));
     let host = home.start();
     for queue in QUEUES {
@@ -208,7 +208,7 @@ fn a31_a_component_of_another_host_replies_once_whenever_its_host_is_killed() {
 }
 
 pub(super) fn http_echo() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample("http-echo"));
     let host = home.start();
     let view = host.wait_for_plugin("http-echo", "ready");
@@ -227,7 +227,7 @@ pub(super) fn http_echo() {
 }
 
 pub(super) fn http_client() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample("http-client"));
     let host = home.start();
     host.define_plain("http-client.out");
@@ -246,7 +246,7 @@ pub(super) fn http_client() {
 }
 
 pub(super) fn spin_sqs() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample("spin-sqs"));
     let host = home.start();
     let view = host.wait_for_plugin("spin-sqs", "ready");

@@ -3,13 +3,13 @@
 
 use serde_json::Value;
 
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::sample;
 
 /// A host with one program in it, and the queue that its output goes to.
-fn host_with(name: &str, output: &str) -> (Home, Host) {
-    let home = Home::new();
+fn host_with(name: &str, output: &str) -> (Dirs, Host) {
+    let home = Dirs::new();
     home.drop_sample(sample(name));
     let host = home.start();
     host.define_plain(output);

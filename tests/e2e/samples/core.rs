@@ -1,10 +1,10 @@
 //! The core modules: dropped as a compiler made them, adapted by the host.
 
-use crate::host::Home;
+use crate::host::Dirs;
 use crate::work::sample;
 
 pub(super) fn upper_core() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample("upper-core"));
     let host = home.start();
     host.define_plain("upper-core.out");

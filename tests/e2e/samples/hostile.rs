@@ -2,13 +2,13 @@
 
 use serde_json::Value;
 
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::{DEAD_LETTERS, outcomes, sample, task};
 
 /// A host with one sample in it, and the plain queues that it may put to.
-fn host_with(name: &str) -> (Home, Host) {
-    let home = Home::new();
+fn host_with(name: &str) -> (Dirs, Host) {
+    let home = Dirs::new();
     home.drop_sample(sample(name));
     let host = home.start();
     host.define_plain(&format!("{name}.out"));
@@ -168,7 +168,7 @@ pub(super) fn sleeps() {
 }
 
 pub(super) fn backs_out() {
-    let home = Home::new();
+    let home = Dirs::new();
     let threshold = ("backout-threshold = 1", "backout-threshold = 3");
     home.drop_as("backs-out", sample("backs-out"), &[threshold]);
     let host = home.start();
@@ -226,7 +226,7 @@ pub(super) fn reaches_out() {
 
 /// A trigger-style sample that never gets: the message waits, the queue backs off and says so.
 fn never_gets(name: &str, outcome: &str) {
-    let home = Home::new();
+    let home = Dirs::new();
     // Long enough to be looked at.
     let slow = ("max = \"10ms\"", "max = \"1h\"");
     home.drop_as(
@@ -279,7 +279,7 @@ pub(super) fn idle() {
 
 /// Refused at load: the sentence, with the file's name; the queue of its name says why it waits.
 fn refused(name: &str, words: &[&str]) {
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_sample(sample(name));
     let host = home.start();
     let view = host.wait_for_plugin(name, "quarantined");

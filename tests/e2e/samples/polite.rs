@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use crate::host::{Home, Host};
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::{outcomes, sample};
 
 /// A host with one sample in it, and the plain queues that it puts to.
-fn host_with(name: &str, outputs: &[&str]) -> (Home, Host) {
-    let home = Home::new();
+fn host_with(name: &str, outputs: &[&str]) -> (Dirs, Host) {
+    let home = Dirs::new();
     home.drop_sample(sample(name));
     let host = home.start();
     for output in outputs {
@@ -49,7 +49,7 @@ pub(super) fn echo() {
 }
 
 pub(super) fn route_orders() {
-    let home = Home::new();
+    let home = Dirs::new();
     home.drop_as(
         "route-orders",
         sample("route-orders"),

@@ -2,7 +2,7 @@
 //! plugin.
 //!
 //! Queues, tasks, units of work and failures are the manager's as on a host; only time stands
-//! still until [`Running::come_again`] moves it, so that each message is tried once at first.
+//! still until [`ActiveRun::come_again`] moves it, so that each message is tried once at first.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ use tokio::runtime::Runtime;
 use super::job::Job;
 use super::ledger::LedgerStore;
 use super::observed::{BUCKET, ORIGIN, Observed};
-use super::probe::{Order, Watch};
+use super::probe::{FaultOrder, Watch};
 
 /// Bytes of all bodies of one run.
 const MAX_BYTES: u64 = 1 << 30;
@@ -75,13 +75,13 @@ impl Bench {
     }
 
     /// Begins a run: everything is defined, no message is put yet.
-    pub(super) fn begin(&self, job: &Job, order: Order) -> Result<Running<'_>, Failure> {
-        Running::start(self, job, order)
+    pub(super) fn begin(&self, job: &Job, order: FaultOrder) -> Result<ActiveRun<'_>, Failure> {
+        ActiveRun::start(self, job, order)
     }
 
     /// Runs a job until nothing more happens, all messages at once. Queues that a pattern grants
     /// are made when the handler names them: the run then begins anew.
-    pub(super) fn run(&self, job: &mut Job, order: Order) -> Result<Running<'_>, Failure> {
+    pub(super) fn run(&self, job: &mut Job, order: FaultOrder) -> Result<ActiveRun<'_>, Failure> {
         loop {
             let mut running = self.begin(job, order)?;
             running.put(&job.puts)?;
@@ -95,7 +95,7 @@ impl Bench {
 }
 
 /// A run. Dropping it ends its queue manager.
-pub(super) struct Running<'a> {
+pub(super) struct ActiveRun<'a> {
     bench: &'a Bench,
     manager: Option<QueueManager>,
     handle: Handle,
@@ -109,8 +109,8 @@ pub(super) struct Running<'a> {
     begun: Instant,
 }
 
-impl<'a> Running<'a> {
-    fn start(bench: &'a Bench, job: &Job, order: Order) -> Result<Self, Failure> {
+impl<'a> ActiveRun<'a> {
+    fn start(bench: &'a Bench, job: &Job, order: FaultOrder) -> Result<Self, Failure> {
         let memory = MemoryStore::new(ORIGIN, MAX_BYTES);
         seed(&memory, bench.plugin.version.plugin.as_str(), job)?;
         let store = Arc::new(LedgerStore::new(memory, order));
@@ -254,7 +254,7 @@ impl<'a> Running<'a> {
     }
 }
 
-impl Drop for Running<'_> {
+impl Drop for ActiveRun<'_> {
     fn drop(&mut self) {
         if let Some(manager) = self.manager.take() {
             self.bench
@@ -288,7 +288,7 @@ fn seed(store: &MemoryStore, plugin: &str, job: &Job) -> Result<(), Failure> {
 }
 
 /// Defines everything.
-async fn prepare(running: &Running<'_>, job: &Job) -> Result<(), Failure> {
+async fn prepare(running: &ActiveRun<'_>, job: &Job) -> Result<(), Failure> {
     let (handle, plugin) = (&running.handle, &running.bench.plugin);
     let unserved = QueuePatch::parse_flags(&[("trigger".to_owned(), "none".to_owned())])
         .expect("an attribute that there is");

@@ -10,13 +10,13 @@ use oncue_core::definition::TriggerType;
 use oncue_core::outcome::Outcome;
 use oncue_terminal::exit::Failure;
 
-use super::bench::{Bench, Running};
+use super::bench::{ActiveRun, Bench};
 use super::case::{Expected, WantedPut};
 use super::diff::differences;
 use super::fault_kind::FaultKind;
 use super::job::Job;
 use super::observed::Observed;
-use super::probe::Order;
+use super::probe::FaultOrder;
 use super::trial::{Trial, told};
 use super::{fuel, verdict};
 
@@ -112,7 +112,7 @@ impl<'a> Rig<'a> {
     /// Runs the job in its steps without a fault, and notes what comes; false when it is not what
     /// comes of all at once.
     fn refer(&mut self) -> Result<bool, Failure> {
-        let mut running = self.bench.begin(&self.job, Order::None)?;
+        let mut running = self.bench.begin(&self.job, FaultOrder::None)?;
         self.steps.clear();
         let mut known = 0;
         for step in self.ranges() {
@@ -149,7 +149,7 @@ impl<'a> Rig<'a> {
     }
 
     /// Runs the job with a fault. What failed by it comes again, unless `again` is false.
-    pub(super) fn drive(&mut self, order: Order, again: bool) -> Result<Driven, Failure> {
+    pub(super) fn drive(&mut self, order: FaultOrder, again: bool) -> Result<Driven, Failure> {
         loop {
             let mut running = self.bench.begin(&self.job, order)?;
             let driven = self.drive_once(&mut running, again)?;
@@ -163,7 +163,7 @@ impl<'a> Rig<'a> {
         }
     }
 
-    fn drive_once(&self, running: &mut Running<'_>, again: bool) -> Result<Driven, Failure> {
+    fn drive_once(&self, running: &mut ActiveRun<'_>, again: bool) -> Result<Driven, Failure> {
         let mut struck = None;
         for (step, range) in self.ranges().into_iter().enumerate() {
             let before = running.observe()?;
@@ -191,7 +191,7 @@ impl<'a> Rig<'a> {
     /// fault.
     pub(super) fn come_again(
         &self,
-        running: &Running<'_>,
+        running: &ActiveRun<'_>,
         range: Range<usize>,
     ) -> Result<(), Failure> {
         for round in 0..ROUNDS {
@@ -226,11 +226,13 @@ impl<'a> Rig<'a> {
         let (mut failed, mut notes) = (0, Vec::new());
         for number in places(count) {
             let (order, place) = match kind {
-                FaultKind::Redelivery => (Order::Redeliver(number), format!("commit {number}")),
-                FaultKind::RefusedPut => (Order::RefusePut(number), format!("put {number}")),
+                FaultKind::Redelivery => {
+                    (FaultOrder::Redeliver(number), format!("commit {number}"))
+                }
+                FaultKind::RefusedPut => (FaultOrder::RefusePut(number), format!("put {number}")),
                 FaultKind::CutOff | FaultKind::Fuel => {
                     let call = self.calls.0.get(number - 1).map_or("", String::as_str);
-                    (Order::CutAt(number), format!("call {number}, {call}"))
+                    (FaultOrder::CutAt(number), format!("call {number}, {call}"))
                 }
             };
             let driven = self.drive(order, true)?;

@@ -11,7 +11,7 @@ use super::fault_kind::FaultKind;
 use super::faults::{Rig, any_ended};
 use super::job::Job;
 use super::observed::Observed;
-use super::probe::Order;
+use super::probe::FaultOrder;
 use super::trial::Trial;
 use super::verdict::missing;
 
@@ -72,7 +72,7 @@ pub(super) fn sweep(rig: &mut Rig<'_>) -> Result<Trial, Failure> {
 
 fn run(rig: &mut Rig<'_>, job: &Job, fuel: u64) -> Result<Observed, Failure> {
     rig.job = job.with_fuel(fuel);
-    Ok(rig.drive(Order::None, false)?.last)
+    Ok(rig.drive(FaultOrder::None, false)?.last)
 }
 
 fn passes(rig: &Rig<'_>, seen: &Observed) -> bool {
@@ -117,7 +117,7 @@ fn with_more(rig: &mut Rig<'_>, job: &Job, low: u64, enough: u64) -> Result<Vec<
     // The last message runs out of fuel; those before have had enough.
     rig.job = job.with_fuel(enough);
     let (last, before) = rig.job.puts.split_last().expect("a job has messages");
-    let mut running = rig.bench.begin(&rig.job, Order::None)?;
+    let mut running = rig.bench.begin(&rig.job, FaultOrder::None)?;
     for put in before {
         running.put(std::slice::from_ref(put))?;
         running.settle()?;

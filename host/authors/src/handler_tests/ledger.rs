@@ -12,7 +12,7 @@ use oncue_store::wrapper::Wrapper;
 use oncue_store::{Commit, CommitError, Store};
 use parking_lot::Mutex;
 
-use super::probe::Order;
+use super::probe::FaultOrder;
 
 /// What one commit made durable, as far as handlers have to do with it.
 #[derive(Clone, Debug, Default)]
@@ -31,7 +31,7 @@ pub(super) struct Committed {
 pub(super) struct LedgerStore {
     behind: MemoryStore,
     committed: Mutex<Vec<Committed>>,
-    order: Order,
+    order: FaultOrder,
     /// Commits of a handler that ended well.
     done: AtomicUsize,
     struck: AtomicBool,
@@ -39,7 +39,7 @@ pub(super) struct LedgerStore {
 
 impl LedgerStore {
     /// An empty store that refuses what `order` says.
-    pub(super) fn new(behind: MemoryStore, order: Order) -> Self {
+    pub(super) fn new(behind: MemoryStore, order: FaultOrder) -> Self {
         Self {
             behind,
             committed: Mutex::default(),
@@ -85,7 +85,7 @@ impl Wrapper for LedgerStore {
             true => self.done.fetch_add(1, Ordering::SeqCst) + 1,
             false => 0,
         };
-        if number > 0 && self.order == Order::Redeliver(number) {
+        if number > 0 && self.order == FaultOrder::Redeliver(number) {
             self.struck.store(true, Ordering::SeqCst);
             let what = "the workshop's redelivery".to_owned();
             return Commit::refused(&unit, CommitError::Conflict(what));
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn handlers_are_tested_on_the_pipelined_path_that_a_host_takes() {
-        let store = LedgerStore::new(MemoryStore::new(1, 0), Order::Redeliver(1));
+        let store = LedgerStore::new(MemoryStore::new(1, 0), FaultOrder::Redeliver(1));
         assert!(store.pipelines());
     }
 }

@@ -21,7 +21,7 @@ const ID_LENGTH: usize = 24;
 
 /// A message that was given, and how it ended.
 #[derive(Clone, Debug)]
-pub(super) struct Given {
+pub(super) struct InputMessage {
     pub(super) id: MessageId,
     /// None: no task had it in hand.
     pub(super) outcome: Option<Outcome>,
@@ -38,7 +38,7 @@ pub(super) struct Given {
 /// What came of a run.
 #[derive(Clone, Debug)]
 pub(super) struct Observed {
-    pub(super) messages: Vec<Given>,
+    pub(super) messages: Vec<InputMessage>,
     /// Puts of the handler that are durable, in the order in which they became so.
     pub(super) puts: Vec<Put>,
     /// Requests, which are durable at once.
@@ -65,7 +65,7 @@ impl Observed {
         time: Duration,
     ) -> Self {
         tasks.reverse();
-        let messages: Vec<Given> = given
+        let messages: Vec<InputMessage> = given
             .into_iter()
             .map(|(_, id, left)| given_message(id, left.as_ref(), committed, &tasks))
             .collect();
@@ -154,7 +154,7 @@ impl Observed {
         }
     }
 
-    fn message(&self, given: &Given) -> WantedMessage {
+    fn message(&self, given: &InputMessage) -> WantedMessage {
         // A handler's own words are part of what it does; a trap's change with every build.
         let worded = matches!(given.outcome, Some(Outcome::Retry | Outcome::Rejected));
         let detail = given.detail.as_deref().filter(|_| worded);
@@ -210,7 +210,7 @@ impl Observed {
 
     /// True when every message was committed.
     pub(super) fn is_committed(&self) -> bool {
-        let committed = |it: &Given| it.outcome == Some(Outcome::Committed);
+        let committed = |it: &InputMessage| it.outcome == Some(Outcome::Committed);
         self.messages.iter().all(committed)
             && self
                 .tasks
@@ -235,7 +235,7 @@ impl Observed {
     }
 }
 
-impl Given {
+impl InputMessage {
     /// How it ended, in a word.
     pub(super) fn word(&self) -> &'static str {
         self.outcome.map_or("not-handled", Outcome::as_str)
@@ -255,7 +255,7 @@ fn given_message(
     left: Option<&Browsed>,
     committed: &[Committed],
     tasks: &[TaskRecord],
-) -> Given {
+) -> InputMessage {
     let mut notes = tasks.iter().flat_map(|task| &task.messages);
     let noted = notes.rfind(|note| note.id == id);
     let mut settles = committed
@@ -296,7 +296,7 @@ fn given_message(
         None if has_expired => (None, Some("it expired before a handler had it".to_owned())),
         None => (None, None),
     };
-    Given {
+    InputMessage {
         id,
         outcome,
         detail,

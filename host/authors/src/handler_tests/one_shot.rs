@@ -17,7 +17,7 @@ use super::bench::Bench;
 use super::body::Given;
 use super::case::{self, Fields, GivenMessage, Input, Reply};
 use super::job::Job;
-use super::probe::Order;
+use super::probe::FaultOrder;
 use super::{plugin, report};
 use crate::args::handler_tests::RunArgs;
 
@@ -38,7 +38,7 @@ pub fn run(screen: &Screen, args: &RunArgs) -> Result<(), Failure> {
     let mut job = Job::new(&input, Path::new("."), &bench.plugin, now).map_err(|faults| {
         Failure::new(Exit::Usage, "the run cannot be made:").with_faults(faults)
     })?;
-    let running = bench.run(&mut job, Order::None)?;
+    let running = bench.run(&mut job, FaultOrder::None)?;
     let observed = running.observe()?;
     if screen.is_json() {
         screen.json(&report::run_json(&bench.plugin, &observed))?;
@@ -75,7 +75,7 @@ pub fn empty_call(plugin: SinglePlugin, sandbox: Sandbox) -> Result<EmptyCall, F
     let mut job = Job::new(&input, Path::new("."), &bench.plugin, now).map_err(|faults| {
         Failure::new(Exit::Failed, "an empty call cannot be made:").with_faults(faults)
     })?;
-    let observed = bench.run(&mut job, Order::None)?.observe()?;
+    let observed = bench.run(&mut job, FaultOrder::None)?.observe()?;
     let details = observed.messages.iter().map(|given| given.detail.clone());
     Ok(EmptyCall {
         fuel: observed.tasks.iter().map(|task| task.cost.fuel).sum(),

@@ -18,7 +18,7 @@ const MAX_QUEUES: usize = 1_000;
 
 /// What shall go wrong in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum FaultOrder {
     /// Nothing.
     #[default]
     None,
@@ -32,7 +32,7 @@ pub(super) enum Order {
 
 /// What was seen.
 #[derive(Debug, Default)]
-struct Seen {
+struct Observations {
     calls: Vec<String>,
     counted: usize,
     puts: usize,
@@ -43,12 +43,12 @@ struct Seen {
 /// The workshop's probe.
 #[derive(Debug, Default)]
 pub(super) struct Watch {
-    order: Order,
-    seen: Mutex<Seen>,
+    order: FaultOrder,
+    seen: Mutex<Observations>,
 }
 
 impl Watch {
-    pub(super) fn new(order: Order) -> Self {
+    pub(super) fn new(order: FaultOrder) -> Self {
         Self {
             order,
             seen: Mutex::default(),
@@ -101,13 +101,13 @@ impl Probe for Watch {
         };
         seen.puts += usize::from(puts_to.is_some());
         match (self.order, puts_to) {
-            (Order::CutAt(number), _) if number == seen.counted => {
+            (FaultOrder::CutAt(number), _) if number == seen.counted => {
                 seen.struck = true;
                 Err(PortError::Cut(format!(
                     "the workshop ended it at its call {number}: {call}"
                 )))
             }
-            (Order::RefusePut(number), Some(queue)) if number == seen.puts => {
+            (FaultOrder::RefusePut(number), Some(queue)) if number == seen.puts => {
                 seen.struck = true;
                 Err(PortError::Full(format!(
                     "queue \"{queue}\" is full (the workshop refuses put {number}); raise \

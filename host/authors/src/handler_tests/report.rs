@@ -12,7 +12,7 @@ use oncue_terminal::render::time::{format_bytes, format_number, number_of};
 use serde_json::{Map, Value, json};
 
 use super::fault_kind::FaultKind;
-use super::observed::{Given, Observed};
+use super::observed::{InputMessage, Observed};
 use super::trial::{CaseReport, Trial};
 
 /// What is shown of a body for people, in characters; in hexadecimal, in bytes.
@@ -91,7 +91,7 @@ fn messages(observed: &Observed) -> Table {
 }
 
 /// What became of a message.
-fn fate(given: &Given) -> String {
+fn fate(given: &InputMessage) -> String {
     match (&given.moved, given.waits) {
         (Some((queue, _)), _) => format!("moved to \"{queue}\""),
         (None, true) if given.backout_count > 0 => {
@@ -230,7 +230,7 @@ fn trouble(screen: &Screen, task: &TaskRecord) -> Result<(), Failure> {
 /// A run for programs.
 pub(super) fn run_json(plugin: &SinglePlugin, observed: &Observed) -> Value {
     let cost = Cost::of(observed);
-    let message = |given: &Given| {
+    let message = |given: &InputMessage| {
         json!({
             "id": given.id,
             "outcome": given.word(),

@@ -13,7 +13,7 @@ use super::diff::differences;
 use super::fault_kind::FaultKind;
 use super::job::{Job, TEST_TIME};
 use super::observed::Observed;
-use super::probe::Order;
+use super::probe::FaultOrder;
 use super::trial::{CaseReport, Trial, told};
 use super::{faults, junit, plugin, report};
 use crate::args::handler_tests::TestArgs;
@@ -174,7 +174,7 @@ fn run_case(bench: &Bench, case: &Case, args: &TestArgs) -> Result<(Vec<Trial>, 
 }
 
 fn observe(bench: &Bench, job: &mut Job) -> Result<Observed, Failure> {
-    bench.run(job, Order::None)?.observe()
+    bench.run(job, FaultOrder::None)?.observe()
 }
 
 /// Writes what came as what is expected, unless it changes from run to run.

@@ -76,7 +76,7 @@ pub(crate) struct ListQueuesArgs {
     pub(crate) sort: QueueSort,
     /// In which order; names ascend, numbers descend if it is left out
     #[arg(long, value_enum, value_name = "ORDER")]
-    pub(crate) order: Option<Order>,
+    pub(crate) order: Option<SortOrder>,
     /// At most so many; all if it is left out
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) max: Option<u32>,
@@ -110,14 +110,14 @@ impl QueueSort {
 
 /// In which order a list is sorted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Order {
+pub(crate) enum SortOrder {
     /// The least first
     Ascending,
     /// The greatest first
     Descending,
 }
 
-impl Order {
+impl SortOrder {
     /// The word of the API.
     pub(crate) fn word(self) -> &'static str {
         match self {

@@ -7,7 +7,7 @@ use oncue_terminal::exit::Failure;
 use serde_json::Value;
 use ureq::http;
 
-use super::{Answer, Client, Request};
+use super::{Client, HttpAnswer, Request};
 
 /// Longest line of the stream, in bytes.
 const MAX_LINE: u64 = 1 << 20;
@@ -41,7 +41,7 @@ impl Client {
         if status != 200 {
             let body = response.into_body().into_with_config().limit(MAX_LINE);
             let body = body.read_to_vec().unwrap_or_default();
-            return Err(self.refusal(&Answer { status, body }));
+            return Err(self.refusal(&HttpAnswer { status, body }));
         }
         Ok(Events {
             lines: BufReader::new(response.into_body().into_reader()),

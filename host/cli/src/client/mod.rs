@@ -24,7 +24,7 @@ use ureq::http;
 use crate::config::Config;
 use problem::problem;
 use token::Token;
-use unanswered::Asked;
+use unanswered::RequestTarget;
 
 pub(crate) use request::{Request, decode_header, property_header};
 pub(crate) use unanswered::unfit_certificate;
@@ -50,14 +50,14 @@ pub(crate) struct Client {
 }
 
 /// What was answered, with a status of success.
-pub(crate) struct Answer {
+pub(crate) struct HttpAnswer {
     /// The HTTP status.
     pub(crate) status: u16,
     /// The body, whole.
     pub(crate) body: Vec<u8>,
 }
 
-impl Answer {
+impl HttpAnswer {
     /// The body as JSON; `null` when there is none.
     pub(crate) fn json(&self) -> Result<Value, Failure> {
         if self.body.is_empty() {
@@ -162,7 +162,7 @@ impl Client {
     ///
     /// # Errors
     /// Unreachable when no host answers; else what the host refused, as it says it.
-    pub(crate) fn send(&self, request: Request) -> Result<Answer, Failure> {
+    pub(crate) fn send(&self, request: Request) -> Result<HttpAnswer, Failure> {
         let url = request.url(&self.url);
         let mut builder = http::Request::builder()
             .method(request.method.clone())
@@ -183,7 +183,7 @@ impl Client {
         let status = response.status().as_u16();
         let body = limits::read(response.into_body(), request.answer_limit)
             .map_err(|error| self.unanswered(&error, when_unknown))?;
-        let answer = Answer { status, body };
+        let answer = HttpAnswer { status, body };
         if (200..300).contains(&status) {
             Ok(answer)
         } else {
@@ -215,7 +215,7 @@ impl Client {
     }
 
     fn unanswered(&self, error: &ureq::Error, when_unknown: Option<&str>) -> Failure {
-        let asked = Asked {
+        let asked = RequestTarget {
             base: &self.base,
             ca_file: self.ca_file.as_deref(),
             when_unknown,
@@ -224,7 +224,7 @@ impl Client {
     }
 
     /// The host's refusal in its own words; for want of a token, with how a command gets one.
-    fn refusal(&self, answer: &Answer) -> Failure {
+    fn refusal(&self, answer: &HttpAnswer) -> Failure {
         let failure = problem(answer);
         if answer.status == NOT_AUTHORIZED {
             if let Some(why) = &self.withheld {

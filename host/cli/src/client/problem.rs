@@ -5,13 +5,13 @@ use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::values::{first, plain};
 use serde_json::Value;
 
-use super::Answer;
+use super::HttpAnswer;
 
 /// Longest text that is shown of an answer that is no problem document, in characters.
 const SHOWN_LENGTH: usize = 200;
 
 /// The host's refusal in its own words.
-pub(super) fn problem(answer: &Answer) -> Failure {
+pub(super) fn problem(answer: &HttpAnswer) -> Failure {
     let json: Value = serde_json::from_slice(&answer.body).unwrap_or(Value::Null);
     let status = answer.status;
     let code: Option<Code> = json
@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     fn refused(status: u16, body: &str) -> Failure {
-        problem(&Answer {
+        problem(&HttpAnswer {
             status,
             body: body.as_bytes().to_vec(),
         })

@@ -12,7 +12,7 @@ use ureq::Timeout;
 use ureq::http::Uri;
 
 /// Whom a request was for.
-pub(super) struct Asked<'a> {
+pub(super) struct RequestTarget<'a> {
     /// The host's address.
     pub(super) base: &'a str,
     /// The file whose certificates alone vouch for the host.
@@ -21,7 +21,7 @@ pub(super) struct Asked<'a> {
     pub(super) when_unknown: Option<&'a str>,
 }
 
-impl Asked<'_> {
+impl RequestTarget<'_> {
     /// The failure: no answer came, because of `error`.
     pub(super) fn failure(&self, error: &ureq::Error) -> Failure {
         let base = self.base;

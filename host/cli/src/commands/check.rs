@@ -14,18 +14,18 @@ use crate::args::check::{CheckCommand, CheckQueueArgs};
 use crate::client::{Client, Request};
 
 /// The exit code for what cannot be told, wrong usage among it.
-pub(crate) const UNKNOWN: u8 = State::Unknown as u8;
+pub(crate) const UNKNOWN: u8 = CheckState::Unknown as u8;
 
 /// How it stands. The numbers are a promise of the convention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum State {
+enum CheckState {
     Ok = 0,
     Warning = 1,
     Critical = 2,
     Unknown = 3,
 }
 
-impl State {
+impl CheckState {
     fn word(self) -> &'static str {
         match self {
             Self::Ok => "OK",
@@ -39,7 +39,7 @@ impl State {
 /// What is answered.
 #[derive(Clone, Debug)]
 struct Verdict {
-    state: State,
+    state: CheckState,
     text: String,
     /// Performance data: label, value with unit, warning, critical.
     data: Vec<Measure>,
@@ -55,14 +55,14 @@ struct Measure {
 }
 
 impl Measure {
-    fn state(&self) -> State {
+    fn state(&self) -> CheckState {
         let reaches = |bound: Option<f64>| bound.is_some_and(|bound| self.value >= bound);
         if reaches(self.critical) {
-            State::Critical
+            CheckState::Critical
         } else if reaches(self.warning) {
-            State::Warning
+            CheckState::Warning
         } else {
-            State::Ok
+            CheckState::Ok
         }
     }
 
@@ -97,11 +97,11 @@ pub(super) fn run(context: &Context, command: &CheckCommand) -> Result<(), Failu
         context.screen.line(&escape_line(&line(&verdict)))?;
     }
     match verdict.state {
-        State::Ok => Ok(()),
+        CheckState::Ok => Ok(()),
         // Said on stdout already.
-        State::Warning => Err(Failure::new(Exit::Failed, "")),
-        State::Critical => Err(Failure::new(Exit::Usage, "")),
-        State::Unknown => Err(Failure::new(Exit::NotFound, "")),
+        CheckState::Warning => Err(Failure::new(Exit::Failed, "")),
+        CheckState::Critical => Err(Failure::new(Exit::Usage, "")),
+        CheckState::Unknown => Err(Failure::new(Exit::NotFound, "")),
     }
 }
 
@@ -126,8 +126,8 @@ fn line(verdict: &Verdict) -> String {
 /// A host that does not answer, or not as it should.
 fn failed(failure: &Failure) -> Verdict {
     let state = match failure.exit {
-        Exit::Unreachable | Exit::Failed => State::Critical,
-        Exit::Refused | Exit::NotFound | Exit::Usage | Exit::Done => State::Unknown,
+        Exit::Unreachable | Exit::Failed => CheckState::Critical,
+        Exit::Refused | Exit::NotFound | Exit::Usage | Exit::Done => CheckState::Unknown,
     };
     Verdict {
         state,
@@ -145,7 +145,7 @@ fn ready(context: &Context) -> Verdict {
     };
     match answered.map(status) {
         Ok(Some(status)) => Verdict {
-            state: State::Ok,
+            state: CheckState::Ok,
             text: format!(
                 "{} {} takes work, {}, {} running",
                 plain(at(&status, "name")),
@@ -166,12 +166,12 @@ fn ready(context: &Context) -> Verdict {
         },
         // Not ready is critical, whatever the reason's code is.
         Err(failure) => Verdict {
-            state: State::Critical,
+            state: CheckState::Critical,
             ..failed(&failure)
         },
         // Ready, but it does not tell us more: we may not ask.
         Ok(None) => Verdict {
-            state: State::Ok,
+            state: CheckState::Ok,
             text: "the host takes work".to_owned(),
             data: Vec::new(),
         },
@@ -181,7 +181,7 @@ fn ready(context: &Context) -> Verdict {
 fn live(context: &Context) -> Verdict {
     match context.client.probe(&context.config, "livez") {
         Ok(_) => Verdict {
-            state: State::Ok,
+            state: CheckState::Ok,
             text: "the host's process answers".to_owned(),
             data: Vec::new(),
         },
@@ -234,7 +234,7 @@ fn judge(view: &Value, args: &CheckQueueArgs) -> Verdict {
         text.push_str(&format!(", held: {reason}"));
     }
     Verdict {
-        state: worst.unwrap_or(State::Ok),
+        state: worst.unwrap_or(CheckState::Ok),
         text,
         data,
     }
@@ -262,26 +262,31 @@ mod tests {
 
     #[test]
     fn bounds_decide_and_are_told() {
-        let check = |depth: u64, age: Option<u64>, bounds: [Option<u64>; 4], wanted: State| {
+        let check = |depth: u64, age: Option<u64>, bounds: [Option<u64>; 4], wanted: CheckState| {
             let verdict = judge(&view(depth, age), &args(bounds));
             assert_eq!(verdict.state, wanted, "{verdict:?}");
         };
-        check(5, Some(1_000), [None; 4], State::Ok);
-        check(5, None, [Some(5), Some(9), None, None], State::Warning);
-        check(9, None, [Some(5), Some(9), None, None], State::Critical);
+        check(5, Some(1_000), [None; 4], CheckState::Ok);
+        check(5, None, [Some(5), Some(9), None, None], CheckState::Warning);
+        check(
+            9,
+            None,
+            [Some(5), Some(9), None, None],
+            CheckState::Critical,
+        );
         check(
             1,
             Some(60_000),
             [None, None, Some(30_000), Some(90_000)],
-            State::Warning,
+            CheckState::Warning,
         );
         check(
             9,
             Some(30_000),
             [Some(5), None, None, Some(30_000)],
-            State::Critical,
+            CheckState::Critical,
         );
-        check(0, None, [Some(1), None, Some(1), None], State::Ok);
+        check(0, None, [Some(1), None, Some(1), None], CheckState::Ok);
     }
 
     #[test]
@@ -305,12 +310,18 @@ mod tests {
     #[test]
     fn who_cannot_be_asked_is_critical_and_what_is_not_there_unknown() {
         let of = |exit: Exit| failed(&Failure::new(exit, "x")).state;
-        assert_eq!(of(Exit::Unreachable), State::Critical);
-        assert_eq!(of(Exit::Failed), State::Critical);
-        assert_eq!(of(Exit::NotFound), State::Unknown);
-        assert_eq!(of(Exit::Refused), State::Unknown);
+        assert_eq!(of(Exit::Unreachable), CheckState::Critical);
+        assert_eq!(of(Exit::Failed), CheckState::Critical);
+        assert_eq!(of(Exit::NotFound), CheckState::Unknown);
+        assert_eq!(of(Exit::Refused), CheckState::Unknown);
         assert_eq!(
-            [State::Ok, State::Warning, State::Critical, State::Unknown].map(|state| state as u8),
+            [
+                CheckState::Ok,
+                CheckState::Warning,
+                CheckState::Critical,
+                CheckState::Unknown
+            ]
+            .map(|state| state as u8),
             [0, 1, 2, 3]
         );
     }

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::Context;
 use super::message::{body_of, fetch_omitted_body, print_body};
 use crate::args::messages::GetArgs;
-use crate::client::{Answer, Request};
+use crate::client::{HttpAnswer, Request};
 
 /// Longest wait of one request, in milliseconds: the host's own bound.
 const MAX_WAIT: u64 = 60_000;
@@ -57,7 +57,7 @@ pub(super) fn run(context: &Context, args: &GetArgs) -> Result<(), Failure> {
 }
 
 /// Asks until a message comes or the wait is over.
-fn wait_for(context: &Context, args: &GetArgs) -> Result<Option<Answer>, Failure> {
+fn wait_for(context: &Context, args: &GetArgs) -> Result<Option<HttpAnswer>, Failure> {
     let mut left = args.wait;
     loop {
         let wait = left.min(MAX_WAIT);

@@ -9,8 +9,8 @@ use serde_json::Value;
 use super::process::warn;
 use super::{Context, attributes, bulk, done, messages};
 use crate::args::definitions::{
-    AlterQueueArgs, ClearQueueArgs, DefineQueueArgs, DeleteQueueArgs, ListQueuesArgs, Order,
-    QueueArg, QueueCommand,
+    AlterQueueArgs, ClearQueueArgs, DefineQueueArgs, DeleteQueueArgs, ListQueuesArgs, QueueArg,
+    QueueCommand, SortOrder,
 };
 use crate::client::Request;
 
@@ -31,7 +31,7 @@ fn list(context: &Context, args: &ListQueuesArgs) -> Result<(), Failure> {
         ("search", args.search.as_deref()),
         ("hide-empty", args.hide_empty.then_some("true")),
         ("sort", Some(args.sort.word())),
-        ("order", args.order.map(Order::word)),
+        ("order", args.order.map(SortOrder::word)),
     ];
     let most = args.max.map(|max| max as usize);
     let answer = context.client.list("queues", &query, most)?;

@@ -333,7 +333,7 @@ fn read_file(file: &File, faults: &mut Vec<String>) -> std::collections::BTreeMa
 
 #[cfg(test)]
 mod tests {
-    use super::settings::Kind;
+    use super::settings::SettingKind;
     use super::*;
 
     fn file(text: &str) -> File {
@@ -436,13 +436,17 @@ mod tests {
         let config = Config::resolve(Vec::new(), |_| None, None).expect("defaults");
         for resolved in config.all() {
             match resolved.setting.kind {
-                Kind::Text | Kind::OptionalText | Kind::Address | Kind::Word(_) | Kind::Share => {
+                SettingKind::Text
+                | SettingKind::OptionalText
+                | SettingKind::Address
+                | SettingKind::Word(_)
+                | SettingKind::Share => {
                     config.text(resolved.setting.name);
                 }
-                Kind::Size | Kind::SizeOrAuto | Kind::Millis => {
+                SettingKind::Size | SettingKind::SizeOrAuto | SettingKind::Millis => {
                     config.number(resolved.setting.name);
                 }
-                Kind::Switch => assert!(!config.is_on(resolved.setting.name)),
+                SettingKind::Switch => assert!(!config.is_on(resolved.setting.name)),
             }
         }
         assert_eq!(variable_of("shutdown-deadline"), "ONCUE_SHUTDOWN_DEADLINE");

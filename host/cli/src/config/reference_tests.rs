@@ -6,7 +6,7 @@ use std::path::Path;
 
 use oncue_core::definition::{AttributeInfo, PROCESS_ATTRIBUTES, QUEUE_ATTRIBUTES};
 
-use super::settings::{Kind, SETTINGS};
+use super::settings::{SETTINGS, SettingKind};
 
 /// Separates a page's introduction from its table.
 const MARKER: &str = "<!-- Generated below this line: ONCUE_BLESS=1 cargo test --lib the_help -->";
@@ -25,7 +25,9 @@ fn settings_table() -> String {
     let mut table = "| Setting | Default | Meaning |\n|---|---|---|\n".to_owned();
     for setting in SETTINGS {
         let meaning = match setting.kind {
-            Kind::Word(words) => format!("{} One of `{}`.", setting.meaning, words.join("`, `")),
+            SettingKind::Word(words) => {
+                format!("{} One of `{}`.", setting.meaning, words.join("`, `"))
+            }
             _ => setting.meaning.to_owned(),
         };
         table += &row(setting.name, setting.default, &[&meaning]);

@@ -7,7 +7,7 @@ const AUTO: &str = "auto";
 
 /// What a setting's value is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum SettingKind {
     /// A text that is not empty.
     Text,
     /// A text; empty is none.
@@ -35,7 +35,7 @@ pub(crate) struct Setting {
     pub(crate) name: &'static str,
     /// The value when nobody says another.
     pub(crate) default: &'static str,
-    pub(super) kind: Kind,
+    pub(super) kind: SettingKind,
     /// What it means.
     pub(crate) meaning: &'static str,
 }
@@ -43,7 +43,7 @@ pub(crate) struct Setting {
 const fn setting(
     name: &'static str,
     default: &'static str,
-    kind: Kind,
+    kind: SettingKind,
     meaning: &'static str,
 ) -> Setting {
     Setting {
@@ -59,217 +59,217 @@ pub(crate) const SETTINGS: &[Setting] = &[
     setting(
         "url",
         "http://127.0.0.1:7373",
-        Kind::Text,
+        SettingKind::Text,
         "The host that commands talk to.",
     ),
     setting(
         "timeout",
         "30s",
-        Kind::Millis,
+        SettingKind::Millis,
         "How long a command waits for an answer.",
     ),
     setting(
         "token-file",
         "",
-        Kind::OptionalText,
+        SettingKind::OptionalText,
         "A file with the token that commands send.",
     ),
     setting(
         "ca-file",
         "",
-        Kind::OptionalText,
+        SettingKind::OptionalText,
         "Certificates that vouch for the host. None: the system's.",
     ),
     setting(
         "data-dir",
         "./data",
-        Kind::Text,
+        SettingKind::Text,
         "Where the host keeps its messages and caches.",
     ),
     setting(
         "plugins-dir",
         "./plugins",
-        Kind::Text,
+        SettingKind::Text,
         "The directory whose plugins are live.",
     ),
     setting(
         "listen",
         "127.0.0.1:7373",
-        Kind::Address,
+        SettingKind::Address,
         "Where the host listens. Port 0: any.",
     ),
     setting(
         "name",
         "oncue",
-        Kind::Text,
+        SettingKind::Text,
         "The queue manager's name, as handlers see it.",
     ),
     setting(
         "memory",
         AUTO,
-        Kind::SizeOrAuto,
+        SettingKind::SizeOrAuto,
         "Memory for tasks. auto: half of the machine's.",
     ),
     setting(
         "fuel",
         AUTO,
-        Kind::SizeOrAuto,
+        SettingKind::SizeOrAuto,
         "Fuel outstanding at a time. auto: 30 s of all cores.",
     ),
     setting(
         "slots",
         AUTO,
-        Kind::SizeOrAuto,
+        SettingKind::SizeOrAuto,
         "Most tasks at a time. auto: by address space.",
     ),
     setting(
         "workers",
         AUTO,
-        Kind::SizeOrAuto,
+        SettingKind::SizeOrAuto,
         "Threads that run tasks. auto: one for each core.",
     ),
     setting(
         "shutdown-deadline",
         "30s",
-        Kind::Millis,
+        SettingKind::Millis,
         "How long a stopping host lets tasks end.",
     ),
     setting(
         "plugin-settle",
         "200ms",
-        Kind::Millis,
+        SettingKind::Millis,
         "How long a plugin's file must stay the same.",
     ),
     setting(
         "plugin-rescan",
         "5s",
-        Kind::Millis,
+        SettingKind::Millis,
         "How often the plugins directory is looked at.",
     ),
     setting(
         "plugin-keys",
         "",
-        Kind::OptionalText,
+        SettingKind::OptionalText,
         "Keys that plugins must be signed with, or their file.",
     ),
     setting(
         "store-reserve",
         "256 MiB",
-        Kind::Size,
+        SettingKind::Size,
         "Free disk space below which puts are refused.",
     ),
     setting(
         "store-ballast",
         "64 MiB",
-        Kind::Size,
+        SettingKind::Size,
         "Disk space kept to end cleanly when it is full.",
     ),
     setting(
         "task-records",
         "64 MiB",
-        Kind::Size,
+        SettingKind::Size,
         "Task records that are kept: the newest of so many bytes.",
     ),
     setting(
         "task-records-age",
         "7d",
-        Kind::Millis,
+        SettingKind::Millis,
         "How long they are kept at most.",
     ),
     setting(
         "body-limit",
         "16 MiB",
-        Kind::Size,
+        SettingKind::Size,
         "Longest body of an HTTP request.",
     ),
     setting(
         "secrets-dir",
         "",
-        Kind::OptionalText,
+        SettingKind::OptionalText,
         "A directory with a file for each secret of plugins.",
     ),
     setting(
         "auth",
         "auto",
-        Kind::Word(&["auto", "required", "off"]),
+        SettingKind::Word(&["auto", "required", "off"]),
         "Whether requests need a token. auto: when there are tokens.",
     ),
     setting(
         "tls-cert",
         "",
-        Kind::OptionalText,
+        SettingKind::OptionalText,
         "The certificate that the host speaks TLS with.",
     ),
     setting(
         "tls-key",
         "",
-        Kind::OptionalText,
+        SettingKind::OptionalText,
         "The key of the certificate.",
     ),
     setting(
         "max-connections",
         AUTO,
-        Kind::SizeOrAuto,
+        SettingKind::SizeOrAuto,
         "Connections of all clients together. auto: 768.",
     ),
     setting(
         "connections-per-address",
         AUTO,
-        Kind::SizeOrAuto,
+        SettingKind::SizeOrAuto,
         "Connections of each address. auto: a quarter of all.",
     ),
     setting(
         "rate-limit",
         "0",
-        Kind::Size,
+        SettingKind::Size,
         "Requests a second of each identity. 0: no limit.",
     ),
     setting(
         "insecure-http",
         "false",
-        Kind::Switch,
+        SettingKind::Switch,
         "Speak plain HTTP with other machines: a proxy does TLS.",
     ),
     setting(
         "volatile",
         "false",
-        Kind::Switch,
+        SettingKind::Switch,
         "Keep everything in memory: a restart loses it.",
     ),
     setting(
         "accept-loss",
         "false",
-        Kind::Switch,
+        SettingKind::Switch,
         "Open a damaged store, dropping what is damaged.",
     ),
     setting(
         "otlp-endpoint",
         "off",
-        Kind::Text,
+        SettingKind::Text,
         "Where traces are sent: http(s)://HOST:PORT of a collector, or off.",
     ),
     setting(
         "otlp-ca-file",
         "",
-        Kind::OptionalText,
+        SettingKind::OptionalText,
         "Certificates that vouch for the collector. None: the system's.",
     ),
     setting(
         "otlp-ratio",
         "1",
-        Kind::Share,
+        SettingKind::Share,
         "Which part of traces that begin here is recorded.",
     ),
     setting(
         "log",
         "info",
-        Kind::Text,
+        SettingKind::Text,
         "What is logged: a level, or TARGET=LEVEL between commas.",
     ),
     setting(
         "log-format",
         "text",
-        Kind::Word(&["text", "json"]),
+        SettingKind::Word(&["text", "json"]),
         "The form of the log on stderr.",
     ),
 ];
@@ -283,38 +283,38 @@ pub(super) enum Value {
 }
 
 /// Reads a value; the error says what to use.
-pub(super) fn read(kind: Kind, text: &str) -> Result<Value, String> {
+pub(super) fn read(kind: SettingKind, text: &str) -> Result<Value, String> {
     match kind {
-        Kind::Text if text.is_empty() => Err("use a text that is not empty".to_owned()),
-        Kind::Text | Kind::OptionalText => Ok(Value::Text(text.to_owned())),
-        Kind::Address => {
+        SettingKind::Text if text.is_empty() => Err("use a text that is not empty".to_owned()),
+        SettingKind::Text | SettingKind::OptionalText => Ok(Value::Text(text.to_owned())),
+        SettingKind::Address => {
             let port = text.rsplit_once(':').filter(|(host, _)| !host.is_empty());
             match port.map(|(_, port)| port.parse::<u16>()) {
                 Some(Ok(_)) => Ok(Value::Text(text.to_owned())),
                 _ => Err("use HOST:PORT".to_owned()),
             }
         }
-        Kind::Word(words) if words.contains(&text) => Ok(Value::Text(text.to_owned())),
-        Kind::Word(words) => Err(format!("use {}", words.join(" or "))),
-        Kind::SizeOrAuto if text == AUTO => Ok(Value::Number(None)),
-        Kind::SizeOrAuto => match parse_size(text) {
+        SettingKind::Word(words) if words.contains(&text) => Ok(Value::Text(text.to_owned())),
+        SettingKind::Word(words) => Err(format!("use {}", words.join(" or "))),
+        SettingKind::SizeOrAuto if text == AUTO => Ok(Value::Number(None)),
+        SettingKind::SizeOrAuto => match parse_size(text) {
             Ok(0) => Err(format!("use a number above 0, or {AUTO}")),
             Ok(number) => Ok(Value::Number(Some(number))),
             Err(error) => Err(format!("it {}, or use {AUTO}", error.fact())),
         },
-        Kind::Size => match parse_size(text) {
+        SettingKind::Size => match parse_size(text) {
             Ok(number) => Ok(Value::Number(Some(number))),
             Err(error) => Err(format!("it {}", error.fact())),
         },
-        Kind::Millis => match parse_millis(text) {
+        SettingKind::Millis => match parse_millis(text) {
             Ok(millis) => Ok(Value::Number(Some(millis))),
             Err(error) => Err(format!("it {}", error.fact())),
         },
-        Kind::Share => match text.parse::<f64>() {
+        SettingKind::Share => match text.parse::<f64>() {
             Ok(share) if (0.0..=1.0).contains(&share) => Ok(Value::Text(text.to_owned())),
             _ => Err("use a number from 0 to 1".to_owned()),
         },
-        Kind::Switch => match text {
+        SettingKind::Switch => match text {
             "true" | "1" => Ok(Value::Switch(true)),
             "false" | "0" => Ok(Value::Switch(false)),
             _ => Err("use true or false".to_owned()),

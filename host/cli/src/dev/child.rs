@@ -18,7 +18,7 @@ const LOOK: Duration = Duration::from_millis(20);
 const GRACE: Duration = Duration::from_secs(2);
 
 /// A running command. Dropping it ends it, with all that it started.
-pub(super) struct Running {
+pub(super) struct RunningCommand {
     /// `None` once it has ended: its number may be another's by then.
     child: Arc<Mutex<Option<Child>>>,
 }
@@ -26,7 +26,7 @@ pub(super) struct Running {
 /// How a command ended.
 pub(super) type Ended = Result<ExitStatus, String>;
 
-impl Running {
+impl RunningCommand {
     /// Runs a shell command in a folder.
     pub(super) fn shell(
         command: &str,
@@ -91,7 +91,7 @@ fn wait(child: &Mutex<Option<Child>>) -> Option<Ended> {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningCommand {
     fn drop(&mut self) {
         let child = self
             .child
@@ -135,9 +135,10 @@ mod tests {
     fn the_end_of_a_command_is_told() {
         let folder = tempfile::tempdir().expect("a folder");
         let (say, heard) = mpsc::sync_channel(1);
-        let running = Running::shell("touch made; exit 3", folder.path(), move |ended, _| {
-            let _ = say.send(ended);
-        });
+        let running =
+            RunningCommand::shell("touch made; exit 3", folder.path(), move |ended, _| {
+                let _ = say.send(ended);
+            });
         let _running = running.expect("it runs");
         let ended = heard.recv_timeout(PATIENCE).expect("an end");
         assert_eq!(ended.expect("a status").code(), Some(3));
@@ -149,7 +150,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let (say, heard) = mpsc::sync_channel(1);
         let line = "sleep 1000 >/dev/null 2>&1 & echo $! > pid";
-        let running = Running::shell(line, folder.path(), move |ended, _| {
+        let running = RunningCommand::shell(line, folder.path(), move |ended, _| {
             let _ = say.send(ended);
         });
         let _running = running.expect("it runs");
@@ -174,7 +175,7 @@ mod tests {
     fn all_that_a_command_started_ends_with_it() {
         let folder = tempfile::tempdir().expect("a folder");
         let (say, heard) = mpsc::sync_channel(1);
-        let running = Running::shell(
+        let running = RunningCommand::shell(
             "sleep 1000 & echo $! > part && mv part pid; wait",
             folder.path(),
             move |ended, _| {

@@ -31,9 +31,9 @@ use crate::args::dev::DevArgs;
 use crate::config::Config;
 use crate::serve::signals::Signals;
 use crate::serve::{self, Home, Host};
-use child::{Ended, Running};
+use child::{Ended, RunningCommand};
 use news::News;
-use place::{Dropped, Place};
+use place::{DevDir, Dropped};
 use tree::Tree;
 use watcher::Watcher;
 
@@ -71,7 +71,7 @@ enum Event {
 /// The project or a setting is wrong, something cannot be opened, or the host failed.
 pub(crate) fn run(globals: &Globals, args: &DevArgs) -> Result<(), Failure> {
     let project = Project::read(&args.directory)?;
-    let place = Place::take(&project.folder, args.fresh)?;
+    let place = DevDir::take(&project.folder, args.fresh)?;
     let config = settings(globals, args, &place)?;
     serve::log::start(&config)?;
     let listener = serve::listen(config.text("listen"), &oncue_server::Security::default())?;
@@ -156,7 +156,7 @@ async fn serve_project(
 }
 
 /// The settings of the host: those of `dev` itself, what the command line says, and the usual ones.
-fn settings(globals: &Globals, args: &DevArgs, place: &Place) -> Result<Config, Failure> {
+fn settings(globals: &Globals, args: &DevArgs, place: &DevDir) -> Result<Config, Failure> {
     let mut flags = globals.flags();
     flags.extend(args.flags());
     flags.extend([
@@ -171,15 +171,15 @@ fn settings(globals: &Globals, args: &DevArgs, place: &Place) -> Result<Config, 
 /// What the loop has at hand.
 struct Desk<'a> {
     project: Project,
-    place: &'a Place,
+    place: &'a DevDir,
     news: News<'a>,
     host_events: broadcast::Receiver<HostEvent>,
     events: mpsc::Sender<Event>,
     /// Golden cases are run after each build.
     with_cases: bool,
     watcher: Option<Watcher>,
-    build: Option<Running>,
-    test: Option<Running>,
+    build: Option<RunningCommand>,
+    test: Option<RunningCommand>,
     /// Something changed while the build ran.
     dirty: bool,
     /// Builds in a row that such a change asked for.
@@ -290,7 +290,7 @@ impl Desk<'_> {
         self.news
             .say("building", &format!("building: {command}"), fields)?;
         let events = self.events.clone();
-        let running = Running::shell(&command, &self.project.folder, move |ended, took| {
+        let running = RunningCommand::shell(&command, &self.project.folder, move |ended, took| {
             // Nobody listens any more at the end.
             let _ = events.blocking_send(Event::Built(ended, took));
         });
@@ -352,7 +352,7 @@ impl Desk<'_> {
         // Faults are for before a commit, not for each save.
         command.args(["test", ".", "--faults", "none"]);
         let events = self.events.clone();
-        let running = Running::start(command, &self.project.folder, move |ended, _| {
+        let running = RunningCommand::start(command, &self.project.folder, move |ended, _| {
             let _ = events.blocking_send(Event::Tested(ended));
         });
         self.test = Some(running.context("start the golden cases")?);

@@ -19,7 +19,7 @@ const FOLDER: &str = ".oncue";
 const KEPT: &[&str] = &["plugins-cache", "fuel-rate"];
 
 /// The place of one `oncue dev`.
-pub(super) struct Place {
+pub(super) struct DevDir {
     folder: PathBuf,
     /// Held for as long as it runs.
     _lock: File,
@@ -34,7 +34,7 @@ pub(super) enum Dropped {
     Same,
 }
 
-impl Place {
+impl DevDir {
     /// Takes the place, for one `oncue dev` at a time; `fresh` empties it first.
     ///
     /// # Errors
@@ -187,13 +187,13 @@ mod tests {
     #[test]
     fn what_was_built_is_dropped_under_the_manifests_names() {
         let folder = tempfile::tempdir().expect("a folder");
-        let place = Place::take(folder.path(), false).expect("a place");
+        let place = DevDir::take(folder.path(), false).expect("a place");
         fs::create_dir(place.plugins()).expect("a folder");
         let mut files = project(folder.path(), "");
         let missing = place.drop_plugin(&files).expect_err("nothing is built");
         assert!(missing.message.contains("should have made it"), "{missing}");
         fs::write(folder.path().join("out.wasm"), "one").expect("written");
-        let names = |place: &Place| {
+        let names = |place: &DevDir| {
             let entries = fs::read_dir(place.plugins()).expect("a folder").flatten();
             let mut names: Vec<_> = entries.map(|entry| entry.file_name()).collect();
             names.sort();
@@ -217,15 +217,17 @@ mod tests {
     #[test]
     fn a_place_is_for_one_and_can_be_emptied() {
         let folder = tempfile::tempdir().expect("a folder");
-        let place = Place::take(folder.path(), false).expect("a place");
-        let second = Place::take(folder.path(), true).err().expect("it is taken");
+        let place = DevDir::take(folder.path(), false).expect("a place");
+        let second = DevDir::take(folder.path(), true)
+            .err()
+            .expect("it is taken");
         assert_eq!(second.exit, Exit::Refused);
         for name in ["store", "plugins-cache"] {
             fs::create_dir_all(place.data().join(name)).expect("a folder");
         }
         fs::create_dir_all(place.plugins()).expect("a folder");
         drop(place);
-        let place = Place::take(folder.path(), true).expect("a place");
+        let place = DevDir::take(folder.path(), true).expect("a place");
         assert!(!place.data().join("store").exists() && !place.plugins().exists());
         assert!(place.data().join("plugins-cache").exists());
     }

@@ -46,13 +46,13 @@ impl Print {
 
 /// One look.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Look {
+pub(super) struct TreeSnapshot {
     files: BTreeMap<PathBuf, Print>,
     /// Folders that hold what is watched.
     pub(super) folders: Vec<PathBuf>,
 }
 
-impl Look {
+impl TreeSnapshot {
     /// Files that are not as they were at an earlier look, or not there any more.
     pub(super) fn changed_since(&self, before: &Self) -> Vec<PathBuf> {
         let same = |path: &PathBuf, print: &Print| {
@@ -118,8 +118,8 @@ impl Tree {
     }
 
     /// Looks. What looks as at the look before is not read again.
-    pub(super) fn look(&self, before: &Look) -> Look {
-        let mut look = Look::default();
+    pub(super) fn look(&self, before: &TreeSnapshot) -> TreeSnapshot {
+        let mut look = TreeSnapshot::default();
         for root in &self.roots {
             if root.is_dir() {
                 self.look_into(root, before, &mut look);
@@ -134,7 +134,7 @@ impl Tree {
         look
     }
 
-    fn look_into(&self, root: &Path, before: &Look, look: &mut Look) {
+    fn look_into(&self, root: &Path, before: &TreeSnapshot, look: &mut TreeSnapshot) {
         let mut waiting = vec![root.to_path_buf()];
         while let Some(folder) = waiting.pop() {
             // One that cannot be read is seen once it can be.
@@ -166,7 +166,7 @@ impl Tree {
         self.own.contains(&(metadata.dev(), metadata.ino()))
     }
 
-    fn add(&self, path: &Path, before: &Look, look: &mut Look) {
+    fn add(&self, path: &Path, before: &TreeSnapshot, look: &mut TreeSnapshot) {
         if self.made.as_deref() == Some(path) || look.files.len() >= MAX_FILES {
             return;
         }
@@ -221,7 +221,7 @@ mod tests {
         }
         let project = Project::read(place.path()).expect("a project");
         let tree = Tree::of(&project, false);
-        let first = tree.look(&Look::default());
+        let first = tree.look(&TreeSnapshot::default());
         assert!(tree.look(&first).changed_since(&first).is_empty());
 
         // Written again with the same bytes: no change.
@@ -250,7 +250,7 @@ mod tests {
         }
         let project = Project::read(place.path()).expect("a project");
         let tree = Tree::of(&project, false);
-        let first = tree.look(&Look::default());
+        let first = tree.look(&TreeSnapshot::default());
         fs::write(at("other.js"), "2").expect("written");
         fs::write(at("p.toml"), "").expect("written");
         let second = tree.look(&first);

@@ -14,7 +14,7 @@ use oncue_terminal::exit::Failure;
 use tokio::sync::mpsc::Sender;
 
 use super::Event;
-use super::tree::{Look, Tree};
+use super::tree::{Tree, TreeSnapshot};
 
 /// Between two looks when the system gives hints, in case it lost one.
 const SLOW_LOOK: Duration = Duration::from_secs(5);
@@ -50,7 +50,7 @@ impl Watcher {
                 let _ = nudge.try_send(());
             })
         };
-        let first = tree.look(&Look::default());
+        let first = tree.look(&TreeSnapshot::default());
         let thread = {
             let stop = Arc::clone(&stop);
             let watch = DirectoriesWatch::new(hint);
@@ -81,13 +81,13 @@ impl Drop for Watcher {
 
 fn run(
     tree: &Tree,
-    mut before: Look,
+    mut before: TreeSnapshot,
     mut watch: DirectoriesWatch,
     hints: &Receiver<()>,
     events: &Sender<Event>,
     stop: &AtomicBool,
 ) {
-    let folders = |look: &Look| look.folders.clone();
+    let folders = |look: &TreeSnapshot| look.folders.clone();
     loop {
         let has_hints = watch.set(folders(&before).iter().map(PathBuf::as_path));
         let period = if has_hints { SLOW_LOOK } else { QUICK_LOOK };
@@ -115,7 +115,12 @@ fn run(
 }
 
 /// Looks until two looks are the same.
-fn at_rest(tree: &Tree, mut now: Look, hints: &Receiver<()>, stop: &AtomicBool) -> Look {
+fn at_rest(
+    tree: &Tree,
+    mut now: TreeSnapshot,
+    hints: &Receiver<()>,
+    stop: &AtomicBool,
+) -> TreeSnapshot {
     for _ in 0..MAX_RESTLESS {
         // A hint alone is no reason to look earlier: the time in between is the point.
         std::thread::sleep(QUIET);

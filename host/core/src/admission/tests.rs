@@ -14,7 +14,7 @@ fn demand(memory: u64, fuel: u64) -> Demand {
 }
 
 /// Reserves at a time, and gives the grant back at once: only the answer matters.
-fn check(ledger: &mut Ledger, name: &str, wanted: Demand, at: Timestamp, answer: Option<Refusal>) {
+fn check(ledger: &mut Ledger, name: &str, wanted: Demand, at: Timestamp, answer: Option<Shortage>) {
     let got = match ledger.reserve(&queue(name), wanted, at) {
         Ok(grant) => {
             ledger.give_back(grant);
@@ -39,12 +39,12 @@ fn all_is_reserved_or_none() {
             fuel: 100
         }
     );
-    let memory = Refusal::Memory {
+    let memory = Shortage::Memory {
         wanted: 41,
         free: 40,
     };
     check(&mut ledger, "b", demand(41, 1), NOW, Some(memory));
-    let fuel = Refusal::Fuel {
+    let fuel = Shortage::Fuel {
         wanted: 901,
         free: 900,
     };
@@ -62,10 +62,10 @@ fn all_is_reserved_or_none() {
     assert_eq!(ledger.in_use(), Resources::default());
     assert_eq!(
         ledger.refused(),
-        Refused {
+        RefusalCounts {
             memory: 1,
             fuel: 1,
-            ..Refused::default()
+            ..RefusalCounts::default()
         }
     );
 }
@@ -84,14 +84,17 @@ fn slots_are_counted_too() {
         "b",
         demand(1, 1),
         NOW,
-        Some(Refusal::Slots { slots: 1 }),
+        Some(Shortage::Slots { slots: 1 }),
     );
     ledger.lend_slot(&grant);
     check(&mut ledger, "b", demand(1, 1), NOW, None);
     let other = ledger
         .reserve(&queue("b"), demand(1, 1), NOW)
         .expect("fits");
-    assert_eq!(ledger.retake_slot(&grant), Err(Refusal::Slots { slots: 1 }));
+    assert_eq!(
+        ledger.retake_slot(&grant),
+        Err(Shortage::Slots { slots: 1 })
+    );
     ledger.give_back(other);
     assert_eq!(ledger.retake_slot(&grant), Ok(()));
     assert_eq!(ledger.retake_slot(&grant), Ok(()), "it has it already");
@@ -125,7 +128,7 @@ fn an_exchange_counts_its_own_amounts_as_free() {
         .expect_err("too much");
     assert_eq!(
         refusal,
-        Refusal::Memory {
+        Shortage::Memory {
             wanted: 71,
             free: 70
         }
@@ -158,7 +161,7 @@ fn after_a_second_freed_capacity_is_set_aside_for_the_longest_held() {
     let grant = ledger
         .reserve(&queue("x"), demand(50, 1), NOW)
         .expect("fits");
-    let refused = |free| Some(Refusal::Memory { wanted: 90, free });
+    let refused = |free| Some(Shortage::Memory { wanted: 90, free });
     check(&mut ledger, "large", demand(90, 1), NOW, refused(50));
     check(&mut ledger, "second", demand(90, 1), later(1), refused(50));
     check(&mut ledger, "small", demand(10, 1), later(1_000), None);
@@ -167,7 +170,7 @@ fn after_a_second_freed_capacity_is_set_aside_for_the_longest_held() {
         .starved(later(1_001))
         .map(|(name, demand)| (name.clone(), demand));
     assert_eq!(starved, Some((queue("large"), demand(90, 1))));
-    let aside = Refusal::Memory {
+    let aside = Shortage::Memory {
         wanted: 10,
         free: 0,
     };
@@ -200,14 +203,14 @@ fn after_a_second_freed_capacity_is_set_aside_for_the_longest_held() {
 fn what_no_task_can_return_sets_nothing_aside() {
     let mut ledger = Ledger::new(CAPACITY);
     ledger.set_headroom(Some(5));
-    let real = Refusal::Headroom { wanted: 6, free: 5 };
+    let real = Shortage::Headroom { wanted: 6, free: 5 };
     check(&mut ledger, "a", demand(6, 1), NOW, Some(real));
     assert!(
         !ledger.anyone_waits(),
         "real memory is not the ledger's to return"
     );
     ledger.set_headroom(None);
-    let never = Refusal::Memory {
+    let never = Shortage::Memory {
         wanted: 101,
         free: 100,
     };
@@ -227,7 +230,7 @@ fn what_no_task_can_return_sets_nothing_aside() {
         "a",
         demand(90, 1),
         NOW,
-        Some(Refusal::Memory {
+        Some(Shortage::Memory {
             wanted: 90,
             free: 50,
         }),
@@ -256,7 +259,7 @@ fn a_lowered_capacity_grants_nothing_until_tasks_return() {
         "b",
         demand(1, 1),
         NOW,
-        Some(Refusal::Memory { wanted: 1, free: 0 }),
+        Some(Shortage::Memory { wanted: 1, free: 0 }),
     );
     ledger.give_back(grant);
     check(&mut ledger, "b", demand(50, 1), NOW, None);
@@ -296,10 +299,10 @@ proptest! {
             match kind {
                 0 | 1 => match ledger.reserve(&name, wanted, now) {
                     Ok(grant) => grants.push((name, grant)),
-                    Err(Refusal::Memory { wanted, free }) => prop_assert!(wanted > free),
-                    Err(Refusal::Fuel { wanted, free }) => prop_assert!(wanted > free),
-                    Err(Refusal::Slots { slots }) => prop_assert_eq!(slots, CAPACITY.slots),
-                    Err(Refusal::Headroom { .. }) => prop_assert!(false, "none is set"),
+                    Err(Shortage::Memory { wanted, free }) => prop_assert!(wanted > free),
+                    Err(Shortage::Fuel { wanted, free }) => prop_assert!(wanted > free),
+                    Err(Shortage::Slots { slots }) => prop_assert_eq!(slots, CAPACITY.slots),
+                    Err(Shortage::Headroom { .. }) => prop_assert!(false, "none is set"),
                 },
                 2 if index < grants.len() => {
                     let (name, grant) = grants.swap_remove(index);

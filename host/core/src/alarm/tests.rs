@@ -37,7 +37,7 @@ impl Case {
 
     /// What is new after `millis`: names, with a minus when cleared and a dot when told.
     fn news(&mut self, millis: u64) -> Vec<String> {
-        let seen = Seen {
+        let seen = AlarmInput {
             queue: &self.queue,
             facts: self.scene.facts(),
             oldest: self.oldest,

@@ -11,7 +11,7 @@ const ROOM: Room = Room {
 const NO_VARIATION: u64 = 200;
 
 /// A message of the queue `orders` as a test wants it.
-struct Given {
+struct TestMessage {
     queue: QueueName,
     attributes: QueueAttributes,
     attempts: Attempts,
@@ -19,8 +19,8 @@ struct Given {
     random: u64,
 }
 
-fn given(backout_count: u32) -> Given {
-    Given {
+fn given(backout_count: u32) -> TestMessage {
+    TestMessage {
         queue: queue("orders"),
         attributes: QueueAttributes::default(),
         attempts: Attempts {
@@ -32,7 +32,7 @@ fn given(backout_count: u32) -> Given {
     }
 }
 
-impl Given {
+impl TestMessage {
     fn decide(&self, trouble: &Trouble) -> Decision {
         let culprit = culprit();
         after_failure(&self.case(&culprit), trouble)
@@ -118,7 +118,7 @@ fn check_moves(
 fn a_failed_message_is_charged_and_waits_longer_each_time() {
     for (count, millis) in [(0, 1_000), (1, 2_000), (2, 4_000), (3, 8_000)] {
         let random = millis * 20 / 100;
-        let decision = Given {
+        let decision = TestMessage {
             random,
             ..given(count)
         }
@@ -356,7 +356,7 @@ fn blame_falls_on_who_is_known_to_be_in_hand() {
 #[test]
 fn a_unit_charged_as_a_whole_stays_together() {
     let culprit = culprit();
-    let given = Given {
+    let given = TestMessage {
         random: 77,
         ..given(0)
     };

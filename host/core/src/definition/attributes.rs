@@ -145,7 +145,7 @@ macro_rules! attributes {
                 name: $name,
                 default: $default,
                 meaning: $meaning,
-                accepts: || Kind::<$type>::accepts(&$kind),
+                accepts: || ValueKind::<$type>::accepts(&$kind),
             },)+
         ];
 
@@ -178,7 +178,7 @@ macro_rules! attributes {
             pub fn parse_flags(flags: &[(String, String)]) -> Result<Self, Vec<Fault>> {
                 let entries = flags.iter().map(|(name, text)| {
                     let value = match name.as_str() {
-                        $($name => Kind::<$type>::read_flag(&$kind, text),)+
+                        $($name => ValueKind::<$type>::read_flag(&$kind, text),)+
                         _ => Raw::text(text.as_str()),
                     };
                     (name.clone(), value)
@@ -193,7 +193,7 @@ macro_rules! attributes {
                         self.$field = if is_reset {
                             Some(Change::Reset)
                         } else {
-                            Kind::<$type>::read(&$kind, raw, reader).map(Change::Set)
+                            ValueKind::<$type>::read(&$kind, raw, reader).map(Change::Set)
                         };
                     })+
                     _ => {}
@@ -222,7 +222,7 @@ macro_rules! attributes {
                 let mut entries: Vec<(&'static str, Raw)> = Vec::new();
                 $(match &self.$field {
                     Some(Change::Set(value)) => {
-                        entries.push(($name, Kind::<$type>::write(&$kind, value)));
+                        entries.push(($name, ValueKind::<$type>::write(&$kind, value)));
                     }
                     Some(Change::Reset) => entries.push(($name, Raw::Null)),
                     None => {}
@@ -265,7 +265,7 @@ macro_rules! attributes {
             /// documentation.
             #[must_use]
             pub fn entries(&self) -> Vec<(&'static str, Raw)> {
-                vec![$(($name, Kind::<$type>::write(&$kind, &self.$($place).+)),)+]
+                vec![$(($name, ValueKind::<$type>::write(&$kind, &self.$($place).+)),)+]
             }
 
             /// All values as one table, those of a dotted name in a table inside.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::fault::Reader;
-use super::kind::Kind;
+use super::kind::ValueKind;
 use super::limits::{MAX_ENTRIES, MAX_KEY, MAX_VALUE};
 use super::origin::WebOrigin;
 use super::pattern::Pattern;
@@ -54,7 +54,7 @@ fn list_from_flag(text: &str) -> Raw {
 /// A list of queue names with wildcards.
 pub(super) struct Patterns;
 
-impl Kind<Vec<Pattern>> for Patterns {
+impl ValueKind<Vec<Pattern>> for Patterns {
     fn accepts(&self) -> String {
         "a list of queue names, in which * stands for any characters".to_owned()
     }
@@ -80,7 +80,7 @@ impl Kind<Vec<Pattern>> for Patterns {
 /// A list of origins on the web.
 pub(super) struct Origins;
 
-impl Kind<Vec<WebOrigin>> for Origins {
+impl ValueKind<Vec<WebOrigin>> for Origins {
     fn accepts(&self) -> String {
         "a list of origins, such as \"https://api.example.com\"".to_owned()
     }
@@ -109,7 +109,7 @@ const MAX_SECRETS: usize = 32;
 /// A list of names of secrets: they are names of files and of variables too.
 pub(super) struct SecretNames;
 
-impl Kind<Vec<String>> for SecretNames {
+impl ValueKind<Vec<String>> for SecretNames {
     fn accepts(&self) -> String {
         "a list of names".to_owned()
     }
@@ -171,7 +171,7 @@ impl TextTable {
     }
 }
 
-impl Kind<BTreeMap<String, String>> for TextTable {
+impl ValueKind<BTreeMap<String, String>> for TextTable {
     fn accepts(&self) -> String {
         "a table of texts".to_owned()
     }

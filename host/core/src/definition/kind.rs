@@ -15,14 +15,14 @@ use crate::quantity::{
 };
 
 /// How values of one kind are read and written.
-pub(super) trait Kind<T> {
+pub(super) trait ValueKind<T> {
     /// What is accepted, as it follows after "use".
     fn accepts(&self) -> String;
 
     /// Reads a value; notes at least one fault when it answers `None`.
     fn read(&self, raw: &Raw, reader: &mut Reader) -> Option<T>;
 
-    /// Writes a value so that [`read`](Kind::read) gives it back.
+    /// Writes a value so that [`read`](ValueKind::read) gives it back.
     fn write(&self, value: &T) -> Raw;
 
     /// The value meant by a text of the command line, where nothing else says its type.
@@ -43,7 +43,7 @@ pub(super) struct Integer {
     pub(super) max: u64,
 }
 
-impl<T: TryFrom<u64> + Into<u64> + Copy> Kind<T> for Integer {
+impl<T: TryFrom<u64> + Into<u64> + Copy> ValueKind<T> for Integer {
     fn accepts(&self) -> String {
         format!("a whole number from {} to {}", self.min, self.max)
     }
@@ -100,7 +100,7 @@ fn refuse_quantity(raw: &Raw, error: &QuantityError, reader: &mut Reader) {
     reader.fault(format!("is {}, which {}", raw.shown(), error.fact()));
 }
 
-impl Kind<u64> for Size {
+impl ValueKind<u64> for Size {
     fn accepts(&self) -> String {
         let what = match self.unit {
             Unit::Bytes => "a size",
@@ -142,7 +142,7 @@ pub(super) struct Millis {
 
 /// Reads a time by `parse` and holds it to the range.
 fn read_time<T>(
-    kind: &impl Kind<T>,
+    kind: &impl ValueKind<T>,
     raw: &Raw,
     reader: &mut Reader,
     parse: fn(&str) -> Result<T, QuantityError>,
@@ -164,7 +164,7 @@ fn read_time<T>(
     }
 }
 
-impl Kind<u64> for Millis {
+impl ValueKind<u64> for Millis {
     fn accepts(&self) -> String {
         format!(
             "a time from {} to {}",
@@ -191,7 +191,7 @@ pub(super) struct MillisOrNever {
     pub(super) max: u64,
 }
 
-impl Kind<Option<u64>> for MillisOrNever {
+impl ValueKind<Option<u64>> for MillisOrNever {
     fn accepts(&self) -> String {
         let (min, max) = (format_millis(self.min), format_millis(self.max));
         format!("a time from {min} to {max}, or \"never\"")
@@ -211,7 +211,7 @@ impl Kind<Option<u64>> for MillisOrNever {
 /// A percentage from 0 to 100, or `never`.
 pub(super) struct PercentOrNever;
 
-impl Kind<Option<u8>> for PercentOrNever {
+impl ValueKind<Option<u8>> for PercentOrNever {
     fn accepts(&self) -> String {
         format!("a whole number from 0 to 100, or \"{NEVER}\"")
     }
@@ -261,7 +261,7 @@ fn refuse_word(raw: &Raw, accepts: &str, words: &[&'static str], reader: &mut Re
 /// One of the words of a type.
 pub(super) struct Word;
 
-impl<T: Words> Kind<T> for Word {
+impl<T: Words> ValueKind<T> for Word {
     fn accepts(&self) -> String {
         alternatives(
             T::WORDS
@@ -278,14 +278,14 @@ impl<T: Words> Kind<T> for Word {
             if value.is_supported() {
                 return Some(*value);
             }
-            let accepts = <Self as Kind<T>>::accepts(self);
+            let accepts = <Self as ValueKind<T>>::accepts(self);
             reader.fault(format!(
                 "is \"{word}\", which is not supported yet; use {accepts}"
             ));
             return None;
         }
         let words: Vec<&'static str> = T::WORDS.iter().map(|(word, _)| *word).collect();
-        refuse_word(raw, &<Self as Kind<T>>::accepts(self), &words, reader);
+        refuse_word(raw, &<Self as ValueKind<T>>::accepts(self), &words, reader);
         None
     }
 
@@ -304,7 +304,7 @@ pub(super) struct Switch {
     pub(super) no: &'static str,
 }
 
-impl Kind<bool> for Switch {
+impl ValueKind<bool> for Switch {
     fn accepts(&self) -> String {
         alternatives([self.yes, self.no].into_iter())
     }
@@ -330,7 +330,7 @@ pub(super) struct Text {
     pub(super) max: usize,
 }
 
-impl Kind<String> for Text {
+impl ValueKind<String> for Text {
     fn accepts(&self) -> String {
         format!("a text of at most {} bytes", self.max)
     }
@@ -358,7 +358,7 @@ impl Kind<String> for Text {
 /// The name of a file in the plugins directory, or empty.
 pub(super) struct FileName;
 
-impl Kind<String> for FileName {
+impl ValueKind<String> for FileName {
     fn accepts(&self) -> String {
         format!("a file name of at most {MAX_FILE_NAME} bytes without / or \\")
     }
@@ -414,7 +414,7 @@ impl Name for ProcessName {
     }
 }
 
-impl<N: Name> Kind<Option<N>> for OptionalName {
+impl<N: Name> ValueKind<Option<N>> for OptionalName {
     fn accepts(&self) -> String {
         "a name, or \"\" for none".to_owned()
     }

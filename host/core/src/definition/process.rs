@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::attributes::{AttributeInfo, Change, Patch, attributes, flatten, nest};
 use super::collection::{Origins, Patterns, SecretNames, TextTable};
 use super::fault::{Fault, Reader, list_faults};
-use super::kind::{FileName, Integer, Kind, Millis, OptionalName, Size, Text, Unit, Word};
+use super::kind::{FileName, Integer, Millis, OptionalName, Size, Text, Unit, ValueKind, Word};
 use super::limits::{
     LOW_FUEL, LOW_MEMORY, MAX_BATCH, MAX_DEADLINE, MAX_FUEL, MAX_LOG_LIMIT, MAX_MEMORY, MAX_REUSE,
     MAX_TABLE_ELEMENTS, MAX_TASK_DEADLINE, MAX_TEXT, MAX_UNIT, MIN_MEMORY,

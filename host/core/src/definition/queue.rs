@@ -3,8 +3,8 @@
 use super::attributes::{AttributeInfo, Change, Patch, attributes, flatten, nest};
 use super::fault::{Fault, Reader, list_faults};
 use super::kind::{
-    Integer, Kind, Millis, MillisOrNever, OptionalName, PercentOrNever, Size, Switch, Text, Unit,
-    Word,
+    Integer, Millis, MillisOrNever, OptionalName, PercentOrNever, Size, Switch, Text, Unit,
+    ValueKind, Word,
 };
 use super::limits::{
     MAX_AGE, MAX_BACKOUT_THRESHOLD, MAX_DEPTH, MAX_HOP_LIMIT, MAX_INTERVAL, MAX_JITTER,

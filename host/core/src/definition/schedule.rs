@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::collection::TextTable;
 use super::fault::Reader;
-use super::kind::Kind;
+use super::kind::ValueKind;
 use super::limits::{MAX_KEY, MAX_VALUE};
 use super::raw::Raw;
 use crate::schedule::{Missed, Schedule, zone};
@@ -15,7 +15,7 @@ pub(super) struct OptionalSchedule;
 /// Members of the table, in the order of the documentation.
 const MEMBERS: &str = "cron, zone, missed, body, content-type and properties";
 
-impl Kind<Option<Box<Schedule>>> for OptionalSchedule {
+impl ValueKind<Option<Box<Schedule>>> for OptionalSchedule {
     fn accepts(&self) -> String {
         format!("a cron expression with a time zone, a table of {MEMBERS}, or \"\" for none")
     }

@@ -17,7 +17,7 @@ pub type KnownKey = (MessageId, Option<[u8; 32]>);
 
 /// Why a unit was not applied. Nothing of it is visible.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refused {
+pub enum RefusedUnit {
     /// A settle names a message that the owner does not hold.
     Fenced,
     /// A state key has another revision, or an idempotency key is taken.
@@ -51,7 +51,7 @@ pub enum Refused {
 /// What the checks ask an engine. It answers as if all units before this one were applied.
 pub trait Lookup {
     /// A refusal, or a read that failed.
-    type Error: From<Refused>;
+    type Error: From<RefusedUnit>;
 
     /// Whether `owner` may settle that message. Asked once for each settle, in their order, so the
     /// engine may keep what it finds.
@@ -110,12 +110,12 @@ pub fn check_unit<'a, L: Lookup>(
     answers: &mut Vec<PutAnswer>,
 ) -> Result<(), L::Error> {
     if unit.is_undone() {
-        return Err(Refused::Undone.into());
+        return Err(RefusedUnit::Undone.into());
     }
     check_fence(lookup, unit)?;
     for read in &unit.reads {
         if lookup.revision(read)? != read.revision {
-            return Err(Refused::Conflict(read.key.clone()).into());
+            return Err(RefusedUnit::Conflict(read.key.clone()).into());
         }
     }
     check_queues(lookup, unit, puts.clone())?;
@@ -123,13 +123,13 @@ pub fn check_unit<'a, L: Lookup>(
     Ok(check_depths(lookup, puts, answers)?)
 }
 
-fn check_fence(lookup: &mut impl Lookup, unit: &Unit) -> Result<(), Refused> {
+fn check_fence(lookup: &mut impl Lookup, unit: &Unit) -> Result<(), RefusedUnit> {
     let mut seen = BTreeSet::new();
     let is_one = unit.settles.len() == 1;
     for settle in &unit.settles {
         let held = unit.owner.is_some_and(|owner| lookup.holds(owner, settle));
         if !held || !(is_one || seen.insert(settle.sequence)) {
-            return Err(Refused::Fenced);
+            return Err(RefusedUnit::Fenced);
         }
     }
     Ok(())
@@ -139,7 +139,7 @@ fn check_queues<'a>(
     lookup: &impl Lookup,
     unit: &'a Unit,
     puts: impl Iterator<Item = PutView<'a>>,
-) -> Result<(), Refused> {
+) -> Result<(), RefusedUnit> {
     let mut changed: BTreeMap<&str, bool> = BTreeMap::new();
     for change in &unit.records {
         if change.kind == RecordKind::Queue {
@@ -151,7 +151,7 @@ fn check_queues<'a>(
             && let Ok(queue) = name.parse::<QueueName>()
             && lookup.depth(&queue) > 0
         {
-            return Err(Refused::QueueNotEmpty(queue));
+            return Err(RefusedUnit::QueueNotEmpty(queue));
         }
     }
     let moves = unit
@@ -164,7 +164,7 @@ fn check_queues<'a>(
     for queue in puts.map(|put| put.queue).chain(moves) {
         let before = || lookup.has_queue(queue);
         if !changed.get(queue.as_str()).copied().unwrap_or_else(before) {
-            return Err(Refused::UnknownQueue(queue.clone()));
+            return Err(RefusedUnit::UnknownQueue(queue.clone()));
         }
     }
     Ok(())
@@ -186,7 +186,7 @@ fn answer_puts<'a, L: Lookup>(
             let place = (put.queue, key.key.as_str());
             let committed = lookup.known_key(put.queue, &key.key, put.header.put_time)?;
             if committed.is_some() && unit.key_taken_is_conflict {
-                return Err(Refused::Conflict(key.key.clone()).into());
+                return Err(RefusedUnit::Conflict(key.key.clone()).into());
             }
             if let Some((first, digest)) = committed.or_else(|| of_unit.get(&place).copied()) {
                 if digest
@@ -194,7 +194,7 @@ fn answer_puts<'a, L: Lookup>(
                     .is_some_and(|(one, other)| one != other)
                 {
                     let (queue, key) = (put.queue.clone(), key.key.clone());
-                    return Err(Refused::KeyReused { queue, key }.into());
+                    return Err(RefusedUnit::KeyReused { queue, key }.into());
                 }
                 answers.push(PutAnswer {
                     id: first,
@@ -207,7 +207,7 @@ fn answer_puts<'a, L: Lookup>(
         // An id is used once. A second use would be a fault of the caller; it must not damage the
         // queue.
         if lookup.is_used(put.queue, id.sequence)? || !(is_one || ids.insert(id)) {
-            return Err(Refused::Conflict(id.to_string()).into());
+            return Err(RefusedUnit::Conflict(id.to_string()).into());
         }
         answers.push(PutAnswer {
             id,
@@ -221,9 +221,9 @@ fn check_depths<'a>(
     lookup: &impl Lookup,
     mut puts: impl Iterator<Item = PutView<'a>>,
     answers: &[PutAnswer],
-) -> Result<(), Refused> {
+) -> Result<(), RefusedUnit> {
     let check = |put: PutView<'_>, depth: u64| match put.max_depth {
-        Some(max) if depth >= max => Err(Refused::QueueFull {
+        Some(max) if depth >= max => Err(RefusedUnit::QueueFull {
             queue: put.queue.clone(),
             depth,
             max,

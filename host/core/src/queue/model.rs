@@ -71,7 +71,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 
 use self::contents::Contents;
-use self::entry::{Entry, Home};
+use self::entry::{Location, MessageEntry};
 use super::Counts;
 use crate::message::{Body, Message, MessageId, Sequence};
 use crate::names::QueueName;
@@ -79,9 +79,9 @@ use crate::quick_hash::QuickMap;
 use crate::time::Timestamp;
 use crate::unit_of_work::{LeaseToken, OwnerId, RecordKind, Revision, Wait};
 
-pub use self::browsing::{Page, Place};
+pub use self::browsing::{BrowseCursor, ModelPage};
 pub use self::laid_out::LaidOut;
-pub use super::checks::{KnownKey, Refused};
+pub use super::checks::{KnownKey, RefusedUnit};
 
 /// Bytes of task records that are kept whatever a unit says: a bound for a caller that never says.
 pub const TASK_ROWS_MAX_BYTES: u64 = 1024 * 1024 * 1024;
@@ -389,12 +389,12 @@ impl Model {
     }
 
     /// Takes a message out of its queue and of every index.
-    fn lift(&mut self, queue: &QueueName, sequence: Sequence) -> Box<Entry> {
+    fn lift(&mut self, queue: &QueueName, sequence: Sequence) -> Box<MessageEntry> {
         let entry = self.touch(queue).remove(sequence);
         if let Some(time) = entry.due() {
             self.due.remove(&(time, sequence));
         }
-        if let Home::Leased { token, .. } = entry.home
+        if let Location::Leased { token, .. } = entry.home
             && self
                 .leases
                 .get(&token)
@@ -408,12 +408,12 @@ impl Model {
     }
 
     /// Puts a message into a queue and into every index.
-    fn set_down(&mut self, queue: &QueueName, entry: Box<Entry>) {
+    fn set_down(&mut self, queue: &QueueName, entry: Box<MessageEntry>) {
         let sequence = entry.sequence();
         if let Some(time) = entry.due() {
             self.due.insert((time, sequence), queue.clone());
         }
-        if let Home::Leased { token, .. } = entry.home {
+        if let Location::Leased { token, .. } = entry.home {
             self.leases.insert(token, (queue.clone(), sequence));
         }
         self.bytes += entry.message.body.len();

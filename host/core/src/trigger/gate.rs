@@ -18,7 +18,7 @@ use crate::trigger::step::Step;
 
 mod state;
 
-pub use state::{BackOffState, Control, ControlRecord, Held, InProcess, TaskEnd};
+pub use state::{BackOffState, Control, ControlRecord, HeldStart, InProcess, TaskEnd};
 
 /// A queue's own state of triggering.
 #[derive(Clone, Debug, Default)]
@@ -32,7 +32,7 @@ pub struct Gate {
     control_changed: bool,
     backoff: Option<BackOffState>,
     /// Boxed: most queues are never held.
-    held: Option<Box<Held>>,
+    held: Option<Box<HeldStart>>,
     sequence: u64,
     last_fired: Option<Timestamp>,
 }
@@ -187,7 +187,7 @@ impl Gate {
     /// A start was held: the rule answers with the reason until it is cured or `refire` is over.
     pub fn hold(&mut self, step: Step, reason: HoldReason, refire: Millis, now: Timestamp) {
         let since = self.held_since(&reason, now);
-        self.held = Some(Box::new(Held {
+        self.held = Some(Box::new(HeldStart {
             reason,
             step,
             since,
@@ -201,7 +201,7 @@ impl Gate {
         let retry_at = self.backoff.map_or(now, |state| state.until);
         let reason = HoldReason::StartFailed(why);
         let since = self.held_since(&reason, now);
-        self.held = Some(Box::new(Held {
+        self.held = Some(Box::new(HeldStart {
             reason,
             step: Step::S64,
             since,
@@ -392,7 +392,7 @@ impl Gate {
 
     /// Where the last start was held.
     #[must_use]
-    pub fn held(&self) -> Option<&Held> {
+    pub fn held(&self) -> Option<&HeldStart> {
         self.held.as_deref()
     }
 

@@ -24,7 +24,9 @@ pub(crate) mod scene;
 pub mod step;
 
 pub use explain::{Condition, ConditionSource, Explanation, conditions, explain};
-pub use gate::{BackOffState, Control, ControlRecord, Gate, Held, InProcess, Pending, TaskEnd};
+pub use gate::{
+    BackOffState, Control, ControlRecord, Gate, HeldStart, InProcess, Pending, TaskEnd,
+};
 pub use hold::{HoldReason, PausedBy};
 pub use message::{TriggerMessage, TriggerRecord};
 pub use process::{Ask, End, Report, Start, finish, run};

@@ -4,7 +4,7 @@
 //! is settled and every grant is either in the answer or back in the ledger. It does not start the
 //! task itself: the caller's closure does, between 64's decision and 66. [`finish`] is step 68.
 
-use crate::admission::{Demand, Grant, Ledger, Refusal};
+use crate::admission::{Demand, Grant, Ledger, Shortage};
 use crate::definition::QueueAttributes;
 use crate::names::QueueName;
 use crate::process_table::{ComponentVersion, ProcessEntry, ProcessTable};
@@ -69,7 +69,7 @@ pub enum End {
         until: Option<Timestamp>,
     },
     /// A start is due and the resources are not there (52, also when an exchange was refused).
-    InsufficientResources(Refusal),
+    InsufficientResources(Shortage),
     /// A second trigger process is running for the queue (56).
     AlreadyInProcess,
     /// The start was held at 60 or 62, or failed at 64.
@@ -196,7 +196,7 @@ struct Process<'a> {
 
 /// Why a start ended after step 58.
 enum Stop {
-    Resources(Refusal),
+    Resources(Shortage),
     At(Step, HoldReason),
     StartFailed(String),
 }
@@ -344,7 +344,7 @@ impl Process<'_> {
         }
     }
 
-    fn wait_for_resources(&self, pending: &mut Pending<'_>, refusal: Refusal) {
+    fn wait_for_resources(&self, pending: &mut Pending<'_>, refusal: Shortage) {
         let refire = self.attributes.refire_interval;
         pending.hold(Step::S52, refusal.into(), refire, self.ask.now);
     }

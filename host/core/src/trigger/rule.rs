@@ -7,7 +7,7 @@
 use crate::definition::{QueueAttributes, TriggerType};
 use crate::queue::Counts;
 use crate::time::Timestamp;
-use crate::trigger::gate::{BackOffState, Control, Held};
+use crate::trigger::gate::{BackOffState, Control, HeldStart};
 use crate::trigger::hold::{HoldReason, PausedBy};
 
 /// What the rule looks at. All expiries, delays and retries due at `now` have been applied.
@@ -41,7 +41,7 @@ pub struct Facts<'a> {
     /// Present after a task without progress or a failed start.
     pub backoff: Option<&'a BackOffState>,
     /// Where the last start was held.
-    pub held: Option<&'a Held>,
+    pub held: Option<&'a HeldStart>,
     /// Put time of the oldest message that counts. Only looked at for depth with a max-wait.
     pub oldest_counted: Option<Timestamp>,
     /// When the next of the queue's waiting messages falls due, or the next lease ends.

@@ -7,7 +7,7 @@ use crate::definition::{QueueAttributes, TriggerType};
 use crate::names::{ProcessName, QueueName};
 use crate::queue::Counts;
 use crate::time::Timestamp;
-use crate::trigger::gate::{BackOffState, Control, Held};
+use crate::trigger::gate::{BackOffState, Control, HeldStart};
 use crate::trigger::hold::{HoldReason, PausedBy};
 use crate::trigger::rule::Facts;
 use crate::trigger::step::Step;
@@ -48,8 +48,8 @@ pub(crate) fn attributes(trigger: TriggerType) -> QueueAttributes {
     }
 }
 
-pub(crate) fn held(step: Step, reason: HoldReason, retry_at: Timestamp) -> Held {
-    Held {
+pub(crate) fn held(step: Step, reason: HoldReason, retry_at: Timestamp) -> HeldStart {
+    HeldStart {
         reason,
         step,
         since: NOW,
@@ -72,7 +72,7 @@ pub(crate) struct Scene {
     pub(crate) waiting_inputs: u32,
     pub(crate) last_input_closed: Option<Timestamp>,
     pub(crate) backoff: Option<BackOffState>,
-    pub(crate) held: Option<Held>,
+    pub(crate) held: Option<HeldStart>,
     pub(crate) oldest_counted: Option<Timestamp>,
     pub(crate) next_due: Option<Timestamp>,
 }

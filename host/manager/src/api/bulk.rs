@@ -9,7 +9,7 @@ use oncue_core::unit_of_work::{Disposition, Settle, Unit};
 use oncue_store::{Browsed, MessageState, Select, StoreError, Take};
 
 use super::Handle;
-use super::messages::Held;
+use super::messages::ClaimedMessages;
 use crate::contract::error::ApiError;
 use crate::queues::Phase;
 
@@ -159,13 +159,13 @@ impl Clear<'_> {
 /// Taken messages of one queue and what becomes of them. Given back unless it commits.
 struct BulkUnit<'a> {
     queue: &'a QueueName,
-    held: Held<'a>,
+    held: ClaimedMessages<'a>,
     settles: Vec<Settle>,
 }
 
 impl<'a> BulkUnit<'a> {
     fn new(handle: &'a Handle, queue: &'a QueueName) -> Self {
-        let held = Held {
+        let held = ClaimedMessages {
             handle,
             owner: handle.shared.new_owner(),
             places: Vec::new(),

@@ -13,16 +13,16 @@ use oncue_core::unit_of_work::{Disposition, LeaseToken, Settle, Unit};
 use oncue_store::{Select, Take};
 
 use super::Handle;
-use super::messages::Held;
+use super::messages::ClaimedMessages;
 use crate::contract::error::ApiError;
 use crate::contract::port::MAX_WAIT;
 use crate::contract::put::MAX_DELAY;
 use crate::contract::status::Leased;
 use crate::observe::metrics::By;
-use crate::observe::traces::consumer::Step;
+use crate::observe::traces::consumer::ConsumerAction;
 use crate::queues::consumer_trace::Stepping;
 use crate::queues::lease_end::consumer_failed;
-use crate::queues::{Phase, QueueCell, Shared};
+use crate::queues::{ManagerState, Phase, QueueCell};
 
 /// Most messages of one get.
 pub const MAX_GET: u32 = 1000;
@@ -55,12 +55,12 @@ pub struct GetRequest {
 
 /// Holds a queue open for input while an unselective get waits.
 struct OpenInput<'a> {
-    shared: &'a Arc<Shared>,
+    shared: &'a Arc<ManagerState>,
     cell: &'a Arc<QueueCell>,
 }
 
 impl<'a> OpenInput<'a> {
-    fn new(shared: &'a Arc<Shared>, cell: &'a Arc<QueueCell>) -> Self {
+    fn new(shared: &'a Arc<ManagerState>, cell: &'a Arc<QueueCell>) -> Self {
         cell.waiting_inputs.fetch_add(1, Ordering::SeqCst);
         shared.mark(cell);
         Self { shared, cell }
@@ -107,7 +107,7 @@ impl Handle {
         &self,
         cell: &Arc<QueueCell>,
         request: &GetRequest,
-    ) -> Result<Option<(Held<'_>, Vec<Message>)>, ApiError> {
+    ) -> Result<Option<(ClaimedMessages<'_>, Vec<Message>)>, ApiError> {
         loop {
             let mut arrival = std::pin::pin!(cell.arrivals.notified());
             let mut stop = std::pin::pin!(self.shared.stop.notified());
@@ -133,7 +133,7 @@ impl Handle {
         &self,
         cell: &QueueCell,
         request: &GetRequest,
-    ) -> Result<Option<(Held<'_>, Vec<Message>)>, ApiError> {
+    ) -> Result<Option<(ClaimedMessages<'_>, Vec<Message>)>, ApiError> {
         let attributes = cell.attributes.load();
         if !attributes.get {
             return Err(ApiError::new(
@@ -164,7 +164,7 @@ impl Handle {
             .map(|m| (cell.name.clone(), m.header.id.sequence))
             .collect();
         Ok(Some((
-            Held {
+            ClaimedMessages {
                 handle: self,
                 owner,
                 places,
@@ -175,7 +175,7 @@ impl Handle {
 
     async fn lease(
         &self,
-        held: Held<'_>,
+        held: ClaimedMessages<'_>,
         messages: Vec<Message>,
         request: &GetRequest,
         selective: bool,
@@ -224,7 +224,7 @@ impl Handle {
             let step = Stepping {
                 queue: &request.queue,
                 message: &one.message,
-                step: Step::Receive,
+                step: ConsumerAction::Receive,
                 disposition: None,
                 began,
                 caller: self.caller,
@@ -240,7 +240,7 @@ impl Handle {
     /// # Errors
     /// `unknown-lease` when it was settled or its end has passed and it was taken back.
     pub async fn ack(&self, token: LeaseToken) -> Result<(), ApiError> {
-        self.settle_lease(token, Some(Step::Ack), |_, _| Disposition::Remove)
+        self.settle_lease(token, Some(ConsumerAction::Ack), |_, _| Disposition::Remove)
             .await
     }
 
@@ -261,7 +261,7 @@ impl Handle {
                 format!("delay is {delay} ms; at most {MAX_DELAY} ms (a year) is allowed"),
             ));
         }
-        self.settle_lease(token, Some(Step::Nack), |queue, message| {
+        self.settle_lease(token, Some(ConsumerAction::Nack), |queue, message| {
             let why = reason.unwrap_or_else(|| "given back by the consumer".to_owned());
             let trouble = Trouble::Nack(why);
             consumer_failed(&self.shared, queue, message, &trouble, delay)
@@ -290,14 +290,14 @@ impl Handle {
     async fn settle_lease(
         &self,
         token: LeaseToken,
-        step: Option<Step>,
+        step: Option<ConsumerAction>,
         decide: impl FnOnce(&QueueName, &Message) -> Disposition,
     ) -> Result<(), ApiError> {
         let began = self.shared.trace_time();
         let owner = self.shared.new_owner();
         let (queue, message) = self.shared.store.take_leased(owner, token)?;
         let sequence = message.header.id.sequence;
-        let held = Held {
+        let held = ClaimedMessages {
             handle: self,
             owner,
             places: vec![(queue.clone(), sequence)],
@@ -352,7 +352,7 @@ impl Drop for Unanswered<'_> {
                 for token in tokens {
                     let give_back =
                         |_: &QueueName, message: &Message| Disposition::Requeue(message.attempts);
-                    let step = Some(Step::Release);
+                    let step = Some(ConsumerAction::Release);
                     if let Err(error) = handle.settle_lease(token, step, give_back).await {
                         tracing::debug!(%error, "a lease that nobody learned of ends by itself");
                     }

@@ -260,7 +260,7 @@ impl Handle {
             settles: vec![settle],
             ..Unit::default()
         };
-        let held = Held {
+        let held = ClaimedMessages {
             handle: self,
             owner,
             places: vec![(queue.clone(), sequence)],
@@ -304,20 +304,20 @@ impl Cells {
 }
 
 /// Messages held by a request: given back when the request ends before they are settled.
-pub(super) struct Held<'a> {
+pub(super) struct ClaimedMessages<'a> {
     pub(super) handle: &'a Handle,
     pub(super) owner: oncue_core::unit_of_work::OwnerId,
     pub(super) places: Vec<(QueueName, oncue_core::message::Sequence)>,
 }
 
-impl Held<'_> {
+impl ClaimedMessages<'_> {
     /// They are settled: nothing to give back.
     pub(super) fn settled(mut self) {
         self.places.clear();
     }
 }
 
-impl Drop for Held<'_> {
+impl Drop for ClaimedMessages<'_> {
     fn drop(&mut self) {
         if !self.places.is_empty() {
             Arc::clone(&self.handle.shared.store).release(self.owner, &self.places);

@@ -21,11 +21,11 @@ use crate::contract::error::ApiError;
 use crate::contract::plugin::{PluginCommand, PluginRefusal, PluginUpdate, PluginView};
 use crate::contract::status::{
     AlarmsView, Explanation, HostEvent, LedgerView, ProcessView, QueueFilter, QueuePage, QueueView,
-    Seen, StatusView,
+    StatusView, VisibleQueues,
 };
 use crate::observe::alarm_counts::AlarmCount;
-use crate::queues::event::Refused;
-use crate::queues::{Phase, QueueCell, Shared};
+use crate::queues::event::InboxRefused;
+use crate::queues::{ManagerState, Phase, QueueCell};
 
 mod bulk;
 mod dead_letters;
@@ -52,7 +52,7 @@ const CLEARS_OF_A_DELETE: usize = 8;
 /// A queue manager to talk to. Cheap to clone.
 #[derive(Clone)]
 pub struct Handle {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<ManagerState>,
     plugins: mpsc::Sender<PluginCommand>,
     /// Whether a plugins directory answers those commands.
     has_directory: bool,
@@ -73,7 +73,7 @@ pub struct QueueFlow {
 
 impl Handle {
     pub(crate) fn new(
-        shared: Arc<Shared>,
+        shared: Arc<ManagerState>,
         plugins: mpsc::Sender<PluginCommand>,
         has_directory: bool,
     ) -> Self {
@@ -101,11 +101,11 @@ impl Handle {
             .inbox
             .command(make(answer))
             .map_err(|refused| match refused {
-                Refused::Full => ApiError::new(
+                InboxRefused::Full => ApiError::new(
                     Code::TooManyRequests,
                     "the queue manager has too many commands waiting; try again",
                 ),
-                Refused::Closed => stopping(),
+                InboxRefused::Closed => stopping(),
             })?;
         wait.await.map_err(|_| stopping())
     }
@@ -368,14 +368,18 @@ impl Handle {
     /// # Errors
     /// `unknown-queue`.
     pub async fn explain(&self, name: QueueName) -> Result<Explanation, ApiError> {
-        self.explain_to(name, Seen::default()).await
+        self.explain_to(name, VisibleQueues::default()).await
     }
 
     /// The same for somebody who may see only some queues: no other is named.
     ///
     /// # Errors
     /// `unknown-queue`.
-    pub async fn explain_to(&self, name: QueueName, seen: Seen) -> Result<Explanation, ApiError> {
+    pub async fn explain_to(
+        &self,
+        name: QueueName,
+        seen: VisibleQueues,
+    ) -> Result<Explanation, ApiError> {
         self.ask(|answer| Command::Explain(name, seen, answer))
             .await?
     }

@@ -11,7 +11,7 @@ use oncue_core::outcome::Outcome;
 use super::Handle;
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
-use crate::contract::status::Seen;
+use crate::contract::status::VisibleQueues;
 use crate::contract::task::TaskId;
 use crate::contract::task_record::TaskRecord;
 
@@ -25,7 +25,7 @@ const ROWS: usize = 100;
 #[derive(Clone, Debug, Default)]
 pub struct TaskFilter {
     /// Of these queues.
-    pub seen: Seen,
+    pub seen: VisibleQueues,
     /// Of this queue.
     pub queue: Option<QueueName>,
     /// With this outcome.

@@ -12,8 +12,8 @@ use super::error::ApiError;
 use super::numbers::{LoopView, QueuesView, QueuesWanted};
 use super::plugin::{Handlers, PluginRefusal, PluginUpdate, PluginView};
 use super::status::{
-    AlarmsView, Explanation, LedgerView, ProcessView, QueueFilter, QueuePage, QueueView, Seen,
-    StatusView,
+    AlarmsView, Explanation, LedgerView, ProcessView, QueueFilter, QueuePage, QueueView,
+    StatusView, VisibleQueues,
 };
 use super::task_record::TaskRecord;
 
@@ -72,7 +72,11 @@ pub enum Command {
     /// One process definition.
     Process(ProcessName, Answer<Result<ProcessView, ApiError>>),
     /// Why a queue does or does not trigger.
-    Explain(QueueName, Seen, Answer<Result<Explanation, ApiError>>),
+    Explain(
+        QueueName,
+        VisibleQueues,
+        Answer<Result<Explanation, ApiError>>,
+    ),
     /// Plugins by name: those after a name, at most so many.
     Plugins(Option<PluginName>, usize, Answer<Vec<PluginView>>),
     /// One plugin.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use oncue_core::admission::Refused;
+use oncue_core::admission::RefusalCounts;
 use oncue_core::definition::Pattern;
 use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
@@ -40,7 +40,7 @@ pub struct LoopView {
     /// What may run, and what runs.
     pub ledger: LedgerView,
     /// Starts refused, by what they wanted.
-    pub refused: Refused,
+    pub refused: RefusalCounts,
     /// Messages of all queues, by state.
     pub counts: Counts,
     /// Messages that count for their queues' triggers.

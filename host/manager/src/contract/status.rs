@@ -63,9 +63,9 @@ type Sees = dyn Fn(&QueueName) -> bool + Send + Sync;
 
 /// Which queues somebody may know of. Everyone's by default.
 #[derive(Clone, Default)]
-pub struct Seen(Option<Arc<Sees>>);
+pub struct VisibleQueues(Option<Arc<Sees>>);
 
-impl Seen {
+impl VisibleQueues {
     /// Those for which `sees` answers true. It is asked on the manager's loop, for each queue: it
     /// must be quick, and must not wait.
     #[must_use]
@@ -80,7 +80,7 @@ impl Seen {
     }
 }
 
-impl fmt::Debug for Seen {
+impl fmt::Debug for VisibleQueues {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let word = if self.0.is_some() { "some" } else { "all" };
         formatter.debug_tuple("Seen").field(&word).finish()
@@ -101,7 +101,7 @@ pub struct QueuePlace {
 #[derive(Clone, Debug, Default)]
 pub struct QueueFilter {
     /// Only those.
-    pub seen: Seen,
+    pub seen: VisibleQueues,
     /// Only those whose name contains this text, whatever the case of its letters.
     pub search: String,
     /// Only those that hold messages.

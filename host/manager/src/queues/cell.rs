@@ -1,7 +1,7 @@
 //! One queue as everybody sees it: its attributes, its gets that wait, and the changes of its
 //! counts that the loop has not taken yet.
 //!
-//! Nothing here decides. When a cell is put on the ready ring, [`super::Shared`] says.
+//! Nothing here decides. When a cell is put on the ready ring, [`super::ManagerState`] says.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};

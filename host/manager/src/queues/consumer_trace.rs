@@ -9,18 +9,18 @@ use oncue_core::names::QueueName;
 use oncue_core::trace::{TraceContext, state_of};
 use oncue_core::unit_of_work::Disposition;
 
-use super::Shared;
-use crate::observe::traces::consumer::{Consumed, Step};
+use super::ManagerState;
+use crate::observe::traces::consumer::{Consumed, ConsumerAction};
 use crate::observe::traces::{Span, What, new_span};
 
 /// A step that is not yet durable.
 pub(crate) struct Stepping<'a> {
     pub(crate) queue: &'a QueueName,
     pub(crate) message: &'a Message,
-    pub(crate) step: Step,
+    pub(crate) step: ConsumerAction,
     /// What becomes of the message.
     pub(crate) disposition: Option<&'a Disposition>,
-    /// When it began, by [`Shared::trace_time`].
+    /// When it began, by [`ManagerState::trace_time`].
     pub(crate) began: u64,
     /// The place in the consumer's own trace.
     pub(crate) caller: Option<TraceContext>,
@@ -28,7 +28,7 @@ pub(crate) struct Stepping<'a> {
 
 impl Stepping<'_> {
     /// What is to be told once it is durable; nothing where the message's trace is not recorded.
-    pub(crate) fn span(&self, shared: &Shared) -> Option<Span> {
+    pub(crate) fn span(&self, shared: &ManagerState) -> Option<Span> {
         shared.tracer.as_ref()?;
         let header = &self.message.header;
         let context = TraceContext::of(&header.properties).filter(|context| context.sampled)?;
@@ -56,12 +56,12 @@ impl Stepping<'_> {
     }
 
     /// Tells of it.
-    pub(crate) fn tell(&self, shared: &Shared) {
+    pub(crate) fn tell(&self, shared: &ManagerState) {
         shared.tell_spans(self.span(shared));
     }
 }
 
-impl Shared {
+impl ManagerState {
     /// Hands spans over, if anybody takes them.
     pub(crate) fn tell_spans(&self, spans: impl IntoIterator<Item = Span>) {
         if let Some(tracer) = &self.tracer {

@@ -5,12 +5,12 @@ use oncue_core::backout::Room;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::names::QueueName;
 
-use super::Shared;
+use super::ManagerState;
 
 /// Whether the backout queue exists, takes puts and has room. The dead-letter queue is bounded by
 /// the disk only.
 #[must_use]
-pub fn room(shared: &Shared, attributes: &QueueAttributes) -> Room {
+pub fn room(shared: &ManagerState, attributes: &QueueAttributes) -> Room {
     let takes = |name: &QueueName| {
         shared.cell(name).is_some_and(|cell| {
             let target = cell.attributes.load();

@@ -51,14 +51,14 @@ pub enum Event {
 /// Where the manager waits.
 #[derive(Debug, Default)]
 pub struct Inbox {
-    state: Mutex<State>,
+    state: Mutex<InboxState>,
     wake: Condvar,
     /// Grows with each turn that has taken commands, before it has answered one.
     heard: AtomicU64,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct InboxState {
     events: VecDeque<Event>,
     commands: usize,
     ring: VecDeque<Arc<QueueCell>>,
@@ -71,7 +71,7 @@ struct State {
 
 /// The inbox takes no more commands now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refused {
+pub enum InboxRefused {
     /// Too many wait.
     Full,
     /// The manager has ended.
@@ -92,14 +92,14 @@ impl Inbox {
     /// Adds a command.
     ///
     /// # Errors
-    /// [`Refused`] when too many wait, or nobody reads any more.
-    pub fn command(&self, command: Command) -> Result<(), Refused> {
+    /// [`InboxRefused`] when too many wait, or nobody reads any more.
+    pub fn command(&self, command: Command) -> Result<(), InboxRefused> {
         let mut state = self.state.lock();
         if state.closed {
-            return Err(Refused::Closed);
+            return Err(InboxRefused::Closed);
         }
         if state.commands >= MAX_WAITING_COMMANDS {
-            return Err(Refused::Full);
+            return Err(InboxRefused::Full);
         }
         state.commands += 1;
         state.events.push_back(Event::Command(Box::new(command)));
@@ -120,7 +120,7 @@ impl Inbox {
         self.add(true, |_| ());
     }
 
-    fn add(&self, wanted: bool, add: impl FnOnce(&mut State)) {
+    fn add(&self, wanted: bool, add: impl FnOnce(&mut InboxState)) {
         let mut state = self.state.lock();
         add(&mut state);
         // The loop sleeps only while no turn is wanted, so the first wish alone has to wake it.

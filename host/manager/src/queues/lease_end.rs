@@ -6,12 +6,12 @@ use oncue_core::names::QueueName;
 use oncue_core::time::Millis;
 use oncue_core::unit_of_work::Disposition;
 
-use super::Shared;
+use super::ManagerState;
 
 /// What becomes of a message that an outside consumer did not settle well; `None` gives it back as
 /// it was.
 pub(crate) fn consumer_failed(
-    shared: &Shared,
+    shared: &ManagerState,
     queue: &QueueName,
     message: &Message,
     trouble: &Trouble,

@@ -55,7 +55,7 @@ const EVENT_BACKLOG: usize = 1024;
 const MAX_COMPARED_NAMES: usize = 10_000;
 
 /// Shared by the loop, tasks and applications.
-pub struct Shared {
+pub struct ManagerState {
     /// Where messages are.
     pub store: Arc<dyn Store>,
     /// The machine's clocks.
@@ -134,7 +134,7 @@ pub enum Phase {
     Cancelling,
 }
 
-impl Shared {
+impl ManagerState {
     /// Everything, around a store. The caller attaches it as the store's sink.
     #[must_use]
     pub fn new(
@@ -408,7 +408,7 @@ impl Shared {
 }
 
 /// The way of one queue's changes to the loop.
-struct ToLoop<'a>(&'a Shared, &'a Arc<QueueCell>);
+struct ToLoop<'a>(&'a ManagerState, &'a Arc<QueueCell>);
 
 impl WakeTarget for ToLoop<'_> {
     fn note_time(&self) {
@@ -435,7 +435,7 @@ impl WakeTarget for ToLoop<'_> {
     }
 }
 
-impl ChangeSink for Shared {
+impl ChangeSink for ManagerState {
     fn changed(&self, queue: &QueueName, delta: &Counts) {
         let changed = self.look_up(queue, |cell| self.cell_changed(cell, delta));
         match changed {

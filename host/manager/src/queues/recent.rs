@@ -15,10 +15,10 @@ use super::QueueCell;
 const KEPT: usize = 2;
 
 /// Cells with the number of whose they are, the one that was looked at last first.
-type Kept = [Option<(u64, Arc<QueueCell>)>; KEPT];
+type RecentQueues = [Option<(u64, Arc<QueueCell>)>; KEPT];
 
 thread_local! {
-    static CELLS: RefCell<Kept> = const { RefCell::new([const { None }; KEPT]) };
+    static CELLS: RefCell<RecentQueues> = const { RefCell::new([const { None }; KEPT]) };
 }
 
 /// A number that no other has asked for.

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use oncue_core::alarm::{Alarm, Change, News, Now, Seen};
+use oncue_core::alarm::{Alarm, AlarmInput, Change, News, Now};
 use oncue_core::names::{PluginName, QueueName};
 use oncue_core::time::{Millis, Timestamp};
 
@@ -100,7 +100,7 @@ impl Manager {
         let is_known = entry.counted() > 0 && !self.plugins_awaited;
         let unserved = is_known.then(|| self.unserved(entry)).flatten();
         let cell = self.shared.cell(queue);
-        let mut seen = Seen {
+        let mut seen = AlarmInput {
             queue,
             facts: entry.facts(&self.host, &self.processes),
             oldest: None,

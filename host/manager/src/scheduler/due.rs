@@ -9,7 +9,7 @@ use oncue_store::{Due, DueWhat};
 use super::main_loop::Manager;
 use crate::observe::metrics::By;
 use crate::observe::traces::Span;
-use crate::observe::traces::consumer::Step;
+use crate::observe::traces::consumer::ConsumerAction;
 use crate::queues::consumer_trace::Stepping;
 use crate::queues::lease_end::consumer_failed;
 
@@ -84,8 +84,8 @@ impl Manager {
         };
         let step = match what {
             DueWhat::Wait(_) => None,
-            DueWhat::Expiry => Some(Step::Expire),
-            DueWhat::Lease => Some(Step::LeaseEnd),
+            DueWhat::Expiry => Some(ConsumerAction::Expire),
+            DueWhat::Lease => Some(ConsumerAction::LeaseEnd),
         };
         if let Some(step) = step {
             let step = Stepping {

@@ -8,8 +8,8 @@ use oncue_core::quantity::{format_bytes, format_count, number_of};
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::HoldReason;
 
-use super::main_loop::{Manager, Running};
-use crate::contract::status::Seen;
+use super::main_loop::{ActiveTask, Manager};
+use crate::contract::status::VisibleQueues;
 
 /// Processes that are named, and queues of each.
 const NAMED: usize = 3;
@@ -65,7 +65,7 @@ impl Manager {
         &self,
         queue: &QueueName,
         reason: &HoldReason,
-        seen: &Seen,
+        seen: &VisibleQueues,
         now: Timestamp,
     ) -> String {
         let (resource, setting) = match reason {
@@ -92,8 +92,8 @@ impl Manager {
         text
     }
 
-    fn largest_holders(&self, resource: Resource, seen: &Seen) -> Vec<String> {
-        let amount = |task: &Running| match resource {
+    fn largest_holders(&self, resource: Resource, seen: &VisibleQueues) -> Vec<String> {
+        let amount = |task: &ActiveTask| match resource {
             // Also of a task that has lent its slot: it keeps its instance.
             Resource::Slots => 1,
             Resource::Memory => self.ledger.holding(&task.grant).memory,

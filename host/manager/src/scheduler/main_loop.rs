@@ -30,7 +30,7 @@ use crate::contract::status::HostEvent;
 use crate::observe::metrics::LoopCounts;
 use crate::queues::event::{Event, Timer};
 use crate::queues::pending::Pending;
-use crate::queues::{Moment, Phase, QueueCell, Shared};
+use crate::queues::{ManagerState, Moment, Phase, QueueCell};
 use crate::tasks::{TaskHost, TaskSession};
 
 /// Longest time between two turns, in milliseconds.
@@ -38,7 +38,7 @@ pub const MAX_SLEEP: Millis = 1000;
 
 /// A task in process.
 #[derive(Debug)]
-pub(crate) struct Running {
+pub(crate) struct ActiveTask {
     pub(crate) queue: QueueName,
     pub(crate) process: ProcessName,
     pub(crate) grant: Grant,
@@ -74,7 +74,7 @@ pub(crate) struct Note {
 
 /// The queue manager's state. Owned by one thread.
 pub struct Manager {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<ManagerState>,
     pub(crate) task_host: Arc<dyn TaskHost>,
     pub(crate) queues: QueueTable,
     pub(crate) processes: ProcessTable,
@@ -83,7 +83,7 @@ pub struct Manager {
     pub(crate) plugins_awaited: bool,
     pub(crate) ledger: Ledger,
     pub(crate) host: HostState,
-    pub(crate) running: BTreeMap<TaskId, Running>,
+    pub(crate) running: BTreeMap<TaskId, ActiveTask>,
     /// Tasks that wait for a reply, and the queue that it must come from.
     pub(crate) waits: BTreeMap<TaskId, QueueName>,
     /// Tasks whose reply is there and that want their slot back, in order.
@@ -302,7 +302,7 @@ impl Manager {
     }
 
     /// Asks tasks to end at their next boundary.
-    pub(crate) fn stop_tasks(&self, which: impl Fn(&Running) -> bool) {
+    pub(crate) fn stop_tasks(&self, which: impl Fn(&ActiveTask) -> bool) {
         for running in self.running.values().filter(|running| which(running)) {
             if let Some(session) = running.session.upgrade() {
                 session.stop_at_boundary();

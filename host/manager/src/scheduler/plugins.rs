@@ -8,7 +8,7 @@ use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{RecordChange, RecordKind};
 
-use super::main_loop::{Manager, Running};
+use super::main_loop::{ActiveTask, Manager};
 use crate::contract::plugin::{
     Handlers, PluginDefinitions, PluginRefusal, PluginState, PluginUpdate,
 };
@@ -88,7 +88,7 @@ impl Manager {
     }
 
     /// Whether a task runs another version than its process would start now.
-    fn is_outdated(&self, running: &Running) -> bool {
+    fn is_outdated(&self, running: &ActiveTask) -> bool {
         let entry = self.processes.get(&running.process);
         let current = entry.and_then(|entry| entry.version(&running.process).ok());
         running.session.upgrade().is_some_and(|session| {
@@ -107,7 +107,7 @@ impl Manager {
             .into_iter()
             .filter_map(|name| self.plugin_of(name));
         // In message style a task with a message in hand sees its stop before it takes another.
-        let may_take = |running: &Running| {
+        let may_take = |running: &ActiveTask| {
             running.session.upgrade().is_some_and(|session| {
                 session.spec.component.style.works_the_queue()
                     || session.unit.lock().taken.is_empty()

@@ -51,7 +51,7 @@ const KEY_WINDOW: Millis = 86_400_000;
 
 /// One queue's schedule.
 #[derive(Debug)]
-struct Entry {
+struct ScheduleEntry {
     cron: String,
     timetable: Timetable,
     position: Position,
@@ -62,7 +62,7 @@ struct Entry {
 /// Every schedule, and when the next one is looked at.
 #[derive(Debug, Default)]
 pub(crate) struct Schedules {
-    entries: BTreeMap<QueueName, Entry>,
+    entries: BTreeMap<QueueName, ScheduleEntry>,
     looks: BTreeSet<(Timestamp, QueueName)>,
     under_way: Vec<(QueueName, Timestamp, Commit)>,
 }
@@ -136,7 +136,7 @@ impl Schedules {
         let timetable = schedule.timetable();
         let position = position.resumed(&timetable, now, 0);
         let first = timetable.next(position.last);
-        let entry = Entry {
+        let entry = ScheduleEntry {
             cron: format!("{} {}", schedule.cron, schedule.zone),
             timetable,
             position,
@@ -200,7 +200,7 @@ impl Schedules {
     }
 }
 
-impl Entry {
+impl ScheduleEntry {
     /// Whether the schedule has the same times.
     fn is_of(&self, schedule: &Schedule) -> bool {
         self.cron == format!("{} {}", schedule.cron, schedule.zone)
@@ -224,7 +224,7 @@ pub(crate) fn recovered(records: &[(RecordKind, String, Bytes)]) -> BTreeMap<&st
 }
 
 /// What is to be done about a schedule that is looked at.
-enum Step {
+enum ScheduleAction {
     /// Later.
     Wait(Option<Timestamp>),
     /// The time counts as done, without a message.
@@ -257,8 +257,8 @@ impl Manager {
             };
             let step = self.scheduled_step(&queue, wall);
             match step {
-                Step::Wait(look) => self.schedules.look_at(&queue, look),
-                Step::Skip(at) => {
+                ScheduleAction::Wait(look) => self.schedules.look_at(&queue, look),
+                ScheduleAction::Skip(at) => {
                     tracing::info!(%queue, missed = at.0, "a scheduled put was missed and skipped");
                     self.schedules.done(&queue, at, wall);
                     if self.could_put(&queue) {
@@ -266,11 +266,11 @@ impl Manager {
                         self.turn_alarm(&queue, Alarm::ScheduleRefused, None, now);
                     }
                 }
-                Step::Refused(why) => {
+                ScheduleAction::Refused(why) => {
                     self.schedules.refused(&queue, wall);
                     self.turn_alarm(&queue, Alarm::ScheduleRefused, Some(why), now);
                 }
-                Step::Put(put, position) => {
+                ScheduleAction::Put(put, position) => {
                     let done = row(RecordKind::Host, &row_name(&queue), &position);
                     let commit = self.shared.store.commit(Unit {
                         puts: vec![*put],
@@ -294,36 +294,36 @@ impl Manager {
         })
     }
 
-    fn scheduled_step(&self, queue: &QueueName, now: Timestamp) -> Step {
+    fn scheduled_step(&self, queue: &QueueName, now: Timestamp) -> ScheduleAction {
         let known = self
             .queues
             .get(queue)
             .zip(self.schedules.entries.get(queue));
         let Some((entry, known)) = known else {
-            return Step::Wait(None);
+            return ScheduleAction::Wait(None);
         };
         let Some(schedule) = entry.attributes.schedule.as_deref() else {
-            return Step::Wait(None);
+            return ScheduleAction::Wait(None);
         };
         let host = &self.host;
         if host.paused || entry.paused || host.draining || host.store_stopped {
-            return Step::Wait(Some(now.after(AGAIN)));
+            return ScheduleAction::Wait(Some(now.after(AGAIN)));
         }
         let Some(due) = known.timetable.due(known.position.last, now) else {
-            return Step::Wait(known.timetable.next(known.position.last.max(now)));
+            return ScheduleAction::Wait(known.timetable.next(known.position.last.max(now)));
         };
         if schedule.missed == Missed::Skip && now.since(due.at) > IN_TIME {
-            return Step::Skip(due.at);
+            return ScheduleAction::Skip(due.at);
         }
         if !entry.attributes.put {
-            return Step::Refused(format!(
+            return ScheduleAction::Refused(format!(
                 "queue \"{queue}\": put is disabled, so the put scheduled for {} cannot be made",
                 known.timetable.written(due.at)
             ));
         }
         match self.scheduled_put(queue, &entry.attributes, schedule, &known.timetable, due) {
-            Ok(put) => Step::Put(Box::new(put), known.position.done(due.at)),
-            Err(error) => Step::Refused(format!(
+            Ok(put) => ScheduleAction::Put(Box::new(put), known.position.done(due.at)),
+            Err(error) => ScheduleAction::Refused(format!(
                 "queue \"{queue}\": the scheduled put is not valid: {}",
                 error.message
             )),

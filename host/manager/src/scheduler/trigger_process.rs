@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use oncue_core::admission::Refusal;
+use oncue_core::admission::Shortage;
 use oncue_core::definition::TriggerType;
 use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
@@ -14,7 +14,7 @@ use oncue_core::trigger::{self, Step, TaskId, Trace};
 use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_store::Store;
 
-use super::main_loop::{Manager, Running};
+use super::main_loop::{ActiveTask, Manager};
 use crate::contract::status::HostEvent;
 use crate::contract::task::TaskSpec;
 use crate::tasks::TaskSession;
@@ -110,7 +110,7 @@ impl Manager {
             End::InsufficientResources(refusal) => {
                 let reason = oncue_core::trigger::HoldReason::from(refusal);
                 tracing::debug!(%queue, %reason, "insufficient resources");
-                if !matches!(refusal, Refusal::Headroom { .. }) {
+                if !matches!(refusal, Shortage::Headroom { .. }) {
                     self.make_way(queue);
                 }
                 (Some(reason.as_str()), Some(now.after(self.sweep.period)))
@@ -184,7 +184,7 @@ impl Manager {
             steps: trace.numbers(),
             time: now,
         });
-        let running = Running {
+        let running = ActiveTask {
             queue: queue.clone(),
             process: process.clone(),
             grant,

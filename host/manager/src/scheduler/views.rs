@@ -19,7 +19,7 @@ use crate::contract::error::ApiError;
 use crate::contract::plugin::PluginView;
 use crate::contract::status::{
     ConditionView, Explanation, LedgerView, ProcessView, QueueFilter, QueuePage, QueuePlace,
-    QueueSort, QueueView, RefusalsView, ResourcesView, Seen, StatusView,
+    QueueSort, QueueView, RefusalsView, ResourcesView, StatusView, VisibleQueues,
 };
 use crate::contract::task_record::TaskRecord;
 use crate::queues::Phase;
@@ -244,7 +244,7 @@ impl Manager {
     fn explain(
         &self,
         name: &QueueName,
-        seen: &Seen,
+        seen: &VisibleQueues,
         now: Timestamp,
     ) -> Result<Explanation, ApiError> {
         let entry = self
@@ -279,7 +279,13 @@ impl Manager {
     }
 
     /// The verdict as a sentence.
-    fn sentence(&self, name: &QueueName, verdict: &Verdict, seen: &Seen, now: Timestamp) -> String {
+    fn sentence(
+        &self,
+        name: &QueueName,
+        verdict: &Verdict,
+        seen: &VisibleQueues,
+        now: Timestamp,
+    ) -> String {
         let (reason, until) = match verdict {
             Verdict::Fire(cause) => {
                 return format!("queue \"{name}\" triggers now ({})", cause.as_str());

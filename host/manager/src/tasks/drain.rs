@@ -21,7 +21,7 @@ use super::Handler;
 use super::at_hand::give_way;
 use super::linger::Waited;
 use super::open_unit::Savepoint;
-use super::seen::Seen;
+use super::seen::CallReads;
 use super::session::TaskSession;
 use super::settle::is_blamed;
 use crate::contract::port::PortError;
@@ -418,7 +418,7 @@ fn put_in_hand(session: &TaskSession, index: usize) -> Option<(Arc<Delivered>, S
     unit.hop = header.hop_count;
     unit.input = Some(header.id);
     unit.requests = 0;
-    unit.seen = Seen::new(!unit.writes.is_empty());
+    unit.seen = CallReads::new(!unit.writes.is_empty());
     unit.trace = session.trace_of(&delivered);
     let savepoint = unit.savepoint();
     Some((delivered, savepoint))

@@ -9,7 +9,7 @@ use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_core::unit_of_work::Put;
 
 use super::open_unit::Savepoint;
-use super::seen::{Look, Seen};
+use super::seen::{CallReads, KeyRead};
 use super::session::TaskSession;
 use super::settle::{detail, outcome};
 use super::state::split_key;
@@ -71,15 +71,15 @@ impl Copier {
         }
     }
 
-    fn state(&mut self, seen: &Seen) -> Vec<KeptState> {
+    fn state(&mut self, seen: &CallReads) -> Vec<KeptState> {
         let looks: Vec<_> = seen.state.iter().collect();
         let mut state = Vec::new();
         for (key, look) in self.first(&looks) {
             let value = match look {
-                Look::Own => continue,
-                Look::Value(None) => None,
-                Look::Value(Some(value)) => Some(self.body(value, value.len() as u64)),
-                Look::Long(size) => Some(self.body(&[], *size as u64)),
+                KeyRead::Own => continue,
+                KeyRead::Value(None) => None,
+                KeyRead::Value(Some(value)) => Some(self.body(value, value.len() as u64)),
+                KeyRead::Long(size) => Some(self.body(&[], *size as u64)),
             };
             let (bucket, key) = split_key(key);
             state.push(KeptState { bucket, key, value });
@@ -125,7 +125,7 @@ impl TaskSession {
         &self,
         outcome: Outcome,
         end: &CallEnd,
-        (messages, puts, seen): (&[Arc<Delivered>], &[Put], &Seen),
+        (messages, puts, seen): (&[Arc<Delivered>], &[Put], &CallReads),
     ) -> FailedUnit {
         let mut copier = Copier {
             left: MAX_UNIT_BYTES,

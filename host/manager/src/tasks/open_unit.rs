@@ -14,7 +14,7 @@ use oncue_core::unit_of_work::{
     Disposition, OwnerId, Put, Revision, Settle, StateRead, StateWrite, Unit,
 };
 
-use super::seen::Seen;
+use super::seen::CallReads;
 use crate::contract::put::property_bytes;
 use crate::contract::task::Delivered;
 use crate::observe::traces::call::CallTrace;
@@ -71,7 +71,7 @@ pub struct OpenUnit {
     /// Requests made since that message was in hand.
     pub requests: u32,
     /// What the call has read, for the record of its failure.
-    pub seen: Seen,
+    pub seen: CallReads,
     /// The trace of the call, or of the unit in trigger style.
     pub trace: Option<Box<CallTrace>>,
 }
@@ -101,7 +101,7 @@ impl OpenUnit {
             hop: 0,
             input: None,
             requests: 0,
-            seen: Seen::default(),
+            seen: CallReads::default(),
             trace: None,
         }
     }

@@ -27,7 +27,7 @@ use crate::contract::task::TaskSpec;
 use crate::contract::task_record::PutCount;
 use crate::observe::metrics::By;
 use crate::observe::traces::call::CallTrace;
-use crate::queues::Shared;
+use crate::queues::ManagerState;
 use crate::queues::event::Event;
 use crate::queues::pending::Pending;
 
@@ -90,7 +90,7 @@ impl Pipeline {
 
 /// Whether a task may submit a unit before the last one is durable. Never with a network grant:
 /// what has left the host cannot be undone. One start of `every` is one message.
-pub(crate) fn may_pipeline(shared: &Shared, spec: &TaskSpec) -> bool {
+pub(crate) fn may_pipeline(shared: &ManagerState, spec: &TaskSpec) -> bool {
     !spec.component.style.works_the_queue()
         && spec.queue_attributes.trigger != TriggerType::Every
         && spec.attributes.grants.http.is_empty()

@@ -17,7 +17,7 @@ pub const MAX_BYTES: usize = 1 << 20;
 
 /// One look at a state key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Look {
+pub enum KeyRead {
     /// The value; `None` when the key was absent.
     Value(Option<Bytes>),
     /// A value of so many bytes, too many to be held.
@@ -28,9 +28,9 @@ pub enum Look {
 
 /// What one call has read.
 #[derive(Clone, Debug, Default)]
-pub struct Seen {
+pub struct CallReads {
     /// The first look at each key.
-    pub state: BTreeMap<String, Look>,
+    pub state: BTreeMap<String, KeyRead>,
     /// Answers to requests, with the queue that was asked.
     pub replies: Vec<(QueueName, Arc<Delivered>)>,
     /// It listed the keys of its state.
@@ -42,7 +42,7 @@ pub struct Seen {
     is_later: bool,
 }
 
-impl Seen {
+impl CallReads {
     /// Of a call that has read nothing; `is_later` when its unit has writes of earlier calls.
     #[must_use]
     pub fn new(is_later: bool) -> Self {
@@ -59,10 +59,10 @@ impl Seen {
         }
         let length = value.map_or(0, Bytes::len);
         let look = if self.bytes + length > MAX_BYTES {
-            Look::Long(length)
+            KeyRead::Long(length)
         } else {
             self.bytes += length;
-            Look::Value(value.cloned())
+            KeyRead::Value(value.cloned())
         };
         self.state.insert(key.to_owned(), look);
     }
@@ -78,7 +78,7 @@ impl Seen {
     /// what it wrote through [`Self::looked_at_written`].
     pub fn wrote(&mut self, key: &str) {
         if self.is_later && !self.state.contains_key(key) {
-            self.state.insert(key.to_owned(), Look::Own);
+            self.state.insert(key.to_owned(), KeyRead::Own);
         }
     }
 }
@@ -87,7 +87,7 @@ impl Seen {
 mod tests {
     use super::*;
 
-    fn check(seen: &Seen, wanted: &[(&str, Look)]) {
+    fn check(seen: &CallReads, wanted: &[(&str, KeyRead)]) {
         let got: Vec<_> = seen
             .state
             .iter()
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn the_first_look_at_a_key_is_kept() {
-        let mut seen = Seen::new(false);
+        let mut seen = CallReads::new(false);
         seen.looked("a", value("1").as_ref());
         seen.looked("a", value("2").as_ref());
         seen.looked("b", None);
@@ -111,26 +111,32 @@ mod tests {
         seen.looked_at_written("c", value("3").as_ref());
         check(
             &seen,
-            &[("a", Look::Value(value("1"))), ("b", Look::Value(None))],
+            &[
+                ("a", KeyRead::Value(value("1"))),
+                ("b", KeyRead::Value(None)),
+            ],
         );
     }
 
     #[test]
     fn of_a_later_call_what_an_earlier_one_wrote_is_input_and_its_own_is_not() {
-        let mut seen = Seen::new(true);
+        let mut seen = CallReads::new(true);
         seen.looked_at_written("theirs", value("1").as_ref());
         seen.wrote("theirs");
         seen.wrote("own");
         seen.looked_at_written("own", value("2").as_ref());
         check(
             &seen,
-            &[("own", Look::Own), ("theirs", Look::Value(value("1")))],
+            &[
+                ("own", KeyRead::Own),
+                ("theirs", KeyRead::Value(value("1"))),
+            ],
         );
     }
 
     #[test]
     fn past_the_bound_only_the_length_is_kept() {
-        let mut seen = Seen::new(false);
+        let mut seen = CallReads::new(false);
         let long = Bytes::from(vec![0; MAX_BYTES]);
         seen.looked("a", Some(&long));
         seen.looked("b", Some(&Bytes::from_static(b"12")));
@@ -138,9 +144,9 @@ mod tests {
         check(
             &seen,
             &[
-                ("a", Look::Value(Some(long))),
-                ("b", Look::Long(2)),
-                ("c", Look::Value(None)),
+                ("a", KeyRead::Value(Some(long))),
+                ("b", KeyRead::Long(2)),
+                ("c", KeyRead::Value(None)),
             ],
         );
     }

@@ -30,7 +30,7 @@ use crate::contract::task::{Delivered, Refusal, TaskCost, TaskSpec};
 use crate::observe::masking::MIN_HIDDEN;
 use crate::observe::traces::call::TriggerTrace;
 use crate::queues::event::{Event, TaskEnd};
-use crate::queues::{Moment, Phase, QueueCell, Shared};
+use crate::queues::{ManagerState, Moment, Phase, QueueCell};
 
 /// Messages of one browse page for a guest.
 pub const MAX_BROWSE: u32 = 100;
@@ -41,7 +41,7 @@ const MAX_REFUSALS: usize = 32;
 /// A running task. Shared between its host and the manager; the unit of work inside belongs to the
 /// one task.
 pub struct TaskSession {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<ManagerState>,
     pub(crate) spec: TaskSpec,
     pub(crate) cell: Arc<QueueCell>,
     pub(crate) unit: Mutex<OpenUnit>,
@@ -100,7 +100,7 @@ pub const QUANTUM_MILLIS: u64 = 100;
 impl TaskSession {
     /// A session for a task that is about to start.
     #[must_use]
-    pub fn new(shared: Arc<Shared>, cell: Arc<QueueCell>, mut spec: TaskSpec) -> Arc<Self> {
+    pub fn new(shared: Arc<ManagerState>, cell: Arc<QueueCell>, mut spec: TaskSpec) -> Arc<Self> {
         // Each message that it has bears the name.
         spec.queue = spec.queue.apart();
         shared.shift_to_wall(&mut spec.trigger);

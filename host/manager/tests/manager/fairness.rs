@@ -3,7 +3,7 @@
 use oncue_core::admission::Resources;
 use oncue_core::outcome::CallEnd;
 use oncue_manager::ManagerConfig;
-use oncue_manager::contract::status::Seen;
+use oncue_manager::contract::status::VisibleQueues;
 
 use crate::rig::Rig;
 use crate::values::{Pairs, name, plain};
@@ -104,7 +104,7 @@ fn explain_names_who_holds_the_slots_or_the_memory_as_far_as_the_asker_may_see()
         assert!(said.contains(&wanted), "{said}");
         let (handle, own) = (
             rig.handle.clone(),
-            Seen::by(|queue| queue.as_str() == "pay"),
+            VisibleQueues::by(|queue| queue.as_str() == "pay"),
         );
         let said = rig
             .ask(handle.explain_to(name("pay"), own))

@@ -17,7 +17,7 @@ use wasmtime_wasi::WasiCtx;
 use crate::classify::Stop;
 use crate::limiter::Limiter;
 use crate::sink::Log;
-use crate::style::{Caller, Dressing, Kept, STYLES};
+use crate::style::{Caller, Dressing, STYLES, StyleData};
 use crate::task::deadline::Deadline;
 use crate::task::limits::Limits;
 
@@ -69,7 +69,7 @@ pub(crate) struct Guest {
     /// Ticks of the epoch that have met it.
     ticks: u32,
     /// What its style keeps for the end of the call.
-    pub(crate) kept: Kept,
+    pub(crate) kept: StyleData,
 }
 
 impl Guest {
@@ -85,7 +85,7 @@ impl Guest {
         let mut table = ResourceTable::new();
         table.set_max_capacity(limits.all_handles());
         let mut wasi = None;
-        let mut kept = Kept::default();
+        let mut kept = StyleData::default();
         if let (Some(session), Some((caller, message))) = (&session, message) {
             let mut dressing = Dressing {
                 session,

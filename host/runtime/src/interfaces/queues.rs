@@ -19,8 +19,8 @@ use super::bindings::oncue::handler::queues::{GetOptions, Got, Page};
 use super::bindings::oncue::handler::types::{Content, Error, PutOptions};
 use super::types::{MessageHandle, metadata, refusal};
 
-type Answer<T> = wasmtime::Result<(Result<T, Error>,)>;
-type Store<'a> = StoreContextMut<'a, Guest>;
+type QueueResult<T> = wasmtime::Result<(Result<T, Error>,)>;
+type GuestStore<'a> = StoreContextMut<'a, Guest>;
 // Arguments as the guest passes them.
 type Browse = (String, Option<String>, u32);
 type Put = (String, Content, PutOptions);
@@ -29,28 +29,34 @@ type Forward = (Resource<MessageHandle>, String);
 
 pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     let mut queues = linker.instance("oncue:handler/queues@0.1.0")?;
-    queues.func_wrap_async("get", |store: Store<'_>, (options,): (GetOptions,)| {
+    queues.func_wrap_async("get", |store: GuestStore<'_>, (options,): (GetOptions,)| {
         Box::new(async move { answer(get(store, options).await) })
     })?;
     queues.func_wrap_async(
         "browse",
-        |store: Store<'_>, (queue, cursor, max): Browse| {
+        |store: GuestStore<'_>, (queue, cursor, max): Browse| {
             Box::new(async move { answer(browse(store, &queue, cursor, max).await) })
         },
     )?;
-    queues.func_wrap("put", |store: Store<'_>, (queue, content, options): Put| {
-        answer(put(store.data(), &queue, content, options))
-    })?;
+    queues.func_wrap(
+        "put",
+        |store: GuestStore<'_>, (queue, content, options): Put| {
+            answer(put(store.data(), &queue, content, options))
+        },
+    )?;
     queues.func_wrap_async(
         "request",
-        |store: Store<'_>, (queue, content, options, wait): Request| {
+        |store: GuestStore<'_>, (queue, content, options, wait): Request| {
             Box::new(async move { answer(request(store, queue, content, options, wait).await) })
         },
     )?;
-    queues.func_wrap("forward", |store: Store<'_>, (message, queue): Forward| {
-        answer(forward(store.data(), &message, &queue))
-    })?;
-    queues.func_wrap_async("depth", |store: Store<'_>, (queue,): (String,)| {
+    queues.func_wrap(
+        "forward",
+        |store: GuestStore<'_>, (message, queue): Forward| {
+            answer(forward(store.data(), &message, &queue))
+        },
+    )?;
+    queues.func_wrap_async("depth", |store: GuestStore<'_>, (queue,): (String,)| {
         Box::new(async move { answer(depth(store, &queue).await) })
     })?;
     Ok(())
@@ -83,7 +89,7 @@ impl From<port::PortError> for No {
     }
 }
 
-fn answer<T>(result: Result<T, No>) -> Answer<T> {
+fn answer<T>(result: Result<T, No>) -> QueueResult<T> {
     match result {
         Ok(value) => Ok((Ok(value),)),
         Err(No::Refused(error)) => Ok((Err(error),)),
@@ -96,7 +102,7 @@ fn queue_name(text: &str) -> Result<QueueName, No> {
     QueueName::new(text).map_err(|error| No::Refused(Error::UnknownQueue(error.to_string())))
 }
 
-async fn get(mut store: Store<'_>, options: GetOptions) -> Result<Got, No> {
+async fn get(mut store: GuestStore<'_>, options: GetOptions) -> Result<Got, No> {
     let wanted = port::GetOptions {
         queue: options.queue.as_deref().map(queue_name).transpose()?,
         wait: options.wait,
@@ -118,7 +124,7 @@ async fn get(mut store: Store<'_>, options: GetOptions) -> Result<Got, No> {
 }
 
 /// Gives fuel and time for one more unit.
-fn refill(store: &mut Store<'_>) -> wasmtime::Result<()> {
+fn refill(store: &mut GuestStore<'_>) -> wasmtime::Result<()> {
     let left = store.get_fuel()?;
     let guest = store.data_mut();
     guest.burnt_before += guest.fuel.saturating_sub(left);
@@ -128,7 +134,7 @@ fn refill(store: &mut Store<'_>) -> wasmtime::Result<()> {
 }
 
 async fn browse(
-    store: Store<'_>,
+    store: GuestStore<'_>,
     queue: &str,
     cursor: Option<String>,
     max: u32,
@@ -181,7 +187,7 @@ fn put(guest: &Guest, queue: &str, content: Content, options: PutOptions) -> Res
 }
 
 async fn request(
-    mut store: Store<'_>,
+    mut store: GuestStore<'_>,
     queue: String,
     content: Content,
     options: PutOptions,
@@ -199,7 +205,7 @@ fn forward(guest: &Guest, message: &Resource<MessageHandle>, queue: &str) -> Res
     Ok(guest.session()?.forward(delivered, &queue)?.to_string())
 }
 
-async fn depth(store: Store<'_>, queue: &str) -> Result<u64, No> {
+async fn depth(store: GuestStore<'_>, queue: &str) -> Result<u64, No> {
     let session = Arc::clone(store.data().session()?);
     Ok(session.depth(&queue_name(queue)?).await?)
 }

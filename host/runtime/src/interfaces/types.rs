@@ -16,7 +16,7 @@ use super::Guest;
 use super::bindings::oncue::handler::types::{self, Error, Host, HostMessage, Metadata};
 use crate::classify::Stop;
 use crate::sink::cut;
-use crate::style::Answer;
+use crate::style::CallResult;
 
 /// The most of a guest's own words that is kept as a reason, in bytes.
 pub(crate) const MAX_REASON: usize = 4 << 10;
@@ -171,7 +171,7 @@ pub(crate) fn stop(error: PortError) -> Stop {
 
 /// A refused put of what a handler answered: the message is tried again with that reason, or the
 /// guest is ended.
-pub(crate) fn unput(error: PortError) -> Answer {
+pub(crate) fn unput(error: PortError) -> CallResult {
     let reason = error.to_string();
     match refusal(error) {
         Ok(_) => Ok(Err(Failure::Retry {

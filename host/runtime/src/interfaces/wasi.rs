@@ -123,8 +123,8 @@ fn verb(wanted: SocketAddrUse) -> Option<&'static str> {
     }
 }
 
-type Store<'a> = StoreContextMut<'a, Guest>;
-type Answer<T> = wasmtime::Result<(Result<Resource<T>, ErrorCode>,)>;
+type GuestStore<'a> = StoreContextMut<'a, Guest>;
+type SocketResult<T> = wasmtime::Result<(Result<Resource<T>, ErrorCode>,)>;
 
 pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     wasmtime_wasi::p2::add_to_linker_async(linker)?;
@@ -134,7 +134,7 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
         .instance("wasi:sockets/tcp-create-socket@0.2.12")?
         .func_wrap(
             "create-tcp-socket",
-            |mut store: Store<'_>, (family,): (IpAddressFamily,)| {
+            |mut store: GuestStore<'_>, (family,): (IpAddressFamily,)| {
                 create_tcp(store.data_mut(), family)
             },
         )?;
@@ -142,7 +142,7 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
         .instance("wasi:sockets/udp-create-socket@0.2.12")?
         .func_wrap(
             "create-udp-socket",
-            |store: Store<'_>, (_,): (IpAddressFamily,)| {
+            |store: GuestStore<'_>, (_,): (IpAddressFamily,)| {
                 denied::<udp::UdpSocket>(store.data(), "make a UDP socket")
             },
         )?;
@@ -150,7 +150,7 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
         .instance("wasi:sockets/ip-name-lookup@0.2.12")?
         .func_wrap(
             "resolve-addresses",
-            |store: Store<'_>, (_, name): (Resource<Network>, String)| {
+            |store: GuestStore<'_>, (_, name): (Resource<Network>, String)| {
                 let what = format!("resolve {}", cut(&name, MAX_NAME));
                 denied::<ip_name_lookup::ResolveAddressStream>(store.data(), &what)
             },
@@ -159,14 +159,14 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
     Ok(())
 }
 
-fn denied<T: 'static>(guest: &Guest, what: &str) -> Answer<T> {
+fn denied<T: 'static>(guest: &Guest, what: &str) -> SocketResult<T> {
     if let Some(session) = &guest.session {
         session.refused(what);
     }
     Ok((Err(ErrorCode::AccessDenied),))
 }
 
-fn create_tcp(guest: &mut Guest, family: IpAddressFamily) -> Answer<tcp::TcpSocket> {
+fn create_tcp(guest: &mut Guest, family: IpAddressFamily) -> SocketResult<tcp::TcpSocket> {
     if !guest.sockets.may_make() {
         return denied(guest, "make more TCP sockets");
     }

@@ -19,7 +19,7 @@ use super::digest::Digest;
 use super::loader::Loader;
 use super::manifest;
 use super::reading;
-use super::scan::{self, Kind, classify};
+use super::scan::{self, FileKind, classify};
 use super::seam;
 use super::signatures::PluginKeys;
 use crate::engine::Sandbox;
@@ -100,7 +100,7 @@ pub fn check(
         .map_err(|error| PluginError::Io(format!("plugins cannot be tried: {error}")))?;
     let mut reports = Vec::new();
     for path in paths {
-        match Found::at(path, keys) {
+        match PluginFiles::at(path, keys) {
             Ok(found) => reports.extend(found.check(&loader, capacity)),
             Err(fault) => reports.push(CheckReport {
                 plugin: path.display().to_string(),
@@ -119,14 +119,14 @@ pub fn check(
 }
 
 /// Files that are checked together.
-pub(super) struct Found {
+pub(super) struct PluginFiles {
     folder: PathBuf,
     files: BTreeMap<String, FileState>,
     contents: BTreeMap<Digest, Vec<u8>>,
     keys: PluginKeys,
 }
 
-impl Found {
+impl PluginFiles {
     /// The plugins of a folder, or of one file.
     fn at(path: &Path, keys: &PluginKeys) -> Result<Self, String> {
         if !path.exists() {
@@ -172,13 +172,13 @@ impl Found {
         let mut found = Self::nothing(folder.unwrap_or_else(|| Path::new(".")), keys);
         found.take(file);
         match kind {
-            Kind::Component => {
+            FileKind::Component => {
                 let manifest = format!("{stem}.toml");
                 if found.folder.join(&manifest).is_file() {
                     found.take(&manifest);
                 }
             }
-            Kind::Manifest => {
+            FileKind::Manifest => {
                 let wanted = derive(&found.files, &BTreeSet::new());
                 let components: Vec<String> = wanted
                     .candidates
@@ -221,16 +221,16 @@ impl Found {
             .and_then(|bytes| self.keys.check(&path, &bytes).map(|_signature| bytes));
         let state = match (signed, kind, PluginName::new(stem)) {
             (Err(fact), ..) => FileState::Unreadable(fact),
-            (Ok(bytes), Kind::Component, _) => {
+            (Ok(bytes), FileKind::Component, _) => {
                 let digest = Digest::of(&bytes);
                 let embedded = ManifestFile::embedded(&bytes, file);
                 self.contents.insert(digest.clone(), bytes);
                 FileState::Component(digest, embedded)
             }
-            (Ok(bytes), Kind::Manifest, Ok(plugin)) => {
+            (Ok(bytes), FileKind::Manifest, Ok(plugin)) => {
                 FileState::Manifest(Arc::new(ManifestFile::read(&bytes, file, &plugin)))
             }
-            (Ok(_), Kind::Manifest, Err(error)) => FileState::Unreadable(error.to_string()),
+            (Ok(_), FileKind::Manifest, Err(error)) => FileState::Unreadable(error.to_string()),
         };
         self.files.insert(file.to_owned(), state);
     }

@@ -70,14 +70,14 @@ impl CompileCommand {
 
 /// What the child is there for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Work {
+enum ChildJob {
     /// Machine code from a component.
     Compile,
     /// A component from a core module.
     Adapt,
 }
 
-impl Work {
+impl ChildJob {
     const ALL: [Self; 2] = [Self::Compile, Self::Adapt];
 
     /// Its name between the host and the child.
@@ -149,7 +149,14 @@ impl Compiler {
         bounds: CompileBounds,
         cancelled: &AtomicBool,
     ) -> Result<(), CompileError> {
-        self.run(Work::Compile, component, engine, output, bounds, cancelled)
+        self.run(
+            ChildJob::Compile,
+            component,
+            engine,
+            output,
+            bounds,
+            cancelled,
+        )
     }
 
     /// Makes a component of a core module into a file, which is empty before.
@@ -164,12 +171,12 @@ impl Compiler {
         bounds: CompileBounds,
         cancelled: &AtomicBool,
     ) -> Result<(), CompileError> {
-        self.run(Work::Adapt, module, engine, output, bounds, cancelled)
+        self.run(ChildJob::Adapt, module, engine, output, bounds, cancelled)
     }
 
     fn run(
         &self,
-        work: Work,
+        work: ChildJob,
         bytes: &[u8],
         engine: &str,
         output: &mut File,
@@ -191,18 +198,18 @@ impl Compiler {
     }
 }
 
-fn full(work: Work, error: &io::Error) -> CompileError {
+fn full(work: ChildJob, error: &io::Error) -> CompileError {
     unable(work, format_args!("writing it failed ({error})"))
 }
 
 /// The host's own fault.
-fn unable(work: Work, why: impl std::fmt::Display) -> CompileError {
+fn unable(work: ChildJob, why: impl std::fmt::Display) -> CompileError {
     CompileError::Host(format!("it could not be {}: {why}", work.done()))
 }
 
 fn start(
     command: &CompileCommand,
-    work: Work,
+    work: ChildJob,
     engine: &str,
     output: &File,
     bounds: CompileBounds,
@@ -237,7 +244,7 @@ struct Ended {
 /// Feeds the child, and waits for its end, its time or the host's stop, whichever is first.
 fn attend(
     child: &mut Child,
-    work: Work,
+    work: ChildJob,
     bytes: &[u8],
     timeout: Duration,
     cancelled: &AtomicBool,
@@ -313,7 +320,7 @@ fn read_words(stderr: impl Read) -> String {
 
 fn judge(
     ended: Ended,
-    work: Work,
+    work: ChildJob,
     output: &mut File,
     bounds: CompileBounds,
 ) -> Result<(), CompileError> {
@@ -376,7 +383,7 @@ fn work_on_stdin(arguments: &[String]) -> Result<(), (u8, String)> {
     let [work, engine, memory, seconds] = arguments else {
         return Err(own());
     };
-    let mut works = Work::ALL.into_iter();
+    let mut works = ChildJob::ALL.into_iter();
     let work = works.find(|it| it.word() == work).ok_or_else(own)?;
     let number = |text: &String| {
         text.parse::<u64>()

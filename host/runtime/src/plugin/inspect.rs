@@ -20,12 +20,12 @@ use serde::Serialize;
 use super::bounds::{COMPILE_MEMORY, COMPILE_TIMEOUT};
 use super::cache::Form;
 use super::catalog::{Candidate, NotPassed, attributes};
-use super::check::{Found, millis};
+use super::check::{PluginFiles, millis};
 use super::compile::{CompileBounds, Compiler};
 use super::digest::Digest;
 use super::loader::Loader;
 use super::manifest::Definitions;
-use super::scan::Kind;
+use super::scan::FileKind;
 use super::seam::{self, LoadFault};
 use super::signatures::PluginKeys;
 use super::single::SinglePlugin;
@@ -138,11 +138,11 @@ pub fn inspect(
         InspectFault::Host(format!("\"{shown}\" cannot be read ({error})"))
     };
     let length = fs::metadata(path).map_err(|error| cannot(&error))?.len();
-    if length > Kind::Component.max_bytes() {
+    if length > FileKind::Component.max_bytes() {
         return Err(cannot(&"it is too large"));
     }
     let bytes = fs::File::open(path)
-        .and_then(|file| oncue_core::text::read_bytes(file, Kind::Component.max_bytes()))
+        .and_then(|file| oncue_core::text::read_bytes(file, FileKind::Component.max_bytes()))
         .map_err(|error| cannot(&error))?;
     let file = path.file_name().and_then(OsStr::to_str).unwrap_or(&shown);
     let digest = Digest::of(&bytes);
@@ -156,7 +156,7 @@ pub fn inspect(
         core_module: adapt::is_core_module(&bytes),
         ..Inspection::default()
     };
-    let candidate = Found::file(path, &PluginKeys::default()).ok();
+    let candidate = PluginFiles::file(path, &PluginKeys::default()).ok();
     let candidate = candidate.and_then(|found| found.candidate(file));
     let definitions = inspection.manifest(path, candidate);
     let attributes = attributes(&definitions);

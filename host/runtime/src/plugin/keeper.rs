@@ -18,14 +18,14 @@ use super::catalog::{
     Update,
 };
 use super::digest::Digest;
-use super::kept::{Kept, Source};
-use super::scan::{self, Content, Kind, Look, classify};
+use super::kept::{Source, VersionArchive};
+use super::scan::{self, Content, FileKind, FileStamp, classify};
 use super::settle::{Moment, Settler};
 use super::signatures::PluginKeys;
 use super::writers::Writers;
 
 /// How a rollback is answered.
-pub(crate) type Answer = Box<dyn FnOnce(Result<Digest, (Code, String)>) + Send>;
+pub(crate) type RollbackReply = Box<dyn FnOnce(Result<Digest, (Code, String)>) + Send>;
 
 /// Looks after one plugins directory.
 pub(crate) struct Keeper<T> {
@@ -33,7 +33,7 @@ pub(crate) struct Keeper<T> {
     settler: Settler,
     writers: Writers,
     catalog: Catalog,
-    kept: Kept,
+    kept: VersionArchive,
     /// Tells the manager, and waits for its answer.
     tell: T,
     /// Takes a component out of those that can be started.
@@ -45,7 +45,7 @@ pub(crate) struct Keeper<T> {
     components: Option<BTreeSet<Digest>>,
     /// Files that could not be read; tried again at each retry.
     unreadable: BTreeSet<String>,
-    rollbacks: BTreeMap<RollbackId, Answer>,
+    rollbacks: BTreeMap<RollbackId, RollbackReply>,
     next_rollback: RollbackId,
     /// Why the directory could not be looked at the last time.
     blind: Option<String>,
@@ -63,7 +63,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         tell: T,
         unload: Box<dyn FnMut(&Digest) + Send>,
     ) -> Self {
-        let mut kept = Kept::open(kept);
+        let mut kept = VersionArchive::open(kept);
         let records = kept.read_records();
         Self {
             writers: Writers::new(directory.clone()),
@@ -134,14 +134,14 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
     }
 
     /// Reads a file that has settled.
-    fn read(&mut self, file: &str, look: Option<Look>, now: Moment) {
+    fn read(&mut self, file: &str, look: Option<FileStamp>, now: Moment) {
         self.unreadable.remove(file);
         let state = match look {
             None => None,
-            Some(Look::Unreadable(reason)) => Some(Err(format!(
+            Some(FileStamp::Unreadable(reason)) => Some(Err(format!(
                 "cannot be looked at ({reason}); see its permissions"
             ))),
-            Some(Look::File(print)) => {
+            Some(FileStamp::File(print)) => {
                 let Some((stem, kind)) = classify(file) else {
                     return;
                 };
@@ -168,12 +168,12 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         &mut self,
         file: &str,
         stem: &str,
-        kind: Kind,
+        kind: FileKind,
         bytes: Vec<u8>,
     ) -> Result<FileState, String> {
         let signature = self.keys.check(&self.directory.join(file), &bytes)?;
         match kind {
-            Kind::Component => {
+            FileKind::Component => {
                 let embedded = ManifestFile::embedded(&bytes, file);
                 let digest = self.kept.keep(bytes)?;
                 if let Some(signature) = signature {
@@ -181,7 +181,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
                 }
                 Ok(FileState::Component(digest, embedded))
             }
-            Kind::Manifest => {
+            FileKind::Manifest => {
                 // A name that no plugin can have is warned of by the catalog.
                 let plugin = PluginName::new(stem).map_err(|error| error.to_string())?;
                 let manifest = ManifestFile::read(&bytes, file, &plugin);
@@ -253,7 +253,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
     }
 
     /// Rolls a plugin back; answered when the version before serves, or cannot.
-    pub(crate) async fn roll_back(&mut self, plugin: &PluginName, answer: Answer) {
+    pub(crate) async fn roll_back(&mut self, plugin: &PluginName, answer: RollbackReply) {
         let id = self.next_rollback;
         self.next_rollback += 1;
         self.rollbacks.insert(id, answer);

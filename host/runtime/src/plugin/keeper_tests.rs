@@ -10,7 +10,7 @@ use oncue_core::admission::Demand;
 use oncue_core::definition::Style;
 use tempfile::TempDir;
 
-use super::super::catalog::State;
+use super::super::catalog::Runnable;
 use super::*;
 
 /// Between looks.
@@ -26,13 +26,13 @@ struct Host<T> {
     unloaded: Arc<parking_lot::Mutex<Vec<Digest>>>,
 }
 
-fn word(state: &State) -> String {
+fn word(state: &Runnable) -> String {
     match state {
-        State::Compiling => "compiling".to_owned(),
-        State::Ready(version) => format!("ready {}", version.component.short()),
-        State::Quarantined { reason, .. } => format!("quarantined: {reason}"),
-        State::Missing => "missing".to_owned(),
-        State::Removed => "removed".to_owned(),
+        Runnable::Compiling => "compiling".to_owned(),
+        Runnable::Ready(version) => format!("ready {}", version.component.short()),
+        Runnable::Quarantined { reason, .. } => format!("quarantined: {reason}"),
+        Runnable::Missing => "missing".to_owned(),
+        Runnable::Removed => "removed".to_owned(),
     }
 }
 

@@ -56,7 +56,7 @@ pub(crate) struct Record {
 
 /// The folder of kept versions.
 #[derive(Debug)]
-pub(crate) struct Kept {
+pub(crate) struct VersionArchive {
     folder: PathBuf,
     /// Components that the disk did not take.
     held: BTreeMap<Digest, Arc<[u8]>>,
@@ -66,7 +66,7 @@ pub(crate) struct Kept {
     lacks_records: bool,
 }
 
-impl Kept {
+impl VersionArchive {
     /// Opens the folder, which need not exist.
     pub(crate) fn open(folder: PathBuf) -> Self {
         sweep(&folder);
@@ -286,7 +286,7 @@ mod tests {
     #[test]
     fn components_are_kept_by_content_and_collected() {
         let folder = tempfile::tempdir().expect("a folder");
-        let mut kept = Kept::open(folder.path().join("kept"));
+        let mut kept = VersionArchive::open(folder.path().join("kept"));
         let one = kept.keep(b"one".to_vec()).expect("kept");
         let two = kept.keep(b"two".to_vec()).expect("kept");
         assert_eq!(kept.keep(b"one".to_vec()), Ok(one.clone()));
@@ -306,7 +306,7 @@ mod tests {
     #[test]
     fn a_damaged_copy_is_not_used_and_makes_room() {
         let folder = tempfile::tempdir().expect("a folder");
-        let mut kept = Kept::open(folder.path().to_path_buf());
+        let mut kept = VersionArchive::open(folder.path().to_path_buf());
         let digest = kept.keep(b"whole".to_vec()).expect("kept");
         fs::write(kept.component(&digest), b"whale").expect("damaged");
         assert!(kept.source(&digest).read(&digest).is_err());
@@ -319,7 +319,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         // A file where the folder should be: nothing can be written below it.
         fs::write(folder.path().join("kept"), "").expect("a file");
-        let mut kept = Kept::open(folder.path().join("kept"));
+        let mut kept = VersionArchive::open(folder.path().join("kept"));
         let digest = kept.keep(b"bytes".to_vec()).expect("held");
         assert_eq!(
             kept.source(&digest)
@@ -336,7 +336,7 @@ mod tests {
     #[test]
     fn no_version_is_deleted_while_a_record_cannot_be_read() {
         let folder = tempfile::tempdir().expect("a folder");
-        let mut kept = Kept::open(folder.path().to_path_buf());
+        let mut kept = VersionArchive::open(folder.path().to_path_buf());
         let pinned = kept.keep(b"pinned".to_vec()).expect("kept");
         fs::create_dir_all(kept.record(&name())).expect("a folder in the file's place");
         assert!(kept.read_records().is_empty());
@@ -347,7 +347,7 @@ mod tests {
     #[test]
     fn records_survive_and_damaged_ones_are_passed_over() {
         let folder = tempfile::tempdir().expect("a folder");
-        let mut kept = Kept::open(folder.path().to_path_buf());
+        let mut kept = VersionArchive::open(folder.path().to_path_buf());
         let version = KeptVersion {
             component: Digest::of(b"one"),
             file: "orders.wasm".to_owned(),

@@ -23,14 +23,14 @@ const EXAMPLE_COMPONENT: &str = "example.wasm";
 
 /// What a name says a file is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum FileKind {
     /// `NAME.wasm`.
     Component,
     /// `NAME.toml`.
     Manifest,
 }
 
-impl Kind {
+impl FileKind {
     /// The most bytes that are read of such a file.
     pub(crate) fn max_bytes(self) -> u64 {
         match self {
@@ -44,13 +44,13 @@ impl Kind {
 const PROJECT: &str = "oncue-project.toml";
 
 /// Splits a file name into the plugin's name and the kind; `None` for what is no plugin's file.
-pub(crate) fn classify(name: &str) -> Option<(&str, Kind)> {
+pub(crate) fn classify(name: &str) -> Option<(&str, FileKind)> {
     if name.starts_with('.') || name == PROJECT {
         return None;
     }
     let (stem, kind) = match name.rsplit_once('.')? {
-        (stem, "wasm") => (stem, Kind::Component),
-        (stem, "toml") => (stem, Kind::Manifest),
+        (stem, "wasm") => (stem, FileKind::Component),
+        (stem, "toml") => (stem, FileKind::Manifest),
         _ => return None,
     };
     (!stem.is_empty()).then_some((stem, kind))
@@ -95,7 +95,7 @@ impl Fingerprint {
 
 /// How one file looks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Look {
+pub(crate) enum FileStamp {
     /// A file that can be opened, as far as one can tell.
     File(Fingerprint),
     /// There is something of that name, and why it cannot be looked at.
@@ -106,7 +106,7 @@ pub(crate) enum Look {
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
     /// By file name.
-    pub(crate) files: BTreeMap<String, Look>,
+    pub(crate) files: BTreeMap<String, FileStamp>,
     /// Names that were not looked at because of [`MAX_ENTRIES`] or because they are not UTF-8.
     pub(crate) passed_over: usize,
 }
@@ -131,7 +131,7 @@ pub(crate) fn list(directory: &Path, signed: bool) -> io::Result<Listing> {
             continue;
         }
         if let Some(mut look) = look_at(&entry.path()) {
-            if let (true, Look::File(print)) = (signed, &mut look)
+            if let (true, FileStamp::File(print)) = (signed, &mut look)
                 && let Ok(metadata) = fs::metadata(beside(&entry.path()))
             {
                 print.signature = Some(Box::new(Fingerprint::of(&metadata)));
@@ -146,14 +146,14 @@ pub(crate) fn list(directory: &Path, signed: bool) -> io::Result<Listing> {
 }
 
 /// Looks at one path; `None` when nothing is there that could be a plugin's file.
-fn look_at(path: &Path) -> Option<Look> {
+fn look_at(path: &Path) -> Option<FileStamp> {
     match fs::metadata(path) {
-        Ok(metadata) if metadata.is_file() => Some(Look::File(Fingerprint::of(&metadata))),
+        Ok(metadata) if metadata.is_file() => Some(FileStamp::File(Fingerprint::of(&metadata))),
         // A folder, a pipe, a device: opening one could block for ever.
         Ok(_) => None,
         // Also a link that points nowhere, as during a swap.
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => Some(Look::Unreadable(error.to_string())),
+        Err(error) => Some(FileStamp::Unreadable(error.to_string())),
     }
 }
 
@@ -200,14 +200,14 @@ pub(crate) fn read(path: &Path, expected: &Fingerprint, max: u64) -> io::Result<
 mod tests {
     use super::*;
 
-    fn check(name: &str, wanted: Option<(&str, Kind)>) {
+    fn check(name: &str, wanted: Option<(&str, FileKind)>) {
         assert_eq!(classify(name), wanted, "{name}");
     }
 
     #[test]
     fn only_plugins_files_are_seen() {
-        check("orders.wasm", Some(("orders", Kind::Component)));
-        check("a.b.toml", Some(("a.b", Kind::Manifest)));
+        check("orders.wasm", Some(("orders", FileKind::Component)));
+        check("a.b.toml", Some(("a.b", FileKind::Manifest)));
         for name in [
             "oncue-project.toml",
             "README.md",
@@ -258,7 +258,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("orders.wasm");
         fs::write(&path, "whole").expect("a file");
-        let Some(Look::File(print)) = look_at(&path) else {
+        let Some(FileStamp::File(print)) = look_at(&path) else {
             panic!("no file")
         };
         let content = read(&path, &print, 100).expect("it reads");

@@ -9,7 +9,7 @@ use oncue_core::quantity::format_bytes;
 use oncue_manager::contract::plugin::{PluginDefinitions, PluginState, PluginUpdate};
 use oncue_manager::contract::task::ComponentVersion;
 
-use super::catalog::{NotPassed, State, Update, Version};
+use super::catalog::{NotPassed, Runnable, Update, Version};
 use super::digest::Digest;
 use crate::engine::{self, Loaded, Sandbox, Smoked};
 use crate::error::PluginError;
@@ -96,14 +96,14 @@ pub(crate) fn update(directory: &Path, update: &Update) -> PluginUpdate {
         name: update.plugin.clone(),
         file: directory.join(&update.file).display().to_string(),
         state: match &update.state {
-            State::Compiling => PluginState::Compiling,
-            State::Ready(ready) => PluginState::Ready(version(ready)),
-            State::Quarantined { reason, serving } => PluginState::Quarantined {
+            Runnable::Compiling => PluginState::Compiling,
+            Runnable::Ready(ready) => PluginState::Ready(version(ready)),
+            Runnable::Quarantined { reason, serving } => PluginState::Quarantined {
                 reason: reason.clone(),
                 serving: serving.as_ref().map(version),
             },
-            State::Missing => PluginState::Missing,
-            State::Removed => PluginState::Removed,
+            Runnable::Missing => PluginState::Missing,
+            Runnable::Removed => PluginState::Removed,
         },
         definitions: update
             .definitions

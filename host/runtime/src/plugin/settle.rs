@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::bounds::{DEBOUNCE, SLOW_FILE};
-use super::scan::Look;
+use super::scan::FileStamp;
 
 /// A moment on the clock of the directory's thread, since its start.
 pub(crate) type Moment = Duration;
@@ -17,7 +17,7 @@ pub(crate) type Moment = Duration;
 #[derive(Debug)]
 struct Watched {
     /// How it looked last; `None`: it is gone.
-    look: Option<Look>,
+    look: Option<FileStamp>,
     /// Since when it looks so.
     since: Moment,
     /// Since when it has not been settled.
@@ -37,7 +37,7 @@ pub(crate) struct Settler {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Round {
     /// Names that have settled now, and how; `None`: gone for good.
-    pub(crate) settled: Vec<(String, Option<Look>)>,
+    pub(crate) settled: Vec<(String, Option<FileStamp>)>,
     /// Names that have settled now after they had been warned of.
     pub(crate) recovered: Vec<String>,
     /// Names that have not settled for long; each is named once until it settles.
@@ -56,7 +56,7 @@ impl Settler {
     /// Takes in one look at the directory. `is_writing` is asked of files that would settle now.
     pub(crate) fn look(
         &mut self,
-        files: &BTreeMap<String, Look>,
+        files: &BTreeMap<String, FileStamp>,
         now: Moment,
         is_writing: impl Fn(&str) -> bool,
     ) -> Round {
@@ -116,7 +116,7 @@ impl Watched {
     fn look(
         &mut self,
         name: &str,
-        look: Option<&Look>,
+        look: Option<&FileStamp>,
         now: Moment,
         interval: Duration,
         is_writing: impl Fn(&str) -> bool,
@@ -155,9 +155,12 @@ mod tests {
     use super::*;
 
     /// A look that differs by its text.
-    fn files(looks: &[(&str, &str)]) -> BTreeMap<String, Look> {
+    fn files(looks: &[(&str, &str)]) -> BTreeMap<String, FileStamp> {
         let look = |(name, text): &(&str, &str)| {
-            ((*name).to_owned(), Look::Unreadable((*text).to_owned()))
+            (
+                (*name).to_owned(),
+                FileStamp::Unreadable((*text).to_owned()),
+            )
         };
         looks.iter().map(look).collect()
     }
@@ -173,8 +176,8 @@ mod tests {
             .settled
             .into_iter()
             .map(|(name, look)| match look {
-                Some(Look::Unreadable(text)) => (name, text),
-                Some(Look::File(_)) => panic!("not used here"),
+                Some(FileStamp::Unreadable(text)) => (name, text),
+                Some(FileStamp::File(_)) => panic!("not used here"),
                 None => (name, "-".to_owned()),
             })
             .collect();

@@ -12,7 +12,7 @@ use super::contract::difference;
 use super::module::name_all;
 use super::reading::{Export, ExportKind, Import, Interfaces};
 use crate::style::offers::{Name, PACKAGE, VERSION, offers, version_fits};
-use crate::style::{STYLES, StyleDef, Wanted, find, is_offered};
+use crate::style::{HandlerExport, STYLES, StyleDef, find, is_offered};
 
 /// How a component is called, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(crate) fn judge(
     file: &str,
 ) -> Result<Judgement, String> {
     let unknown = refuse_imports(&interfaces.imports, file);
-    let fits: Vec<(&StyleDef, &Wanted)> = STYLES
+    let fits: Vec<(&StyleDef, &HandlerExport)> = STYLES
         .iter()
         .filter_map(|def| Some((*def, fitting(interfaces, def)?)))
         .collect();
@@ -61,7 +61,7 @@ pub(crate) fn judge(
 }
 
 /// That the first of several fitting styles is used, and how another is.
-fn several(fits: &[(&StyleDef, &Wanted)], file: &str) -> String {
+fn several(fits: &[(&StyleDef, &HandlerExport)], file: &str) -> String {
     let exports: Vec<String> = fits.iter().map(|(_, by)| by.full()).collect();
     let others: Vec<String> = fits
         .iter()
@@ -76,14 +76,14 @@ fn several(fits: &[(&StyleDef, &Wanted)], file: &str) -> String {
 }
 
 /// The export by which a component has the style.
-fn fitting(interfaces: &Interfaces, def: &StyleDef) -> Option<&'static Wanted> {
+fn fitting(interfaces: &Interfaces, def: &StyleDef) -> Option<&'static HandlerExport> {
     def.exports.iter().find(|wanted| {
         let mut exports = interfaces.exports.iter();
         exports.any(|export| fits(export, wanted))
     })
 }
 
-fn fits(export: &Export, wanted: &Wanted) -> bool {
+fn fits(export: &Export, wanted: &HandlerExport) -> bool {
     let version = Name::of(&export.name).version;
     if Name::path(&export.name) != wanted.name || !version_fits(version, wanted.version) {
         return false;
@@ -163,7 +163,7 @@ pub(crate) fn list<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String 
     text
 }
 
-fn other_style(wanted: Style, (def, by): (&StyleDef, &Wanted), file: &str) -> String {
+fn other_style(wanted: Style, (def, by): (&StyleDef, &HandlerExport), file: &str) -> String {
     let code = Code::WrongWorld;
     format!(
         "\"{file}\" exports {}, which is the world {}, and its manifest asks for style \
@@ -187,7 +187,7 @@ fn wrong_world(interfaces: &Interfaces, wanted: Style, file: &str) -> String {
 }
 
 /// Every export that makes a component a handler, in the order of the styles.
-fn all_wanted() -> impl Iterator<Item = (&'static StyleDef, &'static Wanted)> {
+fn all_wanted() -> impl Iterator<Item = (&'static StyleDef, &'static HandlerExport)> {
     STYLES
         .iter()
         .flat_map(|def| def.exports.iter().map(|wanted| (*def, wanted)))
@@ -197,7 +197,7 @@ fn all_wanted() -> impl Iterator<Item = (&'static StyleDef, &'static Wanted)> {
 fn nearest_world(
     interfaces: &Interfaces,
     wanted: Style,
-) -> (&'static StyleDef, &'static Wanted, String) {
+) -> (&'static StyleDef, &'static HandlerExport, String) {
     let exports = &interfaces.exports;
     // An export of the right name: its version or its type differs.
     for (def, by) in all_wanted() {
@@ -246,7 +246,7 @@ fn nearest_world(
 
 /// How much an export of the right last name is like another: its function's type, then the name
 /// that its package has behind the colon.
-fn likeness(export: &Export, wanted: &Wanted) -> (bool, bool) {
+fn likeness(export: &Export, wanted: &HandlerExport) -> (bool, bool) {
     let function = match &export.kind {
         ExportKind::Interface(functions) => functions.get(wanted.function),
         ExportKind::Function(function) => function.as_ref(),
@@ -265,7 +265,7 @@ fn likeness(export: &Export, wanted: &Wanted) -> (bool, bool) {
 }
 
 /// What is wrong with an export of the right last name.
-fn same_interface(export: &Export, wanted: &Wanted) -> String {
+fn same_interface(export: &Export, wanted: &HandlerExport) -> String {
     let (name, ours) = (Name::of(&export.name), Name::of(wanted.name));
     let build = format!("build it against {}", against(wanted));
     if name.package.is_empty() && !ours.package.is_empty() {
@@ -317,7 +317,7 @@ fn same_interface(export: &Export, wanted: &Wanted) -> String {
 }
 
 /// The package that a handler of that export is built against.
-fn against(wanted: &Wanted) -> String {
+fn against(wanted: &HandlerExport) -> String {
     let package = Name::of(wanted.name).package;
     match (package, wanted.version) {
         (PACKAGE, _) => format!("{PACKAGE}@{VERSION}"),

@@ -28,7 +28,7 @@ use super::digest::Digest;
 use super::loader::Loader;
 use super::manifest::{self, Definitions};
 use super::packed;
-use super::scan::{Kind, classify};
+use super::scan::{FileKind, classify};
 use super::seam;
 use super::storage::make_private;
 use crate::engine::{Loaded, Sandbox};
@@ -95,7 +95,7 @@ pub fn load_single(
     compiling: &mut dyn FnMut(&str),
 ) -> Result<SinglePlugin, SingleFault> {
     let files = Files::find(request)?;
-    let component = read(&files.component, Kind::Component)?;
+    let component = read(&files.component, FileKind::Component)?;
     let mut faults = Vec::new();
     let definitions = files.definitions(&component, &mut faults)?;
     let attributes = definitions.as_ref().map(attributes).unwrap_or_default();
@@ -188,12 +188,12 @@ impl Files {
             .and_then(classify)
             .map(|(_, kind)| kind);
         let (component, manifest) = match (kind, request.manifest) {
-            (Some(Kind::Component), Some(manifest)) => (None, Some(manifest.to_path_buf())),
-            (Some(Kind::Component), None) => {
+            (Some(FileKind::Component), Some(manifest)) => (None, Some(manifest.to_path_buf())),
+            (Some(FileKind::Component), None) => {
                 let beside = request.plugin.with_extension("toml");
                 (None, beside.is_file().then_some(beside))
             }
-            (Some(Kind::Manifest), None) => {
+            (Some(FileKind::Manifest), None) => {
                 let manifest = request.plugin.to_path_buf();
                 (Some(component_of(&manifest)?), Some(manifest))
             }
@@ -230,10 +230,10 @@ impl Files {
         faults: &mut Vec<String>,
     ) -> Result<Option<Definitions>, SingleFault> {
         let (bytes, speaker) = match (&self.manifest, packed::find(component)) {
-            (Some(path), _) => (read(path, Kind::Manifest)?, file_name(path)),
+            (Some(path), _) => (read(path, FileKind::Manifest)?, file_name(path)),
             (None, Some(inside)) => {
                 let speaker = packed::speaker(&file_name(&self.component));
-                if inside.len() as u64 > Kind::Manifest.max_bytes() {
+                if inside.len() as u64 > FileKind::Manifest.max_bytes() {
                     faults.push(format!("{speaker}: {}", packed::too_large(inside)));
                     return Ok(None);
                 }
@@ -261,7 +261,7 @@ fn component_of(manifest: &Path) -> Result<PathBuf, SingleFault> {
         );
         return Err(SingleFault::Absent(text));
     }
-    let bytes = read(manifest, Kind::Manifest)?;
+    let bytes = read(manifest, FileKind::Manifest)?;
     let stem = stem(manifest);
     let name =
         PluginName::new(&stem).map_err(|error| SingleFault::Refused(vec![error.to_string()]))?;
@@ -279,7 +279,7 @@ fn file_name(path: &Path) -> String {
     name.to_string_lossy().into_owned()
 }
 
-fn read(path: &Path, kind: Kind) -> Result<Vec<u8>, SingleFault> {
+fn read(path: &Path, kind: FileKind) -> Result<Vec<u8>, SingleFault> {
     let whole = || {
         if fs::metadata(path)?.len() > kind.max_bytes() {
             return Err(io::ErrorKind::FileTooLarge.into());

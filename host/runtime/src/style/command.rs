@@ -21,7 +21,7 @@ use wasmtime_wasi::I32Exit;
 use wasmtime_wasi::p2::bindings::exports::wasi::cli::run::GuestIndices;
 
 use self::pipes::{Body, Capture};
-use super::{Answer, Bound, Caller, Calling, Dressing, StyleDef, Wanted, output};
+use super::{Bound, CallResult, Caller, Calling, Dressing, HandlerExport, StyleDef, output};
 use crate::interfaces::Guest;
 use crate::plugin::contract::{Function, Type};
 use crate::sink::Log;
@@ -32,7 +32,7 @@ mod pipes;
 pub(super) const DEF: StyleDef = StyleDef {
     style: Style::Command,
     world: "command",
-    exports: &[Wanted {
+    exports: &[HandlerExport {
         name: "wasi:cli/run",
         version: "0.2",
         function: "run",
@@ -61,14 +61,14 @@ fn run() -> Function {
 }
 
 fn bind(pre: &InstancePre<Guest>) -> wasmtime::Result<Bound> {
-    Ok(Bound::EachMessage(Box::new(Command(GuestIndices::new(
-        pre,
-    )?))))
+    Ok(Bound::EachMessage(Box::new(CommandStyle(
+        GuestIndices::new(pre)?,
+    ))))
 }
 
-struct Command(GuestIndices);
+struct CommandStyle(GuestIndices);
 
-impl Caller for Command {
+impl Caller for CommandStyle {
     fn check(
         &self,
         store: StoreContextMut<'_, Guest>,
@@ -108,7 +108,7 @@ async fn call(
     store: &mut Store<Guest>,
     instance: &Instance,
     message: &Arc<Delivered>,
-) -> Answer {
+) -> CallResult {
     let written = Written {
         capture: store.data_mut().kept.take(),
         log: store.data().log.clone(),
@@ -128,7 +128,7 @@ async fn call(
 }
 
 /// What the end of a run means for its message. `starved`: it was denied memory on the way.
-fn verdict(ended: wasmtime::Result<Result<(), ()>>, log: &Log, starved: bool) -> Answer {
+fn verdict(ended: wasmtime::Result<Result<(), ()>>, log: &Log, starved: bool) -> CallResult {
     let error = match ended {
         Ok(Ok(())) => None,
         Ok(Err(())) => Some(format_err!(I32Exit(1))),

@@ -9,7 +9,7 @@ use oncue_manager::contract::task::Delivered;
 use wasmtime::component::{Instance, InstancePre, Resource};
 use wasmtime::{Store, StoreContextMut};
 
-use super::{Answer, Bound, Caller, Calling, StyleDef, Wanted, unawaited};
+use super::{Bound, CallResult, Caller, Calling, HandlerExport, StyleDef, unawaited};
 use crate::interfaces::Guest;
 use crate::interfaces::bindings::exports::oncue::handler::{on_message, on_owned_message};
 use crate::interfaces::types::failure;
@@ -19,13 +19,13 @@ pub(super) const DEF: StyleDef = StyleDef {
     style: Style::Message,
     world: "message-handler",
     exports: &[
-        Wanted {
+        HandlerExport {
             name: "oncue:handler/on-message",
             version: "0.1",
             function: "handle",
             contract: Some(contract::on_message),
         },
-        Wanted {
+        HandlerExport {
             name: "oncue:handler/on-owned-message",
             version: "0.1",
             function: "handle",
@@ -94,7 +94,7 @@ async fn call(
     store: &mut Store<Guest>,
     instance: &Instance,
     message: &Arc<Delivered>,
-) -> Answer {
+) -> CallResult {
     let answer = match &bound.export {
         Export::Lent(indices) => {
             let handler = indices.load(&mut *store, instance)?;

@@ -55,7 +55,7 @@ pub(crate) struct StyleDef {
     /// The world that its authors know, for sentences.
     pub(crate) world: &'static str,
     /// The exports by which it is found; one of them is enough.
-    pub(crate) exports: &'static [Wanted],
+    pub(crate) exports: &'static [HandlerExport],
     /// What its components may import beside what everybody may.
     pub(crate) offers: &'static [Offer],
     /// Links those imports. Called once for the linker of each pool.
@@ -68,7 +68,7 @@ pub(crate) struct StyleDef {
 
 /// An export that makes a component a handler.
 #[derive(Clone, Copy)]
-pub(crate) struct Wanted {
+pub(crate) struct HandlerExport {
     /// `package:name/interface`, or the name of a function that stands alone.
     pub(crate) name: &'static str,
     /// The version: `0.1` for any patch of it, a draft's whole version, empty for a name that has
@@ -80,7 +80,7 @@ pub(crate) struct Wanted {
     pub(crate) contract: Option<fn() -> Function>,
 }
 
-impl Wanted {
+impl HandlerExport {
     /// The name in full, as people write it in WIT.
     pub(crate) fn full(&self) -> String {
         match self.version {
@@ -99,7 +99,7 @@ pub(crate) struct Offer {
     pub(crate) package: &'static str,
     /// The interfaces; none listed: all of the package.
     pub(crate) interfaces: &'static [&'static str],
-    /// The version, as in [`Wanted`].
+    /// The version, as in [`HandlerExport`].
     pub(crate) version: &'static str,
 }
 
@@ -112,10 +112,10 @@ pub(crate) enum Bound {
 }
 
 /// What a call answers: the handler's own failure is no error of the sandbox.
-pub(crate) type Answer = wasmtime::Result<Result<(), Failure>>;
+pub(crate) type CallResult = wasmtime::Result<Result<(), Failure>>;
 
 /// A call that is under way.
-pub(crate) type Calling<'a> = Pin<Box<dyn Future<Output = Answer> + Send + 'a>>;
+pub(crate) type Calling<'a> = Pin<Box<dyn Future<Output = CallResult> + Send + 'a>>;
 
 /// A component that is called once for each message. Implemented by every style but the trigger
 /// style.
@@ -147,7 +147,7 @@ pub(crate) struct Dressing<'a> {
     /// The message that it is made for.
     pub(crate) message: &'a Arc<Delivered>,
     /// Where the style keeps what it needs when the call has returned.
-    pub(crate) kept: &'a mut Kept,
+    pub(crate) kept: &'a mut StyleData,
     /// What the task writes.
     pub(crate) log: &'a Log,
     /// WASI, once the style has asked for it.
@@ -165,9 +165,9 @@ impl Dressing<'_> {
 /// What a style keeps beside an instance from [`Caller::dress`] to the end of the call: pipes, for
 /// example. One value, of the style's own type.
 #[derive(Default)]
-pub(crate) struct Kept(Option<Box<dyn std::any::Any + Send>>);
+pub(crate) struct StyleData(Option<Box<dyn std::any::Any + Send>>);
 
-impl Kept {
+impl StyleData {
     /// Keeps a value in place of the last one.
     pub(crate) fn set<T: Send + 'static>(&mut self, value: T) {
         self.0 = Some(Box::new(value));

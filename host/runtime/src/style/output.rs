@@ -7,7 +7,7 @@ use oncue_core::time::Millis;
 use oncue_manager::contract::port::{PortError, PutOptions};
 use oncue_manager::contract::task::Delivered;
 
-use super::Answer;
+use super::CallResult;
 use crate::interfaces::Guest;
 use crate::interfaces::types::unput;
 
@@ -21,7 +21,12 @@ const FULL_AGAIN: Millis = 1_000;
 ///
 /// # Errors
 /// What ends the guest: a limit of the unit, or the host stopping.
-pub(super) fn put(guest: &Guest, message: &Delivered, body: Bytes, options: PutOptions) -> Answer {
+pub(super) fn put(
+    guest: &Guest,
+    message: &Delivered,
+    body: Bytes,
+    options: PutOptions,
+) -> CallResult {
     match guest.session()?.put_output(message, body, options) {
         Ok(_) => Ok(Ok(())),
         Err(error) => refused(guest, error),
@@ -36,7 +41,7 @@ pub(super) fn put(guest: &Guest, message: &Delivered, body: Bytes, options: PutO
 ///
 /// # Errors
 /// As [`put`].
-pub(super) fn reply_empty(guest: &Guest, message: &Delivered, options: PutOptions) -> Answer {
+pub(super) fn reply_empty(guest: &Guest, message: &Delivered, options: PutOptions) -> CallResult {
     let session = guest.session()?;
     if !session.output_is_reply(message) {
         return Ok(Ok(()));
@@ -55,7 +60,7 @@ pub(super) fn reply_empty(guest: &Guest, message: &Delivered, options: PutOption
 ///
 /// # Errors
 /// As [`put`].
-pub(super) fn refused(guest: &Guest, error: PortError) -> Answer {
+pub(super) fn refused(guest: &Guest, error: PortError) -> CallResult {
     match error {
         PortError::Full(text) => {
             guest.log.line(&text);

@@ -15,7 +15,7 @@ use wasmtime::component::{
 };
 use wasmtime::{Store, StoreContextMut};
 
-use super::{Answer, Bound, Caller, Calling, Offer, StyleDef, Wanted};
+use super::{Bound, CallResult, Caller, Calling, HandlerExport, Offer, StyleDef};
 use crate::interfaces::Guest;
 use crate::interfaces::types::MAX_REASON;
 use crate::plugin::contract;
@@ -31,7 +31,7 @@ const NUMBER: &str = "Number";
 pub(super) const DEF: StyleDef = StyleDef {
     style: Style::SpinSqs,
     world: "fermyon:spin-sqs/spin-sqs",
-    exports: &[Wanted {
+    exports: &[HandlerExport {
         name: HANDLE,
         version: "",
         function: "",
@@ -69,7 +69,7 @@ struct Attribute {
 
 #[derive(ComponentType, Lower)]
 #[component(record)]
-struct Given {
+struct SqsMessage {
     id: Option<String>,
     #[component(name = "message-attributes")]
     attributes: Vec<Attribute>,
@@ -89,13 +89,13 @@ enum Action {
 
 #[derive(ComponentType, Lift)]
 #[component(variant)]
-enum Refusal {
+enum SqsError {
     #[component(name = "other")]
     Other(String),
 }
 
 /// The function's type.
-type Handle = TypedFunc<(Given,), (Result<Action, Refusal>,)>;
+type Handle = TypedFunc<(SqsMessage,), (Result<Action, SqsError>,)>;
 
 struct HandleQueueMessage(ComponentExportIndex);
 
@@ -137,13 +137,13 @@ impl Caller for HandleQueueMessage {
     }
 }
 
-async fn call(handle: Handle, store: &mut Store<Guest>, message: &Delivered) -> Answer {
+async fn call(handle: Handle, store: &mut Store<Guest>, message: &Delivered) -> CallResult {
     let body = store.data().whole_body(message)?;
     let Ok(body) = String::from_utf8(body.into()) else {
         let why = "the body is not UTF-8, and a handler of spin-sqs style takes text";
         return Ok(Err(Failure::Reject(why.to_owned())));
     };
-    let given = Given {
+    let given = SqsMessage {
         id: Some(message.message.header.id.to_string()),
         attributes: attributes(message),
         body: Some(body),
@@ -152,7 +152,7 @@ async fn call(handle: Handle, store: &mut Store<Guest>, message: &Delivered) -> 
     let reason = match answer {
         Ok(Action::Delete) => return Ok(Ok(())),
         Ok(Action::Leave) => "the handler left the message on its queue".to_owned(),
-        Err(Refusal::Other(reason)) => cut(&reason, MAX_REASON),
+        Err(SqsError::Other(reason)) => cut(&reason, MAX_REASON),
     };
     Ok(Err(Failure::Retry {
         reason,

@@ -6,7 +6,7 @@ use oncue_core::trigger::message::TriggerMessage;
 use wasmtime::component::{Instance, InstancePre};
 use wasmtime::{Store, StoreContextMut};
 
-use super::{Answer, Bound, StyleDef, Wanted, unawaited};
+use super::{Bound, CallResult, HandlerExport, StyleDef, unawaited};
 use crate::interfaces::Guest;
 use crate::interfaces::bindings::exports::oncue::handler::on_trigger::GuestIndices;
 use crate::interfaces::types::{failure, trigger_message};
@@ -15,7 +15,7 @@ use crate::plugin::contract;
 pub(super) const DEF: StyleDef = StyleDef {
     style: Style::Trigger,
     world: "trigger-handler",
-    exports: &[Wanted {
+    exports: &[HandlerExport {
         name: "oncue:handler/on-trigger",
         version: "0.1",
         function: "handle",
@@ -59,7 +59,7 @@ impl OnTrigger {
         store: &mut Store<Guest>,
         instance: &Instance,
         message: &TriggerMessage,
-    ) -> Answer {
+    ) -> CallResult {
         let handler = self.indices.load(&mut *store, instance)?;
         let answer = handler
             .call_handle(&mut *store, &trigger_message(message))

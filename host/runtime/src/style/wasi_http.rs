@@ -20,7 +20,7 @@ use wasmtime_wasi_http::p2::bindings::exports::wasi::http::incoming_handler::Gue
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 
 use self::answer::{Answered, Progress};
-use super::{Answer, Bound, Caller, Calling, StyleDef, Wanted};
+use super::{Bound, CallResult, Caller, Calling, HandlerExport, StyleDef};
 use crate::classify::Stop;
 use crate::interfaces::Guest;
 use crate::plugin::contract;
@@ -31,7 +31,7 @@ mod request;
 pub(super) const DEF: StyleDef = StyleDef {
     style: Style::WasiHttp,
     world: "wasi:http/proxy",
-    exports: &[Wanted {
+    exports: &[HandlerExport {
         name: "wasi:http/incoming-handler",
         version: "0.2",
         function: "handle",
@@ -74,7 +74,7 @@ async fn call(
     store: &mut Store<Guest>,
     instance: &Instance,
     message: &Arc<Delivered>,
-) -> Answer {
+) -> CallResult {
     let handler = indices.load(&mut *store, instance)?;
     let session = Arc::clone(store.data().session()?);
     let (asked, unread) = request::new(&session, message)?;

@@ -16,7 +16,7 @@ use wasmtime::component::{
 use wasmtime::{AsContextMut, Store, StoreContextMut};
 
 use super::sending::{exported, function, put, queue_name, refusal};
-use super::{Answer, Bound, Caller, Calling, Offer, StyleDef, Wanted};
+use super::{Bound, CallResult, Caller, Calling, HandlerExport, Offer, StyleDef};
 use crate::interfaces::Guest;
 use crate::interfaces::types::retry;
 use crate::plugin::contract::{Function, Type, primitive, record};
@@ -27,7 +27,7 @@ const FUNCTION: &str = "handle-message";
 pub(super) const DEF: StyleDef = StyleDef {
     style: Style::WasmcloudMessaging,
     world: "wasmcloud-messaging",
-    exports: &[Wanted {
+    exports: &[HandlerExport {
         name: "wasmcloud:messaging/handler",
         version: "0.2",
         function: FUNCTION,
@@ -152,7 +152,7 @@ fn bind(pre: &InstancePre<Guest>) -> wasmtime::Result<Bound> {
 struct Handler(ComponentExportIndex);
 
 /// What `handle-message` takes and answers.
-type Taken = (BrokerMessage,);
+type BrokerParams = (BrokerMessage,);
 type Answered = (Result<(), String>,);
 
 impl Caller for Handler {
@@ -161,7 +161,7 @@ impl Caller for Handler {
         store: StoreContextMut<'_, Guest>,
         instance: &Instance,
     ) -> wasmtime::Result<()> {
-        function::<Taken, Answered>(store, instance, self.0).map(drop)
+        function::<BrokerParams, Answered>(store, instance, self.0).map(drop)
     }
 
     fn call<'a>(
@@ -179,8 +179,8 @@ async fn call(
     store: &mut Store<Guest>,
     instance: &Instance,
     message: &Delivered,
-) -> Answer {
-    let handle = function::<Taken, Answered>(store.as_context_mut(), instance, index)?;
+) -> CallResult {
+    let handle = function::<BrokerParams, Answered>(store.as_context_mut(), instance, index)?;
     let given = incoming(store.data(), message)?;
     let (answer,) = handle.call_async(&mut *store, (given,)).await?;
     Ok(answer.map_err(|reason| retry(&reason)))

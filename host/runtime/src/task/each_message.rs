@@ -14,8 +14,8 @@ use super::deadline::within;
 use crate::engine::{Loaded, Sandbox};
 use crate::interfaces::Guest;
 use crate::loaded::Linked;
-use crate::pool::Place;
-use crate::style::{Answer, Bound, Caller, StyleDef};
+use crate::pool::PoolSlot;
+use crate::style::{Bound, CallResult, Caller, StyleDef};
 use crate::ticker::Patience;
 
 /// How long a task that has emptied its queue waits for the next message, in ticks of a
@@ -46,7 +46,7 @@ struct Live<'a> {
     /// Messages that it has handled.
     uses: u32,
     /// Its place. Dropped after what is in it.
-    _place: Place<'a>,
+    _place: PoolSlot<'a>,
 }
 
 impl<'a> EachMessage<'a> {
@@ -97,7 +97,7 @@ impl<'a> EachMessage<'a> {
 }
 
 /// Makes the instance if there is none yet, and calls it.
-async fn invoke(run: &Run, live: &mut Live<'_>, message: &Arc<Delivered>) -> Answer {
+async fn invoke(run: &Run, live: &mut Live<'_>, message: &Arc<Delivered>) -> CallResult {
     let Live {
         store,
         instance,

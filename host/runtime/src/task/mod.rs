@@ -19,10 +19,10 @@ use self::limits::Limits;
 use crate::classify::{Facts, classify};
 use crate::engine::{Loaded, Sandbox};
 use crate::interfaces::Guest;
-use crate::pool::Place;
-use crate::secrets::Given;
+use crate::pool::PoolSlot;
+use crate::secrets::TaskSecrets;
 use crate::sink::Log;
-use crate::style::{Answer, Bound, Caller};
+use crate::style::{Bound, CallResult, Caller};
 use crate::worker::Meter;
 
 pub(crate) mod deadline;
@@ -36,7 +36,7 @@ pub(crate) async fn run(
     sandbox: Sandbox,
     loaded: Arc<Loaded>,
     session: Arc<TaskSession>,
-    given: Arc<Given>,
+    given: Arc<TaskSecrets>,
     meter: Arc<Meter>,
 ) {
     let hidden = given
@@ -74,7 +74,7 @@ impl Run {
     fn new(
         sandbox: Sandbox,
         session: Arc<TaskSession>,
-        given: Arc<Given>,
+        given: Arc<TaskSecrets>,
         meter: &Arc<Meter>,
     ) -> Self {
         let limits = Limits::new(&session.spec().attributes);
@@ -95,7 +95,7 @@ impl Run {
     /// that it is made for.
     fn open(
         &self,
-        place: &Place<'_>,
+        place: &PoolSlot<'_>,
         message: Option<(&dyn Caller, &Arc<Delivered>)>,
     ) -> Result<Store<Guest>, CallEnd> {
         let refills = self.session.spec().component.style.works_the_queue();
@@ -113,7 +113,7 @@ impl Run {
     }
 
     /// Names the end of a call, and counts what it cost.
-    fn report(&mut self, store: &Store<Guest>, ended: Ended<Answer>) -> CallReport {
+    fn report(&mut self, store: &Store<Guest>, ended: Ended<CallResult>) -> CallReport {
         let guest = store.data();
         // Fuel is always on; a guest that ran out has 0 left.
         let left = store.get_fuel().unwrap_or(0);

@@ -9,7 +9,7 @@ use super::deadline::within;
 use crate::engine::{Loaded, Sandbox};
 use crate::interfaces::Guest;
 use crate::loaded::Linked;
-use crate::style::{Answer, Bound};
+use crate::style::{Bound, CallResult};
 
 /// Calls the handler and lets the session commit or undo what is still open.
 pub(super) async fn run(run: &mut Run, sandbox: &Sandbox, loaded: &Loaded) {
@@ -34,7 +34,7 @@ async fn call(run: &mut Run, sandbox: &Sandbox, loaded: &Loaded) -> CallReport {
     run.report(&store, ended)
 }
 
-async fn invoke(run: &Run, linked: &Linked, store: &mut Store<Guest>) -> Answer {
+async fn invoke(run: &Run, linked: &Linked, store: &mut Store<Guest>) -> CallResult {
     let spec = run.session.spec();
     let Some((_, Bound::Queue(handler))) = linked.bound(spec.component.style) else {
         return Err(wasmtime::format_err!("the component has no such handler"));

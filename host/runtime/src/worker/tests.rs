@@ -167,7 +167,7 @@ fn order(micros: &[u64], high_only: bool) -> Vec<u64> {
     for micros in micros {
         let meter = spent(*micros);
         let is_high = meter.is_high();
-        let work = Arc::new(Work {
+        let work = Arc::new(WorkerTask {
             id: TaskId(1),
             pool: Arc::clone(&pool),
             meter: Arc::new(meter),

@@ -2,14 +2,14 @@
 
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 
-use super::read::{AuditQuery, Cursor, MAX_SCAN, Page, Part, entry, time_of};
+use super::read::{AuditEntries, AuditQuery, Cursor, MAX_SCAN, Part, entry, time_of};
 
 /// Bytes that are read at a time. No line is as long.
 const CHUNK: u64 = 256 << 10;
 
 /// Reads the last entries of the parts, the oldest part first; those before the query's point, if
 /// it names one.
-pub(super) fn read(parts: &mut [Part], query: &AuditQuery) -> io::Result<Page> {
+pub(super) fn read(parts: &mut [Part], query: &AuditQuery) -> io::Result<AuditEntries> {
     let mut looking = Looking {
         query,
         found: Vec::new(),
@@ -43,7 +43,7 @@ pub(super) fn read(parts: &mut [Part], query: &AuditQuery) -> io::Result<Page> {
         parts = older;
     }
     looking.found.reverse();
-    Ok(Page {
+    Ok(AuditEntries {
         entries: looking.found,
         next: newest,
         previous,

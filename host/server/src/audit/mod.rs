@@ -21,7 +21,7 @@ use oncue_manager::{Clock as _, SystemClock};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-pub(crate) use read::{AuditQuery, Cursor, MAX_ENTRIES, Page, Wanted, read};
+pub(crate) use read::{AuditEntries, AuditFilter, AuditQuery, Cursor, MAX_ENTRIES, read};
 
 /// The directory within the data directory.
 pub const DIRECTORY: &str = "audit";
@@ -84,14 +84,14 @@ pub(crate) struct Entry {
 
 /// What a route says of what it has done, for its entry: an extension of its answer.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Told {
+pub(crate) struct AuditDetail {
     /// On what, where the path does not say it.
     pub(crate) object: Option<String>,
     /// How many messages were removed or moved.
     pub(crate) messages: Option<u64>,
 }
 
-impl Told {
+impl AuditDetail {
     /// So many messages were removed or moved.
     pub(crate) fn messages(count: u64) -> Self {
         Self {
@@ -136,10 +136,10 @@ impl Entry {
 
 /// The audit log of a host. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Audit(Arc<Shared>);
+pub struct Audit(Arc<AuditInner>);
 
 #[derive(Debug)]
-struct Shared {
+struct AuditInner {
     directory: PathBuf,
     file_bytes: u64,
     open: Mutex<Open>,
@@ -165,7 +165,7 @@ impl Audit {
     fn with(directory: PathBuf, file_bytes: u64) -> io::Result<Self> {
         std::fs::create_dir_all(&directory)?;
         let open = open(&directory.join(FILE))?;
-        Ok(Self(Arc::new(Shared {
+        Ok(Self(Arc::new(AuditInner {
             directory,
             file_bytes,
             open: Mutex::new(open),

@@ -33,7 +33,7 @@ pub(crate) struct AuditQuery {
     /// Only what is not older, in milliseconds since the Unix epoch.
     pub(crate) since: Option<u64>,
     /// Which entries.
-    pub(crate) wanted: Wanted,
+    pub(crate) wanted: AuditFilter,
     /// At most so many.
     pub(crate) max: usize,
 }
@@ -41,7 +41,7 @@ pub(crate) struct AuditQuery {
 /// Which entries are wanted: those that bear all of these texts, whatever the case of ASCII
 /// letters. An empty text is in every entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct AuditFilter {
     /// In the identity's name.
     pub(crate) identity: String,
     /// In the action.
@@ -52,7 +52,7 @@ pub(crate) struct Wanted {
     pub(crate) refused: bool,
 }
 
-impl Wanted {
+impl AuditFilter {
     /// Whether an entry is one of them.
     pub(super) fn is(&self, entry: &Value) -> bool {
         let field = |name: &str| entry.get(name).and_then(Value::as_str).unwrap_or_default();
@@ -108,7 +108,7 @@ impl std::str::FromStr for Cursor {
 
 /// Entries, the oldest first.
 #[derive(Debug)]
-pub(crate) struct Page {
+pub(crate) struct AuditEntries {
     /// They.
     pub(crate) entries: Vec<Value>,
     /// Where to go on.
@@ -119,7 +119,7 @@ pub(crate) struct Page {
     pub(crate) more: bool,
 }
 
-impl Page {
+impl AuditEntries {
     fn forward(entries: Vec<Value>, next: Cursor, more: bool) -> Self {
         Self {
             entries,
@@ -179,7 +179,7 @@ fn parts(directory: &Path) -> io::Result<Vec<Part>> {
 ///
 /// # Errors
 /// A file cannot be read.
-pub(crate) fn read(directory: &Path, query: &AuditQuery) -> io::Result<Page> {
+pub(crate) fn read(directory: &Path, query: &AuditQuery) -> io::Result<AuditEntries> {
     let mut parts = parts(directory)?;
     match (query.cursor, query.since) {
         _ if query.before.is_some() => back::read(&mut parts, query),
@@ -208,7 +208,7 @@ fn lines(part: &mut Part, offset: u64, most: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn forward(parts: &mut [Part], offset: u64, query: &AuditQuery) -> io::Result<Page> {
+fn forward(parts: &mut [Part], offset: u64, query: &AuditQuery) -> io::Result<AuditEntries> {
     let since = query.since.unwrap_or_default();
     let mut entries = Vec::new();
     let mut left = MAX_SCAN;
@@ -223,17 +223,17 @@ fn forward(parts: &mut [Part], offset: u64, query: &AuditQuery) -> io::Result<Pa
         left -= bytes.len() as u64;
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
             if entries.len() >= query.max {
-                return Ok(Page::forward(entries, next, true));
+                return Ok(AuditEntries::forward(entries, next, true));
             }
             next.offset += line.len() as u64;
             let entry = entry(line).filter(|entry| time_of(entry) >= since);
             entries.extend(entry.filter(|entry| query.wanted.is(entry)));
         }
         if next.offset < part.length && left == 0 {
-            return Ok(Page::forward(entries, next, true));
+            return Ok(AuditEntries::forward(entries, next, true));
         }
     }
-    Ok(Page::forward(entries, next, false))
+    Ok(AuditEntries::forward(entries, next, false))
 }
 
 pub(super) fn entry(line: &[u8]) -> Option<Value> {

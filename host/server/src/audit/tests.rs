@@ -1,6 +1,6 @@
 //! What is written is read, in order, across files that are turned over.
 
-use super::read::Page;
+use super::read::AuditEntries;
 use super::*;
 
 fn entry(number: u64) -> Entry {
@@ -10,7 +10,7 @@ fn entry(number: u64) -> Entry {
     }
 }
 
-fn objects(page: &Page) -> Vec<String> {
+fn objects(page: &AuditEntries) -> Vec<String> {
     let of = |entry: &serde_json::Value| entry["object"].as_str().unwrap_or_default().to_owned();
     page.entries.iter().map(of).collect()
 }
@@ -137,9 +137,9 @@ fn a_long_file_is_read_backwards_in_parts() {
     assert_eq!(all, wanted);
     // One that is rare is found all the same.
     let rare = AuditQuery {
-        wanted: Wanted {
+        wanted: AuditFilter {
             object: "q-7".to_owned(),
-            ..Wanted::default()
+            ..AuditFilter::default()
         },
         ..query(2_000)
     };
@@ -162,7 +162,7 @@ fn only_wanted_entries_are_read() {
         let texts = [identity, action, object].map(str::to_owned);
         let [identity, action, object] = texts;
         let which = AuditQuery {
-            wanted: Wanted {
+            wanted: AuditFilter {
                 identity,
                 action,
                 object,

@@ -34,7 +34,7 @@ pub(crate) use extract::{Who, not_permitted};
 use identity::Identity;
 pub(crate) use sessions::CSRF;
 use sessions::Sessions;
-pub(crate) use standing::{Proof, Standing};
+pub(crate) use standing::{Proof, WaitingCaller};
 use tokens::{Tokens, TokensError, hash_of};
 
 use crate::error::Problem;
@@ -71,14 +71,14 @@ pub enum AccessError {
 
 /// Who may use a host. Cheap to clone.
 #[derive(Clone)]
-pub struct Access(Arc<Shared>);
+pub struct Access(Arc<AuthInner>);
 
-struct Shared {
+struct AuthInner {
     mode: Mode,
     path: Option<PathBuf>,
     /// Set once and never unset.
     is_enforced: AtomicBool,
-    held: ArcSwap<Held>,
+    held: ArcSwap<TokenTable>,
     stamp: Mutex<Option<Stamp>>,
     /// Why the file could not be used when it was read last.
     fault: ArcSwapOption<String>,
@@ -96,7 +96,7 @@ struct Shared {
 
 /// The tokens, and a limit for each if there is a rate.
 #[derive(Default)]
-struct Held {
+struct TokenTable {
     tokens: Tokens,
     limits: Vec<(String, Arc<DefaultDirectRateLimiter>)>,
 }
@@ -148,7 +148,7 @@ impl Access {
     }
 
     fn new(mode: Mode, path: Option<PathBuf>, rate: Option<NonZeroU32>) -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(AuthInner {
             mode,
             path,
             is_enforced: AtomicBool::new(false),
@@ -235,7 +235,7 @@ impl Access {
                 })
                 .collect()
         });
-        self.0.held.store(Arc::new(Held {
+        self.0.held.store(Arc::new(TokenTable {
             tokens,
             limits: limits.unwrap_or_default(),
         }));

@@ -38,12 +38,12 @@ pub(crate) enum Proof {
 
 /// Whoever waits, and by what right.
 #[derive(Clone, Debug)]
-pub(crate) struct Standing {
+pub(crate) struct WaitingCaller {
     access: Access,
     proof: Proof,
 }
 
-impl FromRequestParts<App> for Standing {
+impl FromRequestParts<App> for WaitingCaller {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Infallible> {
@@ -56,7 +56,7 @@ impl FromRequestParts<App> for Standing {
     }
 }
 
-impl Standing {
+impl WaitingCaller {
     /// Resolves once it is over: the token was revoked or has expired, the session was ended, or
     /// the host began to ask for tokens.
     pub(crate) async fn lost(&self) {

@@ -8,12 +8,12 @@ use serde_json::Value;
 
 use super::format;
 use super::frame::Frame;
-use super::page::{Page, page};
+use super::page::{PageResult, page};
 use super::params::{Params, address};
 use super::queues::ago;
 use super::viewer::Viewer;
 use crate::app::App;
-use crate::audit::{AuditQuery, Cursor, DONE, Wanted};
+use crate::audit::{AuditFilter, AuditQuery, Cursor, DONE};
 use crate::routes::audit::look;
 
 /// Where the page is.
@@ -24,7 +24,7 @@ const ROWS: usize = 100;
 
 /// An entry.
 #[derive(Debug)]
-struct Row {
+struct AuditRow {
     time: String,
     ago: String,
     /// Who; nobody where the request named none.
@@ -43,7 +43,7 @@ struct Row {
     request: String,
 }
 
-impl Row {
+impl AuditRow {
     fn of(entry: &Value, now: Timestamp) -> Self {
         let field = |name: &str| {
             let text = entry.get(name).and_then(Value::as_str);
@@ -90,15 +90,15 @@ fn page_of(action: &str, object: &str) -> Option<String> {
 struct AuditPage {
     frame: Frame,
     is_kept: bool,
-    rows: Vec<Row>,
-    wanted: Wanted,
+    rows: Vec<AuditRow>,
+    wanted: AuditFilter,
     is_filtered: bool,
     older: Option<String>,
     newest: Option<String>,
 }
 
 /// The address of entries that are wanted, before a point.
-fn here(wanted: &Wanted, before: &str) -> String {
+fn here(wanted: &AuditFilter, before: &str) -> String {
     let refused = if wanted.refused { "1" } else { "" };
     let fields = [
         ("identity", wanted.identity.as_str()),
@@ -111,9 +111,9 @@ fn here(wanted: &Wanted, before: &str) -> String {
 }
 
 /// A page of the log.
-pub(super) async fn show(State(app): State<App>, viewer: Viewer, params: Params) -> Page {
+pub(super) async fn show(State(app): State<App>, viewer: Viewer, params: Params) -> PageResult {
     let text = |name: &str| params.text(name).trim().to_owned();
-    let wanted = Wanted {
+    let wanted = AuditFilter {
         identity: text("identity"),
         action: text("action"),
         object: text("object"),
@@ -143,8 +143,11 @@ pub(super) async fn show(State(app): State<App>, viewer: Viewer, params: Params)
     page(&AuditPage {
         frame: Frame::new(&app, PATH, &params, &viewer).await?.still(),
         is_kept,
-        rows: entries.iter().map(|entry| Row::of(entry, now)).collect(),
-        is_filtered: wanted != Wanted::default(),
+        rows: entries
+            .iter()
+            .map(|entry| AuditRow::of(entry, now))
+            .collect(),
+        is_filtered: wanted != AuditFilter::default(),
         older,
         newest: before.map(|_| here(&wanted, "")),
         wanted,

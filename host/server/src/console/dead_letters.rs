@@ -17,19 +17,19 @@ use super::form::{Form, back, confirmed};
 use super::format;
 use super::frame::Frame;
 use super::letters::{self, Done, Filter, MAX_LOOKED_AT};
-use super::message::Row;
-use super::page::{Page, PageError, page};
+use super::message::MessageRow;
+use super::page::{PageError, PageResult, page};
 use super::params::{Params, address};
 use super::queues::ago;
 use super::viewer::Viewer;
 use crate::app::App;
-use crate::audit::Told;
+use crate::audit::AuditDetail;
 use crate::auth::Who;
 use crate::auth::identity::Right;
 use crate::content::{MAX_JSON_BODIES, as_json, off_the_loop};
 use crate::error::Problem;
 use crate::stream::Parts;
-use crate::wire::message::Place;
+use crate::wire::message::MessageContext;
 
 /// Where the page is.
 const PATH: &str = "/dead-letters";
@@ -48,7 +48,7 @@ const BRIEF: usize = 200;
 
 /// A group.
 #[derive(Debug)]
-struct Group {
+struct GroupRow {
     reason: &'static str,
     queue: String,
     process: String,
@@ -62,14 +62,14 @@ struct Group {
 
 /// Which dead letters are meant: the queue they are on, where they came from and why.
 #[derive(Debug)]
-struct Asked {
+struct DeadLetterQuery {
     queue: QueueName,
     from: Option<QueueName>,
     reason: Option<String>,
     detail: Option<String>,
 }
 
-impl Asked {
+impl DeadLetterQuery {
     fn of(params: &Params) -> Result<Self, PageError> {
         let name = |text: &str| QueueName::new(text).map_err(Problem::from);
         let queue = params.get("queue").map(name).transpose()?;
@@ -123,9 +123,9 @@ impl Asked {
         )
     }
 
-    fn group(&self, group: &letters::Group, now: Timestamp) -> Group {
+    fn group(&self, group: &letters::DeadLetterSummary, now: Timestamp) -> GroupRow {
         let reason = group.reason;
-        Group {
+        GroupRow {
             reason,
             queue: group.queue.to_string(),
             process: group.process.clone().unwrap_or_default(),
@@ -151,11 +151,11 @@ struct DeadLettersPage {
     reason: String,
     detail: String,
     is_all: bool,
-    groups: Vec<Group>,
+    groups: Vec<GroupRow>,
     scanned: String,
     more_unscanned: bool,
     without_record: u64,
-    rows: Vec<Row>,
+    rows: Vec<MessageRow>,
     next: Option<String>,
     first: Option<String>,
     export: String,
@@ -163,8 +163,13 @@ struct DeadLettersPage {
 }
 
 /// The page of dead letters.
-pub(super) async fn show(State(app): State<App>, who: Who, viewer: Viewer, params: Params) -> Page {
-    let asked = Asked::of(&params)?;
+pub(super) async fn show(
+    State(app): State<App>,
+    who: Who,
+    viewer: Viewer,
+    params: Params,
+) -> PageResult {
+    let asked = DeadLetterQuery::of(&params)?;
     who.must(Right::Browse, &asked.queue)?;
     let cursor = params.get("cursor").map(str::to_owned);
     let (handle, queue, filter) = (app.handle.clone(), asked.queue.clone(), asked.filter());
@@ -196,7 +201,7 @@ pub(super) async fn show(State(app): State<App>, who: Who, viewer: Viewer, param
         scanned: format::number(view.looked_at),
         more_unscanned: view.more,
         without_record: view.without_record,
-        rows: rows.iter().map(|row| Row::of(row, now)).collect(),
+        rows: rows.iter().map(|row| MessageRow::of(row, now)).collect(),
         next: next.map(|next| asked.here(PATH, &next)),
         first: cursor.map(|_| asked.here(PATH, "")),
         export: asked.here("/dead-letters/export", ""),
@@ -229,8 +234,8 @@ fn find(
 
 /// What a form means: those that are ticked, or all that the page was asked for. The path does not
 /// name the queue, so the right on it is asked for here.
-fn meant(form: &Form, who: &Who) -> Result<(Asked, Filter), PageError> {
-    let asked = Asked::of(form)?;
+fn meant(form: &Form, who: &Who) -> Result<(DeadLetterQuery, Filter), PageError> {
+    let asked = DeadLetterQuery::of(form)?;
     who.must(Right::Operate, &asked.queue)?;
     let mut filter = asked.filter();
     if form.text("scope") == "picked" {
@@ -289,7 +294,7 @@ fn settled(app: &App, form: &Form, done: Result<Done, PageError>, what: &str) ->
         Some(Ok(queue)) => queue,
         _ => QueueName::dead_letter(),
     };
-    let told = Told {
+    let told = AuditDetail {
         object: Some(queue.to_string()),
         messages,
     };
@@ -332,8 +337,8 @@ fn page_after(form: &Form) -> String {
 }
 
 /// The dead letters that are meant as a file: one a line, in JSON, with their bodies.
-pub(super) async fn export(State(app): State<App>, who: Who, params: Params) -> Page {
-    let asked = Asked::of(&params)?;
+pub(super) async fn export(State(app): State<App>, who: Who, params: Params) -> PageResult {
+    let asked = DeadLetterQuery::of(&params)?;
     who.must(Right::Browse, &asked.queue)?;
     // Says that the queue is unknown while that can still be said.
     app.handle.queue(asked.queue.clone()).await?;
@@ -355,7 +360,7 @@ pub(super) async fn export(State(app): State<App>, who: Who, params: Params) -> 
 
 async fn write(
     app: &App,
-    asked: &Asked,
+    asked: &DeadLetterQuery,
     sender: &mpsc::Sender<Result<String, std::io::Error>>,
 ) -> Result<(), PageError> {
     let filter = asked.filter();
@@ -366,7 +371,7 @@ async fn write(
         let part = off_the_loop(move || handle.browse(&queue, from, STEP, false)).await??;
         looked_at += part.messages.len();
         for row in part.messages.iter().filter(|row| filter.wants(row)) {
-            let place = Place {
+            let place = MessageContext {
                 queue: &asked.queue,
                 state: Some(row.state),
                 lease: None,

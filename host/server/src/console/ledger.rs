@@ -11,7 +11,7 @@ use oncue_manager::contract::task_record::TaskRecord;
 
 use super::format;
 use super::frame::Frame;
-use super::page::{Page, page};
+use super::page::{PageResult, page};
 use super::params::Params;
 use super::viewer::Viewer;
 use crate::app::App;
@@ -67,7 +67,7 @@ struct LedgerPage {
 }
 
 /// The ledger.
-pub(super) async fn show(State(app): State<App>, viewer: Viewer, params: Params) -> Page {
+pub(super) async fn show(State(app): State<App>, viewer: Viewer, params: Params) -> PageResult {
     let ledger = app.handle.ledger().await?;
     let filter = TaskFilter {
         max: TASKS,
@@ -123,7 +123,7 @@ fn resources(ledger: &LedgerView) -> Vec<Resource> {
 
 /// What the tasks of a process took: the running ones so far, and those that have ended.
 #[derive(Default)]
-struct Taken {
+struct ProcessUsage {
     burning: u64,
     done: u64,
     tasks: u64,
@@ -136,7 +136,7 @@ fn processes(
     records: &[TaskRecord],
     limits: &BTreeMap<String, u64>,
 ) -> Vec<Process> {
-    let mut taken: BTreeMap<String, Taken> = BTreeMap::new();
+    let mut taken: BTreeMap<String, ProcessUsage> = BTreeMap::new();
     for record in records {
         let sum = taken.entry(record.process.to_string()).or_default();
         if record.ended.is_none() {

@@ -57,7 +57,7 @@ impl Filter {
 
 /// Dead letters that have reason, origin and process in common.
 #[derive(Clone, Debug)]
-pub(super) struct Group {
+pub(super) struct DeadLetterSummary {
     pub(super) reason: &'static str,
     pub(super) queue: QueueName,
     pub(super) process: Option<String>,
@@ -73,7 +73,7 @@ pub(super) struct Group {
 /// The dead letters of a queue in groups, the largest first.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
-    pub(super) groups: Vec<Group>,
+    pub(super) groups: Vec<DeadLetterSummary>,
     /// Messages looked at.
     pub(super) looked_at: u64,
     /// Of them, those that failed nowhere.
@@ -85,7 +85,7 @@ pub(super) struct Groups {
 /// Looks at a queue's dead letters.
 pub(super) fn groups(handle: &Handle, queue: &QueueName) -> Result<Groups, ApiError> {
     let view = handle.dead_letters(queue)?;
-    let groups = view.groups.into_iter().map(|group| Group {
+    let groups = view.groups.into_iter().map(|group| DeadLetterSummary {
         reason: group.outcome.unwrap_or(group.reason),
         queue: group.queue,
         process: group.process,

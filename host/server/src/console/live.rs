@@ -19,7 +19,7 @@ use super::page::PageError;
 use super::viewer::Viewer;
 use crate::app::App;
 use crate::auth::identity::Right;
-use crate::auth::{Standing, Who};
+use crate::auth::{WaitingCaller, Who};
 use crate::pool::Holder;
 use crate::stream;
 
@@ -37,7 +37,7 @@ pub(super) async fn watch(
     State(app): State<App>,
     Who(identity): Who,
     viewer: Viewer,
-    standing: Standing,
+    standing: WaitingCaller,
 ) -> Result<Response, PageError> {
     let place = app.waiting.take_one(Holder::of(&identity))?;
     // One event may wait: it says the same as any that would follow.

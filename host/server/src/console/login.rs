@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse as _;
 
 use super::frame::Frame;
-use super::page::{Page, page};
+use super::page::{PageResult, page};
 use super::params::Params;
 use super::viewer::Viewer;
 use crate::app::App;
@@ -30,7 +30,7 @@ pub(super) async fn show(
     headers: HeaderMap,
     viewer: Viewer,
     params: Params,
-) -> Page {
+) -> PageResult {
     let fault = match params.text("failed") {
         "" => None,
         "rate-limited" => Some("Too many tokens were tried from here. Wait a moment."),

@@ -9,7 +9,7 @@ use oncue_manager::api::Browsed;
 use super::body::{self, Body};
 use super::format;
 use super::frame::Frame;
-use super::page::{Page, PageError, page};
+use super::page::{PageError, PageResult, page};
 use super::params::Params;
 use super::queues::ago;
 use super::viewer::{Offers, Viewer};
@@ -21,7 +21,7 @@ use crate::wire::message::{NO_END, state_words};
 
 /// A message in a list.
 #[derive(Debug)]
-pub(super) struct Row {
+pub(super) struct MessageRow {
     pub(super) id: String,
     pub(super) state: &'static str,
     pub(super) tone: &'static str,
@@ -78,7 +78,7 @@ pub(super) fn reason_of(record: &DeadLetter) -> &'static str {
     outcome.unwrap_or(reason)
 }
 
-impl Row {
+impl MessageRow {
     /// A message's row.
     pub(super) fn of(browsed: &Browsed, now: Timestamp) -> Self {
         let Message {
@@ -130,7 +130,7 @@ struct MessagePage {
     frame: Frame,
     offers: Offers,
     queue: String,
-    row: Row,
+    row: MessageRow,
     fields: Vec<(&'static str, String)>,
     properties: Vec<(String, String)>,
     body: Body,
@@ -143,7 +143,7 @@ pub(super) async fn show(
     id: Result<IdPath, Problem>,
     viewer: Viewer,
     params: Params,
-) -> Page {
+) -> PageResult {
     let (QueuePath(queue), IdPath(id)) = (queue?, id?);
     let (handle, name) = (app.handle.clone(), queue.clone());
     let asked = params.text("as").to_owned();
@@ -157,7 +157,7 @@ pub(super) async fn show(
     };
     let (browsed, body) = off_the_loop(read).await??;
     let now = app.handle.now();
-    let row = Row::of(&browsed, now);
+    let row = MessageRow::of(&browsed, now);
     page(&MessagePage {
         frame: Frame::new(&app, "/queues", &params, &viewer).await?,
         offers: viewer.offers(&queue),

@@ -8,8 +8,8 @@ use oncue_manager::api::{Browsed, Handle};
 use oncue_manager::contract::error::ApiError;
 
 use super::frame::Frame;
-use super::message::{Row, reason_of};
-use super::page::{Page, page};
+use super::message::{MessageRow, reason_of};
+use super::page::{PageResult, page};
 use super::params::{Params, address};
 use super::viewer::{Offers, Viewer};
 use crate::app::App;
@@ -33,7 +33,7 @@ struct MessagesPage {
     offers: Offers,
     queue: String,
     depth: u64,
-    rows: Vec<Row>,
+    rows: Vec<MessageRow>,
     find: String,
     looked_at: usize,
     only_ready: bool,
@@ -47,7 +47,7 @@ pub(super) async fn browse(
     queue: Result<QueuePath, Problem>,
     viewer: Viewer,
     params: Params,
-) -> Page {
+) -> PageResult {
     let QueuePath(queue) = queue?;
     let view = app.handle.queue(queue.clone()).await?;
     let find = params.text("find").to_owned();
@@ -67,7 +67,11 @@ pub(super) async fn browse(
     };
     page(&MessagesPage {
         depth: view.depth,
-        rows: found.rows.iter().map(|row| Row::of(row, now)).collect(),
+        rows: found
+            .rows
+            .iter()
+            .map(|row| MessageRow::of(row, now))
+            .collect(),
         looked_at: found.looked_at,
         next: found.next.as_deref().map(&to),
         first: cursor.map(|_| to("")),
@@ -80,7 +84,7 @@ pub(super) async fn browse(
 }
 
 /// What a look at messages found.
-struct Found {
+struct BrowseResult {
     rows: Vec<Browsed>,
     next: Option<String>,
     looked_at: usize,
@@ -93,17 +97,17 @@ fn search(
     mut cursor: Option<String>,
     only_ready: bool,
     text: &str,
-) -> Result<Found, ApiError> {
+) -> Result<BrowseResult, ApiError> {
     if text.is_empty() {
         let found = handle.browse(queue, cursor, ROWS, only_ready)?;
-        return Ok(Found {
+        return Ok(BrowseResult {
             looked_at: found.messages.len(),
             rows: found.messages,
             next: found.next,
         });
     }
     let text = text.to_lowercase();
-    let mut found = Found {
+    let mut found = BrowseResult {
         rows: Vec::new(),
         next: None,
         looked_at: 0,

@@ -10,11 +10,11 @@ use oncue_manager::contract::task_record::TaskRecord;
 
 use super::format;
 use super::frame::Frame;
-use super::page::{Page, PageError, page};
+use super::page::{PageError, PageResult, page};
 use super::params::Params;
-use super::queues::Row as QueueRow;
+use super::queues::QueueListRow as QueueRow;
 use super::spark::Chart;
-use super::tasks::Row as TaskRow;
+use super::tasks::TaskListRow as TaskRow;
 use super::viewer::Viewer;
 use crate::app::App;
 use crate::auth::identity::Right;
@@ -160,7 +160,7 @@ async fn tasks(app: &App, viewer: &Viewer) -> Result<(Vec<TaskRecord>, Vec<TaskR
 }
 
 /// The first page.
-pub(super) async fn show(State(app): State<App>, viewer: Viewer, params: Params) -> Page {
+pub(super) async fn show(State(app): State<App>, viewer: Viewer, params: Params) -> PageResult {
     let (mut status, mut host) = (None, None);
     if viewer.may(Right::Observe) {
         let known = app.handle.status().await?;

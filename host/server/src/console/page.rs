@@ -12,10 +12,10 @@ use super::viewer::Viewer;
 use crate::error::Problem;
 
 /// What a page answers with.
-pub(super) type Page = Result<Response, PageError>;
+pub(super) type PageResult = Result<Response, PageError>;
 
 /// Writes a page.
-pub(super) fn page(template: &impl Template) -> Page {
+pub(super) fn page(template: &impl Template) -> PageResult {
     match template.render() {
         Ok(text) => Ok(Html(text).into_response()),
         Err(error) => {

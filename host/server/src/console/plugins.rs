@@ -17,10 +17,10 @@ use oncue_manager::contract::status::ProcessView;
 use super::form::{Form, back};
 use super::format;
 use super::frame::Frame;
-use super::page::{Page, PageError, page};
+use super::page::{PageError, PageResult, page};
 use super::params::Params;
 use super::queue::{Attributes, attributes};
-use super::tasks::Row as TaskRow;
+use super::tasks::TaskListRow as TaskRow;
 use super::viewer::Viewer;
 use crate::app::App;
 use crate::auth::identity::Right;
@@ -41,7 +41,7 @@ const MAX_VERSIONS: usize = 8;
 
 /// A plugin or a process definition in the list.
 #[derive(Debug)]
-struct Row {
+struct PluginRow {
     name: String,
     state: &'static str,
     tone: &'static str,
@@ -66,7 +66,7 @@ fn tone_of(state: &str) -> &'static str {
     }
 }
 
-impl Row {
+impl PluginRow {
     fn of(name: String, plugin: Option<&PluginView>, process: Option<&ProcessView>) -> Self {
         let state = plugin.map(|plugin| plugin.state);
         let state = state
@@ -130,12 +130,12 @@ fn grants(process: &ProcessView) -> String {
 #[template(path = "plugins.html")]
 struct PluginsPage {
     frame: Frame,
-    plugins: Vec<Row>,
-    others: Vec<Row>,
+    plugins: Vec<PluginRow>,
+    others: Vec<PluginRow>,
 }
 
 /// The list of plugins, and the process definitions that stand without one.
-pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params) -> Page {
+pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params) -> PageResult {
     let plugins = app.handle.plugins().await?;
     let processes = app.handle.processes().await?;
     let mut processes: BTreeMap<String, ProcessView> = processes
@@ -144,7 +144,7 @@ pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params)
         .collect();
     let rows = plugins.iter().map(|plugin| {
         let process = processes.remove(plugin.process.as_str());
-        Row::of(plugin.name.to_string(), Some(plugin), process.as_ref())
+        PluginRow::of(plugin.name.to_string(), Some(plugin), process.as_ref())
     });
     let plugins = rows.collect();
     let others = processes.into_iter();
@@ -152,7 +152,7 @@ pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params)
         frame: Frame::new(&app, PATH, &params, &viewer).await?,
         plugins,
         others: others
-            .map(|(name, process)| Row::of(name, None, Some(&process)))
+            .map(|(name, process)| PluginRow::of(name, None, Some(&process)))
             .collect(),
     })
 }
@@ -163,7 +163,7 @@ struct PluginPage {
     /// Whoever looks may pause and roll back.
     operates: bool,
     frame: Frame,
-    row: Row,
+    row: PluginRow,
     is_plugin: bool,
     file: String,
     digest: Option<String>,
@@ -192,7 +192,7 @@ pub(super) async fn show(
     plugin: Result<PluginPath, Problem>,
     viewer: Viewer,
     params: Params,
-) -> Page {
+) -> PageResult {
     let PluginPath(name) = plugin?;
     let asked = app.handle.plugin(name.clone()).await;
     let plugin = if_there(asked.clone(), Code::UnknownPlugin)?;
@@ -210,7 +210,7 @@ pub(super) async fn show(
         .map(|plugin| plugin.previous.as_slice())
         .unwrap_or_default();
     page(&PluginPage {
-        row: Row::of(name.to_string(), plugin, process),
+        row: PluginRow::of(name.to_string(), plugin, process),
         is_plugin: plugin.is_some(),
         file: plugin.map(|plugin| plugin.file.clone()).unwrap_or_default(),
         digest: plugin.and_then(|plugin| plugin.digest.clone()),

@@ -17,7 +17,7 @@ use serde::de::IgnoredAny;
 
 use super::form::Form;
 use super::frame::Frame;
-use super::page::{Page, PageError, not_done, page};
+use super::page::{PageError, PageResult, not_done, page};
 use super::params::Params;
 use super::queue_actions::OnQueue;
 use super::viewer::Viewer;
@@ -147,7 +147,7 @@ pub(super) async fn show(
     queue: Result<QueuePath, Problem>,
     viewer: Viewer,
     params: Params,
-) -> Page {
+) -> PageResult {
     let QueuePath(queue) = queue?;
     // Says that the queue is unknown before somebody types.
     app.handle.queue(queue.clone()).await?;
@@ -156,7 +156,7 @@ pub(super) async fn show(
 }
 
 /// Puts a message, or shows the form again.
-pub(super) async fn put(who: Who, viewer: Viewer, it: OnQueue) -> Page {
+pub(super) async fn put(who: Who, viewer: Viewer, it: OnQueue) -> PageResult {
     let form = Arc::clone(&it.form);
     let typed = parsing::run(&it.app, &it.payload, move || read(&form)).await?;
     let (faults, error) = match typed {
@@ -185,7 +185,7 @@ pub(super) async fn put(who: Who, viewer: Viewer, it: OnQueue) -> Page {
 }
 
 /// The form with what was typed, and what is wrong.
-async fn again(it: &OnQueue, viewer: &Viewer, faults: &[Fault], error: &PageError) -> Page {
+async fn again(it: &OnQueue, viewer: &Viewer, faults: &[Fault], error: &PageError) -> PageResult {
     let frame = Frame::new(&it.app, "/queues", &Params::default(), viewer).await?;
     let text = Some(viewer.error(error.text()));
     let written = written(frame, &it.queue, &it.form, faults, text);

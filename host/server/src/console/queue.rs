@@ -14,11 +14,11 @@ use serde_json::Value;
 use super::flow::{Flow, flow};
 use super::format;
 use super::frame::Frame;
-use super::page::{Page, page};
+use super::page::{PageResult, page};
 use super::params::Params;
-use super::queues::{Standing, ago, tone_of};
+use super::queues::{TriggerBadge, ago, tone_of};
 use super::spark::Chart;
-use super::tasks::Row as TaskRow;
+use super::tasks::TaskListRow as TaskRow;
 use super::viewer::{Offers, Viewer};
 use crate::app::App;
 use crate::error::Problem;
@@ -132,7 +132,7 @@ struct QueuePage {
     running: u32,
     max_tasks: u32,
     process: Option<String>,
-    standing: Standing,
+    standing: TriggerBadge,
     control: &'static str,
     is_on: bool,
     paused: bool,
@@ -155,7 +155,7 @@ pub(super) async fn show(
     queue: Result<QueuePath, Problem>,
     viewer: Viewer,
     params: Params,
-) -> Page {
+) -> PageResult {
     let QueuePath(queue) = queue?;
     let explanation = app.handle.explain_to(queue.clone(), viewer.seen()).await?;
     let view = app.handle.queue(queue.clone()).await?;
@@ -187,7 +187,7 @@ fn about(frame: Frame, offers: Offers, view: &QueueView, explained: Explanation)
         running: view.running,
         max_tasks: view.attributes.max_tasks,
         process: view.attributes.process.as_ref().map(ToString::to_string),
-        standing: Standing::of(view),
+        standing: TriggerBadge::of(view),
         control: view.control,
         is_on: view.control == "on",
         paused: view.paused,

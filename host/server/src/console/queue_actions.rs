@@ -12,7 +12,7 @@ use super::form::{Form, back, confirmed, return_path};
 use super::format;
 use super::page::PageError;
 use crate::app::App;
-use crate::audit::Told;
+use crate::audit::AuditDetail;
 use crate::error::Problem;
 use crate::extract::{IdPath, Payload, QueuePath};
 
@@ -109,9 +109,9 @@ pub(super) async fn clear(it: OnQueue) -> Response {
     };
     let messages = done.as_ref().ok().copied();
     let said = |count| format!("{} removed from \"{queue}\".", format::of(count, "message"));
-    let told = Told {
+    let told = AuditDetail {
         messages,
-        ..Told::default()
+        ..AuditDetail::default()
     };
     told.with(it.back(done.map(said)))
 }

@@ -8,7 +8,7 @@ use oncue_manager::contract::status::{QueueFilter, QueueSort, QueueView};
 
 use super::format;
 use super::frame::Frame;
-use super::page::{Page, page};
+use super::page::{PageResult, page};
 use super::params::{Params, address};
 use super::rates::Rates;
 use super::spark::{SMALL, Spark};
@@ -24,7 +24,7 @@ const PATH: &str = "/queues";
 
 /// A queue in a list.
 #[derive(Debug)]
-pub(super) struct Row {
+pub(super) struct QueueListRow {
     pub(super) name: String,
     pub(super) depth: String,
     pub(super) oldest: Option<String>,
@@ -33,12 +33,12 @@ pub(super) struct Row {
     pub(super) max_tasks: u32,
     pub(super) trigger: &'static str,
     pub(super) process: Option<String>,
-    pub(super) state: Standing,
+    pub(super) state: TriggerBadge,
 }
 
 /// What the trigger does, in words.
 #[derive(Debug)]
-pub(super) struct Standing {
+pub(super) struct TriggerBadge {
     /// `good`, `calm`, `warn` or `bad`.
     pub(super) tone: &'static str,
     /// A word or a code.
@@ -47,7 +47,7 @@ pub(super) struct Standing {
     pub(super) text: String,
 }
 
-impl Standing {
+impl TriggerBadge {
     /// How a queue stands.
     pub(super) fn of(view: &QueueView) -> Self {
         let text = view.reason_text.clone().unwrap_or_default();
@@ -105,7 +105,7 @@ pub(super) fn tone_of(reason: &str) -> &'static str {
     }
 }
 
-impl Row {
+impl QueueListRow {
     /// A queue's row.
     pub(super) fn of(view: &QueueView, rates: &Rates) -> Self {
         Self {
@@ -120,7 +120,7 @@ impl Row {
                 other => other.as_str(),
             },
             process: view.attributes.process.as_ref().map(ToString::to_string),
-            state: Standing::of(view),
+            state: TriggerBadge::of(view),
         }
     }
 }
@@ -139,7 +139,7 @@ struct Head {
 #[template(path = "queues.html")]
 struct QueuesPage {
     frame: Frame,
-    rows: Vec<Row>,
+    rows: Vec<QueueListRow>,
     heads: Vec<Head>,
     search: String,
     hides_empty: bool,
@@ -156,7 +156,7 @@ struct QueuesPage {
 }
 
 /// What the page was asked for.
-struct Asked<'a> {
+struct QueuesQuery<'a> {
     search: &'a str,
     hides_empty: bool,
     sort: QueueSort,
@@ -165,7 +165,7 @@ struct Asked<'a> {
     number: usize,
 }
 
-impl<'a> Asked<'a> {
+impl<'a> QueuesQuery<'a> {
     fn of(params: &'a Params) -> Self {
         let word = params.text("sort");
         let sort = QueueSort::ALL
@@ -229,8 +229,8 @@ fn order_word(descending: bool) -> &'static str {
 }
 
 /// The list of queues.
-pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params) -> Page {
-    let asked = Asked::of(&params);
+pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params) -> PageResult {
+    let asked = QueuesQuery::of(&params);
     let first = asked.number.saturating_mul(ROWS);
     let found = app.handle.queue_page(QueueFilter {
         seen: viewer.seen(),
@@ -250,7 +250,7 @@ pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params)
         rows: found
             .queues
             .iter()
-            .map(|view| Row::of(view, &app.console.rates))
+            .map(|view| QueueListRow::of(view, &app.console.rates))
             .collect(),
         heads: asked.heads(),
         search: asked.search.to_owned(),
@@ -285,7 +285,7 @@ mod tests {
     #[test]
     fn a_head_turns_the_order_of_its_own_column_only() {
         let params = Params::parse(b"sort=depth&search=a%26b&hide-empty=1&page=3");
-        let heads = Asked::of(&params).heads();
+        let heads = QueuesQuery::of(&params).heads();
         assert_eq!(heads[1].order, Some("descending"));
         let wanted = "/queues?search=a%26b&hide-empty=1&sort=depth&order=ascending";
         assert_eq!(heads[1].address, wanted);

@@ -57,7 +57,7 @@ impl Point {
 type Ring = VecDeque<Point>;
 
 #[derive(Debug, Default)]
-struct Kept {
+struct RateHistory {
     /// What each queue's counts were at the last sample.
     last: HashMap<QueueName, (u64, u64)>,
     at: Option<Timestamp>,
@@ -67,13 +67,13 @@ struct Kept {
 
 /// The samples.
 #[derive(Debug, Default)]
-pub(crate) struct Rates(Mutex<Kept>);
+pub(crate) struct Rates(Mutex<RateHistory>);
 
 impl Rates {
     /// Takes a sample.
     pub(super) fn sample(&self, flows: &[QueueFlow], now: Timestamp) {
         let mut kept = self.0.lock();
-        let Kept {
+        let RateHistory {
             last,
             at,
             queues,
@@ -163,7 +163,7 @@ pub(crate) async fn sample(app: App) {
         let before = std::mem::replace(&mut step, app.handle.last_clock_step());
         if before != step {
             // Samples from both sides of a step give no rate and share no axis.
-            *app.console.rates.0.lock() = Kept::default();
+            *app.console.rates.0.lock() = RateHistory::default();
         }
         app.console
             .rates

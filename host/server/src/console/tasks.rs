@@ -15,7 +15,7 @@ use super::flow::{Flow, flow};
 use super::format;
 use super::frame::Frame;
 use super::message::plain_pairs;
-use super::page::{Page, page};
+use super::page::{PageResult, page};
 use super::params::{Params, address};
 use super::queues::ago;
 use super::viewer::Viewer;
@@ -33,7 +33,7 @@ const BRIEF: usize = 140;
 
 /// A task in a list.
 #[derive(Debug)]
-pub(super) struct Row {
+pub(super) struct TaskListRow {
     pub(super) id: String,
     pub(super) queue: String,
     pub(super) process: String,
@@ -50,7 +50,7 @@ pub(super) struct Row {
     pub(super) detail: String,
 }
 
-impl Row {
+impl TaskListRow {
     /// A task's row.
     pub(super) fn of(record: &TaskRecord, now: Timestamp) -> Self {
         let end = record.ended.unwrap_or(now);
@@ -87,7 +87,7 @@ pub(super) fn tone_of(outcome: Option<Outcome>) -> &'static str {
 #[template(path = "tasks.html")]
 struct TasksPage {
     frame: Frame,
-    rows: Vec<Row>,
+    rows: Vec<TaskListRow>,
     queue: String,
     outcome: String,
     outcomes: [&'static str; 18],
@@ -98,7 +98,7 @@ struct TasksPage {
 }
 
 /// The list of tasks, newest first.
-pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params) -> Page {
+pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params) -> PageResult {
     let word = params.text("outcome");
     let outcome = Outcome::ALL
         .into_iter()
@@ -131,7 +131,10 @@ pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params)
     let last = records.last().filter(|_| records.len() >= ROWS);
     let older = last.map(|record| to(&record.id.to_string()));
     page(&TasksPage {
-        rows: records.iter().map(|record| Row::of(record, now)).collect(),
+        rows: records
+            .iter()
+            .map(|record| TaskListRow::of(record, now))
+            .collect(),
         queue: queue.map(|queue| queue.to_string()).unwrap_or_default(),
         outcome: outcome.map_or("", Outcome::as_str).to_owned(),
         outcomes: Outcome::ALL.map(Outcome::as_str),
@@ -178,7 +181,7 @@ struct InHand {
 #[template(path = "task.html")]
 struct TaskPage {
     frame: Frame,
-    row: Row,
+    row: TaskListRow,
     ended_at: Option<String>,
     plugin: String,
     digest: String,
@@ -207,7 +210,7 @@ pub(super) async fn show(
     task: Result<TaskPath, Problem>,
     viewer: Viewer,
     params: Params,
-) -> Page {
+) -> PageResult {
     let TaskPath(task) = task?;
     let record = viewer.task(app.handle.task(task).await?);
     let record = record.ok_or_else(|| unknown(task))?;
@@ -241,7 +244,7 @@ pub(super) async fn show(
     });
     let told = record.messages.len() as u64;
     page(&TaskPage {
-        row: Row::of(&record, now),
+        row: TaskListRow::of(&record, now),
         ended_at: record.ended.map(format::moment),
         uses: uses(&record, limits, now),
         messages: worked(&record),

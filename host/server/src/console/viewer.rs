@@ -7,7 +7,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{Extensions, Method};
 use oncue_core::names::QueueName;
-use oncue_manager::contract::status::{HostEvent, Seen};
+use oncue_manager::contract::status::{HostEvent, VisibleQueues};
 use oncue_manager::contract::task_record::TaskRecord;
 
 use crate::app::App;
@@ -90,14 +90,14 @@ impl Viewer {
     }
 
     /// The queues that it may know of.
-    pub(super) fn seen(&self) -> Seen {
+    pub(super) fn seen(&self) -> VisibleQueues {
         match &self.identity {
-            Some(identity) if identity.may(Right::Observe) => Seen::default(),
+            Some(identity) if identity.may(Right::Observe) => VisibleQueues::default(),
             Some(identity) => {
                 let identity = Arc::clone(identity);
-                Seen::by(move |queue| identity.sees(queue))
+                VisibleQueues::by(move |queue| identity.sees(queue))
             }
-            None => Seen::by(|_| false),
+            None => VisibleQueues::by(|_| false),
         }
     }
 

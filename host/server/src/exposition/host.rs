@@ -11,7 +11,7 @@ use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 
 use super::machine::Machine;
-use super::{Labels, Page, seconds, unsigned};
+use super::{Labels, MetricsPage, seconds, unsigned};
 
 /// States of plugins that have a file.
 const PLUGIN_STATES: [&str; 4] = ["ready", "compiling", "quarantined", "missing"];
@@ -32,7 +32,7 @@ pub(crate) struct HostPage {
 
 impl Collector for HostPage {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut page = Page(encoder);
+        let mut page = MetricsPage(encoder);
         self.identity(&mut page)?;
         self.alarms(&mut page)?;
         self.queues(&mut page)?;
@@ -47,7 +47,7 @@ impl Collector for HostPage {
 }
 
 impl HostPage {
-    fn identity(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn identity(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let status = &self.view.state.status;
         let facts: Labels<'_> = &[("version", status.version)];
         page.info("oncue_build", "The program that runs", facts)?;
@@ -68,7 +68,7 @@ impl HostPage {
         page.counters("oncue_spans", help, "result", spans)
     }
 
-    fn alarms(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn alarms(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let of = |value: fn(&AlarmCount) -> u64| {
             let all = self.alarms.iter();
             all.map(move |count| (count.alarm.as_str(), value(count)))
@@ -89,7 +89,7 @@ impl HostPage {
         )
     }
 
-    fn queues(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn queues(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let state = &self.view.state;
         let counts = &state.counts;
         page.gauge("oncue_queues", "Queues defined", state.status.queues)?;
@@ -124,7 +124,7 @@ impl HostPage {
         page.gauge("oncue_dead_letters", help, state.status.dead_letters)
     }
 
-    fn messages(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn messages(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let (handlers, applications) = (&self.view.handlers, &self.view.applications);
         let put: [(Labels<'_>, u64); 4] = [
             (
@@ -174,7 +174,7 @@ impl HostPage {
         page.counters("oncue_messages_dead_lettered", help, "reason", reasons)
     }
 
-    fn triggers(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn triggers(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let state = &self.view.state;
         let help = "Triggers that have led to a task";
         page.counters("oncue_trigger_fired", help, "type", state.fired)?;
@@ -195,7 +195,7 @@ impl HostPage {
         page.gauge("oncue_triggers_owed", help, state.owed)
     }
 
-    fn tasks(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn tasks(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let state = &self.view.state;
         let help = "Tasks in process";
         page.gauge("oncue_handler_inflight", help, state.status.running)?;
@@ -219,7 +219,7 @@ impl HostPage {
         page.times("oncue_start_latency_seconds", help, &self.view.start_times)
     }
 
-    fn processes(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn processes(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let processes = &self.view.state.processes;
         let of = |value: fn(&oncue_manager::contract::numbers::ProcessCounts) -> u64| {
             let all = processes.iter();
@@ -245,7 +245,7 @@ impl HostPage {
         page.gauges(name, help, "process", of(|p| p.peak_memory))
     }
 
-    fn ledger(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn ledger(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let (ledger, refused) = (&self.view.state.ledger, &self.view.state.refused);
         let (capacity, reserved) = (ledger.capacity, ledger.reserved);
         let rows = [
@@ -292,7 +292,7 @@ impl HostPage {
         page.counters("oncue_ledger_refused", help, "resource", refused)
     }
 
-    fn store(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn store(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let (store, word) = (&self.view.store, self.view.state.status.store);
         let stopped = STOP_REASONS.map(|reason| (reason, u64::from(reason == word)));
         let help = "1 for the reason why the store does not write";

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::fs;
 
-use super::Page;
+use super::MetricsPage;
 
 /// Ticks of a second in which the system counts processor time, whatever the kernel's own clock is.
 const TICKS: f64 = 100.0;
@@ -46,7 +46,7 @@ impl Machine {
         }
     }
 
-    pub(crate) fn encode(&self, page: &mut Page<'_>) -> fmt::Result {
+    pub(crate) fn encode(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         if let Some(seconds) = self.cpu {
             let help = "Processor time of this process, user and system";
             page.counter("process_cpu_seconds", help, seconds)?;

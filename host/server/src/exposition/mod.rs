@@ -65,9 +65,9 @@ impl Format {
 pub(crate) type Labels<'a> = &'a [(&'static str, &'a str)];
 
 /// A page while it is written: families one after the other, each with all its series.
-pub(crate) struct Page<'a>(pub(crate) DescriptorEncoder<'a>);
+pub(crate) struct MetricsPage<'a>(pub(crate) DescriptorEncoder<'a>);
 
-impl Page<'_> {
+impl MetricsPage<'_> {
     /// Begins a family; its series must follow before the next one begins.
     fn family(
         &mut self,

@@ -10,7 +10,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 
-use super::{Labels, Page, seconds, unsigned};
+use super::{Labels, MetricsPage, seconds, unsigned};
 
 /// A part of the page that can be asked for alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub(crate) struct QueuesPage {
 
 impl Collector for QueuesPage {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut page = Page(encoder);
+        let mut page = MetricsPage(encoder);
         let shown = self.view.queues.len() as u64;
         let help = "1 when more queues were asked for than are shown: raise max, or ask for fewer";
         let truncated = u64::from(self.view.matched > shown);
@@ -67,7 +67,7 @@ impl Collector for QueuesPage {
 }
 
 impl QueuesPage {
-    fn info(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn info(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let help = "What a queue is; joined to the others by its label queue";
         page.family("oncue_queue", help, MetricType::Info, |family| {
             for queue in &self.view.queues {
@@ -86,7 +86,7 @@ impl QueuesPage {
 
     fn each(
         &self,
-        page: &mut Page<'_>,
+        page: &mut MetricsPage<'_>,
         name: &str,
         help: &str,
         value: fn(&QueueNumbers) -> u64,
@@ -96,7 +96,7 @@ impl QueuesPage {
         page.gauges(name, help, "queue", values)
     }
 
-    fn messages(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn messages(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let rows: [Shown; 8] = [
             (
                 "ready",
@@ -139,7 +139,7 @@ impl QueuesPage {
         })
     }
 
-    fn age(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn age(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let name = "oncue_detailed_queue_oldest_message_age_seconds";
         let help = "Age of the oldest message that may be taken now; 0 when there is none";
         let queues = self.view.queues.iter();
@@ -150,7 +150,7 @@ impl QueuesPage {
         page.gauges(name, help, "queue", ages)
     }
 
-    fn trigger(&self, page: &mut Page<'_>) -> fmt::Result {
+    fn trigger(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
         let rows: [Shown; 5] = [
             (
                 "messages_counted",

@@ -9,7 +9,7 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::Answer;
+use super::RouteResult;
 use crate::app::App;
 use crate::audit::{self, AuditQuery, Entry, MAX_ENTRIES};
 use crate::content;
@@ -71,7 +71,7 @@ pub(super) struct AuditPage {
         Common, Absent
     )
 )]
-async fn read_audit(State(app): State<App>, query: Query) -> Answer<Json<AuditPage>> {
+async fn read_audit(State(app): State<App>, query: Query) -> RouteResult<Json<AuditPage>> {
     let mut wanted = AuditQuery {
         max: DEFAULT_MAX,
         ..AuditQuery::default()
@@ -110,7 +110,7 @@ async fn read_audit(State(app): State<App>, query: Query) -> Answer<Json<AuditPa
 ///
 /// # Errors
 /// There is no log, or it cannot be read.
-pub(crate) async fn look(app: &App, query: AuditQuery) -> Answer<audit::Page> {
+pub(crate) async fn look(app: &App, query: AuditQuery) -> RouteResult<audit::AuditEntries> {
     let Some(log) = app.options.security.audit.clone() else {
         let detail = "this host keeps no audit log";
         return Err(Problem::new(Code::NotFound, detail));
@@ -122,7 +122,7 @@ pub(crate) async fn look(app: &App, query: AuditQuery) -> Answer<audit::Page> {
     })
 }
 
-fn cursor(text: &str) -> Answer<audit::Cursor> {
+fn cursor(text: &str) -> RouteResult<audit::Cursor> {
     text.parse()
         .map_err(|fact: &str| Problem::new(Code::InvalidCursor, fact))
 }

@@ -12,9 +12,9 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::{Answer, json};
+use super::{RouteResult, json};
 use crate::app::App;
-use crate::audit::Told;
+use crate::audit::AuditDetail;
 use crate::auth::{Who, sight};
 use crate::content;
 use crate::extract::{Fields, Query, QueuePath};
@@ -45,7 +45,7 @@ async fn show_dead_letters(
     State(app): State<App>,
     Who(identity): Who,
     query: Query,
-) -> Answer<Json<Value>> {
+) -> RouteResult<Json<Value>> {
     let mut queue = QueueName::dead_letter();
     query.read(&["queue"], |_, value| {
         queue = put::queue_name(value)?;
@@ -124,7 +124,7 @@ async fn redrive_messages(
     QueuePath(queue): QueuePath,
     query: Query,
     fields: Fields,
-) -> Answer<(Extension<Told>, Json<Redriven>)> {
+) -> RouteResult<(Extension<AuditDetail>, Json<Redriven>)> {
     let filter = filter(&fields, query).await?;
     let done = app.handle.redrive(&queue, &filter).await?;
     let redriven = Redriven {
@@ -133,7 +133,7 @@ async fn redrive_messages(
         compiling: done.compiling,
         quarantined: done.quarantined,
     };
-    Ok((Extension(Told::messages(done.done)), Json(redriven)))
+    Ok((Extension(AuditDetail::messages(done.done)), Json(redriven)))
 }
 
 /// Removes dead letters for good. Messages that have no dead-letter record are left alone.
@@ -151,17 +151,17 @@ async fn discard_messages(
     QueuePath(queue): QueuePath,
     query: Query,
     fields: Fields,
-) -> Answer<(Extension<Told>, Json<Discarded>)> {
+) -> RouteResult<(Extension<AuditDetail>, Json<Discarded>)> {
     let filter = filter(&fields, query).await?;
     let done = app.handle.discard(&queue, &filter).await?;
     let discarded = Discarded {
         discarded: done.done,
         stayed: done.stayed,
     };
-    Ok((Extension(Told::messages(done.done)), Json(discarded)))
+    Ok((Extension(AuditDetail::messages(done.done)), Json(discarded)))
 }
 
-async fn filter(fields: &Fields, query: Query) -> Answer<DeadLetterFilter> {
+async fn filter(fields: &Fields, query: Query) -> RouteResult<DeadLetterFilter> {
     let read = fields.read(
         query,
         &["ids", "from", "reason", "detail", "max"],

@@ -17,7 +17,7 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::Answer;
+use super::RouteResult;
 use crate::app::App;
 use crate::audit::Entry;
 use crate::auth::Who;
@@ -98,7 +98,7 @@ async fn apply_definitions(
     who: Who,
     query: Query,
     fields: Fields,
-) -> Answer<Json<Changes>> {
+) -> RouteResult<Json<Changes>> {
     query.nothing()?;
     let set = fields.parse(|raw| definitions(&raw)).await?;
     let agreed = looked_at(&app, &who, set.clone()).await?;
@@ -121,7 +121,7 @@ async fn look_at_definitions(
     who: Who,
     query: Query,
     fields: Fields,
-) -> Answer<Json<Changes>> {
+) -> RouteResult<Json<Changes>> {
     query.nothing()?;
     let set = fields.parse(|raw| definitions(&raw)).await?;
     let changes = looked_at(&app, &who, set).await?;
@@ -130,7 +130,7 @@ async fn look_at_definitions(
 
 /// Looks what would change, and holds the identity to the rights that it takes. What is done later
 /// is what was looked at, so that nothing slips in between.
-async fn looked_at(app: &App, who: &Who, set: DefinitionSet) -> Answer<Vec<DefinitionChange>> {
+async fn looked_at(app: &App, who: &Who, set: DefinitionSet) -> RouteResult<Vec<DefinitionChange>> {
     for (queue, _) in &set.queues {
         who.must(Right::Define, queue)?;
     }
@@ -166,7 +166,7 @@ fn note(app: &App, identity: &Identity, changes: &[DefinitionChange]) {
 }
 
 /// Reads all definitions, and names all their faults at once.
-fn definitions(raw: &Raw) -> Answer<DefinitionSet> {
+fn definitions(raw: &Raw) -> RouteResult<DefinitionSet> {
     let mut set = DefinitionSet::default();
     let mut faults = Vec::new();
     let Raw::Table(tables) = raw else {
@@ -219,7 +219,7 @@ fn definitions(raw: &Raw) -> Answer<DefinitionSet> {
 }
 
 /// Refuses too many definitions before any of them is read.
-fn check_count(tables: &[(String, Raw)]) -> Answer<()> {
+fn check_count(tables: &[(String, Raw)]) -> RouteResult<()> {
     let sizes = tables.iter().map(|(_, table)| match table {
         Raw::Table(definitions) => definitions.len(),
         _ => 0,

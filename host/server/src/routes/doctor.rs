@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::Answer;
+use super::RouteResult;
 use crate::app::App;
 use crate::content;
 use crate::doctor::{Finding, Standing};
@@ -37,7 +37,7 @@ pub(super) struct Findings {
     get, path = "/v1/doctor", tag = "host",
     responses((status = 200, description = "What was found", body = Findings), Common, Absent)
 )]
-async fn ask_doctor(State(app): State<App>, query: Query) -> Answer<Json<Findings>> {
+async fn ask_doctor(State(app): State<App>, query: Query) -> RouteResult<Json<Findings>> {
     query.nothing()?;
     let Some(doctor) = app.options.doctor.clone() else {
         let detail = "this host does not look at its own machine";

@@ -15,10 +15,10 @@ use tokio::sync::mpsc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::Answer;
+use super::RouteResult;
 use crate::app::App;
 use crate::auth::identity::{Identity, Right};
-use crate::auth::{Standing, Who};
+use crate::auth::{WaitingCaller, Who};
 use crate::extract::Query;
 use crate::openapi::Common;
 use crate::pool::Holder;
@@ -46,9 +46,9 @@ pub(super) fn routes() -> OpenApiRouter<App> {
 async fn watch_events(
     State(app): State<App>,
     Who(identity): Who,
-    standing: Standing,
+    standing: WaitingCaller,
     query: Query,
-) -> Answer<Response> {
+) -> RouteResult<Response> {
     query.nothing()?;
     let place = app.waiting.take_one(Holder::of(&identity))?;
     let (sender, receiver) = mpsc::channel(WAITING_EVENTS);

@@ -14,7 +14,7 @@ use oncue_manager::contract::status::store_word;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::Answer;
+use super::RouteResult;
 use super::host::Health;
 use crate::app::App;
 use crate::error::Problem;
@@ -56,7 +56,7 @@ impl Check {
     ];
 
     /// What is wrong, if anything is.
-    async fn fault(self, app: &App) -> Answer<Option<String>> {
+    async fn fault(self, app: &App) -> RouteResult<Option<String>> {
         let store = app.handle.store_status();
         Ok(match self {
             Self::Listeners => None,
@@ -86,7 +86,7 @@ async fn triggers(app: &App) -> Option<String> {
     }
 }
 
-async fn dead_letters(app: &App) -> Answer<Option<String>> {
+async fn dead_letters(app: &App) -> RouteResult<Option<String>> {
     let parked = app.handle.metrics().await?.state.counts.parked;
     if parked > 0 {
         return Ok(Some(format!(
@@ -139,7 +139,7 @@ async fn health_check(
     State(app): State<App>,
     CheckPath(check): CheckPath,
     query: Query,
-) -> Answer<Json<Health>> {
+) -> RouteResult<Json<Health>> {
     query.nothing()?;
     match check.fault(&app).await? {
         None => Ok(Json(OK)),

@@ -15,7 +15,7 @@ use utoipa::openapi::OpenApi;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::{Answer, json};
+use super::{RouteResult, json};
 use crate::app::App;
 use crate::error::Problem;
 use crate::extract::Query;
@@ -63,7 +63,7 @@ struct Written(Bytes);
     get, path = "/openapi.json", tag = "host",
     responses((status = 200, description = "OpenAPI 3.1", body = Object), Common)
 )]
-async fn openapi_json(query: Query, Written(written): Written) -> Answer<Response> {
+async fn openapi_json(query: Query, Written(written): Written) -> RouteResult<Response> {
     query.nothing()?;
     Ok(([(header::CONTENT_TYPE, "application/json")], written).into_response())
 }
@@ -73,7 +73,7 @@ async fn openapi_json(query: Query, Written(written): Written) -> Answer<Respons
     post, path = "/v1/pause", tag = "host",
     responses((status = 200, description = "Paused", body = StatusSchema), Common)
 )]
-async fn pause_host(State(app): State<App>, query: Query) -> Answer<Json<Value>> {
+async fn pause_host(State(app): State<App>, query: Query) -> RouteResult<Json<Value>> {
     query.nothing()?;
     app.handle.pause_host(true).await?;
     json(&app.handle.status().await?)
@@ -84,7 +84,7 @@ async fn pause_host(State(app): State<App>, query: Query) -> Answer<Json<Value>>
     post, path = "/v1/resume", tag = "host",
     responses((status = 200, description = "Resumed", body = StatusSchema), Common)
 )]
-async fn resume_host(State(app): State<App>, query: Query) -> Answer<Json<Value>> {
+async fn resume_host(State(app): State<App>, query: Query) -> RouteResult<Json<Value>> {
     query.nothing()?;
     app.handle.pause_host(false).await?;
     json(&app.handle.status().await?)
@@ -95,7 +95,7 @@ async fn resume_host(State(app): State<App>, query: Query) -> Answer<Json<Value>
     get, path = "/v1/status", tag = "host",
     responses((status = 200, description = "The host in numbers", body = StatusSchema), Common)
 )]
-async fn show_status(State(app): State<App>, query: Query) -> Answer<Json<Value>> {
+async fn show_status(State(app): State<App>, query: Query) -> RouteResult<Json<Value>> {
     query.nothing()?;
     json(&app.handle.status().await?)
 }
@@ -105,7 +105,7 @@ async fn show_status(State(app): State<App>, query: Query) -> Answer<Json<Value>
     get, path = "/v1/ledger", tag = "host",
     responses((status = 200, description = "The ledger", body = LedgerSchema), Common)
 )]
-async fn show_ledger(State(app): State<App>, query: Query) -> Answer<Json<Value>> {
+async fn show_ledger(State(app): State<App>, query: Query) -> RouteResult<Json<Value>> {
     query.nothing()?;
     json(&app.handle.ledger().await?)
 }
@@ -115,7 +115,7 @@ async fn show_ledger(State(app): State<App>, query: Query) -> Answer<Json<Value>
     get, path = "/v1/alarms", tag = "host",
     responses((status = 200, description = "Alarms raised now", body = AlarmsSchema), Common)
 )]
-async fn show_alarms(State(app): State<App>, query: Query) -> Answer<Json<Value>> {
+async fn show_alarms(State(app): State<App>, query: Query) -> RouteResult<Json<Value>> {
     query.nothing()?;
     json(&app.handle.alarms().await?)
 }
@@ -160,7 +160,7 @@ async fn livez() -> Json<Health> {
             description = "List the checks; `?verbose` alone means true")),
     responses((status = 200, description = "Ready", body = Health), Common)
 )]
-async fn readyz(State(app): State<App>, query: Query) -> Answer<(StatusCode, Json<Health>)> {
+async fn readyz(State(app): State<App>, query: Query) -> RouteResult<(StatusCode, Json<Health>)> {
     let mut verbose = false;
     query.read(&["verbose"], |_, value| {
         // `?verbose` alone means yes.
@@ -196,7 +196,7 @@ fn not_ready(app: &App) -> Code {
     }
 }
 
-async fn checks(app: &App) -> Answer<Vec<Check>> {
+async fn checks(app: &App) -> RouteResult<Vec<Check>> {
     // Asking the manager shows that its loop answers.
     let status = app.handle.status().await?;
     let store = app.handle.store_status();

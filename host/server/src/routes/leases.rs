@@ -18,15 +18,15 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::Answer;
+use super::RouteResult;
 use crate::app::App;
-use crate::auth::{Standing, Who};
+use crate::auth::{WaitingCaller, Who};
 use crate::content::{self, MAX_JSON_BODIES};
 use crate::extract::{Fields, Query, QueuePath, TokenPath};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
 use crate::pool::Holder;
 use crate::wire::fields::{integer, millis, shown, text};
-use crate::wire::message::{MessageJson, Place};
+use crate::wire::message::{MessageContext, MessageJson};
 
 pub(super) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::default()
@@ -70,10 +70,10 @@ async fn get_messages(
     State(app): State<App>,
     QueuePath(queue): QueuePath,
     Who(identity): Who,
-    standing: Standing,
+    standing: WaitingCaller,
     query: Query,
     headers: HeaderMap,
-) -> Answer<Response> {
+) -> RouteResult<Response> {
     let mut request = read_get(queue.clone(), &query)?;
     let is_list = request.max > 1;
     let handle = app.handle.called_from(caller(&headers));
@@ -88,7 +88,7 @@ async fn get_messages(
         biased;
         leased = handle.get(request) => leased?,
         () = app.stopped() => Vec::new(),
-        () = standing.lost() => return Err(Standing::problem()),
+        () = standing.lost() => return Err(WaitingCaller::problem()),
     };
     if leased.is_empty() {
         return waiting.map(|_place| StatusCode::NO_CONTENT.into_response());
@@ -114,9 +114,9 @@ pub(super) enum GotSchema {
     Several(Vec<MessageJson>),
 }
 
-fn place<'a>(queue: &'a QueueName, leased: &Leased) -> Place<'a> {
+fn place<'a>(queue: &'a QueueName, leased: &Leased) -> MessageContext<'a> {
     let lease = Some((leased.token, leased.until));
-    Place {
+    MessageContext {
         queue,
         state: None,
         lease,
@@ -124,7 +124,7 @@ fn place<'a>(queue: &'a QueueName, leased: &Leased) -> Place<'a> {
 }
 
 /// A list with as many bodies as its bound allows.
-async fn list(app: &App, queue: &QueueName, leased: &[Leased]) -> Answer<Vec<MessageJson>> {
+async fn list(app: &App, queue: &QueueName, leased: &[Leased]) -> RouteResult<Vec<MessageJson>> {
     let mut left = MAX_JSON_BODIES;
     let mut list = Vec::with_capacity(leased.len());
     for one in leased {
@@ -133,7 +133,7 @@ async fn list(app: &App, queue: &QueueName, leased: &[Leased]) -> Answer<Vec<Mes
     Ok(list)
 }
 
-fn read_get(queue: QueueName, query: &Query) -> Answer<GetRequest> {
+fn read_get(queue: QueueName, query: &Query) -> RouteResult<GetRequest> {
     let mut request = GetRequest {
         queue,
         wait: 0,
@@ -213,7 +213,7 @@ async fn ack_lease(
     TokenPath(token): TokenPath,
     query: Query,
     headers: HeaderMap,
-) -> Answer<StatusCode> {
+) -> RouteResult<StatusCode> {
     query.nothing()?;
     let handle = app.handle.called_from(caller(&headers));
     handle.ack(token).await?;
@@ -250,7 +250,7 @@ async fn nack_lease(
     query: Query,
     headers: HeaderMap,
     fields: Fields,
-) -> Answer<StatusCode> {
+) -> RouteResult<StatusCode> {
     let read = fields.read(
         query,
         &["reason", "delay"],
@@ -301,7 +301,7 @@ async fn extend_lease(
     TokenPath(token): TokenPath,
     query: Query,
     fields: Fields,
-) -> Answer<Json<Extended>> {
+) -> RouteResult<Json<Extended>> {
     let wanted = fields.read(
         query,
         &["lease"],

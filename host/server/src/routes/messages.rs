@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::Answer;
+use super::RouteResult;
 use crate::app::App;
 use crate::auth::Who;
 use crate::content;
@@ -23,7 +23,7 @@ use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
 use crate::parsing;
 use crate::wire::cloud_event::{self, BATCH, STRUCTURED, essence};
 use crate::wire::fields::{boolean, integer, text};
-use crate::wire::message::{MessageJson, Place};
+use crate::wire::message::{MessageContext, MessageJson};
 use crate::wire::unit::PutAnswerJson;
 use crate::wire::{header as names, put};
 
@@ -89,7 +89,7 @@ async fn put_message(
     who: Who,
     query: Query,
     request: Request,
-) -> Answer<Response> {
+) -> RouteResult<Response> {
     query.nothing()?;
     let (parts, body) = request.into_parts();
     let payload = Payload::read(&app, &parts, body).await?;
@@ -144,7 +144,7 @@ async fn put_message(
 }
 
 /// Whether the body is a CloudEvent in structured mode. Refuses a batch of them.
-fn is_structured(headers: &HeaderMap) -> Answer<bool> {
+fn is_structured(headers: &HeaderMap) -> RouteResult<bool> {
     let content_type = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     let content_type = essence(&String::from_utf8_lossy(content_type.unwrap_or_default()));
     if content_type == BATCH {
@@ -157,7 +157,11 @@ fn is_structured(headers: &HeaderMap) -> Answer<bool> {
 }
 
 /// Reads a put, a CloudEvent or not, and names all its faults at once.
-fn read_put(headers: &HeaderMap, body: Bytes, is_structured: bool) -> Answer<(PutOptions, Bytes)> {
+fn read_put(
+    headers: &HeaderMap,
+    body: Bytes,
+    is_structured: bool,
+) -> RouteResult<(PutOptions, Bytes)> {
     let (mut options, mut faults) = match put::from_headers(headers) {
         Ok(options) => (options, Vec::new()),
         Err(faults) => (PutOptions::default(), faults),
@@ -228,7 +232,7 @@ async fn browse_messages(
     State(app): State<App>,
     QueuePath(queue): QueuePath,
     query: Query,
-) -> Answer<Json<PageJson>> {
+) -> RouteResult<Json<PageJson>> {
     let (mut cursor, mut max, mut ready_only) = (None, DEFAULT_PAGE, false);
     query.read(&["cursor", "max", "ready"], |name, value| {
         match name {
@@ -245,7 +249,7 @@ async fn browse_messages(
         .messages
         .iter()
         .map(|browsed| {
-            let place = Place {
+            let place = MessageContext {
                 queue: &queue,
                 state: Some(browsed.state),
                 lease: None,
@@ -281,11 +285,11 @@ async fn show_message(
     IdPath(id): IdPath,
     query: Query,
     headers: HeaderMap,
-) -> Answer<Response> {
+) -> RouteResult<Response> {
     query.nothing()?;
     let (handle, name) = (app.handle.clone(), queue.clone());
     let browsed = content::off_the_loop(move || handle.message(&name, id)).await??;
-    let place = Place {
+    let place = MessageContext {
         queue: &queue,
         state: Some(browsed.state),
         lease: None,
@@ -307,7 +311,7 @@ async fn remove_message(
     QueuePath(queue): QueuePath,
     IdPath(id): IdPath,
     query: Query,
-) -> Answer<StatusCode> {
+) -> RouteResult<StatusCode> {
     query.nothing()?;
     app.handle.remove(&queue, id).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -327,7 +331,7 @@ async fn release_message(
     QueuePath(queue): QueuePath,
     IdPath(id): IdPath,
     query: Query,
-) -> Answer<StatusCode> {
+) -> RouteResult<StatusCode> {
     query.nothing()?;
     app.handle.release(&queue, id).await?;
     Ok(StatusCode::NO_CONTENT)

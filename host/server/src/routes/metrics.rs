@@ -9,7 +9,7 @@ use prometheus_client::collector::Collector;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::Answer;
+use super::RouteResult;
 use crate::app::App;
 use crate::content::{self, accepts};
 use crate::error::Problem;
@@ -46,7 +46,11 @@ pub(super) fn routes() -> OpenApiRouter<App> {
         Common
     )
 )]
-async fn metrics(State(app): State<App>, query: Query, headers: HeaderMap) -> Answer<Response> {
+async fn metrics(
+    State(app): State<App>,
+    query: Query,
+    headers: HeaderMap,
+) -> RouteResult<Response> {
     query.nothing()?;
     let mut view = app.handle.metrics().await?;
     let alarms = app.handle.alarm_counts();
@@ -92,7 +96,7 @@ async fn metrics_detailed(
     State(app): State<App>,
     query: Query,
     headers: HeaderMap,
-) -> Answer<Response> {
+) -> RouteResult<Response> {
     let mut wanted = QueuesWanted {
         max: DEFAULT_QUEUES,
         ..QueuesWanted::default()
@@ -145,7 +149,7 @@ fn read_families(raw: &Raw) -> Result<Vec<Family>, String> {
     Ok(families)
 }
 
-fn write(headers: &HeaderMap, page: impl Collector) -> Answer<Response> {
+fn write(headers: &HeaderMap, page: impl Collector) -> RouteResult<Response> {
     let format = if accepts(headers, OPEN_METRICS) {
         Format::OpenMetrics
     } else {

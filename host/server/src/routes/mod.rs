@@ -30,7 +30,7 @@ mod triggering;
 mod units;
 
 /// What a route answers with when all is well.
-pub(crate) type Answer<T> = Result<T, Problem>;
+pub(crate) type RouteResult<T> = Result<T, Problem>;
 
 /// Every route with its description. A new resource is a new file and a line here.
 fn all() -> OpenApiRouter<App> {
@@ -84,7 +84,7 @@ fn layered(router: Router<App>, app: App) -> Api {
 }
 
 /// A view as JSON. A view that cannot be serialised is a fault of ours.
-pub(crate) fn json<T: Serialize>(view: &T) -> Answer<Json<Value>> {
+pub(crate) fn json<T: Serialize>(view: &T) -> RouteResult<Json<Value>> {
     serde_json::to_value(view).map(Json).map_err(|error| {
         tracing::error!("a view could not be written as JSON: {error}");
         Problem::internal()

@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::{Answer, json};
+use super::{RouteResult, json};
 use crate::app::App;
 use crate::extract::{PluginPath, Query};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable};
@@ -50,7 +50,7 @@ const LIST: [&str; 1] = ["plugins"];
     ),
     responses((status = 200, description = "A page", body = PluginsPage), Common)
 )]
-async fn list_plugins(State(app): State<App>, query: Query) -> Answer<Json<Value>> {
+async fn list_plugins(State(app): State<App>, query: Query) -> RouteResult<Json<Value>> {
     let mut page = Paging::default();
     let mut wait = None;
     query.read(&["cursor", "max", "wait"], |name, value| match name {
@@ -80,7 +80,7 @@ async fn show_plugin(
     State(app): State<App>,
     PluginPath(plugin): PluginPath,
     query: Query,
-) -> Answer<Json<Value>> {
+) -> RouteResult<Json<Value>> {
     let mut wait = None;
     query.read(&["wait"], |_, value| read_wait(value, &mut wait))?;
     if let Some(wait) = wait {
@@ -102,7 +102,7 @@ async fn roll_back_plugin(
     State(app): State<App>,
     PluginPath(plugin): PluginPath,
     query: Query,
-) -> Answer<Json<RolledBack>> {
+) -> RouteResult<Json<RolledBack>> {
     query.nothing()?;
     let digest = app.handle.rollback(plugin).await?;
     Ok(Json(RolledBack { digest }))

@@ -12,7 +12,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::queues::defined;
-use super::{Answer, json};
+use super::{RouteResult, json};
 use crate::app::App;
 use crate::auth::{Who, sight};
 use crate::error::Problem;
@@ -34,7 +34,7 @@ pub(super) fn routes() -> OpenApiRouter<App> {
         .routes(routes!(resume_process))
 }
 
-fn patch(raw: Raw) -> Answer<ProcessPatch> {
+fn patch(raw: Raw) -> RouteResult<ProcessPatch> {
     ProcessPatch::parse(&raw)
         .map_err(|faults| Problem::with_faults(Code::InvalidDefinition, faults))
 }
@@ -51,7 +51,7 @@ const LIST: [&str; 1] = ["processes"];
     ),
     responses((status = 200, description = "A page", body = ProcessesPage), Common)
 )]
-async fn list_processes(State(app): State<App>, query: Query) -> Answer<Json<Value>> {
+async fn list_processes(State(app): State<App>, query: Query) -> RouteResult<Json<Value>> {
     let mut page = Paging::default();
     query.read(&["cursor", "max"], |name, value| page.read(name, value))?;
     let after = page.after(&LIST, |name| ProcessName::new(name).ok())?;
@@ -80,7 +80,7 @@ async fn define_process(
     ProcessPath(process): ProcessPath,
     query: Query,
     fields: Fields,
-) -> Answer<Response> {
+) -> RouteResult<Response> {
     query.nothing()?;
     let location = format!("/v1/processes/{process}");
     let (view, made) = app
@@ -100,7 +100,7 @@ async fn show_process(
     State(app): State<App>,
     ProcessPath(process): ProcessPath,
     query: Query,
-) -> Answer<Json<Value>> {
+) -> RouteResult<Json<Value>> {
     query.nothing()?;
     json(&app.handle.process(process).await?)
 }
@@ -123,7 +123,7 @@ async fn alter_process(
     ProcessPath(process): ProcessPath,
     query: Query,
     fields: Fields,
-) -> Answer<Json<Value>> {
+) -> RouteResult<Json<Value>> {
     query.nothing()?;
     json(
         &app.handle
@@ -142,7 +142,7 @@ async fn delete_process(
     State(app): State<App>,
     ProcessPath(process): ProcessPath,
     query: Query,
-) -> Answer<StatusCode> {
+) -> RouteResult<StatusCode> {
     query.nothing()?;
     app.handle.delete_process(process).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -160,7 +160,7 @@ async fn pause_process(
     ProcessPath(process): ProcessPath,
     Who(identity): Who,
     query: Query,
-) -> Answer<Json<Value>> {
+) -> RouteResult<Json<Value>> {
     query.nothing()?;
     app.handle.pause_process(process.clone(), true).await?;
     json(&sight::process(
@@ -180,7 +180,7 @@ async fn resume_process(
     ProcessPath(process): ProcessPath,
     Who(identity): Who,
     query: Query,
-) -> Answer<Json<Value>> {
+) -> RouteResult<Json<Value>> {
     query.nothing()?;
     app.handle.pause_process(process.clone(), false).await?;
     json(&sight::process(

@@ -8,16 +8,16 @@ use oncue_core::code::Code;
 use oncue_core::cursor;
 use oncue_core::definition::{QueuePatch, Raw};
 use oncue_core::names::QueueName;
-use oncue_manager::contract::status::{QueueFilter, QueuePlace, QueueSort, Seen};
+use oncue_manager::contract::status::{QueueFilter, QueuePlace, QueueSort, VisibleQueues};
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::{Answer, json};
+use super::{RouteResult, json};
 use crate::app::App;
-use crate::audit::Told;
+use crate::audit::AuditDetail;
 use crate::auth::Who;
 use crate::error::Problem;
 use crate::extract::{Fields, Query, QueuePath};
@@ -45,12 +45,12 @@ pub(super) struct Cleared {
     cleared: u64,
 }
 
-fn patch(raw: Raw) -> Answer<QueuePatch> {
+fn patch(raw: Raw) -> RouteResult<QueuePatch> {
     QueuePatch::parse(&raw).map_err(|faults| Problem::with_faults(Code::InvalidDefinition, faults))
 }
 
 /// Asks for the rights that the attributes of a patch need.
-fn check_rights(who: &Who, queue: &QueueName, patch: &QueuePatch) -> Answer<()> {
+fn check_rights(who: &Who, queue: &QueueName, patch: &QueuePatch) -> RouteResult<()> {
     let Raw::Table(attributes) = patch.to_raw() else {
         return Err(Problem::internal());
     };
@@ -61,7 +61,7 @@ fn check_rights(who: &Who, queue: &QueueName, patch: &QueuePatch) -> Answer<()> 
 
 /// What the list was asked for.
 #[derive(Default)]
-struct Asked {
+struct ListRequest {
     search: String,
     hides_empty: bool,
     sort: QueueSort,
@@ -69,8 +69,8 @@ struct Asked {
     page: Paging,
 }
 
-impl Asked {
-    fn read(query: &Query) -> Answer<Self> {
+impl ListRequest {
+    fn read(query: &Query) -> RouteResult<Self> {
         let mut asked = Self::default();
         query.read(
             &["cursor", "max", "search", "hide-empty", "sort", "order"],
@@ -145,11 +145,11 @@ async fn list_queues(
     State(app): State<App>,
     Who(identity): Who,
     query: Query,
-) -> Answer<Json<Value>> {
-    let asked = Asked::read(&query)?;
+) -> RouteResult<Json<Value>> {
+    let asked = ListRequest::read(&query)?;
     let list = asked.list();
     let found = app.handle.queue_page(QueueFilter {
-        seen: Seen::by(move |queue| identity.sees(queue)),
+        seen: VisibleQueues::by(move |queue| identity.sees(queue)),
         search: asked.search.clone(),
         non_empty: asked.hides_empty,
         sort: asked.sort,
@@ -188,7 +188,7 @@ async fn define_queue(
     who: Who,
     query: Query,
     fields: Fields,
-) -> Answer<Response> {
+) -> RouteResult<Response> {
     query.nothing()?;
     let location = format!("/v1/queues/{queue}");
     let patch = fields.parse(patch).await?;
@@ -198,7 +198,7 @@ async fn define_queue(
 }
 
 /// The answer to a definition: `201` and where it is when it is new.
-pub(super) fn defined(view: Json<Value>, made: bool, location: &str) -> Answer<Response> {
+pub(super) fn defined(view: Json<Value>, made: bool, location: &str) -> RouteResult<Response> {
     if !made {
         return Ok(view.into_response());
     }
@@ -217,7 +217,7 @@ async fn show_queue(
     State(app): State<App>,
     QueuePath(queue): QueuePath,
     query: Query,
-) -> Answer<Json<Value>> {
+) -> RouteResult<Json<Value>> {
     query.nothing()?;
     json(&app.handle.queue(queue).await?)
 }
@@ -239,7 +239,7 @@ async fn alter_queue(
     who: Who,
     query: Query,
     fields: Fields,
-) -> Answer<Json<Value>> {
+) -> RouteResult<Json<Value>> {
     query.nothing()?;
     let patch = fields.parse(patch).await?;
     check_rights(&who, &queue, &patch)?;
@@ -259,14 +259,17 @@ async fn delete_queue(
     State(app): State<App>,
     QueuePath(queue): QueuePath,
     query: Query,
-) -> Answer<(Extension<Told>, StatusCode)> {
+) -> RouteResult<(Extension<AuditDetail>, StatusCode)> {
     let mut force = false;
     query.read(&["force"], |_, value| {
         force = boolean(value)?;
         Ok(())
     })?;
     let removed = app.handle.delete_queue(queue, force).await?;
-    Ok((Extension(Told::messages(removed)), StatusCode::NO_CONTENT))
+    Ok((
+        Extension(AuditDetail::messages(removed)),
+        StatusCode::NO_CONTENT,
+    ))
 }
 
 /// Removes all messages of a queue, but for those in a task's or a consumer's hand and those
@@ -280,9 +283,9 @@ async fn clear_queue(
     State(app): State<App>,
     QueuePath(queue): QueuePath,
     query: Query,
-) -> Answer<(Extension<Told>, Json<Cleared>)> {
+) -> RouteResult<(Extension<AuditDetail>, Json<Cleared>)> {
     query.nothing()?;
     let cleared = app.handle.clear(&queue).await?;
-    let told = Extension(Told::messages(cleared));
+    let told = Extension(AuditDetail::messages(cleared));
     Ok((told, Json(Cleared { cleared })))
 }

@@ -8,13 +8,13 @@ use oncue_core::code::Code;
 use oncue_core::message::MessageId;
 use oncue_core::outcome::Outcome;
 use oncue_manager::api::{MAX_TASKS, TaskFilter};
-use oncue_manager::contract::status::Seen;
+use oncue_manager::contract::status::VisibleQueues;
 use oncue_manager::contract::task::TaskId;
 use serde_json::Value;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::{Answer, json};
+use super::{RouteResult, json};
 use crate::app::App;
 use crate::auth::identity::Right;
 use crate::auth::{Who, sight};
@@ -54,10 +54,10 @@ async fn list_tasks(
     State(app): State<App>,
     Who(identity): Who,
     query: Query,
-) -> Answer<Json<Value>> {
+) -> RouteResult<Json<Value>> {
     let seeing = Arc::clone(&identity);
     let mut filter = TaskFilter {
-        seen: Seen::by(move |queue| seeing.sees(queue)),
+        seen: VisibleQueues::by(move |queue| seeing.sees(queue)),
         max: DEFAULT_MAX,
         ..TaskFilter::default()
     };
@@ -94,7 +94,7 @@ async fn show_task(
     TaskPath(task): TaskPath,
     Who(identity): Who,
     query: Query,
-) -> Answer<Json<Value>> {
+) -> RouteResult<Json<Value>> {
     query.nothing()?;
     let record = app.handle.task(task).await?;
     json(&sight::task(&identity, record).ok_or_else(|| unknown(task))?)
@@ -119,7 +119,7 @@ async fn show_case(
     TaskPath(task): TaskPath,
     who: Who,
     query: Query,
-) -> Answer<Json<Value>> {
+) -> RouteResult<Json<Value>> {
     let mut message = None;
     query.read(&["message"], |_, value| {
         let id = text(value)?.parse::<MessageId>();

@@ -4,13 +4,13 @@ use axum::Json;
 use axum::extract::State;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
-use oncue_manager::contract::status::Seen;
+use oncue_manager::contract::status::VisibleQueues;
 use serde_json::Value;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::{Answer, json};
+use super::{RouteResult, json};
 use crate::app::App;
 use crate::auth::Who;
 use crate::error::Problem;
@@ -51,9 +51,9 @@ async fn explain_queue(
     Who(identity): Who,
     QueuePath(queue): QueuePath,
     query: Query,
-) -> Answer<Json<Value>> {
+) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    let seen = Seen::by(move |other| identity.sees(other));
+    let seen = VisibleQueues::by(move |other| identity.sees(other));
     json(&app.handle.explain_to(queue, seen).await?)
 }
 
@@ -72,7 +72,7 @@ async fn trigger_queue(
     QueuePath(queue): QueuePath,
     query: Query,
     fields: Fields,
-) -> Answer<Json<Value>> {
+) -> RouteResult<Json<Value>> {
     let on = fields.read(query, &["on"], |on: &mut Option<bool>, _, value| {
         *on = Some(boolean(value)?);
         Ok(())
@@ -94,7 +94,7 @@ async fn pause_queue(
     State(app): State<App>,
     QueuePath(queue): QueuePath,
     query: Query,
-) -> Answer<Json<Value>> {
+) -> RouteResult<Json<Value>> {
     query.nothing()?;
     app.handle.pause_queue(queue.clone(), true).await?;
     json(&app.handle.queue(queue).await?)
@@ -110,7 +110,7 @@ async fn resume_queue(
     State(app): State<App>,
     QueuePath(queue): QueuePath,
     query: Query,
-) -> Answer<Json<Value>> {
+) -> RouteResult<Json<Value>> {
     query.nothing()?;
     app.handle.pause_queue(queue.clone(), false).await?;
     json(&app.handle.queue(queue).await?)

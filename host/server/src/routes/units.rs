@@ -7,7 +7,7 @@ use oncue_core::code::Code;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::Answer;
+use super::RouteResult;
 use crate::app::App;
 use crate::auth::Who;
 use crate::auth::identity::Right;
@@ -35,7 +35,7 @@ async fn put_unit(
     who: Who,
     query: Query,
     fields: Fields,
-) -> Answer<(StatusCode, Json<UnitAnswerJson>)> {
+) -> RouteResult<(StatusCode, Json<UnitAnswerJson>)> {
     query.nothing()?;
     let puts = fields.parse(|raw| {
         unit::read(&raw).map_err(|faults| Problem::with_faults(Code::InvalidMessage, faults))

@@ -22,7 +22,7 @@ pub(crate) const NO_END: Timestamp = Timestamp(u64::MAX);
 
 /// What stands around a message: where it is, and what is known of it there.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place<'a> {
+pub(crate) struct MessageContext<'a> {
     /// Its queue.
     pub(crate) queue: &'a QueueName,
     /// Whether it may be taken. Not said of a message that was just got.
@@ -221,7 +221,7 @@ pub(super) fn properties(header: &Header) -> Map<String, Value> {
 
 impl MessageJson {
     /// The message without its body.
-    pub(crate) fn new(message: &Message, place: Place<'_>) -> Self {
+    pub(crate) fn new(message: &Message, place: MessageContext<'_>) -> Self {
         let Message {
             header,
             attempts,
@@ -277,7 +277,7 @@ impl MessageJson {
 }
 
 /// The message's fields as headers of an answer whose body is the message's body.
-pub(crate) fn headers(message: &Message, place: Place<'_>) -> HeaderMap {
+pub(crate) fn headers(message: &Message, place: MessageContext<'_>) -> HeaderMap {
     let Message {
         header,
         attempts,
@@ -414,8 +414,8 @@ mod tests {
         }
     }
 
-    fn place(queue: &QueueName) -> Place<'_> {
-        Place {
+    fn place(queue: &QueueName) -> MessageContext<'_> {
+        MessageContext {
             queue,
             state: None,
             lease: Some((LeaseToken(66), Timestamp(9_000))),

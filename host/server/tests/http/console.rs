@@ -7,13 +7,13 @@ use tower::ServiceExt as _;
 use crate::harness::Server;
 
 /// A page as it came.
-pub(crate) struct Page {
+pub(crate) struct HtmlPage {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) text: String,
 }
 
-impl Page {
+impl HtmlPage {
     #[track_caller]
     pub(crate) fn is(self, status: u16) -> Self {
         assert_eq!(self.status.as_u16(), status, "{}", self.text);
@@ -41,24 +41,24 @@ impl Page {
     }
 }
 
-pub(crate) async fn send(server: &Server, request: Request<Body>) -> Page {
+pub(crate) async fn send(server: &Server, request: Request<Body>) -> HtmlPage {
     let answer = server.router.clone().oneshot(request).await;
     let (parts, body) = answer.expect("infallible").into_parts();
     let body = to_bytes(body, usize::MAX).await.expect("a body");
-    Page {
+    HtmlPage {
         status: parts.status,
         headers: parts.headers,
         text: String::from_utf8_lossy(&body).into_owned(),
     }
 }
 
-async fn get(server: &Server, path: &str) -> Page {
+async fn get(server: &Server, path: &str) -> HtmlPage {
     let request = Request::builder().uri(path).header("accept", "text/html");
     send(server, request.body(Body::empty()).expect("a request")).await
 }
 
 /// Sends a form as it stands.
-async fn post(server: &Server, path: &str, form: &str) -> Page {
+async fn post(server: &Server, path: &str, form: &str) -> HtmlPage {
     let request = Request::post(path).header("content-type", "application/x-www-form-urlencoded");
     let body = Body::from(form.to_owned());
     send(server, request.body(body).expect("a request")).await
@@ -82,7 +82,7 @@ async fn token(server: &Server) -> String {
 }
 
 /// Sends a form with the token, and opens the page that it leads to.
-async fn act(server: &Server, path: &str, form: &str) -> Page {
+async fn act(server: &Server, path: &str, form: &str) -> HtmlPage {
     let token = token(server).await;
     let sent = post(server, path, &format!("{form}&csrf={token}")).await;
     let location = sent.location().to_owned();

@@ -5,12 +5,12 @@ use axum::http::Request;
 use oncue_manager::contract::status::HostEvent;
 use oncue_server::auth::identity::{Grants, Role};
 
-use crate::console::{Page, send};
+use crate::console::{HtmlPage, send};
 use crate::guarded::{Guarded, grants};
 
 impl Guarded {
     /// A page, asked for with a token.
-    async fn page(&self, token: &str, path: &str) -> Page {
+    async fn page(&self, token: &str, path: &str) -> HtmlPage {
         let request = Request::builder()
             .uri(path)
             .header("accept", "text/html")
@@ -20,7 +20,7 @@ impl Guarded {
     }
 
     /// Sends a form, with the token that forms of a page carry.
-    async fn form(&self, token: &str, page: &str, path: &str, form: &str) -> Page {
+    async fn form(&self, token: &str, page: &str, path: &str, form: &str) -> HtmlPage {
         let page = self.page(token, page).await;
         let carried = page.text.split("name=\"csrf\" value=\"").nth(1);
         let carried = carried.and_then(|rest| rest.split('"').next());

@@ -6,8 +6,8 @@ use oncue_core::unit_of_work::{IdempotencyKey, OwnerId};
 
 use super::codec::{Cursors, QueueRow};
 use super::engine::Engine;
-use super::facts::{Facts, Held, Standing, own_counts};
-use super::index::{Index, Kind, LooseMessage, Queue};
+use super::facts::{Facts, HeldMessage, Placement, own_counts};
+use super::index::{Index, IndexKind, LooseMessage, Queue};
 use super::layout::{self, Key, QueueNo, Space};
 use super::plan::{Batch, Effect, Planned};
 use crate::KnownKey;
@@ -133,9 +133,9 @@ impl Index {
     }
 
     /// A message was put that `owner` has taken before.
-    fn apply_in_hand(&mut self, owner: OwnerId, facts: Facts, standing: Standing) {
+    fn apply_in_hand(&mut self, owner: OwnerId, facts: Facts, standing: Placement) {
         self.count(facts.queue, &own_counts(&facts, None));
-        let held = Held {
+        let held = HeldMessage {
             owner,
             committing: false,
             facts,
@@ -147,11 +147,11 @@ impl Index {
     fn apply_settled(
         &mut self,
         sequence: u64,
-        to: Option<(QueueNo, Standing)>,
+        to: Option<(QueueNo, Placement)>,
         dead_letter: Option<Option<Box<oncue_core::message::DeadLetter>>>,
         touched: &mut Vec<Key>,
     ) {
-        let Some(Held { facts, .. }) = self.end_hold(sequence) else {
+        let Some(HeldMessage { facts, .. }) = self.end_hold(sequence) else {
             return;
         };
         self.damaged.remove(&sequence);
@@ -179,7 +179,7 @@ impl Index {
         self.queue(facts.queue)
             .loose
             .remove(&(MAX_PRIORITY - facts.priority, sequence));
-        if let super::codec::Home::Leased { token, .. } = message.standing.home {
+        if let super::codec::Location::Leased { token, .. } = message.standing.home {
             self.loose.tokens.remove(&token.0);
         }
         let Some((facts, standing)) = moved else {
@@ -197,7 +197,7 @@ impl Index {
     fn set_loose(&mut self, message: LooseMessage) {
         let (facts, standing) = (message.facts.clone(), message.standing);
         let sequence = facts.sequence;
-        if let super::codec::Home::Leased { token, .. } = standing.home {
+        if let super::codec::Location::Leased { token, .. } = standing.home {
             self.loose.tokens.insert(token.0, sequence);
         }
         self.loose.messages.insert(sequence, message);
@@ -252,9 +252,9 @@ impl Index {
             return;
         }
         let kind = match space {
-            Space::Ready => Kind::Ready,
-            Space::Straggler => Kind::Straggler,
-            _ => Kind::Member,
+            Space::Ready => IndexKind::Ready,
+            Space::Straggler => IndexKind::Straggler,
+            _ => IndexKind::Member,
         };
         self.change_window((number, priority, kind), |window| match row {
             Planned::Index(_) if held => window.insert_taken(sequence),

@@ -9,11 +9,11 @@ use oncue_core::cursor;
 use oncue_core::message::MAX_PRIORITY;
 use oncue_core::names::QueueName;
 
-use super::codec::{Home, IndexRow, PlaceRow, Record};
+use super::codec::{IndexRow, Location, PlaceRow, Record};
 use super::engine::Engine;
 use super::index::Index;
 use super::layout::{self, Key, QueueNo, Space};
-use super::look::Found;
+use super::look::FoundMessage;
 use crate::{Browse, Browsed, MessageState, Page, StoreError};
 
 /// Rows that one page looks at, at most: bounds its time. The cursor then stands where the look
@@ -45,7 +45,7 @@ type Spot = (u8, u64);
 
 /// What a look for the next message of a section came to.
 enum Next {
-    Found(Box<Found>),
+    Found(Box<FoundMessage>),
     /// Nothing up to there, after as many rows as one page may look at.
     Tired(Spot),
     End,
@@ -218,25 +218,26 @@ impl Index {
                 return Ok(first.map(|spot| (spot, true)));
             }
             Section::Ready => {
-                let ready = self.row_after(engine, number, Row::Ready, section, spot, looked_at)?;
+                let ready =
+                    self.row_after(engine, number, ByLane::Ready, section, spot, looked_at)?;
                 let straggler =
-                    self.row_after(engine, number, Row::Straggler, section, spot, looked_at)?;
+                    self.row_after(engine, number, ByLane::Straggler, section, spot, looked_at)?;
                 let member =
-                    self.row_after(engine, number, Row::Member, section, spot, looked_at)?;
+                    self.row_after(engine, number, ByLane::Member, section, spot, looked_at)?;
                 [ready, straggler, member].into_iter().flatten().min()
             }
             Section::GroupHeld => {
                 let straggler =
-                    self.row_after(engine, number, Row::Straggler, section, spot, looked_at)?;
+                    self.row_after(engine, number, ByLane::Straggler, section, spot, looked_at)?;
                 let member =
-                    self.row_after(engine, number, Row::Member, section, spot, looked_at)?;
+                    self.row_after(engine, number, ByLane::Member, section, spot, looked_at)?;
                 [straggler, member].into_iter().flatten().min()
             }
             Section::Leased | Section::Waiting => {
-                self.row_after(engine, number, Row::Place, section, spot, looked_at)?
+                self.row_after(engine, number, ByLane::Place, section, spot, looked_at)?
             }
             Section::Parked => {
-                self.row_after(engine, number, Row::Parked, section, spot, looked_at)?
+                self.row_after(engine, number, ByLane::Parked, section, spot, looked_at)?
             }
         };
         Ok([loose, stored].into_iter().flatten().min())
@@ -272,13 +273,13 @@ impl Index {
         &mut self,
         engine: &Engine,
         number: QueueNo,
-        kind: Row,
+        kind: ByLane,
         section: Section,
         spot: Option<Spot>,
         looked_at: &mut usize,
     ) -> Result<Option<(Spot, bool)>, StoreError> {
         let low = self.low_spot(number, kind);
-        if low.is_none() && !matches!(kind, Row::Place | Row::Parked) {
+        if low.is_none() && !matches!(kind, ByLane::Place | ByLane::Parked) {
             // The index is empty, and a scan would walk all that was ever deleted from it.
             return Ok(None);
         }
@@ -296,10 +297,10 @@ impl Index {
             let (home, group) = kind.read(&key, &record)?;
             let here = (MAX_PRIORITY - priority, sequence);
             let fits = match (home, section) {
-                (Home::Leased { .. }, Section::Leased)
-                | (Home::Waiting(..), Section::Waiting)
-                | (Home::Parked, Section::Parked) => true,
-                (Home::Free, Section::Ready | Section::GroupHeld) => {
+                (Location::Leased { .. }, Section::Leased)
+                | (Location::Waiting(..), Section::Waiting)
+                | (Location::Parked, Section::Parked) => true,
+                (Location::Free, Section::Ready | Section::GroupHeld) => {
                     let ready = match &group {
                         Some(name) => self.group(engine, number, name)?.is_ready(sequence),
                         None => true,
@@ -316,8 +317,8 @@ impl Index {
     }
 
     /// Where a lane index starts: without it a scan walks what was deleted before.
-    fn low_spot(&self, number: QueueNo, kind: Row) -> Option<Spot> {
-        if matches!(kind, Row::Place | Row::Parked) {
+    fn low_spot(&self, number: QueueNo, kind: ByLane) -> Option<Spot> {
+        if matches!(kind, ByLane::Place | ByLane::Parked) {
             return None;
         }
         let queue = self.queues.get(&number)?;
@@ -325,9 +326,9 @@ impl Index {
         let mut lows = lanes.filter_map(|(priority, lane)| {
             let lane = lane.as_deref()?;
             let low = match kind {
-                Row::Ready => lane.ready.low(),
-                Row::Straggler => lane.straggler.low(),
-                Row::Member | Row::Place | Row::Parked => lane.member.low(),
+                ByLane::Ready => lane.ready.low(),
+                ByLane::Straggler => lane.straggler.low(),
+                ByLane::Member | ByLane::Place | ByLane::Parked => lane.member.low(),
             }?;
             Some((MAX_PRIORITY - u8::try_from(priority).ok()?, low))
         });
@@ -348,7 +349,7 @@ fn section_of(state: MessageState) -> Section {
 
 /// An index by queue, priority and sequence.
 #[derive(Clone, Copy)]
-enum Row {
+enum ByLane {
     Ready,
     Straggler,
     Member,
@@ -356,7 +357,7 @@ enum Row {
     Parked,
 }
 
-impl Row {
+impl ByLane {
     fn space(self) -> Space {
         match self {
             Self::Ready => Space::Ready,
@@ -399,12 +400,12 @@ impl Row {
         self,
         key: &[u8],
         record: &Record,
-    ) -> Result<(Home, Option<std::sync::Arc<str>>), StoreError> {
+    ) -> Result<(Location, Option<std::sync::Arc<str>>), StoreError> {
         Ok(match self {
             Self::Place => (record.decode::<PlaceRow>(Space::Place, key)?.home, None),
-            Self::Parked => (Home::Parked, None),
+            Self::Parked => (Location::Parked, None),
             Self::Ready | Self::Straggler | Self::Member => (
-                Home::Free,
+                Location::Free,
                 record.decode::<IndexRow>(self.space(), key)?.group,
             ),
         })

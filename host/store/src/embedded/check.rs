@@ -13,7 +13,7 @@ use oncue_core::unit_of_work::{
 
 use super::codec::DedupRow;
 use super::engine::Engine;
-use super::facts::Held;
+use super::facts::HeldMessage;
 use super::group_plan::GroupWork;
 use super::index::Index;
 use super::layout::{self, QueueNo, Space};
@@ -23,7 +23,7 @@ use crate::{CommitError, StoreError};
 /// What the checks found out.
 pub(super) struct Checked {
     /// The messages to settle, in the order of the settles.
-    pub(super) held: Vec<Held>,
+    pub(super) held: Vec<HeldMessage>,
     /// One answer per put.
     pub(super) answers: Vec<PutAnswer>,
 }
@@ -46,7 +46,7 @@ struct BatchLookup<'a> {
     index: &'a Index,
     first_fresh: u64,
     /// The messages that have passed the fence.
-    held: Vec<Held>,
+    held: Vec<HeldMessage>,
 }
 
 impl Lookup for BatchLookup<'_> {
@@ -197,7 +197,7 @@ impl Batch {
         engine: &Engine,
         index: &mut Index,
         unit: &Unit,
-        held: &[Held],
+        held: &[HeldMessage],
     ) -> Result<(), StoreError> {
         let mut touched = Vec::new();
         for (held, settle) in held.iter().zip(&unit.settles) {

@@ -169,7 +169,7 @@ mod shared_text {
 
 /// Where a message stands in durable truth. Who has taken it is known in memory only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Home {
+pub(super) enum Location {
     /// Free to take, as far as it itself is concerned.
     Free,
     /// Set back until then.
@@ -187,7 +187,7 @@ pub(super) enum Home {
 /// The point index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PlaceRow {
-    pub(super) home: Home,
+    pub(super) home: Location,
     pub(super) attempts: Attempts,
     pub(super) dead: bool,
 }

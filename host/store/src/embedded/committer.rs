@@ -26,7 +26,7 @@ use super::index::Index;
 use super::plan::{Progress, stopped};
 use super::prepared::Prepared;
 use super::sealed::Sealed;
-use super::shared::Shared;
+use super::shared::StoreState;
 use crate::{Commit, CommitAnswer, CommitError, StopReason};
 
 /// Units in one batch, at most.
@@ -51,7 +51,7 @@ const UNIT_BYTES: u64 = 256;
 /// Units that wait for the committer.
 #[derive(Default)]
 pub(super) struct Inbox {
-    pub(super) units: VecDeque<Waiting>,
+    pub(super) units: VecDeque<QueuedUnit>,
     pub(super) bytes: u64,
     /// No unit comes any more; the committer ends when it has done what waits.
     pub(super) closing: bool,
@@ -69,7 +69,7 @@ impl Inbox {
         let (answer, _) = Commit::pending(&unit);
         let bytes = weight(&unit);
         self.bytes += bytes;
-        self.units.push_back(Waiting {
+        self.units.push_back(QueuedUnit {
             unit,
             answer,
             bytes,
@@ -93,7 +93,7 @@ impl Inbox {
 }
 
 /// A unit that waits.
-pub(super) struct Waiting {
+pub(super) struct QueuedUnit {
     pub(super) unit: Unit,
     pub(super) answer: CommitAnswer,
     pub(super) bytes: u64,
@@ -125,7 +125,7 @@ pub(super) fn weight(unit: &Unit) -> u64 {
 
 /// The committer.
 pub(super) struct Committer {
-    shared: Arc<Shared>,
+    shared: Arc<StoreState>,
     progress: Progress,
     /// The batch whose fate the next opening of the engine decides.
     in_doubt: Option<Prepared>,
@@ -134,7 +134,7 @@ pub(super) struct Committer {
 }
 
 impl Committer {
-    pub(super) fn new(shared: Arc<Shared>, progress: Progress) -> Self {
+    pub(super) fn new(shared: Arc<StoreState>, progress: Progress) -> Self {
         Self {
             shared,
             progress,
@@ -157,7 +157,7 @@ impl Committer {
     }
 
     /// Waits for units, and takes what fits into one batch; false when there are none any more.
-    fn gather(&self, units: &mut VecDeque<Waiting>) -> bool {
+    fn gather(&self, units: &mut VecDeque<QueuedUnit>) -> bool {
         // Who was just answered, and workers with a message in hand, may wait for this core: what
         // they bring at once shares the next sync.
         std::thread::yield_now();
@@ -196,7 +196,7 @@ impl Committer {
     }
 
     /// Does with all of them what can be done.
-    fn process(&mut self, units: &mut VecDeque<Waiting>) {
+    fn process(&mut self, units: &mut VecDeque<QueuedUnit>) {
         if self.has_stopped() || !self.ensure_open() {
             let why = "a sync failed; restart, so that what is on disk can be read back";
             let error = match self.has_stopped() {
@@ -231,7 +231,7 @@ impl Committer {
     }
 
     /// Plans all units that can be applied; refuses the others.
-    fn plan(&mut self, engine: &Engine, units: &mut VecDeque<Waiting>) -> Option<Prepared> {
+    fn plan(&mut self, engine: &Engine, units: &mut VecDeque<QueuedUnit>) -> Option<Prepared> {
         let room = Room {
             disk_full: self.shared.stop_reason() == Some(StopReason::Full),
             loose_bytes_max: self.shared.options.volatile_bytes_max,
@@ -295,7 +295,7 @@ impl Committer {
         engine: &Engine,
         index: &mut Index,
         prepared: &mut Prepared,
-        waiting: Waiting,
+        waiting: QueuedUnit,
         room: Room,
         early: Option<OwnerId>,
     ) {
@@ -304,7 +304,7 @@ impl Committer {
             answers,
             noted: all_noted,
         } = prepared;
-        let Waiting {
+        let QueuedUnit {
             unit,
             answer,
             noted,
@@ -336,7 +336,7 @@ impl Committer {
     }
 
     /// The next batch begins with these units.
-    fn wait_for_the_next_batch(&self, units: VecDeque<Waiting>) {
+    fn wait_for_the_next_batch(&self, units: VecDeque<QueuedUnit>) {
         if units.is_empty() {
             return;
         }
@@ -347,7 +347,7 @@ impl Committer {
         }
     }
 
-    fn refuse(&self, units: &mut VecDeque<Waiting>, error: &CommitError) {
+    fn refuse(&self, units: &mut VecDeque<QueuedUnit>, error: &CommitError) {
         for waiting in units.drain(..) {
             self.shared.refuse_early(&waiting.noted);
             waiting.answer.send(Err(error.clone()));

@@ -6,11 +6,11 @@ use oncue_core::message::MAX_PRIORITY;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::OwnerId;
 
-use super::codec::Home;
+use super::codec::Location;
 use super::engine::Engine;
-use super::index::{Index, Kind};
+use super::index::{Index, IndexKind};
 use super::layout::{QueueNo, Space};
-use super::look::Found;
+use super::look::FoundMessage;
 use super::select::PASSED_OVER_MAX;
 use crate::{Due, DueWhat, StoreError};
 
@@ -50,7 +50,7 @@ impl Index {
                     break;
                 }
             };
-            let Found {
+            let FoundMessage {
                 facts,
                 standing,
                 message,
@@ -58,8 +58,8 @@ impl Index {
             } = found;
             let expired = facts.expires.is_some_and(|time| time <= now);
             let what = match standing.home {
-                Home::Waiting(wait, _) if !expired => DueWhat::Wait(wait),
-                Home::Leased { .. } if !expired => DueWhat::Lease,
+                Location::Waiting(wait, _) if !expired => DueWhat::Wait(wait),
+                Location::Leased { .. } if !expired => DueWhat::Lease,
                 _ => DueWhat::Expiry,
             };
             self.hold(engine, owner, facts, standing)?;
@@ -137,7 +137,7 @@ impl Index {
             // The first that anyone may take, and the first ready member of any group: the trigger
             // counts both.
             for _ in 0..PASSED_OVER_MAX {
-                let kinds = [Kind::Ready, Kind::Straggler, Kind::Member];
+                let kinds = [IndexKind::Ready, IndexKind::Straggler, IndexKind::Member];
                 let Some((sequence, row)) =
                     self.peek(engine, number, priority, position, &kinds)?
                 else {

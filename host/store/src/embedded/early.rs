@@ -19,9 +19,9 @@ use oncue_core::names::QueueName;
 use oncue_core::quick_hash::{QuickMap, QuickSet};
 use oncue_core::unit_of_work::{Chain, OwnerId, Put, Unit};
 
-use super::committer::Waiting;
+use super::committer::QueuedUnit;
 use super::message_plan::parts_of;
-use super::shared::Shared;
+use super::shared::StoreState;
 
 /// A put that is noted here: to which queue, under which sequence.
 pub(super) type Noted = (QueueName, u64);
@@ -60,7 +60,7 @@ struct Followed {
 
 /// A message in the hand of a task.
 #[derive(Debug)]
-struct Taken {
+struct UncommittedTake {
     owner: OwnerId,
     /// Cut when the message does not come to be.
     chain: Chain,
@@ -74,7 +74,7 @@ struct Taken {
 #[derive(Debug, Default)]
 pub(super) struct Early {
     queues: QuickMap<QueueName, Followed>,
-    taken: QuickMap<u64, Taken>,
+    taken: QuickMap<u64, UncommittedTake>,
     owners: QuickMap<OwnerId, usize>,
 }
 
@@ -180,7 +180,7 @@ impl Early {
             messages.push(young.message());
             followed.taken += 1;
             *self.owners.entry(owner).or_default() += 1;
-            let taken = Taken {
+            let taken = UncommittedTake {
                 owner,
                 chain: chain.clone(),
                 queue: queue.clone(),
@@ -211,11 +211,11 @@ impl Early {
 
     /// Its owner gives a message back.
     pub(super) fn release(&mut self, owner: OwnerId, sequence: u64) {
-        let is_its = |taken: &Taken| taken.owner == owner && !taken.removed;
+        let is_its = |taken: &UncommittedTake| taken.owner == owner && !taken.removed;
         if !self.taken.get(&sequence).is_some_and(is_its) {
             return;
         }
-        if let Some(Taken { queue, young, .. }) = self.let_go(sequence)
+        if let Some(UncommittedTake { queue, young, .. }) = self.let_go(sequence)
             && let Some(followed) = self.queues.get_mut(&queue)
         {
             followed.waiting.insert(sequence, Some(young));
@@ -255,7 +255,7 @@ impl Early {
         followed.is_some_and(|followed| followed.waiting.remove(&sequence).is_some())
     }
 
-    fn let_go(&mut self, sequence: u64) -> Option<Taken> {
+    fn let_go(&mut self, sequence: u64) -> Option<UncommittedTake> {
         let taken = self.taken.remove(&sequence)?;
         if let Some(followed) = self.queues.get_mut(&taken.queue) {
             followed.taken = followed.taken.saturating_sub(1);
@@ -270,7 +270,7 @@ impl Early {
     }
 }
 
-impl Shared {
+impl StoreState {
     /// Has the puts to a queue noted from now on. The index is locked: what is applied, the caller
     /// has seen.
     pub(super) fn follow_early(&self, queue: &QueueName) {
@@ -294,7 +294,7 @@ impl Shared {
     /// and not settled beside them. None at all, when somebody asks whether his messages are
     /// durable by a unit of his chain that settles nothing; and no put that one behind it would
     /// overtake. Empty when there is none.
-    pub(super) fn can_wait(&self, units: &[Waiting]) -> Vec<bool> {
+    pub(super) fn can_wait(&self, units: &[QueuedUnit]) -> Vec<bool> {
         if units.iter().all(|waiting| waiting.noted.is_empty()) {
             return Vec::new();
         }
@@ -303,7 +303,7 @@ impl Shared {
             return Vec::new();
         }
         let mut settled = QuickSet::default();
-        for Waiting { unit, .. } in units {
+        for QueuedUnit { unit, .. } in units {
             if unit.chain.is_some() && unit.settles.is_empty() {
                 return Vec::new();
             }

@@ -7,7 +7,7 @@ use oncue_core::queue::Counts;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{OwnerId, Wait};
 
-use super::codec::{Address, Home, IndexRow};
+use super::codec::{Address, IndexRow, Location};
 use super::layout::{LAST_TIME, QueueNo, Space};
 
 /// What never changes about a message, except the queue by a move.
@@ -53,8 +53,8 @@ impl Facts {
 
 /// Where a message stands when nobody has taken it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Standing {
-    pub(super) home: Home,
+pub(super) struct Placement {
+    pub(super) home: Location,
     pub(super) attempts: Attempts,
     /// A place row stands for it.
     pub(super) placed: bool,
@@ -62,7 +62,7 @@ pub(super) struct Standing {
     pub(super) dead: bool,
 }
 
-impl Standing {
+impl Placement {
     pub(super) fn is_suspect(&self) -> bool {
         self.attempts.interrupted_count > 0
     }
@@ -84,12 +84,12 @@ impl Standing {
     /// than [`LAST_TIME`], so that it is the same here and in the index's keys.
     pub(super) fn due(&self, facts: &Facts) -> Option<(Space, (u64, u64))> {
         let (space, time) = match self.home {
-            Home::Free | Home::Parked => (Space::Expiry, facts.expires?),
-            Home::Waiting(_, until) => (
+            Location::Free | Location::Parked => (Space::Expiry, facts.expires?),
+            Location::Waiting(_, until) => (
                 Space::Due,
                 facts.expires.map_or(until, |time| time.min(until)),
             ),
-            Home::Leased { until, .. } => (Space::Due, until),
+            Location::Leased { until, .. } => (Space::Due, until),
         };
         Some((space, (time.0.min(LAST_TIME), facts.sequence)))
     }
@@ -97,17 +97,17 @@ impl Standing {
 
 /// A message that somebody has taken.
 #[derive(Clone, Debug)]
-pub(super) struct Held {
+pub(super) struct HeldMessage {
     pub(super) owner: OwnerId,
     /// A commit that settles it is under way: it can no longer be given back.
     pub(super) committing: bool,
     pub(super) facts: Facts,
-    pub(super) standing: Standing,
+    pub(super) standing: Placement,
 }
 
 /// What a message adds to its queue's counts by itself; `None` is in a unit. A free member of a
 /// group is counted by its group, except for its bytes.
-pub(super) fn own_counts(facts: &Facts, home: Option<Home>) -> Counts {
+pub(super) fn own_counts(facts: &Facts, home: Option<Location>) -> Counts {
     let bytes = i64::try_from(facts.size).expect("a body is shorter than an i64 counts");
     let mut counts = Counts {
         bytes,
@@ -115,21 +115,21 @@ pub(super) fn own_counts(facts: &Facts, home: Option<Home>) -> Counts {
     };
     let field = match home {
         None => &mut counts.in_unit,
-        Some(Home::Free) if facts.group.is_some() => return counts,
-        Some(Home::Free) => counts
+        Some(Location::Free) if facts.group.is_some() => return counts,
+        Some(Location::Free) => counts
             .ready
             .get_mut(usize::from(facts.priority))
             .expect("priorities were bounded at the put"),
-        Some(Home::Waiting(Wait::Delay, _)) => &mut counts.delayed,
-        Some(Home::Waiting(Wait::Retry, _)) => &mut counts.retrying,
-        Some(Home::Waiting(Wait::Defer, _)) => &mut counts.deferred,
-        Some(Home::Leased { .. }) => &mut counts.leased,
-        Some(Home::Parked) => &mut counts.parked,
+        Some(Location::Waiting(Wait::Delay, _)) => &mut counts.delayed,
+        Some(Location::Waiting(Wait::Retry, _)) => &mut counts.retrying,
+        Some(Location::Waiting(Wait::Defer, _)) => &mut counts.deferred,
+        Some(Location::Leased { .. }) => &mut counts.leased,
+        Some(Location::Parked) => &mut counts.parked,
     };
     *field = 1;
     counts.leased_open = i64::from(matches!(
         home,
-        Some(Home::Leased {
+        Some(Location::Leased {
             selective: false,
             ..
         })

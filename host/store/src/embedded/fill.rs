@@ -6,7 +6,7 @@ use fjall::Snapshot;
 
 use super::codec::{Address, IndexRow, Record, corrupt};
 use super::engine::Engine;
-use super::index::{Index, Kind};
+use super::index::{Index, IndexKind};
 use super::layout::{self, QueueNo, Space};
 use crate::StoreError;
 
@@ -31,7 +31,7 @@ impl Index {
         number: QueueNo,
         priority: u8,
         position: Option<u64>,
-        kinds: &[Kind],
+        kinds: &[IndexKind],
     ) -> Result<Option<(u64, IndexRow)>, StoreError> {
         if !self
             .queues
@@ -72,17 +72,19 @@ impl Index {
         engine: &Engine,
         number: QueueNo,
         priority: u8,
-        kind: Kind,
+        kind: IndexKind,
         unread: u64,
     ) -> Result<(), StoreError> {
         let key = |sequence| match kind {
-            Kind::Ready | Kind::Straggler => layout::ordered(number, priority, sequence).to_vec(),
-            Kind::Member => layout::member(number, priority, sequence),
+            IndexKind::Ready | IndexKind::Straggler => {
+                layout::ordered(number, priority, sequence).to_vec()
+            }
+            IndexKind::Member => layout::member(number, priority, sequence),
         };
         let space = match kind {
-            Kind::Ready => Space::Ready,
-            Kind::Straggler => Space::Straggler,
-            Kind::Member => Space::Group,
+            IndexKind::Ready => Space::Ready,
+            IndexKind::Straggler => Space::Straggler,
+            IndexKind::Member => Space::Group,
         };
         let (rows, next) = read_sequences(
             engine,

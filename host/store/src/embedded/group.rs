@@ -13,9 +13,9 @@ use oncue_core::message::PRIORITIES;
 use oncue_core::queue::Counts;
 use oncue_core::unit_of_work::OwnerId;
 
-use super::codec::{Home, IndexRow, TallyRow};
+use super::codec::{IndexRow, Location, TallyRow};
 use super::engine::Engine;
-use super::facts::{Facts, Standing};
+use super::facts::{Facts, Placement};
 use super::fill::read_sequences;
 use super::index::Index;
 use super::layout::{self, Key, QueueNo, Space, Stand};
@@ -243,27 +243,27 @@ impl Index {
     }
 
     /// A member comes into the hand of `owner`.
-    pub(super) fn join_hand(&mut self, owner: OwnerId, facts: &Facts, standing: &Standing) {
+    pub(super) fn join_hand(&mut self, owner: OwnerId, facts: &Facts, standing: &Placement) {
         self.leave_group_loose(facts, standing);
         let Some((key, group)) = self.loaded_group(facts) else {
             return;
         };
         *group.hands.entry(owner).or_default() += 1;
         if facts.persistent {
-            group.taken_free += i64::from(standing.home == Home::Free);
-            group.taken_leased += i64::from(matches!(standing.home, Home::Leased { .. }));
+            group.taken_free += i64::from(standing.home == Location::Free);
+            group.taken_leased += i64::from(matches!(standing.home, Location::Leased { .. }));
         }
         self.hands.entry(owner).or_default().insert(key);
     }
 
     /// A member leaves the hand of `owner`.
-    pub(super) fn leave_hand(&mut self, owner: OwnerId, facts: &Facts, standing: &Standing) {
+    pub(super) fn leave_hand(&mut self, owner: OwnerId, facts: &Facts, standing: &Placement) {
         let Some((key, group)) = self.loaded_group(facts) else {
             return;
         };
         if facts.persistent {
-            group.taken_free -= i64::from(standing.home == Home::Free);
-            group.taken_leased -= i64::from(matches!(standing.home, Home::Leased { .. }));
+            group.taken_free -= i64::from(standing.home == Location::Free);
+            group.taken_leased -= i64::from(matches!(standing.home, Location::Leased { .. }));
         }
         let count = group
             .hands
@@ -282,33 +282,33 @@ impl Index {
     }
 
     /// A member that is not persistent is in nobody's hand.
-    pub(super) fn join_group_loose(&mut self, facts: &Facts, standing: &Standing) {
+    pub(super) fn join_group_loose(&mut self, facts: &Facts, standing: &Placement) {
         self.change_group_loose(facts, standing, true);
     }
 
-    fn leave_group_loose(&mut self, facts: &Facts, standing: &Standing) {
+    fn leave_group_loose(&mut self, facts: &Facts, standing: &Placement) {
         if !facts.persistent {
             self.change_group_loose(facts, standing, false);
         }
     }
 
-    fn change_group_loose(&mut self, facts: &Facts, standing: &Standing, joins: bool) {
+    fn change_group_loose(&mut self, facts: &Facts, standing: &Placement, joins: bool) {
         let (sequence, priority) = (facts.sequence, facts.priority);
         let Some((_, group)) = self.loaded_group(facts) else {
             return;
         };
         match standing.home {
-            Home::Leased { .. } => group.loose_leased += if joins { 1 } else { -1 },
-            Home::Free if joins => {
+            Location::Leased { .. } => group.loose_leased += if joins { 1 } else { -1 },
+            Location::Free if joins => {
                 group.loose_free.insert(sequence, priority);
             }
-            Home::Free => {
+            Location::Free => {
                 group.loose_free.remove(&sequence);
             }
-            Home::Waiting(..) | Home::Parked if joins => {
+            Location::Waiting(..) | Location::Parked if joins => {
                 group.loose_set_back.insert(sequence);
             }
-            Home::Waiting(..) | Home::Parked => {
+            Location::Waiting(..) | Location::Parked => {
                 group.loose_set_back.remove(&sequence);
             }
         }

@@ -12,9 +12,9 @@ use fjall::Snapshot;
 use oncue_core::message::PRIORITIES;
 use oncue_core::queue::Counts;
 
-use super::codec::{Home, IndexRow, TallyRow, corrupt, encode};
+use super::codec::{IndexRow, Location, TallyRow, corrupt, encode};
 use super::engine::Engine;
-use super::facts::{Facts, Standing};
+use super::facts::{Facts, Placement};
 use super::group::{add, count_ahead};
 use super::layout::{self, Key, QueueNo, Space, Stand};
 use super::plan::Planned;
@@ -71,12 +71,12 @@ impl GroupWork {
     }
 
     /// A member leaves where it stood before the batch.
-    pub(super) fn leave(&mut self, facts: &Facts, home: Home) -> Vec<PlannedRow> {
+    pub(super) fn leave(&mut self, facts: &Facts, home: Location) -> Vec<PlannedRow> {
         let Facts {
             sequence, priority, ..
         } = *facts;
         match home {
-            Home::Free => {
+            Location::Free => {
                 add(&mut self.tally.free, priority, -1);
                 self.free_out.insert(sequence, priority);
                 let is_head = self.before.open().is_some_and(|(head, _)| head == sequence);
@@ -90,11 +90,11 @@ impl GroupWork {
                     (by_priority, Planned::Delete),
                 ]
             }
-            Home::Leased { .. } => {
+            Location::Leased { .. } => {
                 self.tally.leased -= 1;
                 Vec::new()
             }
-            Home::Waiting(..) | Home::Parked => {
+            Location::Waiting(..) | Location::Parked => {
                 self.tally.set_back -= 1;
                 self.back_out.insert(sequence);
                 vec![(self.arrival(Stand::SetBack, sequence), Planned::Delete)]
@@ -103,12 +103,12 @@ impl GroupWork {
     }
 
     /// A member comes to where it will stand.
-    pub(super) fn enter(&mut self, facts: &Facts, standing: &Standing) -> Vec<PlannedRow> {
+    pub(super) fn enter(&mut self, facts: &Facts, standing: &Placement) -> Vec<PlannedRow> {
         let Facts {
             sequence, priority, ..
         } = *facts;
         match standing.home {
-            Home::Free => {
+            Location::Free => {
                 let row = standing.index_row(facts);
                 add(&mut self.tally.free, priority, 1);
                 self.free_in.insert(sequence, row.clone());
@@ -120,11 +120,11 @@ impl GroupWork {
                     (self.member(priority, sequence), Planned::Index(row)),
                 ]
             }
-            Home::Leased { .. } => {
+            Location::Leased { .. } => {
                 self.tally.leased += 1;
                 Vec::new()
             }
-            Home::Waiting(..) | Home::Parked => {
+            Location::Waiting(..) | Location::Parked => {
                 self.tally.set_back += 1;
                 self.back_in.insert(sequence);
                 vec![(self.arrival(Stand::SetBack, sequence), Planned::Bare)]

@@ -75,7 +75,7 @@ impl HighWater {
 }
 
 /// A data directory that this process has locked.
-pub(super) struct Home {
+pub(super) struct DataDir {
     path: PathBuf,
     /// Held for its lock, until the end.
     lock: Mutex<Option<File>>,
@@ -88,7 +88,7 @@ pub(super) struct Home {
 
 /// What a directory was found to be.
 pub(super) struct Arrival {
-    pub(super) home: Home,
+    pub(super) home: DataDir,
     /// It was empty.
     pub(super) is_new: bool,
     /// The last end was not a clean one.
@@ -98,7 +98,7 @@ pub(super) struct Arrival {
     pub(super) high_water: HighWater,
 }
 
-impl Home {
+impl DataDir {
     /// Locks a directory, and finds out what it is. Makes it when it does not exist.
     pub(super) fn enter(path: &Path, options: &EmbeddedOptions) -> Result<Arrival, OpenError> {
         let disk = |error| OpenError::Disk {
@@ -182,7 +182,7 @@ impl Home {
         self.lock.lock().take();
     }
 
-    /// From now on an end is unclean, until [`Home::mark_clean`].
+    /// From now on an end is unclean, until [`DataDir::mark_clean`].
     pub(super) fn mark_running(&self) -> io::Result<()> {
         File::create(self.path.join(RUNNING_FILE))?.sync_all()?;
         self.sync_folder()

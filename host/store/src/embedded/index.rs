@@ -17,9 +17,9 @@ use oncue_core::queue::{Counts, SparseCounts};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::OwnerId;
 
-use super::codec::{Address, Home, IndexRow};
+use super::codec::{Address, IndexRow, Location};
 use super::engine::Engine;
-use super::facts::{Facts, Held, Standing, own_counts};
+use super::facts::{Facts, HeldMessage, Placement, own_counts};
 use super::group::Group;
 use super::layout::{self, Key, QueueNo, Space};
 use super::recent::Recent;
@@ -39,7 +39,7 @@ const NARROW_ROWS: usize = 16;
 #[derive(Clone, Debug)]
 pub(super) struct LooseMessage {
     pub(super) facts: Facts,
-    pub(super) standing: Standing,
+    pub(super) standing: Placement,
     pub(super) header: Header,
     pub(super) body: Bytes,
     pub(super) dead_letter: Option<Box<DeadLetter>>,
@@ -68,18 +68,18 @@ pub(super) struct Lane {
 
 /// An index of a lane that is on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum IndexKind {
     Ready,
     Straggler,
     Member,
 }
 
 impl Lane {
-    pub(super) fn window(&mut self, kind: Kind) -> &mut Window<u64, IndexRow> {
+    pub(super) fn window(&mut self, kind: IndexKind) -> &mut Window<u64, IndexRow> {
         match kind {
-            Kind::Ready => &mut self.ready,
-            Kind::Straggler => &mut self.straggler,
-            Kind::Member => &mut self.member,
+            IndexKind::Ready => &mut self.ready,
+            IndexKind::Straggler => &mut self.straggler,
+            IndexKind::Member => &mut self.member,
         }
     }
 }
@@ -131,7 +131,7 @@ pub(super) struct Index {
     /// Boxed: a table has room for twice as many as there are.
     pub(super) queues: QuickMap<QueueNo, Box<Queue>>,
     pub(super) numbers: Numbers,
-    pub(super) held: QuickMap<u64, Held>,
+    pub(super) held: QuickMap<u64, HeldMessage>,
     pub(super) groups: HashMap<Key, Group>,
     /// The groups of which each owner has members in hand.
     pub(super) hands: QuickMap<OwnerId, BTreeSet<Key>>,
@@ -199,7 +199,7 @@ impl Index {
     /// Changes a lane's window, and keeps count of the rows in memory.
     pub(super) fn change_window(
         &mut self,
-        (number, priority, kind): (QueueNo, u8, Kind),
+        (number, priority, kind): (QueueNo, u8, IndexKind),
         change: impl FnOnce(&mut Window<u64, IndexRow>),
     ) {
         let window = self.queue(number).lane(priority).window(kind);
@@ -248,7 +248,7 @@ impl Index {
         engine: &Engine,
         owner: OwnerId,
         facts: Facts,
-        standing: Standing,
+        standing: Placement,
     ) -> Result<(), StoreError> {
         self.load_group(engine, &facts)?;
         let mut delta = own_counts(&facts, None);
@@ -266,7 +266,7 @@ impl Index {
         let sequence = facts.sequence;
         self.held.insert(
             sequence,
-            Held {
+            HeldMessage {
                 owner,
                 committing: false,
                 facts,
@@ -277,7 +277,7 @@ impl Index {
     }
 
     /// Ends a hold. The message is in no index until somebody puts it into one.
-    pub(super) fn end_hold(&mut self, sequence: u64) -> Option<Held> {
+    pub(super) fn end_hold(&mut self, sequence: u64) -> Option<HeldMessage> {
         let held = self.held.remove(&sequence)?;
         self.suspects_in_hand -= usize::from(held.standing.is_suspect());
         self.leave_hand(held.owner, &held.facts, &held.standing);
@@ -286,7 +286,7 @@ impl Index {
 
     /// Gives a taken message back, as it was and where it was.
     pub(super) fn let_go(&mut self, engine: &Engine, sequence: u64) {
-        let Some(Held {
+        let Some(HeldMessage {
             facts, standing, ..
         }) = self.end_hold(sequence)
         else {
@@ -311,17 +311,17 @@ impl Index {
         }
     }
 
-    fn mark_taken(&mut self, facts: &Facts, standing: &Standing) {
+    fn mark_taken(&mut self, facts: &Facts, standing: &Placement) {
         let sequence = facts.sequence;
         if let Some((space, time)) = standing.due(facts) {
             self.timed(space).take(time);
         }
-        let free = standing.home == Home::Free;
+        let free = standing.home == Location::Free;
         let Some(name) = &facts.group else {
             if free {
                 let kind = match standing.placed {
-                    true => Kind::Straggler,
-                    false => Kind::Ready,
+                    true => IndexKind::Straggler,
+                    false => IndexKind::Ready,
                 };
                 self.change_window((facts.queue, facts.priority, kind), |window| {
                     window.take(sequence);
@@ -334,7 +334,7 @@ impl Index {
             .get_mut(&layout::tally(facts.queue, name))
             .expect("it was loaded");
         if !free {
-            if !matches!(standing.home, Home::Leased { .. }) {
+            if !matches!(standing.home, Location::Leased { .. }) {
                 group.set_back.take(sequence);
             }
             return;
@@ -342,15 +342,15 @@ impl Index {
         group.free.take(sequence);
         let is_head = group.tally.open().is_some_and(|(head, _)| head == sequence);
         let kind = match is_head {
-            true => Kind::Straggler,
-            false => Kind::Member,
+            true => IndexKind::Straggler,
+            false => IndexKind::Member,
         };
         self.change_window((facts.queue, facts.priority, kind), |window| {
             window.take(sequence);
         });
     }
 
-    fn mark_given_back(&mut self, facts: &Facts, standing: &Standing) {
+    fn mark_given_back(&mut self, facts: &Facts, standing: &Placement) {
         let (sequence, limit) = (facts.sequence, self.window_rows());
         if let Some((space, time)) = standing.due(facts) {
             self.timed(space).give_back(time, facts.address(), limit);
@@ -364,9 +364,9 @@ impl Index {
             group.set_back.give_back(sequence, (), limit);
             group.free.give_back(sequence, row.clone(), limit);
         }
-        if standing.home == Home::Free {
+        if standing.home == Location::Free {
             // Only the index that had it takes it back.
-            for kind in [Kind::Ready, Kind::Straggler, Kind::Member] {
+            for kind in [IndexKind::Ready, IndexKind::Straggler, IndexKind::Member] {
                 self.change_window((facts.queue, facts.priority, kind), |window| {
                     window.give_back(sequence, row.clone(), limit);
                 });
@@ -375,11 +375,11 @@ impl Index {
     }
 
     /// Takes a loose message out of what can be taken or come due.
-    pub(super) fn lift_loose(&mut self, facts: &Facts, standing: &Standing) {
+    pub(super) fn lift_loose(&mut self, facts: &Facts, standing: &Placement) {
         if let Some((_, time)) = standing.due(facts) {
             self.loose.due.remove(&time);
         }
-        if standing.home == Home::Free {
+        if standing.home == Location::Free {
             self.queue(facts.queue)
                 .lane(facts.priority)
                 .loose
@@ -388,11 +388,11 @@ impl Index {
     }
 
     /// Puts a loose message where it can be taken or come due.
-    pub(super) fn set_down_loose(&mut self, facts: &Facts, standing: &Standing) {
+    pub(super) fn set_down_loose(&mut self, facts: &Facts, standing: &Placement) {
         if let Some((_, time)) = standing.due(facts) {
             self.loose.due.insert(time);
         }
-        if standing.home == Home::Free {
+        if standing.home == Location::Free {
             let row = standing.index_row(facts);
             self.queue(facts.queue)
                 .lane(facts.priority)

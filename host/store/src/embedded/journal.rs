@@ -25,13 +25,13 @@ const KEPT: &str = "kept";
 const COPY: &str = "copy";
 
 /// The originals, until the store is open.
-pub(super) struct Kept {
+pub(super) struct JournalBackup {
     folder: PathBuf,
     /// False when the disk had no room for copies.
     pub(super) has_originals: bool,
 }
 
-impl Kept {
+impl JournalBackup {
     /// Copies all journals. An opening that did not come to its end before is undone first.
     pub(super) fn set_aside(folder: &Path) -> io::Result<Self> {
         let kept = Self {

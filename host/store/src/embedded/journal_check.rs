@@ -46,7 +46,7 @@ impl Findings {
 /// Reads all journals of the engine's folder.
 pub(super) fn check(folder: &Path) -> io::Result<Findings> {
     let journals = journal::numbered(folder)?;
-    let mut check = Check::default();
+    let mut check = JournalCheck::default();
     let mut expected = None;
     for (place, (number, path)) in journals.iter().enumerate() {
         if let Some(missing) = expected.filter(|expected| expected != number) {
@@ -68,14 +68,14 @@ struct Start<'a> {
 }
 
 #[derive(Default)]
-struct Check<'a> {
+struct JournalCheck<'a> {
     findings: Findings,
     sequence: Option<u64>,
     commit: Option<u64>,
     last: Option<Start<'a>>,
 }
 
-impl<'a> Check<'a> {
+impl<'a> JournalCheck<'a> {
     fn journal(&mut self, path: &'a Path, is_newest: bool) -> io::Result<()> {
         let mut reader = JournalReader::open(path)?;
         let damaged = loop {

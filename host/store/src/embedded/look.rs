@@ -6,9 +6,9 @@ use oncue_core::message::{Body, Message, Sequence};
 use oncue_core::unit_of_work::OwnerId;
 
 use super::body_row::BodyRow;
-use super::codec::{Home, IndexRow, PlaceRow, corrupt, decode_dead_letter};
+use super::codec::{IndexRow, Location, PlaceRow, corrupt, decode_dead_letter};
 use super::engine::Engine;
-use super::facts::{Facts, Held, Standing};
+use super::facts::{Facts, HeldMessage, Placement};
 use super::index::{Index, LooseMessage};
 use super::layout::{self, QueueNo, Space, Stand};
 use crate::{MessageState, StoreError};
@@ -18,9 +18,9 @@ use crate::{MessageState, StoreError};
 pub(super) const PART_BYTES: u64 = 1024 * 1024;
 
 /// A message that is there.
-pub(super) struct Found {
+pub(super) struct FoundMessage {
     pub(super) facts: Facts,
-    pub(super) standing: Standing,
+    pub(super) standing: Placement,
     pub(super) holder: Option<OwnerId>,
     pub(super) message: Message,
 }
@@ -35,7 +35,7 @@ impl Index {
         engine: &Engine,
         queue: QueueNo,
         sequence: u64,
-    ) -> Result<Option<Found>, StoreError> {
+    ) -> Result<Option<FoundMessage>, StoreError> {
         let holder = self.held.get(&sequence);
         if let Some(loose) = self.loose.messages.get(&sequence) {
             let found = || {
@@ -43,7 +43,7 @@ impl Index {
                     facts, standing, ..
                 } = loose.clone();
                 let holder = holder.map(|held| held.owner);
-                Found {
+                FoundMessage {
                     facts,
                     standing,
                     holder,
@@ -52,7 +52,7 @@ impl Index {
             };
             return Ok((loose.facts.queue == queue).then(found));
         }
-        if let Some(Held {
+        if let Some(HeldMessage {
             owner,
             facts,
             standing,
@@ -63,7 +63,7 @@ impl Index {
                 return Ok(None);
             }
             let (facts, message) = read_message(engine, &self.view, queue, sequence, standing)?;
-            return Ok(Some(Found {
+            return Ok(Some(FoundMessage {
                 facts,
                 standing: *standing,
                 holder: Some(*owner),
@@ -78,7 +78,7 @@ impl Index {
             return Ok(None);
         };
         let message = whole(engine, &self.view, &standing, row)?;
-        Ok(Some(Found {
+        Ok(Some(FoundMessage {
             facts,
             standing,
             holder: None,
@@ -94,17 +94,17 @@ impl Index {
         &mut self,
         engine: &Engine,
         facts: &Facts,
-        home: Home,
+        home: Location,
         held: bool,
     ) -> Result<MessageState, StoreError> {
         if held {
             return Ok(MessageState::InUnit);
         }
         Ok(match home {
-            Home::Waiting(wait, until) => MessageState::Waiting(wait, until),
-            Home::Leased { until, .. } => MessageState::Leased(until),
-            Home::Parked => MessageState::Parked,
-            Home::Free => match &facts.group {
+            Location::Waiting(wait, until) => MessageState::Waiting(wait, until),
+            Location::Leased { until, .. } => MessageState::Leased(until),
+            Location::Parked => MessageState::Parked,
+            Location::Free => match &facts.group {
                 Some(name)
                     if !self
                         .group(engine, facts.queue, name)?
@@ -143,7 +143,7 @@ fn read_standing(
     engine: &Engine,
     view: &Snapshot,
     facts: &Facts,
-) -> Result<Option<Standing>, StoreError> {
+) -> Result<Option<Placement>, StoreError> {
     let Facts {
         queue,
         priority,
@@ -157,7 +157,7 @@ fn read_standing(
             attempts,
             dead,
         } = record.decode(Space::Place, &key)?;
-        return Ok(Some(Standing {
+        return Ok(Some(Placement {
             home,
             attempts,
             placed: true,
@@ -178,8 +178,8 @@ fn read_standing(
         return Ok(None);
     };
     let row: IndexRow = record.decode(space, &key)?;
-    Ok(Some(Standing {
-        home: Home::Free,
+    Ok(Some(Placement {
+        home: Location::Free,
         attempts: row.attempts,
         placed: false,
         dead: row.dead,
@@ -195,7 +195,7 @@ pub(super) fn read_message(
     view: &Snapshot,
     queue: QueueNo,
     sequence: u64,
-    standing: &Standing,
+    standing: &Placement,
 ) -> Result<(Facts, Message), StoreError> {
     let row = read_body_row(engine, view, sequence)?
         .ok_or_else(|| corrupt(Space::Body, &layout::body(sequence), "is missing"))?;
@@ -206,7 +206,7 @@ pub(super) fn read_message(
 fn whole(
     engine: &Engine,
     view: &Snapshot,
-    standing: &Standing,
+    standing: &Placement,
     row: BodyRow,
 ) -> Result<Message, StoreError> {
     let parts = row.parts;

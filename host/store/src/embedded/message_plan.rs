@@ -5,8 +5,8 @@ use bytes::Bytes;
 use oncue_core::message::{DeadLetter, Header};
 
 use super::body_row::BodyRow;
-use super::codec::{Home, PlaceRow, Row, encode_dead_letter, seal};
-use super::facts::{Facts, Standing, own_counts};
+use super::codec::{Location, PlaceRow, Row, encode_dead_letter, seal};
+use super::facts::{Facts, Placement, own_counts};
 use super::layout::{self, QueueNo, Space};
 use super::look::PART_BYTES;
 use super::plan::{Batch, Planned};
@@ -18,8 +18,8 @@ impl Batch {
     pub(super) fn plan_move(
         &mut self,
         facts: &Facts,
-        standing: &Standing,
-        to: Option<(QueueNo, Standing)>,
+        standing: &Placement,
+        to: Option<(QueueNo, Placement)>,
         letter: Option<Option<&DeadLetter>>,
     ) {
         self.plan_leave(facts, standing);
@@ -68,7 +68,7 @@ impl Batch {
         }
     }
 
-    fn plan_removal(&mut self, facts: &Facts, standing: &Standing) {
+    fn plan_removal(&mut self, facts: &Facts, standing: &Placement) {
         let Facts {
             queue,
             priority,
@@ -89,7 +89,7 @@ impl Batch {
     }
 
     /// Out of the indexes that say where the message stands.
-    fn plan_leave(&mut self, facts: &Facts, standing: &Standing) {
+    fn plan_leave(&mut self, facts: &Facts, standing: &Placement) {
         let Facts {
             queue,
             priority,
@@ -101,19 +101,19 @@ impl Batch {
             self.delete(space, layout::timed(time, sequence));
         }
         match standing.home {
-            Home::Free if facts.group.is_none() => {
+            Location::Free if facts.group.is_none() => {
                 let key = layout::ordered(queue, priority, sequence);
                 match standing.placed {
                     true => self.delete(Space::Straggler, key.to_vec()),
                     false => self.set_own(Space::Ready, key, Planned::Delete),
                 }
             }
-            Home::Leased { token, .. } => self.delete(Space::Place, layout::token(token.0)),
-            Home::Parked => {
+            Location::Leased { token, .. } => self.delete(Space::Place, layout::token(token.0)),
+            Location::Parked => {
                 let key = layout::ordered(queue, priority, sequence);
                 self.delete(Space::Parked, key.to_vec());
             }
-            Home::Free | Home::Waiting(..) => {}
+            Location::Free | Location::Waiting(..) => {}
         }
         if let Some(name) = &facts.group {
             let work = self
@@ -131,7 +131,7 @@ impl Batch {
     }
 
     /// Into the indexes that say where the message stands.
-    pub(super) fn plan_enter(&mut self, facts: &Facts, standing: &Standing) {
+    pub(super) fn plan_enter(&mut self, facts: &Facts, standing: &Placement) {
         let Facts {
             queue,
             priority,
@@ -147,7 +147,7 @@ impl Batch {
             );
         }
         match standing.home {
-            Home::Free if facts.group.is_none() => {
+            Location::Free if facts.group.is_none() => {
                 let row = Planned::Index(standing.index_row(facts));
                 let key = layout::ordered(queue, priority, sequence);
                 match standing.placed {
@@ -156,14 +156,14 @@ impl Batch {
                     false => self.set_own(Space::Ready, key, row),
                 }
             }
-            Home::Leased { token, .. } => {
+            Location::Leased { token, .. } => {
                 self.put_row(Space::Place, layout::token(token.0), &facts.address());
             }
-            Home::Parked => {
+            Location::Parked => {
                 let key = layout::ordered(queue, priority, sequence);
                 self.set(Space::Parked, key.to_vec(), Planned::Bare);
             }
-            Home::Free | Home::Waiting(..) => {}
+            Location::Free | Location::Waiting(..) => {}
         }
         if let Some(name) = &facts.group {
             let work = self
@@ -176,7 +176,7 @@ impl Batch {
             }
         }
         if standing.placed {
-            let Standing {
+            let Placement {
                 home,
                 attempts,
                 dead,

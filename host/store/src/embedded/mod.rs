@@ -78,7 +78,7 @@ use self::index::Index;
 use self::layout::QueueNo;
 use self::look::read_message;
 use self::plan::{Batch, Progress};
-use self::shared::Shared;
+use self::shared::StoreState;
 use crate::{Recovered, Select, StoreError, Take, fail_point};
 
 /// A durable store in a directory.
@@ -86,7 +86,7 @@ use crate::{Recovered, Select, StoreError, Take, fail_point};
 /// Dropping it without [`crate::Store::close`] ends its threads and leaves the directory as an
 /// unclean end would.
 pub struct EmbeddedStore {
-    shared: Arc<Shared>,
+    shared: Arc<StoreState>,
     recovered: Mutex<Recovered>,
     opening: u32,
     threads: Mutex<Option<Threads>>,
@@ -105,7 +105,7 @@ impl EmbeddedStore {
     pub fn open(path: &Path, options: EmbeddedOptions) -> Result<Self, OpenError> {
         let (home, opened) = recovery::open(path, &options)?;
         home.make_ballast();
-        let shared = Arc::new(Shared::new(
+        let shared = Arc::new(StoreState::new(
             options,
             home,
             opened.engine,
@@ -307,7 +307,7 @@ fn closed() -> StoreError {
 }
 
 /// Writes the queue rows whose cursors have moved since. Gives the last commit.
-fn write_last(shared: &Shared, engine: &Engine, progress: Progress) -> Result<u64, WriteFault> {
+fn write_last(shared: &StoreState, engine: &Engine, progress: Progress) -> Result<u64, WriteFault> {
     let index = shared.index.lock();
     let mut batch = Batch::new(progress);
     for (number, queue) in &index.queues {

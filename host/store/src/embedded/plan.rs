@@ -18,9 +18,9 @@ use oncue_core::unit_of_work::{
 };
 
 use super::check::Checked;
-use super::codec::{Address, DedupRow, Home, IndexRow, Row, RowKey, encode, seal};
+use super::codec::{Address, DedupRow, IndexRow, Location, Row, RowKey, encode, seal};
 use super::engine::Engine;
-use super::facts::{Facts, Held, Standing};
+use super::facts::{Facts, HeldMessage, Placement};
 use super::group_plan::GroupWork;
 use super::index::Index;
 use super::layout::{self, Key, QueueNo, Space};
@@ -60,19 +60,19 @@ pub(super) enum Effect {
     Settled {
         sequence: u64,
         /// Where it stands now; `None` when it is gone.
-        to: Option<(QueueNo, Standing)>,
+        to: Option<(QueueNo, Placement)>,
         /// Set on a move of a message that is not persistent.
         dead_letter: Option<Option<Box<DeadLetter>>>,
     },
     Put {
         facts: Facts,
-        standing: Standing,
+        standing: Placement,
         /// So that its take need not read it.
         warm: Option<WarmMessage>,
     },
     PutLoose {
         facts: Facts,
-        standing: Standing,
+        standing: Placement,
         header: Box<Header>,
         body: Bytes,
         dead_letter: Option<Box<DeadLetter>>,
@@ -96,14 +96,14 @@ pub(super) struct Deferred {
 
 impl Deferred {
     /// The message as if it were there, for the checks of the unit that settles it.
-    pub(super) fn held(&self) -> Held {
-        let standing = Standing {
-            home: Home::Free,
+    pub(super) fn held(&self) -> HeldMessage {
+        let standing = Placement {
+            home: Location::Free,
             attempts: Attempts::default(),
             placed: false,
             dead: false,
         };
-        Held {
+        HeldMessage {
             owner: self.owner,
             committing: false,
             facts: Facts::new(self.queue, &self.put.header, 0),
@@ -334,8 +334,8 @@ impl Batch {
         }
     }
 
-    fn plan_settle(&mut self, held: Held, disposition: Disposition, to: Option<QueueNo>) {
-        let Held {
+    fn plan_settle(&mut self, held: HeldMessage, disposition: Disposition, to: Option<QueueNo>) {
+        let HeldMessage {
             facts, standing, ..
         } = held;
         if self.deferred.remove(&facts.sequence).is_some() {
@@ -343,7 +343,7 @@ impl Batch {
             self.removed.push(facts.sequence);
             return;
         }
-        let stand = |home: Home, attempts: Attempts| Standing {
+        let stand = |home: Location, attempts: Attempts| Placement {
             home,
             attempts,
             placed: true,
@@ -352,20 +352,20 @@ impl Batch {
         let mut letter = None;
         let new = match disposition {
             Disposition::Remove => None,
-            Disposition::Requeue(attempts) => Some(stand(Home::Free, attempts)),
-            Disposition::Park(attempts) => Some(stand(Home::Parked, attempts)),
+            Disposition::Requeue(attempts) => Some(stand(Location::Free, attempts)),
+            Disposition::Park(attempts) => Some(stand(Location::Parked, attempts)),
             Disposition::Later {
                 until,
                 wait,
                 attempts,
-            } => Some(stand(Home::Waiting(wait, until), attempts)),
+            } => Some(stand(Location::Waiting(wait, until), attempts)),
             Disposition::Lease {
                 until,
                 token,
                 selective,
                 attempts,
             } => Some(stand(
-                Home::Leased {
+                Location::Leased {
                     until,
                     token,
                     selective,
@@ -377,9 +377,9 @@ impl Batch {
             } => {
                 let dead = record.is_some();
                 letter = Some(record);
-                Some(Standing {
+                Some(Placement {
                     dead,
-                    ..stand(Home::Free, attempts)
+                    ..stand(Location::Free, attempts)
                 })
             }
         };
@@ -411,13 +411,13 @@ impl Batch {
         let facts = Facts::new(number, &header, parts);
         // A delay that is over at the put is none.
         let home = match put.due {
-            Some(until) if until > header.put_time => Home::Waiting(Wait::Delay, until),
-            _ => Home::Free,
+            Some(until) if until > header.put_time => Location::Waiting(Wait::Delay, until),
+            _ => Location::Free,
         };
-        let standing = Standing {
+        let standing = Placement {
             home,
             attempts: Attempts::default(),
-            placed: home != Home::Free,
+            placed: home != Location::Free,
             dead: put.dead_letter.is_some(),
         };
         *self.depths.entry(number).or_default() += 1;
@@ -446,7 +446,7 @@ impl Batch {
         }
         self.plan_enter(&facts, &standing);
         self.plan_letter(facts.sequence, put.dead_letter.as_deref().map(Some), false);
-        let is_plain = parts == 0 && home == Home::Free && !standing.dead;
+        let is_plain = parts == 0 && home == Location::Free && !standing.dead;
         let warm = if is_plain {
             Warm::of(header, row)
         } else {

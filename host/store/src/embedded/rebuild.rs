@@ -12,9 +12,9 @@ use fjall::Snapshot;
 use oncue_core::message::Attempts;
 
 use super::body_row::BodyRow;
-use super::codec::{Home, MarkRow, MetaMarkRow, PlaceRow, QueueRow, TallyRow};
+use super::codec::{Location, MarkRow, MetaMarkRow, PlaceRow, QueueRow, TallyRow};
 use super::engine::{Engine, WriteFault, unavailable};
-use super::facts::{Facts, Standing};
+use super::facts::{Facts, Placement};
 use super::group_plan::GroupWork;
 use super::layout::{self, Key, QueueNo, Space};
 use super::plan::{Batch, Planned, Progress};
@@ -183,14 +183,14 @@ impl Rebuild<'_> {
             read => read?.is_some(),
         };
         let standing = match place {
-            Some((_, PlaceRow { home, attempts, .. })) => Standing {
+            Some((_, PlaceRow { home, attempts, .. })) => Placement {
                 home: *home,
                 attempts: *attempts,
                 placed: true,
                 dead,
             },
-            None => Standing {
-                home: Home::Free,
+            None => Placement {
+                home: Location::Free,
                 attempts: Attempts::default(),
                 placed: false,
                 dead,

@@ -17,9 +17,9 @@ use oncue_core::unit_of_work::RecordKind;
 
 use super::codec::{Cursors, FormatRow, MarkRow, MetaMarkRow, QueueRow, corrupt, encode};
 use super::engine::{Engine, WriteFault, io_error};
-use super::guard::{Arrival, FORMAT, HighWater, Home};
+use super::guard::{Arrival, DataDir, FORMAT, HighWater};
 use super::index::{Index, Lane, Queue};
-use super::journal::Kept;
+use super::journal::JournalBackup;
 use super::journal_check;
 use super::layout::{self, QueueNo, Space};
 use super::options::{EmbeddedOptions, OpenError};
@@ -45,8 +45,8 @@ pub(super) struct Opened {
 }
 
 /// Opens a directory. When it fails, the journals are put back as they were.
-pub(super) fn open(path: &Path, options: &EmbeddedOptions) -> Result<(Home, Opened), OpenError> {
-    let arrival = Home::enter(path, options)?;
+pub(super) fn open(path: &Path, options: &EmbeddedOptions) -> Result<(DataDir, Opened), OpenError> {
+    let arrival = DataDir::enter(path, options)?;
     let home = &arrival.home;
     let kept = set_journals_aside(&arrival).map_err(|error| disk(home, error))?;
     match open_engine(&arrival, options, &kept) {
@@ -71,15 +71,15 @@ pub(super) fn open(path: &Path, options: &EmbeddedOptions) -> Result<(Home, Open
 /// Copies the journals. On a full disk the store must open all the same, so that gets make room:
 /// then without copies, unless the last end was a failed sync, after which the originals are not
 /// to be trusted.
-fn set_journals_aside(arrival: &Arrival) -> io::Result<Kept> {
+fn set_journals_aside(arrival: &Arrival) -> io::Result<JournalBackup> {
     let home = &arrival.home;
     if home.free_bytes().is_ok_and(|free| home.is_full(free)) {
         home.drop_ballast();
     }
-    match Kept::set_aside(&home.engine_path()) {
+    match JournalBackup::set_aside(&home.engine_path()) {
         Err(error) if error.kind() == io::ErrorKind::StorageFull && !arrival.sync_failed => {
             tracing::warn!("the disk is full; the journals are opened without a copy of them");
-            Kept::without_copies(&home.engine_path())
+            JournalBackup::without_copies(&home.engine_path())
         }
         result => result,
     }
@@ -88,7 +88,7 @@ fn set_journals_aside(arrival: &Arrival) -> io::Result<Kept> {
 fn open_engine(
     arrival: &Arrival,
     options: &EmbeddedOptions,
-    kept: &Kept,
+    kept: &JournalBackup,
 ) -> Result<Opened, OpenError> {
     let Arrival {
         home,
@@ -155,9 +155,9 @@ fn open_engine(
 
 /// Leaves journals that the engine can replay to their ends, and says what that has cost.
 fn check_journals(
-    home: &Home,
+    home: &DataDir,
     options: &EmbeddedOptions,
-    kept: &Kept,
+    kept: &JournalBackup,
 ) -> Result<Option<String>, OpenError> {
     let findings = journal_check::check(&home.engine_path()).map_err(|error| disk(home, error))?;
     match findings.loss() {
@@ -177,7 +177,12 @@ fn check_journals(
 }
 
 /// Makes the store agree with what is left, keeps the journals as they were, and says so.
-fn accept_loss(home: &Home, engine: &Engine, kept: &Kept, what: &str) -> Result<(), OpenError> {
+fn accept_loss(
+    home: &DataDir,
+    engine: &Engine,
+    kept: &JournalBackup,
+    what: &str,
+) -> Result<(), OpenError> {
     tracing::error!("the loss is accepted; indexes and counts are made anew: {what}");
     let changes = rebuild::rebuild(engine).map_err(|error| damaged(home, &error))?;
     for change in &changes {
@@ -193,20 +198,24 @@ fn accept_loss(home: &Home, engine: &Engine, kept: &Kept, what: &str) -> Result<
 }
 
 /// The last commit of an engine that was opened again, if it has all up to `durable`.
-pub(super) fn last_commit(home: &Home, engine: &Engine, durable: u64) -> Result<u64, OpenError> {
-    let Found { mark, .. } = read_meta(home, engine, false)?;
+pub(super) fn last_commit(home: &DataDir, engine: &Engine, durable: u64) -> Result<u64, OpenError> {
+    let StoredMeta { mark, .. } = read_meta(home, engine, false)?;
     check_loss(home, engine, &mark, durable)?;
     Ok(mark.commit)
 }
 
-struct Found {
+struct StoredMeta {
     had_format: bool,
     format: FormatRow,
     opening: u32,
     mark: MetaMarkRow,
 }
 
-fn read_meta(home: &Home, engine: &Engine, may_lack_format: bool) -> Result<Found, OpenError> {
+fn read_meta(
+    home: &DataDir,
+    engine: &Engine,
+    may_lack_format: bool,
+) -> Result<StoredMeta, OpenError> {
     let view = engine.view();
     let get = |key: &[u8]| {
         engine
@@ -251,7 +260,7 @@ fn read_meta(home: &Home, engine: &Engine, may_lack_format: bool) -> Result<Foun
             .map_err(|error| damaged(home, &error))?,
         None => MetaMarkRow::default(),
     };
-    Ok(Found {
+    Ok(StoredMeta {
         had_format,
         format,
         opening,
@@ -261,7 +270,7 @@ fn read_meta(home: &Home, engine: &Engine, may_lack_format: bool) -> Result<Foun
 
 /// Compares the marks of all keyspaces with each other and with the high-water file.
 fn check_loss(
-    home: &Home,
+    home: &DataDir,
     engine: &Engine,
     meta: &MetaMarkRow,
     durable: u64,
@@ -302,10 +311,10 @@ fn read_mark(engine: &Engine, space: Space) -> Result<MarkRow, StoreError> {
 }
 
 fn read_index(
-    home: &Home,
+    home: &DataDir,
     engine: &Engine,
     options: &EmbeddedOptions,
-    found: &mut Found,
+    found: &mut StoredMeta,
     unclean: bool,
 ) -> Result<(Index, Recovered, Progress), OpenError> {
     let fault = |error| damaged(home, &error);
@@ -408,7 +417,7 @@ fn add_queue(index: &mut Index, number: QueueNo, name: QueueName, row: &QueueRow
 }
 
 fn write_opening(
-    home: &Home,
+    home: &DataDir,
     engine: &Engine,
     format: FormatRow,
     opening: u32,
@@ -434,21 +443,21 @@ fn random_origin() -> u32 {
     u32::try_from(hash >> 32).unwrap_or(1).max(1)
 }
 
-fn disk(home: &Home, error: io::Error) -> OpenError {
+fn disk(home: &DataDir, error: io::Error) -> OpenError {
     OpenError::Disk {
         path: home.path().to_owned(),
         error,
     }
 }
 
-fn damaged(home: &Home, error: &StoreError) -> OpenError {
+fn damaged(home: &DataDir, error: &StoreError) -> OpenError {
     OpenError::Damaged {
         path: home.path().to_owned(),
         what: error.to_string(),
     }
 }
 
-fn engine_fault(home: &Home, error: &fjall::Error) -> OpenError {
+fn engine_fault(home: &DataDir, error: &fjall::Error) -> OpenError {
     if let Some(error) = io_error(error) {
         return disk(home, io::Error::new(error.kind(), error.to_string()));
     }

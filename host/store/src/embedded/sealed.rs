@@ -18,7 +18,7 @@ use super::body_row::BodyRow;
 use super::codec::Row;
 use super::early::may_be_taken;
 use super::layout::{self, QueueNo};
-use super::shared::Shared;
+use super::shared::StoreState;
 
 /// Longer bodies are left to the committer, in bytes: with all that wait for it in two copies, a
 /// host under many large puts would hold twice as much.
@@ -49,7 +49,7 @@ pub(super) struct Sealed {
     pub(super) row: Row,
 }
 
-impl Shared {
+impl StoreState {
     /// Makes the rows of a unit's bodies: one for each put, or none at all. The bodies are seen in
     /// their rows from then on, so that they are in memory once.
     pub(super) fn seal(&self, unit: &mut Unit) -> Vec<Option<Sealed>> {

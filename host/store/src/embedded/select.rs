@@ -4,12 +4,12 @@
 use oncue_core::message::{Body, MAX_PRIORITY, Message, PRIORITIES};
 use oncue_core::time::Timestamp;
 
-use super::codec::{Home, IndexRow};
+use super::codec::{IndexRow, Location};
 use super::engine::Engine;
-use super::facts::{Facts, Standing};
-use super::index::{Index, Kind};
+use super::facts::{Facts, Placement};
+use super::index::{Index, IndexKind};
 use super::layout::{self, QueueNo, Space};
-use super::look::{Found, loose_message};
+use super::look::{FoundMessage, loose_message};
 use crate::{Select, StoreError, Take};
 
 /// Rows that one call passes over at most (expired, suspect, damaged, of groups in hand): bounds
@@ -22,7 +22,7 @@ const CORRELATED_MAX: usize = 10_000;
 /// A chosen message: its row, and whether its body is still to be read.
 pub(super) struct Chosen {
     pub(super) sequence: u64,
-    pub(super) standing: Standing,
+    pub(super) standing: Placement,
     /// Known already when it is not persistent, was put lately, or was found by id.
     pub(super) message: Option<Message>,
 }
@@ -191,8 +191,8 @@ impl Index {
                 },
             );
         }
-        let standing = Standing {
-            home: Home::Free,
+        let standing = Placement {
+            home: Location::Free,
             attempts: row.attempts,
             placed: row.placed,
             dead: row.dead,
@@ -246,9 +246,9 @@ impl Index {
         take: &Take,
         own: &[(u8, u64)],
         sieve: &mut Sieve,
-        found: Option<Found>,
+        found: Option<FoundMessage>,
     ) -> Result<Vec<(Facts, Chosen)>, StoreError> {
-        let Some(Found {
+        let Some(FoundMessage {
             facts,
             standing,
             holder: None,
@@ -257,7 +257,7 @@ impl Index {
         else {
             return Ok(Vec::new());
         };
-        if standing.home != Home::Free || take.max == 0 {
+        if standing.home != Location::Free || take.max == 0 {
             return Ok(Vec::new());
         }
         if let Some(name) = &facts.group {
@@ -323,7 +323,7 @@ struct Walk<'a> {
     fifo: bool,
 }
 
-struct Step {
+struct SelectedRow {
     sequence: u64,
     own: bool,
     row: Option<IndexRow>,
@@ -335,11 +335,11 @@ impl Walk<'_> {
         index: &mut Index,
         engine: &Engine,
         number: QueueNo,
-    ) -> Result<Option<Step>, StoreError> {
+    ) -> Result<Option<SelectedRow>, StoreError> {
         let mut best: Option<(u8, u64, IndexRow)> = None;
         for priority in (0..=MAX_PRIORITY).rev() {
             let position = self.position(priority);
-            let kinds = [Kind::Ready, Kind::Straggler];
+            let kinds = [IndexKind::Ready, IndexKind::Straggler];
             if let Some((sequence, row)) =
                 index.peek(engine, number, priority, *position, &kinds)?
                 && best.as_ref().is_none_or(|(_, first, _)| sequence < *first)
@@ -361,7 +361,7 @@ impl Walk<'_> {
             });
             if is_first {
                 self.own = self.own.get(1..).unwrap_or_default();
-                return Ok(Some(Step {
+                return Ok(Some(SelectedRow {
                     sequence,
                     own: true,
                     row: None,
@@ -370,7 +370,7 @@ impl Walk<'_> {
         }
         Ok(best.map(|(priority, sequence, row)| {
             *self.position(priority) = Some(sequence);
-            Step {
+            SelectedRow {
                 sequence,
                 own: false,
                 row: Some(row),

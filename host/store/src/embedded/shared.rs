@@ -15,7 +15,7 @@ use super::committer::Inbox;
 use super::early::Early;
 use super::engine::{Engine, WriteFault};
 use super::engine_log::is_shortage;
-use super::guard::{HighWater, Home};
+use super::guard::{DataDir, HighWater};
 use super::index::Index;
 use super::options::EmbeddedOptions;
 use super::plan::{Batch, Effect, Progress};
@@ -27,9 +27,9 @@ use crate::fail_point;
 use crate::histogram::Histogram;
 
 /// Shared by all threads of a store.
-pub(super) struct Shared {
+pub(super) struct StoreState {
     pub(super) options: EmbeddedOptions,
-    pub(super) home: Home,
+    pub(super) home: DataDir,
     /// `None` while it could not be opened again, and after the end.
     pub(super) engine: RwLock<Option<Engine>>,
     pub(super) index: AdaptiveMutex<Index>,
@@ -59,14 +59,14 @@ pub(super) struct Shared {
     pub(super) rows_read: Arc<AtomicU64>,
 }
 
-impl Shared {
+impl StoreState {
     #[expect(
         clippy::too_many_arguments,
         reason = "called once, where each of them has just been found"
     )]
     pub(super) fn new(
         options: EmbeddedOptions,
-        home: Home,
+        home: DataDir,
         engine: Engine,
         index: Index,
         origin: u32,

@@ -10,7 +10,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, Revision, Unit};
 
 use super::codec::{self, Address};
-use super::committer::{Waiting, weight};
+use super::committer::{QueuedUnit, weight};
 use super::engine::{Engine, WriteFault};
 use super::index::Index;
 use super::layout::{self, Space};
@@ -93,7 +93,7 @@ impl Store for EmbeddedStore {
             true => self.shared.early.lock().note(&unit),
             false => Vec::new(),
         };
-        inbox.units.push_back(Waiting {
+        inbox.units.push_back(QueuedUnit {
             unit,
             answer,
             bytes,
@@ -149,7 +149,8 @@ impl Store for EmbeddedStore {
             let found = index.locate(engine, address.queue, address.sequence)?;
             let found = found.filter(|found| {
                 let home = found.standing.home;
-                let same = matches!(home, codec::Home::Leased { token: its, .. } if its == token);
+                let same =
+                    matches!(home, codec::Location::Leased { token: its, .. } if its == token);
                 same && found.holder.is_none()
             });
             let found = found.ok_or(StoreError::UnknownLease)?;

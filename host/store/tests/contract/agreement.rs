@@ -19,7 +19,7 @@ use proptest::collection::vec;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 
 use self::compare::assert_same;
-use self::steps::{Draft, Fate, Pick, State, Step, Which, step};
+use self::steps::{Draft, Fate, Pick, StateOp, StoreOp, Which, step};
 use crate::rig::{ENDINGS, Ending, NOW, Rig, record, settle};
 
 /// Runs, and the longest of them. Small, because a durable store syncs each commit.
@@ -97,9 +97,9 @@ impl Run {
         }
     }
 
-    fn step(&mut self, step: &Step) {
+    fn step(&mut self, step: &StoreOp) {
         match step {
-            Step::Commit {
+            StoreOp::Commit {
                 owner,
                 settles,
                 puts,
@@ -115,7 +115,7 @@ impl Run {
                 self.settle(&mut unit, settles);
                 self.commit(unit, state.as_ref());
             }
-            Step::Take {
+            StoreOp::Take {
                 owner,
                 queue,
                 which,
@@ -131,23 +131,23 @@ impl Run {
                 skip_suspects: *skip_suspects,
                 now: self.now,
             }),
-            Step::TakeAny { owner, queue, pick } => self.take_any(OwnerId(*owner), *queue, pick),
-            Step::TakeLeased { owner, token } => self.take_leased(OwnerId(*owner), *token),
-            Step::Release { owner, pick } => {
+            StoreOp::TakeAny { owner, queue, pick } => self.take_any(OwnerId(*owner), *queue, pick),
+            StoreOp::TakeLeased { owner, token } => self.take_leased(OwnerId(*owner), *token),
+            StoreOp::Release { owner, pick } => {
                 let held = self.held.get(&OwnerId(*owner)).cloned().unwrap_or_default();
                 if !held.is_empty() {
                     self.release(OwnerId(*owner), &[pick.get(&held).clone()]);
                 }
             }
-            Step::ReleaseAll { owner } => {
+            StoreOp::ReleaseAll { owner } => {
                 let held = self.held.remove(&OwnerId(*owner)).unwrap_or_default();
                 self.release(OwnerId(*owner), &held);
             }
-            Step::Claim { owner } => self.claim(OwnerId(*owner)),
-            Step::Pass { millis } => self.now = self.now.after(*millis),
-            Step::Delete { queue } => self.define(*queue, None),
-            Step::Define { queue } => self.define(*queue, Some("definition")),
-            Step::Restart { ending } => self.restart(ENDINGS[*ending]),
+            StoreOp::Claim { owner } => self.claim(OwnerId(*owner)),
+            StoreOp::Pass { millis } => self.now = self.now.after(*millis),
+            StoreOp::Delete { queue } => self.define(*queue, None),
+            StoreOp::Define { queue } => self.define(*queue, Some("definition")),
+            StoreOp::Restart { ending } => self.restart(ENDINGS[*ending]),
         }
     }
 
@@ -275,7 +275,7 @@ impl Run {
         }
     }
 
-    fn commit(&mut self, mut unit: Unit, state: Option<&State>) {
+    fn commit(&mut self, mut unit: Unit, state: Option<&StateOp>) {
         // A token stands for one message at a time.
         let mut tokens: Vec<LeaseToken> = Vec::new();
         unit.settles.retain(|settle| match settle.disposition {
@@ -287,7 +287,7 @@ impl Run {
             _ => true,
         });
         let mut same = unit.clone();
-        if let Some(State { key, stale, value }) = state {
+        if let Some(StateOp { key, stale, value }) = state {
             let (namespace, key) = ("n".to_owned(), format!("s{key}"));
             let value = value.map(|value| Bytes::from(vec![value]));
             let write = StateWrite {

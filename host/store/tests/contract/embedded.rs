@@ -81,13 +81,13 @@ impl Embedded {
     }
 
     /// A rig over a store with these options, and its directory.
-    fn rig(options: EmbeddedOptions) -> (Rig, Home) {
+    fn rig(options: EmbeddedOptions) -> (Rig, StoreDir) {
         let embedded = Self::with(options);
         let rig = Rig::new(embedded.clone());
         let path = embedded.home.lock().path().to_owned();
         (
             rig,
-            Home {
+            StoreDir {
                 path,
                 _keep: embedded.home,
             },
@@ -96,12 +96,12 @@ impl Embedded {
 }
 
 /// The directory of a rig's store. It is there as long as this is, also when the rig has ended.
-struct Home {
+struct StoreDir {
     path: PathBuf,
     _keep: Arc<Mutex<TempDir>>,
 }
 
-impl std::ops::Deref for Home {
+impl std::ops::Deref for StoreDir {
     type Target = Path;
 
     fn deref(&self) -> &Path {

@@ -60,7 +60,7 @@ pub const ENDINGS: [Ending; 2] = [Ending::Close, Ending::Kill];
 
 /// The sink: the sum of all changes, and every fault of the telling.
 #[derive(Default)]
-pub struct Told {
+pub struct RecordingSink {
     inner: Mutex<Telling>,
 }
 
@@ -72,7 +72,7 @@ struct Telling {
     stopped: Vec<Option<StopReason>>,
 }
 
-impl ChangeSink for Told {
+impl ChangeSink for RecordingSink {
     fn changed(&self, queue: &QueueName, delta: &Counts) {
         let mut inner = self.inner.lock();
         inner.changes += 1;
@@ -128,7 +128,7 @@ pub struct Rig {
     harness: Rc<dyn Harness>,
     /// `None` only while it is being opened again.
     store: Option<Arc<dyn Store>>,
-    told: Arc<Told>,
+    told: Arc<RecordingSink>,
     queues: Vec<QueueName>,
     next_owner: AtomicU64,
 }
@@ -145,7 +145,7 @@ impl Rig {
 
     fn of(harness: Rc<dyn Harness>) -> Self {
         let store = harness.open();
-        let told = Arc::new(Told::default());
+        let told = Arc::new(RecordingSink::default());
         store.attach(told.clone());
         Self {
             harness,
@@ -162,7 +162,7 @@ impl Rig {
         // The rig keeps no handle: a store may lock its home until the last one is gone.
         let store = self.store.take().expect("the rig has a store");
         let store = self.harness.reopen(store, ending);
-        self.told = Arc::new(Told::default());
+        self.told = Arc::new(RecordingSink::default());
         self.told.inner.lock().sums = store.recovered().counts.into_iter().collect();
         store.attach(self.told.clone());
         self.store = Some(store);
@@ -390,7 +390,7 @@ impl Rig {
 /// Fails unless a closed store has let go of its sink: who hears of it usually keeps it, and
 /// neither would ever be dropped.
 pub fn check_sink_is_let_go(harness: &impl Harness) {
-    let (store, told) = (harness.open(), Arc::new(Told::default()));
+    let (store, told) = (harness.open(), Arc::new(RecordingSink::default()));
     store.attach(told.clone());
     store.close();
     assert_eq!(told.inner.lock().stopped, [Some(StopReason::Closed)]);

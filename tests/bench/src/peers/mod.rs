@@ -27,7 +27,7 @@ use crate::callers::{Called, Caller, Load, closed};
 pub(crate) use nats::{Nats, Sync};
 pub(crate) use oncue::{InProcess, OverHttp};
 pub(crate) use postgres::Postgres;
-pub(crate) use rabbit::{Kind, Node, Rabbit};
+pub(crate) use rabbit::{Node, QueueType, Rabbit};
 pub(crate) use redis::Redis;
 
 /// Bytes of a body.

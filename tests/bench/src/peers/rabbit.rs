@@ -19,12 +19,12 @@ use crate::callers::{Called, Caller};
 
 /// What its queues are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum QueueType {
     Classic,
     Quorum,
 }
 
-impl Kind {
+impl QueueType {
     fn name(self) -> &'static str {
         match self {
             Self::Classic => "classic",
@@ -59,7 +59,7 @@ pub(crate) struct Node {
 /// One kind of queues.
 pub(crate) struct Rabbit {
     server: Arc<Node>,
-    kind: Kind,
+    kind: QueueType,
     _connection: Connection,
     channel: Channel,
 }
@@ -113,7 +113,10 @@ impl Node {
 
 impl Rabbit {
     /// The version and settings, and queues of that kind.
-    pub(crate) async fn start(server: &Arc<Node>, kind: Kind) -> anyhow::Result<(String, Self)> {
+    pub(crate) async fn start(
+        server: &Arc<Node>,
+        kind: QueueType,
+    ) -> anyhow::Result<(String, Self)> {
         let connection = server.connect().await?;
         let channel = connection.create_channel().await?;
         let mut arguments = FieldTable::default();

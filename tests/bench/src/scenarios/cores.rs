@@ -7,7 +7,7 @@ use std::time::Duration;
 use oncue_runtime::bare::{Bare, Calling};
 
 use super::Scenario;
-use crate::path::{self, Kept, Way};
+use crate::path::{self, Storage, Way};
 use crate::run::{Bound, Run};
 use crate::{floor, host};
 
@@ -21,13 +21,13 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const LENGTH: usize = 1024;
 
 /// What is run on how many threads or workers.
-const CONTENDERS: [(&str, Option<Kept>, usize); 6] = [
+const CONTENDERS: [(&str, Option<Storage>, usize); 6] = [
     ("floor-1", None, 1),
     ("floor-2", None, 2),
-    ("memory-1", Some(Kept::Memory), 1),
-    ("memory-2", Some(Kept::Memory), 2),
-    ("durable-1", Some(Kept::Durable), 1),
-    ("durable-2", Some(Kept::Durable), 2),
+    ("memory-1", Some(Storage::Memory), 1),
+    ("memory-2", Some(Storage::Memory), 2),
+    ("durable-1", Some(Storage::Durable), 1),
+    ("durable-2", Some(Storage::Durable), 2),
 ];
 
 fn run(run: &mut Run) -> anyhow::Result<()> {

@@ -16,7 +16,7 @@ use super::Scenario;
 use crate::floor;
 use crate::host::{self, Flag, Setup};
 use crate::open_loop::{self, Arrivals, Entries, Latencies};
-use crate::path::{self, Kept, Way};
+use crate::path::{self, Storage, Way};
 use crate::run::{Bound, Run};
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -44,12 +44,12 @@ const LOADS: [u32; 3] = [10, 50, 90];
 /// Messages in flight that saturate it.
 const SATURATING: u64 = 256;
 
-const KINDS: [(&str, Kept); 2] = [("memory", Kept::Memory), ("durable", Kept::Durable)];
+const KINDS: [(&str, Storage); 2] = [("memory", Storage::Memory), ("durable", Storage::Durable)];
 
 /// One measurement.
 struct Point {
     name: &'static str,
-    kept: Kept,
+    kept: Storage,
     load: u32,
     /// Arrivals a second.
     rate: f64,
@@ -169,7 +169,7 @@ fn measure(
 ) -> anyhow::Result<Latencies> {
     let directory = host::directory()?;
     if point.is_floor {
-        let log = (point.kept == Kept::Durable).then_some((directory.path(), LENGTH));
+        let log = (point.kept == Storage::Durable).then_some((directory.path(), LENGTH));
         let arrivals = Arrivals::new(point.rate, ground.time);
         return open_loop::bare(
             &ground.bare,
@@ -179,11 +179,11 @@ fn measure(
             &arrivals,
         );
     }
-    if point.kept != Kept::Durable {
+    if point.kept != Storage::Durable {
         warm(point, ground.time);
     }
     let store = point.kept.store(directory.path())?;
-    let mut setup = Setup::echo(&ground.echo, point.kept == Kept::Durable);
+    let mut setup = Setup::echo(&ground.echo, point.kept == Storage::Durable);
     for serving in &mut setup.serving {
         serving.queue = QUEUE.to_vec();
     }

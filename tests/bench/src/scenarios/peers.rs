@@ -35,8 +35,8 @@ mod built_in {
 
     use crate::host;
     use crate::peers::{
-        Contender, InProcess, Kind, Nats, Node, OverHttp, Postgres, Rabbit, Redis, Sync, handled,
-        puts,
+        Contender, InProcess, Nats, Node, OverHttp, Postgres, QueueType, Rabbit, Redis, Sync,
+        handled, puts,
     };
     use crate::run::{Bound, Run};
 
@@ -125,8 +125,8 @@ mod built_in {
         }
         let node = Node::start(&home.join("rabbit"))?;
         for (name, kind) in [
-            ("rabbit-classic", Kind::Classic),
-            ("rabbit-quorum", Kind::Quorum),
+            ("rabbit-classic", QueueType::Classic),
+            ("rabbit-quorum", QueueType::Quorum),
         ] {
             let started = match &node {
                 Some(node) => Some(Rabbit::start(node, kind).await?),

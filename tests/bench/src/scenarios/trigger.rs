@@ -16,7 +16,7 @@ use oncue_runtime::{Loaded, Sandbox};
 use super::Scenario;
 use crate::floor;
 use crate::host::{self, Flag};
-use crate::path::{self, Kept, Way};
+use crate::path::{self, Storage, Way};
 use crate::raw_log::{self, RawLog};
 use crate::run::{Bound, Run};
 
@@ -43,7 +43,7 @@ const QUICK_MEASURE: Duration = Duration::from_millis(500);
 /// One way to run it.
 struct Contender {
     name: &'static str,
-    kept: Kept,
+    kept: Storage,
     in_flight: u64,
     queue: &'static [Flag],
     process: &'static [Flag],
@@ -63,7 +63,7 @@ const BATCHED: &[Flag] = &[("batch", "16")];
 const REUSED: &[Flag] = &[("reuse", "16")];
 
 /// A contender of which each message has an instance of its own.
-const fn plain(name: &'static str, kept: Kept, in_flight: u64) -> Contender {
+const fn plain(name: &'static str, kept: Storage, in_flight: u64) -> Contender {
     Contender {
         name,
         kept,
@@ -75,45 +75,45 @@ const fn plain(name: &'static str, kept: Kept, in_flight: u64) -> Contender {
 }
 
 const CONTENDERS: &[Contender] = &[
-    plain("memory-1", Kept::Memory, 1),
-    plain("memory-16", Kept::Memory, 16),
-    plain("memory-256", Kept::Memory, 256),
-    plain("volatile-1", Kept::Volatile, 1),
-    plain("volatile-16", Kept::Volatile, 16),
-    plain("volatile-256", Kept::Volatile, 256),
-    plain("durable-1", Kept::Durable, 1),
-    plain("durable-16", Kept::Durable, 16),
-    plain("durable-256", Kept::Durable, 256),
+    plain("memory-1", Storage::Memory, 1),
+    plain("memory-16", Storage::Memory, 16),
+    plain("memory-256", Storage::Memory, 256),
+    plain("volatile-1", Storage::Volatile, 1),
+    plain("volatile-16", Storage::Volatile, 16),
+    plain("volatile-256", Storage::Volatile, 256),
+    plain("durable-1", Storage::Durable, 1),
+    plain("durable-16", Storage::Durable, 16),
+    plain("durable-256", Storage::Durable, 256),
     Contender {
         queue: MANY_TASKS,
         note: "as durable-256 with 64 tasks",
-        ..plain("durable-256-wide", Kept::Durable, 256)
+        ..plain("durable-256-wide", Storage::Durable, 256)
     },
     Contender {
         queue: EVERY,
         note: "trigger every: a task a message, 64 at once",
-        ..plain("memory-256-every", Kept::Memory, 256)
+        ..plain("memory-256-every", Storage::Memory, 256)
     },
     Contender {
         process: REUSED,
         note: "trigger first, 16 messages an instance, a commit each",
-        ..plain("memory-256-reuse", Kept::Memory, 256)
+        ..plain("memory-256-reuse", Storage::Memory, 256)
     },
     Contender {
         process: BATCHED,
         note: "trigger first, 16 messages an instance and a commit",
-        ..plain("memory-256-batch", Kept::Memory, 256)
+        ..plain("memory-256-batch", Storage::Memory, 256)
     },
     Contender {
         queue: DEPTH,
         process: BATCHED,
         note: "trigger depth 16, 16 messages an instance and a commit",
-        ..plain("memory-256-depth", Kept::Memory, 256)
+        ..plain("memory-256-depth", Storage::Memory, 256)
     },
     Contender {
         process: BATCHED,
         note: "trigger first, 16 messages an instance and a commit",
-        ..plain("durable-256-batch", Kept::Durable, 256)
+        ..plain("durable-256-batch", Storage::Durable, 256)
     },
 ];
 
@@ -217,7 +217,7 @@ async fn contend(run: &mut Run, ground: &Ground, contender: &Contender) -> anyho
     let each = |count: u64| count as f64 / taken.put as f64;
     let triggers = each(status.triggers);
     run.sample(&format!("{name}.triggers"), triggers, "triggers/message");
-    if contender.kept == Kept::Durable {
+    if contender.kept == Storage::Durable {
         run.sample(
             &format!("{name}.syncs"),
             each(status.syncs),
@@ -230,7 +230,7 @@ async fn contend(run: &mut Run, ground: &Ground, contender: &Contender) -> anyho
 
 fn ratios(run: &mut Run) {
     for contender in CONTENDERS {
-        if contender.kept != Kept::Durable {
+        if contender.kept != Storage::Durable {
             run.ratio(contender.name, "floor-2");
         }
     }

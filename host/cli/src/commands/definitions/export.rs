@@ -4,13 +4,13 @@ use oncue_terminal::exit::Failure;
 use serde_json::{Map, Value};
 
 use super::written::{HEAD, HEAD_ALL, table};
-use super::{Context, Defined, Entry, What, defined, nested};
+use super::{AttributeEntry, Context, Defined, What, defined, nested};
 use crate::args::files::ExportArgs;
 
 /// Writes definitions.
 pub(in crate::commands) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     let all = defined(context)?;
-    let chosen: Vec<(&Defined, Vec<Entry>)> = all
+    let chosen: Vec<(&Defined, Vec<AttributeEntry>)> = all
         .iter()
         .filter(|defined| args.all || defined.is_the_operators())
         .map(|defined| (defined, entries(defined, args.all)))
@@ -30,7 +30,7 @@ pub(in crate::commands) fn run(context: &Context, args: &ExportArgs) -> Result<(
     Ok(())
 }
 
-fn entries(defined: &Defined, all: bool) -> Vec<Entry> {
+fn entries(defined: &Defined, all: bool) -> Vec<AttributeEntry> {
     if all {
         let entries = defined.holds.iter().map(|(entry, _)| entry.clone());
         entries.collect()
@@ -39,7 +39,7 @@ fn entries(defined: &Defined, all: bool) -> Vec<Entry> {
     }
 }
 
-fn as_json(chosen: &[(&Defined, Vec<Entry>)]) -> Value {
+fn as_json(chosen: &[(&Defined, Vec<AttributeEntry>)]) -> Value {
     let mut json = Map::new();
     for what in What::ALL {
         let of_kind = chosen.iter().filter(|(defined, _)| defined.what == what);

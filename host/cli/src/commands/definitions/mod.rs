@@ -54,7 +54,7 @@ impl What {
 }
 
 /// An attribute's name, with dots, and its value.
-pub(super) type Entry = (&'static str, Value);
+pub(super) type AttributeEntry = (&'static str, Value);
 
 /// One queue or process: its attributes and where each comes from.
 #[derive(Clone, Debug)]
@@ -62,7 +62,7 @@ pub(super) struct Defined {
     pub(super) what: What,
     pub(super) name: String,
     /// Every attribute that holds, with its origin.
-    pub(super) holds: Vec<(Entry, String)>,
+    pub(super) holds: Vec<(AttributeEntry, String)>,
 }
 
 impl Defined {
@@ -86,7 +86,7 @@ impl Defined {
     }
 
     /// What the operator has set.
-    pub(super) fn overlay(&self) -> Vec<Entry> {
+    pub(super) fn overlay(&self) -> Vec<AttributeEntry> {
         let set = self.holds.iter().filter(|(_, from)| from == "operator");
         set.map(|(entry, _)| entry.clone()).collect()
     }
@@ -113,7 +113,7 @@ fn defined(context: &Context) -> Result<Vec<Defined>, Failure> {
 }
 
 /// Entries as JSON: a name with a dot is a table inside.
-pub(super) fn nested<'a>(entries: impl Iterator<Item = &'a Entry>) -> Value {
+pub(super) fn nested<'a>(entries: impl Iterator<Item = &'a AttributeEntry>) -> Value {
     let mut outer = Map::new();
     for (name, value) in entries {
         match name.split_once('.') {

@@ -19,15 +19,15 @@ const MAX_FILE: u64 = 64 << 20;
 
 /// One definition of the file.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Wanted {
+pub(super) struct FileDefinition {
     pub(super) what: What,
     pub(super) name: String,
     /// What the operator's layer shall have.
-    pub(super) entries: Vec<Entry>,
+    pub(super) entries: Vec<AttributeEntry>,
 }
 
 /// Reads the file that is named; `-` is stdin.
-pub(super) fn file(path: &Path) -> Result<Vec<Wanted>, Failure> {
+pub(super) fn file(path: &Path) -> Result<Vec<FileDefinition>, Failure> {
     let bytes = input::read(path, MAX_FILE)?;
     let text = decode(&bytes).map_err(|error| input::unreadable(path, error))?;
     let shown = path.display();
@@ -38,7 +38,7 @@ pub(super) fn file(path: &Path) -> Result<Vec<Wanted>, Failure> {
 }
 
 /// Reads definitions, processes first, each by name.
-pub(super) fn definitions(text: &str) -> Result<Vec<Wanted>, Vec<String>> {
+pub(super) fn definitions(text: &str) -> Result<Vec<FileDefinition>, Vec<String>> {
     let raw = if text.trim_start().starts_with('{') {
         serde_json::from_str::<Raw>(text).map_err(|error| format!("it is no JSON: {error}"))
     } else {
@@ -84,7 +84,7 @@ fn unknown(word: &str) -> Fault {
     Fault::new(word, format!("is no kind of definition; {cure}"))
 }
 
-fn read_tables(what: What, table: &Raw, wanted: &mut Vec<Wanted>, faults: &mut Vec<Fault>) {
+fn read_tables(what: What, table: &Raw, wanted: &mut Vec<FileDefinition>, faults: &mut Vec<Fault>) {
     let word = what.word();
     let Raw::Table(definitions) = table else {
         faults.push(Fault::new(
@@ -108,7 +108,7 @@ fn read_tables(what: What, table: &Raw, wanted: &mut Vec<Wanted>, faults: &mut V
             continue;
         }
         match read_one(what, name, raw) {
-            Ok(entries) => wanted.push(Wanted {
+            Ok(entries) => wanted.push(FileDefinition {
                 what,
                 name: name.clone(),
                 entries,
@@ -118,7 +118,7 @@ fn read_tables(what: What, table: &Raw, wanted: &mut Vec<Wanted>, faults: &mut V
     }
 }
 
-fn read_one(what: What, name: &str, raw: &Raw) -> Result<Vec<Entry>, Vec<Fault>> {
+fn read_one(what: What, name: &str, raw: &Raw) -> Result<Vec<AttributeEntry>, Vec<Fault>> {
     let bad_name = |message: String| {
         vec![Fault {
             path: Vec::new(),

@@ -3,7 +3,7 @@
 use oncue_core::printable::escape_json;
 use serde_json::{Map, Value};
 
-use super::{Defined, Entry};
+use super::{AttributeEntry, Defined};
 
 /// Before everything.
 pub(super) const HEAD: &str = "\
@@ -18,7 +18,7 @@ pub(super) const HEAD_ALL: &str = "\
 ";
 
 /// The table of one definition, with the origins of its values if they are to be told.
-pub(super) fn table(defined: &Defined, entries: &[Entry], with_origins: bool) -> String {
+pub(super) fn table(defined: &Defined, entries: &[AttributeEntry], with_origins: bool) -> String {
     let mut text = format!("\n[{}.{}]\n", defined.what.word(), key(&defined.name));
     for (name, value) in entries {
         text.push_str(&format!("{name} = {}", toml_of(value)));

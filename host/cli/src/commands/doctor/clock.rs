@@ -133,25 +133,25 @@ fn kept(by_systemd: bool, keeper: Option<&str>, contained: bool) -> Line {
 
 #[cfg(test)]
 mod tests {
-    use super::super::State;
+    use super::super::FindingState;
     use super::*;
 
     #[test]
     fn clocks_are_compared() {
-        let check = |steady: u64, wall: Option<u64>, since_epoch: u64, wanted: State| {
+        let check = |steady: u64, wall: Option<u64>, since_epoch: u64, wanted: FindingState| {
             let line = judge(
                 Duration::from_millis(steady),
                 wall.map(Duration::from_millis),
                 Duration::from_secs(since_epoch),
             );
             assert_eq!(line.state, wanted, "{line:?}");
-            assert_eq!(line.cure.is_empty(), wanted == State::Ok, "{line:?}");
+            assert_eq!(line.cure.is_empty(), wanted == FindingState::Ok, "{line:?}");
         };
-        check(1_000, Some(1_010), WRITTEN + 1, State::Ok);
-        check(1_000, Some(900), WRITTEN + 1, State::Warn);
-        check(1_000, Some(3_600_000), WRITTEN + 1, State::Warn);
-        check(1_000, None, WRITTEN + 1, State::Warn);
-        check(1_000, Some(1_000), 0, State::Fail);
+        check(1_000, Some(1_010), WRITTEN + 1, FindingState::Ok);
+        check(1_000, Some(900), WRITTEN + 1, FindingState::Warn);
+        check(1_000, Some(3_600_000), WRITTEN + 1, FindingState::Warn);
+        check(1_000, None, WRITTEN + 1, FindingState::Warn);
+        check(1_000, Some(1_000), 0, FindingState::Fail);
     }
 
     #[test]
@@ -161,16 +161,16 @@ mod tests {
             at: Timestamp(5_000),
         };
         let line = recent(step, step.at.after(RECENT - 1)).expect("it is recent");
-        assert_eq!(line.state, State::Warn);
+        assert_eq!(line.state, FindingState::Warn);
         assert!(line.fact.contains("set back by 1h"), "{line:?}");
         assert!(recent(step, step.at.after(RECENT)).is_none());
     }
 
     #[test]
     fn somebody_keeps_the_clock() {
-        assert_eq!(kept(true, None, false).state, State::Ok);
-        assert_eq!(kept(false, Some("chrony"), false).state, State::Ok);
-        assert_eq!(kept(false, None, true).state, State::Ok);
-        assert_eq!(kept(false, None, false).state, State::Warn);
+        assert_eq!(kept(true, None, false).state, FindingState::Ok);
+        assert_eq!(kept(false, Some("chrony"), false).state, FindingState::Ok);
+        assert_eq!(kept(false, None, true).state, FindingState::Ok);
+        assert_eq!(kept(false, None, false).state, FindingState::Warn);
     }
 }

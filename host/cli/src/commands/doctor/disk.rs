@@ -11,7 +11,7 @@ use oncue_store::histogram::{BOUNDS, Distribution};
 use oncue_terminal::render::time::{format_bytes, format_duration, format_number};
 use rustix::fs::inotify;
 
-use super::{Line, State};
+use super::{FindingState, Line};
 use crate::config::Config;
 
 /// Syncs that are timed.
@@ -54,7 +54,7 @@ pub(super) fn data(path: &Path, config: &Config, measured: Option<&Distribution>
     }
     let there = nearest(path);
     let mut lines = vec![directory(NAME, path, &there)];
-    if lines.iter().any(|line| line.state == State::Fail) {
+    if lines.iter().any(|line| line.state == FindingState::Fail) {
         return lines;
     }
     lines.push(kind("data file system", &there, true));
@@ -335,49 +335,58 @@ fn judge_watching(
 mod tests {
     use super::*;
 
-    fn check(line: &Line, wanted: State) {
+    fn check(line: &Line, wanted: FindingState) {
         assert_eq!(line.state, wanted, "{line:?}");
-        assert_eq!(line.cure.is_empty(), wanted == State::Ok, "{line:?}");
+        assert_eq!(line.cure.is_empty(), wanted == FindingState::Ok, "{line:?}");
     }
 
     #[test]
     fn modes_that_let_others_in_are_told() {
-        check(&judge_mode("data directory", "d", 0o40_700, 1), State::Ok);
-        check(&judge_mode("data directory", "d", 0o40_755, 1), State::Warn);
-        check(&judge_mode("data directory", "d", 0o40_777, 1), State::Fail);
+        check(
+            &judge_mode("data directory", "d", 0o40_700, 1),
+            FindingState::Ok,
+        );
+        check(
+            &judge_mode("data directory", "d", 0o40_755, 1),
+            FindingState::Warn,
+        );
+        check(
+            &judge_mode("data directory", "d", 0o40_777, 1),
+            FindingState::Fail,
+        );
         check(
             &judge_mode("plugins directory", "p", 0o40_755, 1),
-            State::Ok,
+            FindingState::Ok,
         );
         check(
             &judge_mode("plugins directory", "p", 0o40_777, 1),
-            State::Fail,
+            FindingState::Fail,
         );
     }
 
     #[test]
     fn file_systems_are_told_apart() {
-        check(&judge_kind("k", 0xef53, true), State::Ok);
-        check(&judge_kind("k", 0x0102_1994, true), State::Warn);
-        check(&judge_kind("k", 0x0102_1994, false), State::Ok);
-        check(&judge_kind("k", 0x6969, true), State::Warn);
-        check(&judge_kind("k", 0x6969, false), State::Warn);
+        check(&judge_kind("k", 0xef53, true), FindingState::Ok);
+        check(&judge_kind("k", 0x0102_1994, true), FindingState::Warn);
+        check(&judge_kind("k", 0x0102_1994, false), FindingState::Ok);
+        check(&judge_kind("k", 0x6969, true), FindingState::Warn);
+        check(&judge_kind("k", 0x6969, false), FindingState::Warn);
     }
 
     #[test]
     fn space_and_syncs_are_judged() {
-        check(&judge_space(1 << 40, 320 << 20), State::Ok);
-        check(&judge_space(1 << 30, 320 << 20), State::Warn);
-        check(&judge_space(320 << 20, 320 << 20), State::Fail);
+        check(&judge_space(1 << 40, 320 << 20), FindingState::Ok);
+        check(&judge_space(1 << 30, 320 << 20), FindingState::Warn);
+        check(&judge_space(320 << 20, 320 << 20), FindingState::Fail);
         let syncs = |micros: u64| {
             judge_syncs(&Syncs {
                 usual: Duration::from_micros(micros),
                 fact: short(Duration::from_micros(micros)),
             })
         };
-        check(&syncs(900), State::Ok);
-        check(&syncs(30_000), State::Warn);
-        check(&syncs(1), State::Warn);
+        check(&syncs(900), FindingState::Ok);
+        check(&syncs(30_000), FindingState::Warn);
+        check(&syncs(1), FindingState::Warn);
         assert_eq!(syncs(1_250).fact, "1.2ms");
         let mut measured = Distribution {
             micros: 40_000,
@@ -389,8 +398,14 @@ mod tests {
         let wanted = format!("40 since the start, 1.0ms on average, none above {bound}");
         assert_eq!(told(&measured).fact, wanted);
         let refused = io::Error::other("too many");
-        check(&judge_watching(Err(refused), None, None, "5s"), State::Warn);
-        check(&judge_watching(Ok(()), Some(128), None, "5s"), State::Ok);
+        check(
+            &judge_watching(Err(refused), None, None, "5s"),
+            FindingState::Warn,
+        );
+        check(
+            &judge_watching(Ok(()), Some(128), None, "5s"),
+            FindingState::Ok,
+        );
     }
 
     #[test]
@@ -399,12 +414,15 @@ mod tests {
         let path = place.path().join("a").join("b");
         let there = nearest(&path);
         assert_eq!(there, fs::canonicalize(place.path()).expect("a path"));
-        check(&directory("data directory", &path, &there), State::Ok);
+        check(
+            &directory("data directory", &path, &there),
+            FindingState::Ok,
+        );
         let file = place.path().join("file");
         fs::write(&file, "x").expect("written");
         check(
             &directory("data directory", &file, &nearest(&file)),
-            State::Fail,
+            FindingState::Fail,
         );
         let times = time_syncs(place.path()).expect("syncs");
         assert_eq!(times.len(), SYNCS);

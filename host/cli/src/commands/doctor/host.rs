@@ -171,7 +171,7 @@ fn some(names: &[String]) -> String {
 mod tests {
     use serde_json::json;
 
-    use super::super::State;
+    use super::super::FindingState;
     use super::*;
 
     #[test]
@@ -183,12 +183,12 @@ mod tests {
             fields.extend(change.as_object().expect("an object").clone());
             judge_status(&status, "http://h").state
         };
-        assert_eq!(status(json!({})), State::Ok);
-        assert_eq!(status(json!({ "paused": true })), State::Warn);
-        assert_eq!(status(json!({ "store": "full" })), State::Fail);
+        assert_eq!(status(json!({})), FindingState::Ok);
+        assert_eq!(status(json!({ "paused": true })), FindingState::Warn);
+        assert_eq!(status(json!({ "store": "full" })), FindingState::Fail);
         assert_eq!(
             dead_letters(&json!({ "dead-letters": 3 })).state,
-            State::Warn
+            FindingState::Warn
         );
         let plugins = [json!({ "name": "a", "state": "quarantined" })];
         assert!(
@@ -196,7 +196,7 @@ mod tests {
                 .fact
                 .contains("1 of 1 quarantined: a")
         );
-        assert_eq!(judge_plugins(&[]).state, State::Ok);
+        assert_eq!(judge_plugins(&[]).state, FindingState::Ok);
     }
 
     #[test]
@@ -205,10 +205,13 @@ mod tests {
             json!({ "name": "q", "depth": depth,
                                                        "reason": reason })
         };
-        assert_eq!(judge_queues(&[queue(0, "no-process")]).state, State::Ok);
-        assert_eq!(judge_queues(&[queue(2, "paused")]).state, State::Ok);
+        assert_eq!(
+            judge_queues(&[queue(0, "no-process")]).state,
+            FindingState::Ok
+        );
+        assert_eq!(judge_queues(&[queue(2, "paused")]).state, FindingState::Ok);
         let line = judge_queues(&vec![queue(2, "no-process"); 7]);
-        assert_eq!(line.state, State::Warn);
+        assert_eq!(line.state, FindingState::Warn);
         assert!(line.fact.ends_with("and 2 more"), "{}", line.fact);
     }
 }

@@ -190,46 +190,58 @@ fn judge_processors(cores: u64, workers: Option<u64>) -> Line {
 
 #[cfg(test)]
 mod tests {
-    use super::super::State;
+    use super::super::FindingState;
     use super::*;
 
-    fn check(line: &Line, wanted: State) {
+    fn check(line: &Line, wanted: FindingState) {
         assert_eq!(line.state, wanted, "{line:?}");
-        assert_eq!(line.cure.is_empty(), wanted == State::Ok, "{line:?}");
+        assert_eq!(line.cure.is_empty(), wanted == FindingState::Ok, "{line:?}");
     }
 
     #[test]
     fn limits_are_judged() {
-        check(&judge_files(None, None), State::Ok);
-        check(&judge_files(Some(1_048_576), Some(40)), State::Ok);
-        check(&judge_files(Some(2_000), None), State::Warn);
-        check(&judge_files(Some(5_000), Some(4_500)), State::Warn);
-        check(&judge_files(Some(256), None), State::Fail);
-        check(&judge_mappings(Some(65_530), 10_000, None), State::Ok);
-        check(&judge_mappings(None, 10_000, Some(50)), State::Ok);
-        check(&judge_mappings(Some(5_100), 16, None), State::Warn);
+        check(&judge_files(None, None), FindingState::Ok);
+        check(&judge_files(Some(1_048_576), Some(40)), FindingState::Ok);
+        check(&judge_files(Some(2_000), None), FindingState::Warn);
+        check(&judge_files(Some(5_000), Some(4_500)), FindingState::Warn);
+        check(&judge_files(Some(256), None), FindingState::Fail);
+        check(
+            &judge_mappings(Some(65_530), 10_000, None),
+            FindingState::Ok,
+        );
+        check(&judge_mappings(None, 10_000, Some(50)), FindingState::Ok);
+        check(&judge_mappings(Some(5_100), 16, None), FindingState::Warn);
         check(
             &judge_mappings(Some(65_530), 10_000, Some(20_000)),
-            State::Warn,
+            FindingState::Warn,
         );
-        check(&judge_pool(1_000, 1_000, true, None), State::Ok);
-        check(&judge_pool(1_000, 250, true, Some(1 << 40)), State::Warn);
-        check(&judge_pool(1_000, 1_000, false, Some(1 << 30)), State::Warn);
-        check(&judge_processors(2, None), State::Ok);
-        check(&judge_processors(2, Some(64)), State::Warn);
+        check(&judge_pool(1_000, 1_000, true, None), FindingState::Ok);
+        check(
+            &judge_pool(1_000, 250, true, Some(1 << 40)),
+            FindingState::Warn,
+        );
+        check(
+            &judge_pool(1_000, 1_000, false, Some(1 << 30)),
+            FindingState::Warn,
+        );
+        check(&judge_processors(2, None), FindingState::Ok);
+        check(&judge_processors(2, Some(64)), FindingState::Warn);
     }
 
     #[test]
     fn memory_is_judged_by_what_is_free_and_by_the_group() {
         let gib = 1_u64 << 30;
-        check(&judge_memory(gib, None, None), State::Ok);
-        check(&judge_memory(gib, Some(4 * gib), Some(8 * gib)), State::Ok);
-        check(&judge_memory(4 * gib, Some(gib), None), State::Warn);
+        check(&judge_memory(gib, None, None), FindingState::Ok);
+        check(
+            &judge_memory(gib, Some(4 * gib), Some(8 * gib)),
+            FindingState::Ok,
+        );
+        check(&judge_memory(4 * gib, Some(gib), None), FindingState::Warn);
         check(
             &judge_memory(4 * gib, Some(8 * gib), Some(2 * gib)),
-            State::Fail,
+            FindingState::Fail,
         );
-        check(&judge_memory(gib, Some(1 << 20), None), State::Fail);
+        check(&judge_memory(gib, Some(1 << 20), None), FindingState::Fail);
     }
 
     #[test]

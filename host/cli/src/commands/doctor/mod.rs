@@ -28,7 +28,7 @@ use crate::config::Config;
 
 /// How it stands with one thing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum State {
+enum FindingState {
     /// As it should be.
     Ok,
     /// It works, and may not for long or not well.
@@ -37,7 +37,7 @@ enum State {
     Fail,
 }
 
-impl State {
+impl FindingState {
     const ALL: [Self; 3] = [Self::Ok, Self::Warn, Self::Fail];
 
     fn word(self) -> &'static str {
@@ -80,7 +80,7 @@ impl Of {
 struct Line {
     of: Of,
     name: Cow<'static, str>,
-    state: State,
+    state: FindingState,
     /// What was found.
     fact: String,
     /// What to do; empty when all is well.
@@ -90,7 +90,7 @@ struct Line {
 impl Line {
     fn new(
         name: impl Into<Cow<'static, str>>,
-        state: State,
+        state: FindingState,
         fact: impl Into<String>,
         cure: impl Into<String>,
     ) -> Self {
@@ -104,21 +104,21 @@ impl Line {
     }
 
     fn ok(name: &'static str, fact: impl Into<String>) -> Self {
-        Self::new(name, State::Ok, fact, "")
+        Self::new(name, FindingState::Ok, fact, "")
     }
 
     fn warn(name: &'static str, fact: impl Into<String>, cure: impl Into<String>) -> Self {
-        Self::new(name, State::Warn, fact, cure)
+        Self::new(name, FindingState::Warn, fact, cure)
     }
 
     fn fail(name: &'static str, fact: impl Into<String>, cure: impl Into<String>) -> Self {
-        Self::new(name, State::Fail, fact, cure)
+        Self::new(name, FindingState::Fail, fact, cure)
     }
 
     /// What a host has found.
     fn told(finding: &Value) -> Option<Self> {
         let text = |name: &str| finding.get(name).and_then(Value::as_str);
-        let state = State::ALL
+        let state = FindingState::ALL
             .into_iter()
             .find(|it| Some(it.word()) == text("state"))?;
         let cure = text("cure").unwrap_or_default();
@@ -149,7 +149,7 @@ pub(super) fn run(context: &Context, cli: &Cli, args: &DoctorArgs) -> Result<(),
         );
     }
     let worst = lines.iter().map(|line| line.state).max();
-    let worst = worst.unwrap_or(State::Ok);
+    let worst = worst.unwrap_or(FindingState::Ok);
     let screen = &context.screen;
     if screen.is_json() {
         screen.json(
@@ -165,10 +165,10 @@ pub(super) fn run(context: &Context, cli: &Cli, args: &DoctorArgs) -> Result<(),
             screen.text(&format!("  {}", line.cure))?;
         }
     }
-    if worst < State::Fail {
+    if worst < FindingState::Fail {
         return Ok(());
     }
-    let failed = lines.iter().filter(|line| line.state == State::Fail);
+    let failed = lines.iter().filter(|line| line.state == FindingState::Fail);
     let names: Vec<_> = failed.map(|line| line.name.as_ref()).collect();
     let message = format!("not as it should be: {}", names.join(", "));
     Err(Failure::new(Exit::Failed, message))
@@ -238,9 +238,9 @@ impl From<Line> for Finding {
         Self {
             name: line.name.into_owned(),
             state: match line.state {
-                State::Ok => Standing::Ok,
-                State::Warn => Standing::Warn,
-                State::Fail => Standing::Fail,
+                FindingState::Ok => Standing::Ok,
+                FindingState::Warn => Standing::Warn,
+                FindingState::Fail => Standing::Fail,
             },
             fact: line.fact,
             cure: (!line.cure.is_empty()).then_some(line.cure),
@@ -310,6 +310,6 @@ mod tests {
 
     #[test]
     fn a_failure_is_worse_than_a_warning() {
-        assert!(State::Fail > State::Warn && State::Warn > State::Ok);
+        assert!(FindingState::Fail > FindingState::Warn && FindingState::Warn > FindingState::Ok);
     }
 }

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::Report;
 use super::attributes::{quoted_name, shown};
 use super::does::what;
-use super::parse::{Command, Filter, Object};
+use super::parse::{Filter, MqscCommand, Object};
 use crate::commands::Context;
 use crate::commands::definitions::What;
 
@@ -21,7 +21,7 @@ struct Shown {
 }
 
 /// Shows what is there.
-pub(super) fn run(context: &Context, command: &Command) -> Result<Report, Failure> {
+pub(super) fn run(context: &Context, command: &MqscCommand) -> Result<Report, Failure> {
     let what = what(command.object);
     let views = context.client.list(what.path(), &[], None)?;
     let is_generic = command.name.ends_with('*');

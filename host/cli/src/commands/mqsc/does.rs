@@ -9,11 +9,11 @@ use serde_json::Value;
 
 use super::attributes::{self, Choice, Meaning};
 use super::events::Switch;
-use super::parse::{Command, Object, Verb};
-use super::{Fate, Report, Told, display};
+use super::parse::{MqscCommand, Object, Verb};
+use super::{AttributeReport, Fate, Report, display};
 use crate::client::Request;
 use crate::commands::Context;
-use crate::commands::definitions::{Defined, Entry, What, nested};
+use crate::commands::definitions::{AttributeEntry, Defined, What, nested};
 
 /// Does commands, one after the other.
 pub(super) struct Doer<'a> {
@@ -31,7 +31,7 @@ struct Understood {
     replace: bool,
     like: Option<String>,
     purge: bool,
-    told: Vec<Told>,
+    told: Vec<AttributeReport>,
     /// Keywords that are no attributes.
     unknown: usize,
 }
@@ -45,8 +45,9 @@ impl Understood {
     fn settle(&mut self, kept: Option<&Defined>) {
         for (switch, is_on) in &self.switches {
             switch.settle(*is_on, &mut self.pairs, |name| {
-                let of =
-                    |((known, value), _): &(Entry, String)| (*known == name).then(|| plain(value));
+                let of = |((known, value), _): &(AttributeEntry, String)| {
+                    (*known == name).then(|| plain(value))
+                };
                 kept?.holds.iter().find_map(of)
             });
         }
@@ -54,7 +55,7 @@ impl Understood {
         for (switch, _) in off {
             let level = format!("{}(", switch.level);
             let told = self.told.iter_mut();
-            let is_level = |told: &&mut Told| {
+            let is_level = |told: &&mut AttributeReport| {
                 told.fate == Fate::Accepted && told.attribute.starts_with(&level)
             };
             for told in told.filter(is_level) {
@@ -79,7 +80,7 @@ impl<'a> Doer<'a> {
     ///
     /// # Errors
     /// Only when the host is gone: everything else is told in the report.
-    pub(super) fn run(&mut self, command: &Command) -> Result<Report, Failure> {
+    pub(super) fn run(&mut self, command: &MqscCommand) -> Result<Report, Failure> {
         let done = match command.verb {
             Verb::Display => display::run(self.context, command),
             Verb::Define | Verb::Alter => self.define(command),
@@ -91,7 +92,7 @@ impl<'a> Doer<'a> {
                 let mut report = Report::refused(failure.message);
                 report
                     .attributes
-                    .extend(failure.faults.into_iter().map(|fault| Told {
+                    .extend(failure.faults.into_iter().map(|fault| AttributeReport {
                         fate: Fate::Refused,
                         attribute: String::new(),
                         text: fault,
@@ -102,7 +103,7 @@ impl<'a> Doer<'a> {
         }
     }
 
-    fn define(&mut self, command: &Command) -> Result<Report, Failure> {
+    fn define(&mut self, command: &MqscCommand) -> Result<Report, Failure> {
         let what = what(command.object);
         let whom = format!("{} \"{}\"", what.word(), command.name);
         if let Err(why) = attributes::name(&command.name) {
@@ -152,7 +153,7 @@ impl<'a> Doer<'a> {
         let replaced = there.flatten().filter(|_| command.verb == Verb::Define);
         // What the definition before had and this one does not goes.
         let gone = replaced.iter().flat_map(Defined::overlay);
-        let mut entries: Vec<Entry> = gone.map(|(name, _)| (name, Value::Null)).collect();
+        let mut entries: Vec<AttributeEntry> = gone.map(|(name, _)| (name, Value::Null)).collect();
         if let Some(name) = &understood.like {
             match like {
                 None => {
@@ -171,7 +172,7 @@ impl<'a> Doer<'a> {
         Ok(report(format!("{whom} {how}"), false))
     }
 
-    fn put(&mut self, what: What, name: &str, entries: &[Entry]) -> Result<(), Failure> {
+    fn put(&mut self, what: What, name: &str, entries: &[AttributeEntry]) -> Result<(), Failure> {
         if self.dry_run {
             self.made.insert((what, name.to_owned()), true);
             return Ok(());
@@ -181,7 +182,7 @@ impl<'a> Doer<'a> {
         self.context.client.send(request).map(drop)
     }
 
-    fn delete(&mut self, command: &Command) -> Result<Report, Failure> {
+    fn delete(&mut self, command: &MqscCommand) -> Result<Report, Failure> {
         let what = what(command.object);
         let whom = format!("{} \"{}\"", what.word(), command.name);
         let understood = understand(command);
@@ -244,15 +245,15 @@ pub(super) fn what(object: Object) -> What {
 }
 
 /// Lays entries over others.
-fn lay(under: &mut Vec<Entry>, over: Vec<Entry>) {
+fn lay(under: &mut Vec<AttributeEntry>, over: Vec<AttributeEntry>) {
     for (name, value) in over {
         under.retain(|(known, _)| *known != name);
         under.push((name, value));
     }
 }
 
-fn refused(fault: &Fault) -> Told {
-    Told {
+fn refused(fault: &Fault) -> AttributeReport {
+    AttributeReport {
         fate: Fate::Refused,
         attribute: fault.path.join("."),
         text: fault.message.clone(),
@@ -260,7 +261,7 @@ fn refused(fault: &Fault) -> Told {
 }
 
 /// Pairs as a layer in the form that the host has it.
-fn layer(what: What, pairs: &[(String, String)]) -> Result<Vec<Entry>, Vec<Fault>> {
+fn layer(what: What, pairs: &[(String, String)]) -> Result<Vec<AttributeEntry>, Vec<Fault>> {
     let raw = match what {
         What::Queue => QueuePatch::parse_flags(pairs)?.to_raw(),
         What::Process => ProcessPatch::parse_flags(pairs)?.to_raw(),
@@ -273,7 +274,7 @@ fn layer(what: What, pairs: &[(String, String)]) -> Result<Vec<Entry>, Vec<Fault
     Ok(entries.collect())
 }
 
-fn understand(command: &Command) -> Understood {
+fn understand(command: &MqscCommand) -> Understood {
     let mut understood = Understood::default();
     let meaning = |parameter| attributes::meaning(command.object, parameter);
     let mut meanings = command.parameters.iter().map(meaning);
@@ -314,7 +315,7 @@ fn understand(command: &Command) -> Understood {
                 (fate, text.to_owned())
             }
         };
-        understood.told.push(Told {
+        understood.told.push(AttributeReport {
             fate,
             attribute: parameter.shown(),
             text,
@@ -326,7 +327,7 @@ fn understand(command: &Command) -> Understood {
         understood
             .pairs
             .push(("trigger-control".to_owned(), "off".to_owned()));
-        understood.told.push(Told {
+        understood.told.push(AttributeReport {
             fate: Fate::Assumed,
             attribute: "NOTRIGGER".to_owned(),
             text: "trigger-control = off, the default of MQ".to_owned(),

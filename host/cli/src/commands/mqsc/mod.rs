@@ -75,7 +75,7 @@ impl Fate {
 
 /// An attribute of a command: as the script has it, what became of it, and how or why.
 #[derive(Clone, Debug)]
-struct Told {
+struct AttributeReport {
     fate: Fate,
     attribute: String,
     text: String,
@@ -91,7 +91,7 @@ struct Report {
     foreign: Option<String>,
     /// Words that were not understood.
     unknown: usize,
-    attributes: Vec<Told>,
+    attributes: Vec<AttributeReport>,
     /// What a display found: keyword, and the whole parameter as it is shown.
     objects: Vec<Vec<(String, String)>>,
 }

@@ -86,7 +86,7 @@ impl Parameter {
 
 /// A command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Command {
+pub(super) struct MqscCommand {
     pub(super) verb: Verb,
     pub(super) object: Object,
     pub(super) name: String,
@@ -106,7 +106,7 @@ pub(super) struct Filter {
 /// What a command is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Parsed {
-    Command(Command),
+    Command(MqscCommand),
     /// Good MQSC about a kind of object that does not exist here.
     Foreign {
         kind: String,
@@ -171,7 +171,7 @@ pub(super) fn command(text: &str) -> Result<Parsed, String> {
         None => None,
     };
     check_repeats(&rest)?;
-    Ok(Parsed::Command(Command {
+    Ok(Parsed::Command(MqscCommand {
         verb,
         object,
         name,
@@ -330,7 +330,7 @@ fn bracketed<'a>(text: &'a str, keyword: &str) -> Result<(Value, &'a str), Strin
 mod tests {
     use super::*;
 
-    fn parsed(text: &str) -> Command {
+    fn parsed(text: &str) -> MqscCommand {
         match command(text) {
             Ok(Parsed::Command(command)) => command,
             other => panic!("{text}: {other:?}"),

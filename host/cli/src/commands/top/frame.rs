@@ -17,7 +17,7 @@ const TASKS: usize = 10;
 
 /// What was seen at one time.
 #[derive(Clone, Debug)]
-pub(super) struct Look {
+pub(super) struct TopSnapshot {
     pub(super) status: Value,
     pub(super) ledger: Value,
     pub(super) queues: Value,
@@ -26,7 +26,7 @@ pub(super) struct Look {
     pub(super) alarms: Value,
 }
 
-impl Look {
+impl TopSnapshot {
     /// Asks the host.
     pub(super) fn take(client: &Client) -> Result<Self, Failure> {
         let ask = |path: &str| client.ask(Request::get(&[path]));
@@ -151,7 +151,7 @@ pub(super) struct Frame {
 }
 
 /// One queue in the list.
-struct Row<'a> {
+struct TopRow<'a> {
     queue: &'a Value,
     depth: u64,
     /// None at the first look.
@@ -161,8 +161,8 @@ struct Row<'a> {
 
 /// Draws a frame of at most `height` lines.
 pub(super) fn draw(
-    look: &Look,
-    before: Option<&Look>,
+    look: &TopSnapshot,
+    before: Option<&TopSnapshot>,
     view: View,
     (width, height): (Option<u16>, usize),
     colour: bool,
@@ -207,7 +207,7 @@ pub(super) fn draw(
     }
 }
 
-fn head(look: &Look) -> String {
+fn head(look: &TopSnapshot) -> String {
     let number =
         |value: &Value, path: &str| format_number(at(value, path).as_u64().unwrap_or_default());
     let (status, ledger) = (&look.status, &look.ledger);
@@ -241,7 +241,7 @@ fn head(look: &Look) -> String {
     )
 }
 
-fn alarms(look: &Look) -> Table {
+fn alarms(look: &TopSnapshot) -> Table {
     let mut table = Table::new(&["", "", "", ""]);
     for alarm in items(&look.alarms) {
         let since = at(alarm, "since").as_u64();
@@ -260,24 +260,24 @@ fn alarms(look: &Look) -> Table {
     table
 }
 
-fn rows<'a>(look: &'a Look, before: Option<&Look>, view: View) -> Vec<Row<'a>> {
+fn rows<'a>(look: &'a TopSnapshot, before: Option<&TopSnapshot>, view: View) -> Vec<TopRow<'a>> {
     let rates = before.map(|before| look.rates(before));
     let row = |queue: &'a Value| {
         let depth = at(queue, "depth").as_u64().unwrap_or_default();
         let name = at(queue, "name").as_str().unwrap_or_default();
-        Row {
+        TopRow {
             queue,
             depth,
             rates: rates.as_ref().and_then(|rates| rates.get(name)).copied(),
             oldest: at(queue, "oldest-age").as_u64().unwrap_or_default(),
         }
     };
-    let is_busy = |row: &Row<'_>| {
+    let is_busy = |row: &TopRow<'_>| {
         row.depth > 0
             || at(row.queue, "running").as_u64().unwrap_or_default() > 0
             || row.rates.is_some_and(|rates| rates != Rates::default())
     };
-    let mut rows: Vec<Row<'_>> = items(&look.queues)
+    let mut rows: Vec<TopRow<'_>> = items(&look.queues)
         .iter()
         .map(row)
         .filter(|row| view.all || is_busy(row))
@@ -294,12 +294,12 @@ fn rows<'a>(look: &'a Look, before: Option<&Look>, view: View) -> Vec<Row<'a>> {
     rows
 }
 
-fn sort_by_rate(rows: &mut [Row<'_>], pick: fn(Rates) -> f64) {
-    let rate = |row: &Row<'_>| pick(row.rates.unwrap_or_default());
+fn sort_by_rate(rows: &mut [TopRow<'_>], pick: fn(Rates) -> f64) {
+    let rate = |row: &TopRow<'_>| pick(row.rates.unwrap_or_default());
     rows.sort_by(|one, other| rate(other).total_cmp(&rate(one)));
 }
 
-fn queues<'a>(rows: impl Iterator<Item = &'a Row<'a>>) -> Table {
+fn queues<'a>(rows: impl Iterator<Item = &'a TopRow<'a>>) -> Table {
     let mut table = Table::new(&[
         "QUEUE", ">DEPTH", ">PUT/s", ">LEFT/s", ">OLDEST", ">RUNNING", "PROCESS", "STATE",
     ]);
@@ -337,7 +337,7 @@ fn rate(rate: f64) -> String {
     }
 }
 
-fn tasks(look: &Look) -> Table {
+fn tasks(look: &TopSnapshot) -> Table {
     let mut table = Table::new(&[">TASK", "QUEUE", "PROCESS", ">FOR", ">OK", ">FAILED"]);
     let running = items(&look.tasks)
         .iter()
@@ -360,13 +360,13 @@ fn tasks(look: &Look) -> Table {
 mod tests {
     use super::*;
 
-    fn look(now: u64, depth: u64, puts: u64) -> Look {
+    fn look(now: u64, depth: u64, puts: u64) -> TopSnapshot {
         let queue = |name: &str, depth: u64, puts: u64, age: Value| {
             json!({ "name": name, "depth": depth, "puts": puts, "running": 0, "oldest-age": age,
                     "reason": "paused", "reason-text": "the host is paused",
                     "attributes": { "process": "p" } })
         };
-        Look {
+        TopSnapshot {
             status: json!({ "name": "oncue", "version": "1", "phase": "running", "paused": true,
                             "started": 0, "now": now, "store": "ok", "queues": 3, "depth": 9,
                             "running": 1, "dead-letters": 2, "disk-free": 1_024 }),

@@ -17,7 +17,7 @@ use oncue_terminal::exit::Failure;
 
 use super::Context;
 use crate::args::top::{Sort, TopArgs};
-use frame::{Look, View, draw};
+use frame::{TopSnapshot, View, draw};
 
 /// The least time between two looks: each asks the host five questions.
 const SHORTEST: u64 = 200;
@@ -38,9 +38,9 @@ pub(super) fn run(context: &Context, args: &TopArgs) -> Result<(), Failure> {
     };
     if args.once || !io::stdout().is_terminal() {
         // What comes and leaves a second is seen between two looks.
-        let before = Look::take(&context.client)?;
+        let before = TopSnapshot::take(&context.client)?;
         std::thread::sleep(interval(args));
-        let look = Look::take(&context.client)?;
+        let look = TopSnapshot::take(&context.client)?;
         if context.screen.is_json() {
             return context.screen.json(&look.as_json(Some(&before)));
         }
@@ -51,8 +51,8 @@ pub(super) fn run(context: &Context, args: &TopArgs) -> Result<(), Failure> {
         return lines(context, args);
     }
     // Before the screen is taken: a host that is not there is told of in the usual way.
-    let first = Look::take(&context.client)?;
-    let _taken = Taken::take()?;
+    let first = TopSnapshot::take(&context.client)?;
+    let _taken = TerminalGuard::take()?;
     live(context, args, view, first)
 }
 
@@ -64,7 +64,7 @@ fn interval(args: &TopArgs) -> Duration {
 fn lines(context: &Context, args: &TopArgs) -> Result<(), Failure> {
     let mut before = None;
     loop {
-        let look = Look::take(&context.client)?;
+        let look = TopSnapshot::take(&context.client)?;
         context.screen.json(&look.as_json(before.as_ref()))?;
         context.screen.flush()?;
         before = Some(look);
@@ -72,9 +72,14 @@ fn lines(context: &Context, args: &TopArgs) -> Result<(), Failure> {
     }
 }
 
-fn live(context: &Context, args: &TopArgs, mut view: View, first: Look) -> Result<(), Failure> {
+fn live(
+    context: &Context,
+    args: &TopArgs,
+    mut view: View,
+    first: TopSnapshot,
+) -> Result<(), Failure> {
     let colour = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-    let mut before: Option<Look> = None;
+    let mut before: Option<TopSnapshot> = None;
     let mut now = first;
     loop {
         let (width, height) = size().unwrap_or((80, 24));
@@ -85,7 +90,7 @@ fn live(context: &Context, args: &TopArgs, mut view: View, first: Look) -> Resul
         match pressed(interval(args))? {
             Pressed::End => return Ok(()),
             Pressed::Nothing => {
-                let next = Look::take(&context.client)?;
+                let next = TopSnapshot::take(&context.client)?;
                 before = Some(std::mem::replace(&mut now, next));
             }
             Pressed::Key(code) => obey(&mut view, code, usize::from(height) / 2),
@@ -152,9 +157,9 @@ fn obey(view: &mut View, code: KeyCode, page: usize) {
 }
 
 /// The terminal is ours until this is dropped, whatever happens.
-struct Taken;
+struct TerminalGuard;
 
-impl Taken {
+impl TerminalGuard {
     fn take() -> Result<Self, Failure> {
         let taken = Self;
         enable_raw_mode()
@@ -164,7 +169,7 @@ impl Taken {
     }
 }
 
-impl Drop for Taken {
+impl Drop for TerminalGuard {
     fn drop(&mut self) {
         // There is nothing left to do about a terminal that is gone.
         let _ = execute!(io::stdout(), Show, LeaveAlternateScreen);

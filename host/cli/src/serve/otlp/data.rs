@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use oncue_core::outcome::Outcome;
 use oncue_core::trace::{SpanId, TraceContext};
 use oncue_manager::observe::traces::consumer::Consumed;
-use oncue_manager::observe::traces::{Fired, Span, What, Work};
+use oncue_manager::observe::traces::{Fired, HandlerWork, Span, What};
 use opentelemetry::trace::{Event, Link, SpanContext, SpanKind, Status, TraceFlags, TraceState};
 use opentelemetry::{InstrumentationScope, KeyValue, Value};
 use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
@@ -110,7 +110,7 @@ fn trigger(data: &mut SpanData, fired: Fired) {
     data.events.events = held.collect();
 }
 
-fn process(data: &mut SpanData, work: Work) {
+fn process(data: &mut SpanData, work: HandlerWork) {
     data.span_kind = SpanKind::Consumer;
     data.name = format!("process {}", work.queue).into();
     data.attributes = messaging("process", work.queue.as_str());

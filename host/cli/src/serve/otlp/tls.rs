@@ -38,10 +38,11 @@ impl TlsClient {
 }
 
 /// An answer that is not yet there.
-type Answer<'a> = Pin<Box<dyn Future<Output = Result<Response<Bytes>, HttpError>> + Send + 'a>>;
+type PendingAnswer<'a> =
+    Pin<Box<dyn Future<Output = Result<Response<Bytes>, HttpError>> + Send + 'a>>;
 
 impl HttpClient for TlsClient {
-    fn send_bytes<'me, 'out>(&'me self, request: Request<Bytes>) -> Answer<'out>
+    fn send_bytes<'me, 'out>(&'me self, request: Request<Bytes>) -> PendingAnswer<'out>
     where
         'me: 'out,
         Self: 'out,

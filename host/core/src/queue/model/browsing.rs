@@ -19,18 +19,18 @@ const SECTIONS: u8 = 6;
 /// A place in a browse: a section of one state, and a place in its order. Written as text it is a
 /// cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct BrowseCursor {
     section: u8,
     key: Key,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for BrowseCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}.{:x}", self.section, self.key.0, self.key.1.0)
     }
 }
 
-impl FromStr for Place {
+impl FromStr for BrowseCursor {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
@@ -55,7 +55,7 @@ impl FromStr for Place {
 }
 
 /// A page: messages with their states, and the place of the last one when more follow.
-pub type Page<'a> = (Vec<(&'a Message, State)>, Option<Place>);
+pub type ModelPage<'a> = (Vec<(&'a Message, State)>, Option<BrowseCursor>);
 
 impl Model {
     /// Up to `max` unexpired messages behind `after`: those that are ready by priority and arrival
@@ -65,11 +65,11 @@ impl Model {
     pub fn browse(
         &mut self,
         queue: &QueueName,
-        after: Option<Place>,
+        after: Option<BrowseCursor>,
         max: usize,
         now: Timestamp,
         ready_only: bool,
-    ) -> Option<Page<'_>> {
+    ) -> Option<ModelPage<'_>> {
         let contents = self.queues.get_mut(queue)?;
         contents.line_up();
         let contents = &*contents;
@@ -94,9 +94,9 @@ impl Model {
 /// that has any.
 fn places(
     contents: &Contents,
-    after: Option<Place>,
+    after: Option<BrowseCursor>,
     ready_only: bool,
-) -> impl Iterator<Item = Place> {
+) -> impl Iterator<Item = BrowseCursor> {
     let first = after.map_or(0, |place| place.section);
     let end = if ready_only { 1 } else { SECTIONS };
     (first..end)
@@ -109,7 +109,7 @@ fn places(
             let here = contents
                 .behind(start)
                 .filter(move |key| section_of(contents.state(contents.entry(key.1))) == section);
-            here.map(move |key| Place { section, key: *key })
+            here.map(move |key| BrowseCursor { section, key: *key })
         })
 }
 

@@ -4,9 +4,9 @@
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
 
-use super::entry::{Entry, Outside};
-use super::group::{Group, Stand};
-use super::order::{Key, Order, merged, of_priority};
+use super::entry::{MessageEntry, Outside};
+use super::group::{ModelGroup, Stand};
+use super::order::{Key, PriorityOrder, merged, of_priority};
 use super::{KnownKey, Selection, State, Want};
 use crate::message::{MAX_PRIORITY, MessageId, Sequence};
 use crate::queue::Counts;
@@ -26,14 +26,14 @@ pub(super) struct Remembered {
 #[derive(Debug)]
 enum Bearers {
     One(Key),
-    Many(Order),
+    Many(PriorityOrder),
 }
 
 impl Bearers {
     fn insert(&mut self, key: Key) {
         match self {
             Self::One(first) => {
-                let mut order = Order::default();
+                let mut order = PriorityOrder::default();
                 order.insert(*first);
                 order.insert(key);
                 *self = Self::Many(order);
@@ -58,12 +58,12 @@ impl Bearers {
 #[derive(Debug, Default)]
 pub(super) struct Contents {
     /// In boxes of their own: a map of a million that grows moves no messages.
-    entries: QuickMap<Sequence, Box<Entry>>,
+    entries: QuickMap<Sequence, Box<MessageEntry>>,
     /// Everything in order, for browsing. Made when somebody first browses and kept up until the
     /// queue is empty: few queues are looked at, and each message would pay for it twice.
     everything: Option<BTreeSet<Key>>,
     /// What anyone may take: free messages of no group, and the first of each free group.
-    open: Order,
+    open: PriorityOrder,
     /// The same, by correlation id. Made when one is first asked for and kept up until the queue is
     /// empty: few queues are ever asked so, and a table of very many texts is a pause for all
     /// whenever it grows.
@@ -72,7 +72,7 @@ pub(super) struct Contents {
     own: QuickMap<OwnerId, BTreeSet<Key>>,
     /// Of each group and priority the first ready member.
     firsts: BTreeSet<Key>,
-    groups: HashMap<String, Group>,
+    groups: HashMap<String, ModelGroup>,
     pub(super) keys: HashMap<String, Remembered>,
     pub(super) counts: Counts,
     /// How the counts differ from what was told.
@@ -86,26 +86,26 @@ impl Contents {
         self.entries.len()
     }
 
-    pub(super) fn get(&self, sequence: Sequence) -> Option<&Entry> {
+    pub(super) fn get(&self, sequence: Sequence) -> Option<&MessageEntry> {
         self.entries.get(&sequence).map(AsRef::as_ref)
     }
 
-    pub(super) fn entry(&self, sequence: Sequence) -> &Entry {
+    pub(super) fn entry(&self, sequence: Sequence) -> &MessageEntry {
         self.get(sequence)
             .expect("an index names only messages that are there")
     }
 
     /// Every message, in no order.
-    pub(super) fn all(&self) -> impl Iterator<Item = &Entry> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &MessageEntry> {
         self.entries.values().map(AsRef::as_ref)
     }
 
-    pub(super) fn find(&self, id: MessageId) -> Option<&Entry> {
+    pub(super) fn find(&self, id: MessageId) -> Option<&MessageEntry> {
         self.get(id.sequence)
             .filter(|entry| entry.message.header.id == id)
     }
 
-    pub(super) fn state(&self, entry: &Entry) -> State {
+    pub(super) fn state(&self, entry: &MessageEntry) -> State {
         let held = |group: &String| !self.groups[group].is_ready(entry.sequence());
         match entry.own_state() {
             State::Ready if entry.message.header.group.as_ref().is_some_and(held) => {
@@ -133,7 +133,7 @@ impl Contents {
                         || own.is_some_and(|own| own.contains(&key))
                 };
                 let found = self.find(id).filter(|entry| may(entry.key()));
-                Box::new(found.map(Entry::sequence).into_iter())
+                Box::new(found.map(MessageEntry::sequence).into_iter())
             }
             Selection::Correlation(wanted) => {
                 let bears = |key: &Key| {
@@ -167,7 +167,7 @@ impl Contents {
             .min()
     }
 
-    pub(super) fn insert(&mut self, entry: Box<Entry>) {
+    pub(super) fn insert(&mut self, entry: Box<MessageEntry>) {
         let (key, stand) = (entry.key(), entry.stand());
         if let Some(everything) = &mut self.everything {
             everything.insert(key);
@@ -188,7 +188,7 @@ impl Contents {
         }
     }
 
-    pub(super) fn remove(&mut self, sequence: Sequence) -> Box<Entry> {
+    pub(super) fn remove(&mut self, sequence: Sequence) -> Box<MessageEntry> {
         let entry = self.entry(sequence);
         let (key, stand) = (entry.key(), entry.stand());
         match entry.message.header.group.clone() {
@@ -252,7 +252,7 @@ impl Contents {
 
     /// Adds a message to the counts, or takes it from them. Free members are counted by their
     /// group's listing.
-    fn count(&mut self, entry: &Entry, sign: i64) {
+    fn count(&mut self, entry: &MessageEntry, sign: i64) {
         let is_counted = entry.message.header.group.is_none() || entry.stand() != Stand::Free;
         for counts in [&mut self.counts, &mut self.untold] {
             counts.bytes += sign * entry.bytes();

@@ -1,6 +1,6 @@
 //! What comes due: the ends of waits, leases and lives.
 
-use super::entry::Home;
+use super::entry::Location;
 use super::{Claimed, KEYS_FORGOTTEN_PER_CLAIM, Model, Over};
 use crate::message::Sequence;
 use crate::names::QueueName;
@@ -35,9 +35,11 @@ impl Model {
         let entry = self.queues[queue].entry(sequence);
         match entry.home {
             _ if entry.has_expired(now) => Over::Expiry,
-            Home::Waiting(wait, _) => Over::Wait(wait),
-            Home::Leased { .. } => Over::Lease,
-            Home::Free | Home::Parked => unreachable!("such a message is due only by its expiry"),
+            Location::Waiting(wait, _) => Over::Wait(wait),
+            Location::Leased { .. } => Over::Lease,
+            Location::Free | Location::Parked => {
+                unreachable!("such a message is due only by its expiry")
+            }
         }
     }
 

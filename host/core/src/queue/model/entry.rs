@@ -10,17 +10,17 @@ use crate::unit_of_work::{LeaseToken, OwnerId, Wait};
 
 /// A message, where it stands, and who has it in hand.
 #[derive(Clone, Debug)]
-pub(super) struct Entry {
+pub(super) struct MessageEntry {
     pub(super) message: Message,
     /// Where it stands, and where a release leaves it.
-    pub(super) home: Home,
+    pub(super) home: Location,
     /// The owner who took it.
     pub(super) holder: Option<OwnerId>,
 }
 
 /// Where a message stands when no owner has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Home {
+pub(super) enum Location {
     Free,
     Waiting(Wait, Timestamp),
     Leased {
@@ -31,7 +31,7 @@ pub(super) enum Home {
     Parked,
 }
 
-impl Entry {
+impl MessageEntry {
     pub(super) fn sequence(&self) -> Sequence {
         self.message.header.id.sequence
     }
@@ -57,18 +57,20 @@ impl Entry {
         let expires = self.message.header.expires;
         match (self.holder, self.home) {
             (Some(_), _) => None,
-            (None, Home::Free | Home::Parked) => expires,
-            (None, Home::Waiting(_, until)) => Some(expires.map_or(until, |time| time.min(until))),
-            (None, Home::Leased { until, .. }) => Some(until),
+            (None, Location::Free | Location::Parked) => expires,
+            (None, Location::Waiting(_, until)) => {
+                Some(expires.map_or(until, |time| time.min(until)))
+            }
+            (None, Location::Leased { until, .. }) => Some(until),
         }
     }
 
     pub(super) fn stand(&self) -> Stand {
         match (self.holder, self.home) {
             (Some(owner), _) => Stand::InHand(Hand::Owner(owner)),
-            (None, Home::Leased { .. }) => Stand::InHand(Hand::Lease),
-            (None, Home::Waiting(..) | Home::Parked) => Stand::SetBack,
-            (None, Home::Free) => Stand::Free,
+            (None, Location::Leased { .. }) => Stand::InHand(Hand::Lease),
+            (None, Location::Waiting(..) | Location::Parked) => Stand::SetBack,
+            (None, Location::Free) => Stand::Free,
         }
     }
 
@@ -76,10 +78,10 @@ impl Entry {
     pub(super) fn own_state(&self) -> State {
         match (self.holder, self.home) {
             (Some(_), _) => State::InUnit,
-            (None, Home::Free) => State::Ready,
-            (None, Home::Waiting(wait, until)) => State::Waiting(wait, until),
-            (None, Home::Leased { until, .. }) => State::Leased(until),
-            (None, Home::Parked) => State::Parked,
+            (None, Location::Free) => State::Ready,
+            (None, Location::Waiting(wait, until)) => State::Waiting(wait, until),
+            (None, Location::Leased { until, .. }) => State::Leased(until),
+            (None, Location::Parked) => State::Parked,
         }
     }
 
@@ -102,7 +104,7 @@ impl Entry {
         *field += sign;
         let open = matches!(
             self.home,
-            Home::Leased {
+            Location::Leased {
                 selective: false,
                 ..
             }

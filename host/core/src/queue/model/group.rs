@@ -28,7 +28,7 @@ pub(super) enum Hand {
 
 /// A group.
 #[derive(Debug, Default)]
-pub(super) struct Group {
+pub(super) struct ModelGroup {
     free: [BTreeSet<Sequence>; PRIORITIES],
     set_back: BTreeSet<Sequence>,
     in_hand: BTreeMap<Hand, usize>,
@@ -49,7 +49,7 @@ pub(super) struct Listing {
     pub(super) firsts: Vec<Key>,
 }
 
-impl Group {
+impl ModelGroup {
     pub(super) fn insert(&mut self, key: Key, stand: Stand) {
         match stand {
             Stand::Free => drop(self.free[priority(key)].insert(key.1)),

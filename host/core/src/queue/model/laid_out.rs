@@ -2,7 +2,7 @@
 //! commit. Who shares a model behind a lock lays out before it takes the lock and lets go of what
 //! is left after it: a first touch of a large page takes milliseconds, and all would wait.
 
-use super::entry::{Entry, Home};
+use super::entry::{Location, MessageEntry};
 use crate::message::{Attempts, Body, Message, MessageId};
 use crate::names::QueueName;
 use crate::queue::checks::PutView;
@@ -22,7 +22,7 @@ pub struct LaidOut {
         clippy::vec_box,
         reason = "they come in boxes, and are not moved out of them"
     )]
-    pub(super) gone: Vec<Box<Entry>>,
+    pub(super) gone: Vec<Box<MessageEntry>>,
 }
 
 /// A put as the message that it is going to be.
@@ -31,7 +31,7 @@ pub(super) struct LaidPut {
     pub(super) queue: QueueName,
     pub(super) key: Option<IdempotencyKey>,
     pub(super) max_depth: Option<u64>,
-    pub(super) entry: Box<Entry>,
+    pub(super) entry: Box<MessageEntry>,
 }
 
 impl LaidOut {
@@ -73,9 +73,9 @@ impl From<Put> for LaidPut {
     fn from(put: Put) -> Self {
         let home = match put.due {
             Some(until) if is_ahead(until, put.header.put_time) => {
-                Home::Waiting(Wait::Delay, until)
+                Location::Waiting(Wait::Delay, until)
             }
-            _ => Home::Free,
+            _ => Location::Free,
         };
         let message = Message {
             header: put.header,
@@ -83,7 +83,7 @@ impl From<Put> for LaidPut {
             body: Body::Whole(put.body),
             dead_letter: put.dead_letter,
         };
-        let entry = Entry {
+        let entry = MessageEntry {
             message,
             home,
             holder: None,

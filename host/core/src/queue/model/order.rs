@@ -24,11 +24,11 @@ pub(super) fn of_priority(set: &BTreeSet<Key>, priority: u8) -> impl Iterator<It
 
 /// Messages by priority, and within one by arrival.
 #[derive(Debug, Default)]
-pub(super) struct Order {
+pub(super) struct PriorityOrder {
     pub(super) by_priority: BTreeSet<Key>,
 }
 
-impl Order {
+impl PriorityOrder {
     pub(super) fn insert(&mut self, key: Key) {
         self.by_priority.insert(key);
     }
@@ -68,7 +68,7 @@ impl Order {
 
 /// The messages of `order` and `more` together, in one of the two orders.
 pub(super) fn merged<'a>(
-    order: Option<&'a Order>,
+    order: Option<&'a PriorityOrder>,
     mut more: Vec<Key>,
     fifo: bool,
 ) -> impl Iterator<Item = Sequence> + 'a {

@@ -11,7 +11,7 @@ use proptest::prelude::*;
 
 use self::literal::{group_of, literal_browse, literal_take};
 use super::contents::Contents;
-use super::entry::Entry;
+use super::entry::MessageEntry;
 use super::{Model, Selection, State, Want};
 use crate::message::{Attempts, Header, MessageId, Sequence};
 use crate::names::QueueName;
@@ -25,7 +25,7 @@ const QUEUES: [&str; 2] = ["a", "b"];
 
 /// What a random step may do. The numbers choose among what there is.
 #[derive(Clone, Copy, Debug)]
-enum Step {
+enum ModelOp {
     Put {
         queue: usize,
         group: u8,
@@ -71,26 +71,26 @@ enum Step {
     Restart,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = ModelOp> {
     prop_oneof![
         6 => (0..2usize, 0..4u8, 0..10u8, 0..60u64, 0..200u64)
             .prop_map(|(queue, group, priority, delay, life)| {
-                Step::Put { queue, group, priority, delay, life }
+                ModelOp::Put { queue, group, priority, delay, life }
             }),
         6 => (0..3u64, 0..2usize, 0..8u8, 0..4usize, 0..4u8)
             .prop_map(|(owner, queue, select, max, flags)| {
-                Step::Take { owner, queue, select, max, flags }
+                ModelOp::Take { owner, queue, select, max, flags }
             }),
-        1 => (0..3u64, 0..99usize).prop_map(|(owner, pick)| Step::TakeAny { owner, pick }),
-        1 => (0..3u64, 0..99usize).prop_map(|(owner, pick)| Step::TakeLeased { owner, pick }),
+        1 => (0..3u64, 0..99usize).prop_map(|(owner, pick)| ModelOp::TakeAny { owner, pick }),
+        1 => (0..3u64, 0..99usize).prop_map(|(owner, pick)| ModelOp::TakeLeased { owner, pick }),
         6 => (0..99usize, 0..9u8, 0..50u64)
-            .prop_map(|(pick, fate, number)| Step::Settle { pick, fate, number }),
-        2 => (0..99usize).prop_map(|pick| Step::Release { pick }),
-        2 => (0..3u64, 1..9usize).prop_map(|(owner, max)| Step::Claim { owner, max }),
-        2 => (0..40u64).prop_map(|millis| Step::Pass { millis }),
+            .prop_map(|(pick, fate, number)| ModelOp::Settle { pick, fate, number }),
+        2 => (0..99usize).prop_map(|pick| ModelOp::Release { pick }),
+        2 => (0..3u64, 1..9usize).prop_map(|(owner, max)| ModelOp::Claim { owner, max }),
+        2 => (0..40u64).prop_map(|millis| ModelOp::Pass { millis }),
         1 => (0..2usize, 1..5usize, any::<bool>())
-            .prop_map(|(queue, max, ready_only)| Step::Browse { queue, max, ready_only }),
-        1 => Just(Step::Restart),
+            .prop_map(|(queue, max, ready_only)| ModelOp::Browse { queue, max, ready_only }),
+        1 => Just(ModelOp::Restart),
     ]
 }
 
@@ -136,23 +136,23 @@ impl Run {
         }
     }
 
-    fn step(&mut self, step: Step) {
+    fn step(&mut self, step: ModelOp) {
         match step {
-            Step::Put {
+            ModelOp::Put {
                 queue,
                 group,
                 priority,
                 delay,
                 life,
             } => self.put(queue, group, priority, delay, life),
-            Step::Take {
+            ModelOp::Take {
                 owner,
                 queue,
                 select,
                 max,
                 flags,
             } => self.take(OwnerId(owner), queue, select, max, flags),
-            Step::TakeAny { owner, pick } => {
+            ModelOp::TakeAny { owner, pick } => {
                 if let Some((id, queue)) = self.there.iter().nth(pick % self.there.len().max(1)) {
                     let (id, queue, is_held) = (*id, queue.clone(), self.is_held(*id));
                     let taken = self.model.take_any(OwnerId(owner), &queue, id);
@@ -161,20 +161,20 @@ impl Run {
                         .extend(taken.map(|message| (OwnerId(owner), message.header.id)));
                 }
             }
-            Step::TakeLeased { owner, pick } => {
+            ModelOp::TakeLeased { owner, pick } => {
                 let token = LeaseToken(pick as u128 % (self.tokens + 1));
                 let taken = self.model.take_leased(OwnerId(owner), token);
                 self.held
                     .extend(taken.map(|(_, message)| (OwnerId(owner), message.header.id)));
             }
-            Step::Settle { pick, fate, number } => self.settle(pick, fate, number),
-            Step::Release { pick } => {
+            ModelOp::Settle { pick, fate, number } => self.settle(pick, fate, number),
+            ModelOp::Release { pick } => {
                 if !self.held.is_empty() {
                     let (owner, id) = self.held.remove(pick % self.held.len());
                     self.model.release(owner, &self.there[&id], id.sequence);
                 }
             }
-            Step::Claim { owner, max } => {
+            ModelOp::Claim { owner, max } => {
                 let claimed = self.model.claim_due(OwnerId(owner), self.now, max);
                 for (queue, message, _) in claimed {
                     assert_eq!(self.there[&message.header.id], queue);
@@ -182,13 +182,13 @@ impl Run {
                     self.held.push((OwnerId(owner), message.header.id));
                 }
             }
-            Step::Pass { millis } => self.now = self.now.after(millis),
-            Step::Browse {
+            ModelOp::Pass { millis } => self.now = self.now.after(millis),
+            ModelOp::Browse {
                 queue,
                 max,
                 ready_only,
             } => self.browse(queue, max, ready_only),
-            Step::Restart => {
+            ModelOp::Restart => {
                 self.model.restart();
                 self.held.clear();
                 let queues = &self.queues;
@@ -407,10 +407,10 @@ impl Run {
             .queues
             .values()
             .flat_map(Contents::all)
-            .filter_map(Entry::due)
+            .filter_map(MessageEntry::due)
             .min();
         assert_eq!(self.model.next_due(), due);
-        let in_hand = |entry: &&Entry| entry.is_suspect_in_hand();
+        let in_hand = |entry: &&MessageEntry| entry.is_suspect_in_hand();
         let suspects = self
             .model
             .queues

@@ -1,12 +1,12 @@
 //! Applying a unit of work: first everything is checked, then everything is done.
 
 use super::contents::Remembered;
-use super::entry::{Entry, Home};
+use super::entry::{Location, MessageEntry};
 use super::laid_out::{LaidOut, LaidPut};
 use super::{KnownKey, Model, TASK_ROWS_MAX_BYTES};
 use crate::message::{Attempts, Sequence};
 use crate::names::QueueName;
-use crate::queue::checks::{Lookup, Refused, check_unit};
+use crate::queue::checks::{Lookup, RefusedUnit, check_unit};
 use crate::time::Timestamp;
 use crate::unit_of_work::{
     Disposition, KeepTasks, OwnerId, Receipt, RecordChange, RecordKind, Revision, Settle,
@@ -14,13 +14,13 @@ use crate::unit_of_work::{
 };
 
 impl Lookup for &Model {
-    type Error = Refused;
+    type Error = RefusedUnit;
 
     fn holds(&mut self, owner: OwnerId, settle: &Settle) -> bool {
         Model::holds(self, owner, &settle.queue, settle.sequence)
     }
 
-    fn revision(&self, read: &StateRead) -> Result<Option<Revision>, Refused> {
+    fn revision(&self, read: &StateRead) -> Result<Option<Revision>, RefusedUnit> {
         Ok(self
             .state(&read.namespace, &read.key)
             .map(|(_, revision)| *revision))
@@ -41,11 +41,11 @@ impl Lookup for &Model {
         queue: &QueueName,
         key: &str,
         now: Timestamp,
-    ) -> Result<Option<KnownKey>, Refused> {
+    ) -> Result<Option<KnownKey>, RefusedUnit> {
         Ok(self.key(queue, key, now))
     }
 
-    fn is_used(&self, queue: &QueueName, sequence: Sequence) -> Result<bool, Refused> {
+    fn is_used(&self, queue: &QueueName, sequence: Sequence) -> Result<bool, RefusedUnit> {
         let contents = self.queues.get(queue);
         Ok(contents.is_some_and(|contents| contents.get(sequence).is_some()))
     }
@@ -55,8 +55,8 @@ impl Model {
     /// Applies a unit, all or nothing.
     ///
     /// # Errors
-    /// [`Refused`], with the first fault.
-    pub fn commit(&mut self, unit: Unit) -> Result<Receipt, Refused> {
+    /// [`RefusedUnit`], with the first fault.
+    pub fn commit(&mut self, unit: Unit) -> Result<Receipt, RefusedUnit> {
         self.commit_laid_out(&mut LaidOut::from(unit))
     }
 
@@ -65,7 +65,7 @@ impl Model {
     ///
     /// # Errors
     /// As [`Model::commit`].
-    pub fn commit_laid_out(&mut self, laid: &mut LaidOut) -> Result<Receipt, Refused> {
+    pub fn commit_laid_out(&mut self, laid: &mut LaidOut) -> Result<Receipt, RefusedUnit> {
         let applied = self.apply(laid);
         if let (Err(_), Some(chain)) = (&applied, &laid.unit.chain) {
             chain.cut();
@@ -73,7 +73,7 @@ impl Model {
         applied
     }
 
-    fn apply(&mut self, laid: &mut LaidOut) -> Result<Receipt, Refused> {
+    fn apply(&mut self, laid: &mut LaidOut) -> Result<Receipt, RefusedUnit> {
         let puts = laid.puts.iter().map(LaidPut::view);
         check_unit(&mut &*self, &laid.unit, puts, &mut laid.answers)?;
         self.check_room(laid)?;
@@ -105,12 +105,12 @@ impl Model {
         })
     }
 
-    fn check_room(&self, laid: &LaidOut) -> Result<(), Refused> {
+    fn check_room(&self, laid: &LaidOut) -> Result<(), RefusedUnit> {
         let answered = laid.puts.iter().zip(&laid.answers);
         let stored = answered.filter(|(_, answer)| !answer.repeated);
         let bytes: u64 = stored.map(|(put, _)| put.entry.message.body.len()).sum();
         if bytes > 0 && self.bytes.saturating_add(bytes) > self.max_bytes {
-            return Err(Refused::Full);
+            return Err(RefusedUnit::Full);
         }
         Ok(())
     }
@@ -131,23 +131,23 @@ impl Model {
     }
 
     /// Answers the message if it is gone.
-    fn settle(&mut self, settle: Settle) -> Option<Box<Entry>> {
+    fn settle(&mut self, settle: Settle) -> Option<Box<MessageEntry>> {
         let mut entry = self.lift(&settle.queue, settle.sequence);
         entry.holder = None;
         let mut queue = settle.queue;
-        let mut stand = |home: Home, attempts: Attempts| {
+        let mut stand = |home: Location, attempts: Attempts| {
             entry.home = home;
             entry.message.attempts = attempts;
         };
         match settle.disposition {
             Disposition::Remove => return Some(entry),
-            Disposition::Requeue(attempts) => stand(Home::Free, attempts),
-            Disposition::Park(attempts) => stand(Home::Parked, attempts),
+            Disposition::Requeue(attempts) => stand(Location::Free, attempts),
+            Disposition::Park(attempts) => stand(Location::Parked, attempts),
             Disposition::Later {
                 until,
                 wait,
                 attempts,
-            } => stand(Home::Waiting(wait, until), attempts),
+            } => stand(Location::Waiting(wait, until), attempts),
             Disposition::Lease {
                 until,
                 token,
@@ -155,7 +155,7 @@ impl Model {
                 attempts,
             } => {
                 stand(
-                    Home::Leased {
+                    Location::Leased {
                         until,
                         token,
                         selective,
@@ -168,7 +168,7 @@ impl Model {
                 record,
                 attempts,
             } => {
-                stand(Home::Free, attempts);
+                stand(Location::Free, attempts);
                 entry.message.dead_letter = record;
                 queue = to;
             }

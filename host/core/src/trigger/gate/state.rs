@@ -53,7 +53,7 @@ pub struct BackOffState {
 
 /// Where the last start was held, until it is cured or tried again.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct HeldStart {
     /// Why.
     pub reason: HoldReason,
     /// At which step: 52, 60, 62 or 64.

@@ -8,7 +8,7 @@ use oncue_core::outcome::Outcome;
 use oncue_core::trace::{PARENT, STATE, SpanId, TraceContext, state_of};
 use oncue_core::unit_of_work::Put;
 
-use super::{MAX_LINKS, Sending, Span, What, Work, new_span, set};
+use super::{HandlerWork, MAX_LINKS, Sending, Span, What, new_span, set};
 use crate::contract::task::TaskSpec;
 
 /// Puts of one call that have spans of their own; further ones are only counted.
@@ -229,7 +229,7 @@ impl CallTrace {
             more_links: 0,
         });
         let mut spans: Vec<Span> = sends.collect();
-        let work = Work {
+        let work = HandlerWork {
             queue: spec.queue.clone(),
             process: spec.process.clone(),
             plugin: spec.component.plugin.to_string(),

@@ -5,7 +5,7 @@ use oncue_core::names::QueueName;
 
 /// What a consumer, or the end of a time, does with a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum ConsumerAction {
     /// It was got, under a lease.
     Receive,
     /// It was settled for good.
@@ -20,7 +20,7 @@ pub enum Step {
     Expire,
 }
 
-impl Step {
+impl ConsumerAction {
     /// The operation's name.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -62,7 +62,7 @@ pub struct Consumed {
     /// Failed attempts before this one.
     pub backout_count: u32,
     /// What was done.
-    pub step: Step,
+    pub step: ConsumerAction,
     /// Where the message was moved to.
     pub moved_to: Option<QueueName>,
 }

@@ -104,7 +104,7 @@ pub enum What {
     /// A trigger, from the change that it answers until its handler was entered.
     Trigger(Box<Fired>),
     /// A handler at work on a message, or on several as one unit of work.
-    Process(Box<Work>),
+    Process(Box<HandlerWork>),
     /// A step of a consumer outside of the host.
     Consumer(Box<Consumed>),
 }
@@ -128,7 +128,7 @@ pub struct Fired {
 
 /// What a handler did.
 #[derive(Clone, Debug)]
-pub struct Work {
+pub struct HandlerWork {
     /// The triggered queue.
     pub queue: QueueName,
     /// The process definition.

@@ -44,8 +44,8 @@ struct KeyResponse {
     cursor: Option<u64>,
 }
 
-type Store<'a> = StoreContextMut<'a, Guest>;
-type Answer<T> = wasmtime::Result<(Result<T, Error>,)>;
+type GuestStore<'a> = StoreContextMut<'a, Guest>;
+type DraftResult<T> = wasmtime::Result<(Result<T, Error>,)>;
 type Pairs = Vec<Option<(String, Vec<u8>)>>;
 
 fn other<T>(text: &str) -> Result<T, Error> {
@@ -56,7 +56,7 @@ fn list_keys(
     guest: &mut Guest,
     bucket: Resource<Bucket>,
     cursor: Option<u64>,
-) -> Answer<KeyResponse> {
+) -> DraftResult<KeyResponse> {
     let after = match cursor {
         None => None,
         Some(cursor) => match guest.cursors.find(cursor) {
@@ -72,7 +72,12 @@ fn list_keys(
     Ok((page,))
 }
 
-fn increment(guest: &mut Guest, bucket: Resource<Bucket>, key: String, delta: u64) -> Answer<u64> {
+fn increment(
+    guest: &mut Guest,
+    bucket: Resource<Bucket>,
+    key: String,
+    delta: u64,
+) -> DraftResult<u64> {
     let Ok(delta) = i64::try_from(delta) else {
         return Ok((other("the delta is past 2^63-1"),));
     };
@@ -91,7 +96,7 @@ fn increment(guest: &mut Guest, bucket: Resource<Bucket>, key: String, delta: u6
     Ok((Ok(after),))
 }
 
-fn get_many(guest: &mut Guest, bucket: Resource<Bucket>, keys: Vec<String>) -> Answer<Pairs> {
+fn get_many(guest: &mut Guest, bucket: Resource<Bucket>, keys: Vec<String>) -> DraftResult<Pairs> {
     let found = guest.get_many(bucket, keys)?;
     let pairs = found.map(|found| {
         let pairs = found.into_iter().map(|(key, value)| Some((key, value?)));
@@ -104,43 +109,43 @@ fn get_many(guest: &mut Guest, bucket: Resource<Bucket>, keys: Vec<String>) -> A
 pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     let mut store = linker.instance("wasi:keyvalue/store@0.2.0-draft")?;
     let bucket = ResourceType::host::<Bucket>();
-    store.resource("bucket", bucket, |mut store: Store<'_>, rep| {
+    store.resource("bucket", bucket, |mut store: GuestStore<'_>, rep| {
         store
             .data_mut()
             .table
             .delete(Resource::<Bucket>::new_own(rep))?;
         Ok(())
     })?;
-    store.func_wrap("open", |mut store: Store<'_>, (name,): (String,)| {
+    store.func_wrap("open", |mut store: GuestStore<'_>, (name,): (String,)| {
         Ok((store.data_mut().open(name)?,))
     })?;
     store.func_wrap(
         "[method]bucket.get",
-        |mut store: Store<'_>, (bucket, key): (Resource<Bucket>, String)| {
+        |mut store: GuestStore<'_>, (bucket, key): (Resource<Bucket>, String)| {
             Ok((store.data_mut().get(bucket, key)?,))
         },
     )?;
     store.func_wrap(
         "[method]bucket.set",
-        |mut store: Store<'_>, (bucket, key, value): (Resource<Bucket>, String, Vec<u8>)| {
+        |mut store: GuestStore<'_>, (bucket, key, value): (Resource<Bucket>, String, Vec<u8>)| {
             Ok((store.data_mut().set(bucket, key, value)?,))
         },
     )?;
     store.func_wrap(
         "[method]bucket.delete",
-        |mut store: Store<'_>, (bucket, key): (Resource<Bucket>, String)| {
+        |mut store: GuestStore<'_>, (bucket, key): (Resource<Bucket>, String)| {
             Ok((store.data_mut().delete(bucket, key)?,))
         },
     )?;
     store.func_wrap(
         "[method]bucket.exists",
-        |mut store: Store<'_>, (bucket, key): (Resource<Bucket>, String)| {
+        |mut store: GuestStore<'_>, (bucket, key): (Resource<Bucket>, String)| {
             Ok((store.data_mut().exists(bucket, key)?,))
         },
     )?;
     store.func_wrap(
         "[method]bucket.list-keys",
-        |mut store: Store<'_>, (bucket, cursor): (Resource<Bucket>, Option<u64>)| {
+        |mut store: GuestStore<'_>, (bucket, cursor): (Resource<Bucket>, Option<u64>)| {
             list_keys(store.data_mut(), bucket, cursor)
         },
     )?;
@@ -148,7 +153,7 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
         .instance("wasi:keyvalue/atomics@0.2.0-draft")?
         .func_wrap(
             "increment",
-            |mut store: Store<'_>, (bucket, key, delta): (Resource<Bucket>, String, u64)| {
+            |mut store: GuestStore<'_>, (bucket, key, delta): (Resource<Bucket>, String, u64)| {
                 increment(store.data_mut(), bucket, key, delta)
             },
         )?;
@@ -159,19 +164,19 @@ fn batch(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     let mut batch = linker.instance("wasi:keyvalue/batch@0.2.0-draft")?;
     batch.func_wrap(
         "get-many",
-        |mut store: Store<'_>, (bucket, keys): (Resource<Bucket>, Vec<String>)| {
+        |mut store: GuestStore<'_>, (bucket, keys): (Resource<Bucket>, Vec<String>)| {
             get_many(store.data_mut(), bucket, keys)
         },
     )?;
     batch.func_wrap(
         "set-many",
-        |mut store: Store<'_>, (bucket, pairs): (Resource<Bucket>, Vec<(String, Vec<u8>)>)| {
+        |mut store: GuestStore<'_>, (bucket, pairs): (Resource<Bucket>, Vec<(String, Vec<u8>)>)| {
             Ok((store.data_mut().set_many(bucket, pairs)?,))
         },
     )?;
     batch.func_wrap(
         "delete-many",
-        |mut store: Store<'_>, (bucket, keys): (Resource<Bucket>, Vec<String>)| {
+        |mut store: GuestStore<'_>, (bucket, keys): (Resource<Bucket>, Vec<String>)| {
             Ok((store.data_mut().delete_many(bucket, keys)?,))
         },
     )

@@ -16,7 +16,7 @@ use super::super::digest::Digest;
 use super::super::kept::KeptVersion;
 use super::super::manifest::{self, Definitions, Manifest};
 use super::super::packed;
-use super::super::scan::{Kind, classify};
+use super::super::scan::{FileKind, classify};
 
 /// A settled file, as the directory's thread read it.
 #[derive(Clone, Debug)]
@@ -306,7 +306,7 @@ pub(crate) fn derive(files: &BTreeMap<String, FileState>, restless: &BTreeSet<St
     let mut derived = Derived::default();
     let mut named = BTreeSet::new();
     for (file, state) in files {
-        let Some((stem, Kind::Manifest)) = classify(file) else {
+        let Some((stem, FileKind::Manifest)) = classify(file) else {
             continue;
         };
         let plugin = match PluginName::new(stem) {
@@ -335,7 +335,7 @@ pub(crate) fn derive(files: &BTreeMap<String, FileState>, restless: &BTreeSet<St
         derived.candidates.insert(plugin, candidate);
     }
     for file in files.keys() {
-        let Some((stem, Kind::Component)) = classify(file) else {
+        let Some((stem, FileKind::Component)) = classify(file) else {
             continue;
         };
         let manifest = format!("{stem}.toml");
@@ -365,16 +365,16 @@ fn arriving(
     restless: &BTreeSet<String>,
     named: &BTreeSet<String>,
 ) -> BTreeSet<PluginName> {
-    let stems = |wanted: Kind| {
+    let stems = |wanted: FileKind| {
         let all = restless.iter().filter_map(|file| classify(file));
         all.filter_map(move |(stem, kind)| (kind == wanted).then_some(stem))
     };
-    let may_be_anothers = |stem: &str| stems(Kind::Manifest).any(|other| other != stem);
-    let coming = stems(Kind::Component).filter(|stem| {
+    let may_be_anothers = |stem: &str| stems(FileKind::Manifest).any(|other| other != stem);
+    let coming = stems(FileKind::Component).filter(|stem| {
         let file = format!("{stem}.wasm");
         !named.contains(&file) && !files.contains_key(&file) && !may_be_anothers(stem)
     });
-    let awaiting_manifest = stems(Kind::Manifest).filter(|stem| {
+    let awaiting_manifest = stems(FileKind::Manifest).filter(|stem| {
         files.contains_key(&format!("{stem}.wasm")) && !files.contains_key(&format!("{stem}.toml"))
     });
     coming

@@ -12,14 +12,14 @@ use super::super::digest::Digest;
 use super::super::kept::{KeptVersion, Pin, Record};
 use super::super::manifest::Definitions;
 use super::candidate::{Candidate, Component, Key, queues};
-use super::{Action, PINNED, RollbackId, State, Update, Version};
+use super::{Action, PINNED, RollbackId, Runnable, Update, Version};
 
 /// Refusals of the manager that are remembered until the next retry.
 const MAX_REFUSALS: usize = 4;
 
 /// What is known of a version.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Check {
+pub(super) enum VersionCheck {
     /// The workers have it. If it was tried before, why that told nothing.
     Asked { before: Option<String> },
     /// It can be started.
@@ -50,14 +50,14 @@ pub(super) struct Good {
 
 /// An update that the manager did not take.
 #[derive(Clone, Debug)]
-pub(super) struct Refusal {
+pub(super) struct RefusedUpdate {
     pub(super) update: Update,
     pub(super) reason: String,
 }
 
 /// A rollback whose end someone waits for.
 #[derive(Clone, Debug)]
-pub(super) struct Waiting {
+pub(super) struct PendingRollback {
     pub(super) id: RollbackId,
     pub(super) component: Digest,
     /// What to go back to if it fails.
@@ -71,25 +71,25 @@ fn lasting(facts: &[(String, String)]) -> Vec<(String, String)> {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Entry {
+pub(super) struct PluginEntry {
     /// None: its files are gone.
     pub(super) wanted: Option<Candidate>,
     pub(super) good: Option<Good>,
     pub(super) record: Record,
-    pub(super) checks: BTreeMap<Key, Check>,
+    pub(super) checks: BTreeMap<Key, VersionCheck>,
     /// The last update that the manager took.
     pub(super) told: Option<Update>,
     /// The queues that the manager has bound to it.
     pub(super) bound: BTreeSet<QueueName>,
-    pub(super) waiting: Option<Waiting>,
-    pub(super) refusals: Vec<Refusal>,
+    pub(super) waiting: Option<PendingRollback>,
+    pub(super) refusals: Vec<RefusedUpdate>,
     /// The manager's last refusal, as it was warned of.
     last_denial: Option<String>,
     /// After a start, a kept version stands in for a bad file.
     pub(super) may_restore: bool,
 }
 
-impl Entry {
+impl PluginEntry {
     /// A plugin that was just seen, with what is remembered of it from before the start. It is
     /// taken for bound to the queues that it had then.
     pub(super) fn new(plugin: &PluginName, record: Option<Record>) -> Self {
@@ -165,7 +165,7 @@ impl Entry {
     /// Whether the update says anything new.
     pub(super) fn is_news(&self, update: &Update) -> bool {
         match (&self.told, &update.state) {
-            (None, State::Removed) => false,
+            (None, Runnable::Removed) => false,
             (told, _) => told.as_ref() != Some(update),
         }
     }
@@ -177,7 +177,7 @@ impl Entry {
         }
         match &update.state {
             _ if update.is_interim => {}
-            State::Ready(version) => {
+            Runnable::Ready(version) => {
                 let definitions = update.definitions.clone().unwrap_or_default();
                 self.good = self.key(&update.plugin).map(|key| Good {
                     key,
@@ -188,13 +188,13 @@ impl Entry {
                 self.may_restore = false;
                 self.remember(version.component.clone());
             }
-            State::Quarantined {
+            Runnable::Quarantined {
                 serving: Some(version),
                 ..
             } if self.good.is_none() => {
                 self.adopt(version, &update);
             }
-            State::Missing => {
+            Runnable::Missing => {
                 self.good = None;
                 self.may_restore = false;
             }
@@ -254,13 +254,13 @@ impl Entry {
             actions.push(Action::Warn(format!("plugin \"{plugin}\": {reason}")));
             self.last_denial = Some(reason.clone());
         }
-        if let State::Ready(version) = &update.state {
+        if let Runnable::Ready(version) = &update.state {
             actions.extend(self.waiting_denied(plugin, version, &reason));
         }
         if self.refusals.len() >= MAX_REFUSALS {
             self.refusals.remove(0);
         }
-        self.refusals.push(Refusal { update, reason });
+        self.refusals.push(RefusedUpdate { update, reason });
         actions
     }
 
@@ -275,7 +275,7 @@ impl Entry {
     pub(super) fn retry(&mut self) {
         self.refusals.clear();
         for check in self.checks.values_mut() {
-            if let Check::Deferred { is_due, .. } = check {
+            if let VersionCheck::Deferred { is_due, .. } = check {
                 *is_due = true;
             }
         }
@@ -284,10 +284,11 @@ impl Entry {
     /// A version is given to the workers.
     pub(super) fn ask(&mut self, key: &Key) {
         let before = match self.checks.remove(key) {
-            Some(Check::Deferred { reason, .. }) => Some(reason),
+            Some(VersionCheck::Deferred { reason, .. }) => Some(reason),
             _ => None,
         };
-        self.checks.insert(key.clone(), Check::Asked { before });
+        self.checks
+            .insert(key.clone(), VersionCheck::Asked { before });
     }
 
     /// Forgets checks of versions that nobody asks for any more.

@@ -35,7 +35,7 @@ pub(crate) use candidate::{
     Candidate, Component, FileState, Key, ManifestFile, attributes, derive,
 };
 pub(crate) use entry::Passed;
-use entry::{Check, Entry};
+use entry::{PluginEntry, VersionCheck};
 
 /// Identity of a rollback that someone waits for.
 pub(crate) type RollbackId = u64;
@@ -49,7 +49,7 @@ pub(crate) struct Version {
 
 /// What can be run of a plugin.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum Runnable {
     Compiling,
     Ready(Version),
     Quarantined {
@@ -60,7 +60,7 @@ pub(crate) enum State {
     Removed,
 }
 
-impl State {
+impl Runnable {
     /// The version that serves.
     pub(crate) fn serving(&self) -> Option<&Version> {
         match self {
@@ -77,7 +77,7 @@ pub(crate) struct Update {
     pub(crate) plugin: PluginName,
     /// The component's file name.
     pub(crate) file: String,
-    pub(crate) state: State,
+    pub(crate) state: Runnable,
     /// None: the definitions stay as they are.
     pub(crate) definitions: Option<Arc<Definitions>>,
     /// Where a rollback can go, newest first.
@@ -147,7 +147,7 @@ pub(crate) struct Catalog {
     capacity: Capacity,
     files: BTreeMap<String, FileState>,
     restless: BTreeSet<String>,
-    entries: BTreeMap<PluginName, Entry>,
+    entries: BTreeMap<PluginName, PluginEntry>,
     /// Remembered plugins that have not been seen since the start.
     records: BTreeMap<PluginName, Record>,
     /// File names that were warned of.
@@ -193,9 +193,9 @@ impl Catalog {
         };
         if let Some(check) = entry.checks.get_mut(&key) {
             *check = match result {
-                Ok(passed) => Check::Passed(passed),
-                Err(NotPassed::Refused(reason)) => Check::Failed(reason),
-                Err(NotPassed::Host(reason)) => Check::Deferred {
+                Ok(passed) => VersionCheck::Passed(passed),
+                Err(NotPassed::Refused(reason)) => VersionCheck::Failed(reason),
+                Err(NotPassed::Host(reason)) => VersionCheck::Deferred {
                     reason,
                     is_due: false,
                 },
@@ -206,7 +206,7 @@ impl Catalog {
     /// Whether the result of a trial is still waited for.
     pub(crate) fn awaits(&self, plugin: &PluginName, key: &Key) -> bool {
         let entry = self.entries.get(plugin);
-        entry.is_some_and(|entry| matches!(entry.checks.get(key), Some(Check::Asked { .. })))
+        entry.is_some_and(|entry| matches!(entry.checks.get(key), Some(VersionCheck::Asked { .. })))
     }
 
     /// The plugins whose files neither serve nor are refused yet.
@@ -216,7 +216,7 @@ impl Catalog {
         let mut loading: Loading = written.map(|name| (name, LoadStage::Writing)).collect();
         for (plugin, entry) in &self.entries {
             let file = entry.wanted.as_ref().map(|wanted| wanted.file.as_str());
-            let is_asked = |check: &Check| matches!(check, Check::Asked { .. });
+            let is_asked = |check: &VersionCheck| matches!(check, VersionCheck::Asked { .. });
             if self.is_restless(plugin, file) {
                 loading.insert(plugin.clone(), LoadStage::Writing);
             } else if entry.waiting.is_none() && entry.checks.values().any(is_asked) {
@@ -235,7 +235,7 @@ impl Catalog {
         };
         let mut actions = Vec::new();
         match answer {
-            _ if update.state == State::Removed => {
+            _ if update.state == Runnable::Removed => {
                 // The files are gone whatever the manager says.
                 self.entries.remove(&plugin);
                 actions.push(Action::Forget(plugin));
@@ -256,7 +256,7 @@ impl Catalog {
 
     /// Asks anew what was refused or failed for reasons outside of the directory.
     pub(crate) fn retry(&mut self) {
-        self.entries.values_mut().for_each(Entry::retry);
+        self.entries.values_mut().for_each(PluginEntry::retry);
     }
 
     /// What is to be done now. Empty when all is as it should be.
@@ -294,7 +294,7 @@ impl Catalog {
                 Some(update) if entry.is_news(&update) => {
                     actions.push(Action::Tell(Box::new(update)));
                 }
-                Some(update) if update.state == State::Removed => {
+                Some(update) if update.state == Runnable::Removed => {
                     // Nobody was told of it; nobody has to be told that it is gone.
                     self.entries.remove(plugin);
                 }
@@ -323,7 +323,7 @@ impl Catalog {
             let entry = self
                 .entries
                 .entry(plugin.clone())
-                .or_insert_with(|| Entry::new(plugin, records.remove(plugin)));
+                .or_insert_with(|| PluginEntry::new(plugin, records.remove(plugin)));
             if entry.wanted.as_ref() != Some(candidate) {
                 entry.wanted = Some(candidate.clone());
             }
@@ -332,7 +332,7 @@ impl Catalog {
             let records = &mut self.records;
             self.entries
                 .entry(plugin.clone())
-                .or_insert_with(|| Entry::new(plugin, records.remove(plugin)));
+                .or_insert_with(|| PluginEntry::new(plugin, records.remove(plugin)));
         }
         let gone: Vec<PluginName> = self.entries.keys().cloned().collect();
         for plugin in gone {
@@ -359,9 +359,9 @@ impl Catalog {
     }
 
     /// Whether a file of a plugin that was never read is there, and not whole yet.
-    fn is_arriving(&self, plugin: &PluginName, entry: &Entry) -> bool {
+    fn is_arriving(&self, plugin: &PluginName, entry: &PluginEntry) -> bool {
         let is_new = match entry.told.as_ref().map(|told| &told.state) {
-            None | Some(State::Missing | State::Compiling) => entry.good.is_none(),
+            None | Some(Runnable::Missing | Runnable::Compiling) => entry.good.is_none(),
             Some(_) => false,
         };
         let wanted = entry.wanted.as_ref();
@@ -408,7 +408,11 @@ impl Catalog {
 
     /// Components whose bytes have to be kept.
     pub(crate) fn components(&self) -> BTreeSet<Digest> {
-        let entries = self.entries.values().flat_map(Entry::components).cloned();
+        let entries = self
+            .entries
+            .values()
+            .flat_map(PluginEntry::components)
+            .cloned();
         let records = self.records.values().flat_map(|record| {
             let versions = record.versions.iter().map(|version| &version.component);
             versions
@@ -426,8 +430,9 @@ impl Catalog {
     /// Components that have to stay loaded.
     pub(crate) fn loaded(&self) -> BTreeSet<Digest> {
         let checks = self.entries.values().flat_map(|entry| entry.checks.iter());
-        let loaded =
-            checks.filter(|(_, check)| matches!(check, Check::Asked { .. } | Check::Passed(_)));
+        let loaded = checks.filter(|(_, check)| {
+            matches!(check, VersionCheck::Asked { .. } | VersionCheck::Passed(_))
+        });
         let serving = self
             .entries
             .values()

@@ -7,8 +7,8 @@ use super::super::kept::Pin;
 #[cfg(test)]
 use super::super::kept::Record;
 use super::candidate::Candidate;
-use super::entry::{Check, Entry, Waiting};
-use super::{Action, Catalog, RollbackId, State, Version};
+use super::entry::{PendingRollback, PluginEntry, VersionCheck};
+use super::{Action, Catalog, RollbackId, Runnable, Version};
 
 impl Catalog {
     /// Pins the version before the one that serves. The answer comes with a later
@@ -60,7 +60,7 @@ impl Catalog {
     }
 }
 
-impl Entry {
+impl PluginEntry {
     fn pin_previous(&mut self, plugin: &PluginName, id: RollbackId) -> Result<(), String> {
         if self.waiting.is_some() {
             return Err(format!(
@@ -86,7 +86,7 @@ impl Entry {
             instead_of: file,
         };
         let before = self.record.pin.replace(pin);
-        self.waiting = Some(Waiting {
+        self.waiting = Some(PendingRollback {
             id,
             component,
             before,
@@ -109,7 +109,7 @@ impl Entry {
             return actions;
         }
         let check = self.key(plugin).and_then(|key| self.checks.get(&key));
-        if let Some(Check::Failed(reason) | Check::Deferred { reason, .. }) = check {
+        if let Some(VersionCheck::Failed(reason) | VersionCheck::Deferred { reason, .. }) = check {
             let text = format!("plugin \"{plugin}\" cannot be rolled back: {reason}");
             self.record.pin = self
                 .waiting
@@ -170,12 +170,12 @@ impl Entry {
     pub(super) fn answer_waiting(&mut self) -> Option<Action> {
         let (waiting, told) = (self.waiting.as_ref()?, self.told.as_ref()?);
         match &told.state {
-            State::Ready(version) if version.component == waiting.component => {
+            Runnable::Ready(version) if version.component == waiting.component => {
                 let waiting = self.waiting.take()?;
                 Some(Action::Answer(waiting.id, Ok(waiting.component)))
             }
             // The candidate as a whole is refused, for instance for its manifest.
-            State::Quarantined { reason, .. } => {
+            Runnable::Quarantined { reason, .. } => {
                 let text = reason.clone();
                 self.record.pin = self
                     .waiting

@@ -7,8 +7,8 @@ use oncue_core::names::{PluginName, QueueName};
 
 use super::super::manifest::Definitions;
 use super::candidate::{Candidate, Capacity, Key, attributes};
-use super::entry::{Check, Entry, Good, Passed, Refusal};
-use super::{NEXT_VERSION, PINNED, State, Trial, Update, Version};
+use super::entry::{Good, Passed, PluginEntry, RefusedUpdate, VersionCheck};
+use super::{NEXT_VERSION, PINNED, Runnable, Trial, Update, Version};
 
 /// What an entry comes to.
 pub(super) struct Target {
@@ -36,14 +36,14 @@ enum Restored {
 }
 
 /// Where the check of a version stands.
-enum Standing {
+enum CheckStatus {
     Pending(Option<Trial>),
     Passed(Good),
     /// Why; with a trial when it is worth another try.
     Failed(String, Option<Trial>),
 }
 
-impl Entry {
+impl PluginEntry {
     /// What to tell of it now. `conflict` is why its claims cannot be met, or those of a version
     /// that would stand in for it.
     pub(super) fn target(
@@ -53,7 +53,7 @@ impl Entry {
         conflict: impl Fn(&BTreeSet<QueueName>) -> Option<String>,
     ) -> Target {
         let Some(wanted) = self.meant(plugin) else {
-            return Target::tell(self.update(plugin, State::Removed, None));
+            return Target::tell(self.update(plugin, Runnable::Removed, None));
         };
         if let Some(reason) = wanted.fault(plugin, capacity) {
             let definitions = wanted
@@ -70,12 +70,12 @@ impl Entry {
             return self.refused(plugin, reason, Some(definitions), true, &conflict);
         }
         let Some(key) = self.key(plugin) else {
-            let update = self.update(plugin, State::Missing, Some(definitions.clone()));
+            let update = self.update(plugin, Runnable::Missing, Some(definitions.clone()));
             return self.unless_refused(plugin, update, definitions, &conflict);
         };
         match self.standing(plugin, &key, &wanted.file, &definitions) {
-            Standing::Passed(good) => {
-                let state = State::Ready(good.version.clone());
+            CheckStatus::Passed(good) => {
+                let state = Runnable::Ready(good.version.clone());
                 let mut update = self.update(plugin, state, Some(definitions.clone()));
                 update.facts.clone_from(&good.facts);
                 let manifest = wanted.packed_fact();
@@ -88,7 +88,7 @@ impl Entry {
                 }
                 self.unless_refused(plugin, update, definitions, &conflict)
             }
-            Standing::Pending(trial) => {
+            CheckStatus::Pending(trial) => {
                 let trials = trial.into_iter().collect();
                 if self.good.is_some() {
                     return Target {
@@ -96,11 +96,11 @@ impl Entry {
                         trials,
                     };
                 }
-                let update = self.update(plugin, State::Compiling, Some(definitions.clone()));
+                let update = self.update(plugin, Runnable::Compiling, Some(definitions.clone()));
                 let target = self.unless_refused(plugin, update, definitions, &conflict);
                 Target { trials, ..target }
             }
-            Standing::Failed(reason, trial) => {
+            CheckStatus::Failed(reason, trial) => {
                 let definitions = Some(definitions);
                 let mut target = self.refused(plugin, reason, definitions, false, &conflict);
                 target.trials.extend(trial);
@@ -112,7 +112,7 @@ impl Entry {
     /// The news that its component comes; its definitions stay until it is whole. `None` when that
     /// was told.
     pub(super) fn arriving(&self, plugin: &PluginName) -> Option<Update> {
-        let mut update = self.update(plugin, State::Compiling, None);
+        let mut update = self.update(plugin, Runnable::Compiling, None);
         if self.wanted.is_none() {
             update.file = format!("{plugin}.wasm");
         }
@@ -147,7 +147,7 @@ impl Entry {
             .find(|refusal| refusal.update == update)
         {
             None => Target::tell(update),
-            Some(Refusal { reason, .. }) => {
+            Some(RefusedUpdate { reason, .. }) => {
                 self.refused(plugin, reason.clone(), Some(definitions), true, conflict)
             }
         }
@@ -170,7 +170,7 @@ impl Entry {
                 // It stays as it was until it is known whether a kept version can stand in; a
                 // plugin of which nothing was told is told of.
                 Restored::Pending => {
-                    let news = || self.update(plugin, State::Compiling, None);
+                    let news = || self.update(plugin, Runnable::Compiling, None);
                     return Target {
                         update: self.told.is_none().then(news),
                         trials,
@@ -193,7 +193,7 @@ impl Entry {
             }
             None => (None, definitions, Vec::new()),
         };
-        let state = State::Quarantined {
+        let state = Runnable::Quarantined {
             reason,
             serving: version,
         };
@@ -229,12 +229,12 @@ impl Entry {
                 manifest: kept.manifest.clone(),
             };
             match self.standing(plugin, &key, &kept.file, definitions) {
-                Standing::Passed(good) => return Restored::Serves(good),
-                Standing::Pending(trial) => {
+                CheckStatus::Passed(good) => return Restored::Serves(good),
+                CheckStatus::Pending(trial) => {
                     trials.extend(trial);
                     return Restored::Pending;
                 }
-                Standing::Failed(_, trial) => trials.extend(trial),
+                CheckStatus::Failed(_, trial) => trials.extend(trial),
             }
         }
         Restored::Nothing
@@ -246,7 +246,7 @@ impl Entry {
         key: &Key,
         file: &str,
         definitions: &Arc<Definitions>,
-    ) -> Standing {
+    ) -> CheckStatus {
         let trial = || Trial {
             plugin: plugin.clone(),
             key: key.clone(),
@@ -254,18 +254,18 @@ impl Entry {
             attributes: attributes(definitions),
         };
         match self.checks.get(key) {
-            None => Standing::Pending(Some(trial())),
-            Some(Check::Asked { before: None }) => Standing::Pending(None),
+            None => CheckStatus::Pending(Some(trial())),
+            Some(VersionCheck::Asked { before: None }) => CheckStatus::Pending(None),
             Some(
-                Check::Failed(reason)
-                | Check::Asked {
+                VersionCheck::Failed(reason)
+                | VersionCheck::Asked {
                     before: Some(reason),
                 },
-            ) => Standing::Failed(reason.clone(), None),
-            Some(Check::Deferred { reason, is_due }) => {
-                Standing::Failed(reason.clone(), is_due.then(trial))
+            ) => CheckStatus::Failed(reason.clone(), None),
+            Some(VersionCheck::Deferred { reason, is_due }) => {
+                CheckStatus::Failed(reason.clone(), is_due.then(trial))
             }
-            Some(Check::Passed(Passed { style, facts })) => Standing::Passed(Good {
+            Some(VersionCheck::Passed(Passed { style, facts })) => CheckStatus::Passed(Good {
                 key: key.clone(),
                 version: Version {
                     component: key.component.clone(),
@@ -280,7 +280,7 @@ impl Entry {
     fn update(
         &self,
         plugin: &PluginName,
-        state: State,
+        state: Runnable,
         definitions: Option<Arc<Definitions>>,
     ) -> Update {
         let file = match &self.wanted {

@@ -17,7 +17,7 @@ use tokio::sync::oneshot::Receiver;
 use wasmtime_wasi_http::p2::bindings::http::types::ErrorCode;
 use wasmtime_wasi_http::p2::body::HyperOutgoingBody;
 
-use super::super::{Answer, output};
+use super::super::{CallResult, output};
 use super::request::PROPERTY_PREFIX;
 use crate::classify::Stop;
 use crate::interfaces::Guest;
@@ -116,7 +116,7 @@ pub(super) async fn gather(
 }
 
 /// What becomes of the message.
-pub(super) fn settle(guest: &Guest, message: &Delivered, answered: Answered) -> Answer {
+pub(super) fn settle(guest: &Guest, message: &Delivered, answered: Answered) -> CallResult {
     let (status, headers, body) = match answered {
         Answered::Whole(status, headers, body) => (status, headers, body),
         Answered::Not(reason) => {

@@ -18,7 +18,7 @@ use wasmtime::{AsContextMut, Store, StoreContextMut};
 
 use self::message::Message;
 use super::sending::{exported, function};
-use super::{Answer, Bound, Caller, Calling, Offer, StyleDef, Wanted};
+use super::{Bound, CallResult, Caller, Calling, HandlerExport, Offer, StyleDef};
 use crate::interfaces::Guest;
 use crate::interfaces::types::retry;
 use crate::plugin::contract::{Function, Type, primitive};
@@ -35,13 +35,13 @@ pub(super) const DEF: StyleDef = StyleDef {
     style: Style::WasiMessaging,
     world: "wasi-messaging",
     exports: &[
-        Wanted {
+        HandlerExport {
             name: "wasi:messaging/incoming-handler",
             version: "0.2.0-draft",
             function: FUNCTION,
             contract: Some(contract),
         },
-        Wanted {
+        HandlerExport {
             name: "wasmcloud:messaging/incoming-handler",
             version: "0.3.0",
             function: FUNCTION,
@@ -139,7 +139,7 @@ fn bind(pre: &InstancePre<Guest>) -> wasmtime::Result<Bound> {
 struct IncomingHandler(ComponentExportIndex);
 
 /// What `handle` takes and answers.
-type Taken = (Resource<Message>,);
+type HandleParams = (Resource<Message>,);
 type Answered = (Result<(), Error>,);
 
 impl Caller for IncomingHandler {
@@ -148,7 +148,7 @@ impl Caller for IncomingHandler {
         store: StoreContextMut<'_, Guest>,
         instance: &Instance,
     ) -> wasmtime::Result<()> {
-        function::<Taken, Answered>(store, instance, self.0).map(drop)
+        function::<HandleParams, Answered>(store, instance, self.0).map(drop)
     }
 
     fn call<'a>(
@@ -166,8 +166,8 @@ async fn call(
     store: &mut Store<Guest>,
     instance: &Instance,
     message: &Arc<Delivered>,
-) -> Answer {
-    let handle = function::<Taken, Answered>(store.as_context_mut(), instance, index)?;
+) -> CallResult {
+    let handle = function::<HandleParams, Answered>(store.as_context_mut(), instance, index)?;
     let given = Message::received(Arc::clone(message));
     let given = store.data_mut().table.push(given)?;
     let (answer,) = handle.call_async(&mut *store, (given,)).await?;

@@ -99,14 +99,14 @@ impl From<wasmtime::component::ResourceTableError> for No {
     }
 }
 
-impl<E: Into<Error>> From<Refused<E>> for No {
-    fn from(Refused(error): Refused<E>) -> Self {
+impl<E: Into<Error>> From<SendError<E>> for No {
+    fn from(SendError(error): SendError<E>) -> Self {
         Self::Refused(error.into())
     }
 }
 
 /// An error that the component is given.
-struct Refused<E>(E);
+struct SendError<E>(E);
 
 fn answer<T>(result: Result<T, No>) -> Reply<T> {
     match result {
@@ -123,8 +123,8 @@ fn send(
     message: Resource<Message>,
 ) -> Result<(), No> {
     let message = take(guest, message)?;
-    Client::check(guest, client)?.map_err(Refused)?;
-    let queue = queue_name(topic).map_err(Refused)?;
+    Client::check(guest, client)?.map_err(SendError)?;
+    let queue = queue_name(topic).map_err(SendError)?;
     let options = options(&message, &queue)?;
     let body = message.into_body(guest)?;
     let request = PutRequest {
@@ -132,7 +132,7 @@ fn send(
         body,
         options,
     };
-    put(guest, request)?.map_err(Refused)?;
+    put(guest, request)?.map_err(SendError)?;
     Ok(())
 }
 
@@ -141,7 +141,7 @@ fn options(
     queue: &QueueName,
 ) -> Result<oncue_manager::contract::port::PutOptions, No> {
     let options = metadata::options(message.metadata(), message.content_type(), queue);
-    Ok(options.map_err(Refused)?)
+    Ok(options.map_err(SendError)?)
 }
 
 async fn request(
@@ -153,8 +153,8 @@ async fn request(
         Some(options) => guest.table.delete(options)?.timeout,
         None => None,
     };
-    Client::check(guest, &client)?.map_err(Refused)?;
-    let queue = queue_name(&topic).map_err(Refused)?;
+    Client::check(guest, &client)?.map_err(SendError)?;
+    let queue = queue_name(&topic).map_err(SendError)?;
     let message = guest.table.get(&message)?;
     let mut options = self::options(message, &queue)?;
     // Its answer is found by its own id, not by that of a received message that is passed on.
@@ -167,7 +167,7 @@ async fn request(
     let session = Arc::clone(guest.session()?);
     let wait = wait.map_or(MAX_WAIT, u64::from);
     let answer = refusal(session.request(request, wait).await)?;
-    let answer = Message::received(answer.map_err(Refused)?);
+    let answer = Message::received(answer.map_err(SendError)?);
     Ok(vec![store.data_mut().table.push(answer)?])
 }
 
@@ -180,7 +180,7 @@ fn reply(
     let message = take(guest, message)?;
     let Some(asked) = guest.table.get(asked)?.delivered().map(Arc::clone) else {
         let text = "only a message that was received can be replied to".to_owned();
-        return Err(Refused(Error::Other(text)).into());
+        return Err(SendError(Error::Other(text)).into());
     };
     let header = &asked.message.header;
     let Some(queue) = header.reply_to.clone() else {
@@ -195,6 +195,6 @@ fn reply(
         body,
         options,
     };
-    put(guest, request)?.map_err(Refused)?;
+    put(guest, request)?.map_err(SendError)?;
     Ok(())
 }

@@ -74,7 +74,7 @@ impl std::fmt::Display for Rule {
 
 /// A rule, and the first name in the path.
 #[derive(Debug)]
-pub(crate) struct Found<'a> {
+pub(crate) struct MatchedRule<'a> {
     pub(crate) rule: &'static Rule,
     /// The first parameter of the path, decoded.
     pub(crate) object: Option<Cow<'a, str>>,
@@ -89,7 +89,7 @@ const API: &str = "/v1";
 
 /// The rule of a route, by method and path as they come in a request. `HEAD` is `GET` without a
 /// body. A page of the console that has the path of the API, without `/v1`, has its rule.
-pub(crate) fn find<'a>(method: &Method, path: &'a str) -> Option<Found<'a>> {
+pub(crate) fn find<'a>(method: &Method, path: &'a str) -> Option<MatchedRule<'a>> {
     let method = if *method == Method::HEAD {
         "GET"
     } else {
@@ -105,7 +105,7 @@ pub(crate) fn find<'a>(method: &Method, path: &'a str) -> Option<Found<'a>> {
         let mut of_api = of_api.filter(|_rule| !is_api(path));
         of_api.find_map(|(rule, template)| Some((rule, matches(template, path)?, true)))
     });
-    found.map(|(rule, [object, message], is_page)| Found {
+    found.map(|(rule, [object, message], is_page)| MatchedRule {
         rule,
         object: object.map(decode),
         message: message.map(decode),
@@ -152,7 +152,7 @@ pub(crate) struct Missing {
     pub(crate) on: String,
 }
 
-impl Found<'_> {
+impl MatchedRule<'_> {
     /// Holds an identity to what the route needs.
     ///
     /// # Errors

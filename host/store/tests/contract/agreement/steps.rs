@@ -7,12 +7,12 @@ use proptest::prelude::*;
 pub(super) type Pick = prop::sample::Index;
 
 #[derive(Clone, Debug)]
-pub(super) enum Step {
+pub(super) enum StoreOp {
     Commit {
         owner: u64,
         settles: Vec<(Pick, Fate)>,
         puts: Vec<Draft>,
-        state: Option<State>,
+        state: Option<StateOp>,
         handler: bool,
     },
     Take {
@@ -99,7 +99,7 @@ pub(super) struct Draft {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct State {
+pub(super) struct StateOp {
     pub(super) key: u8,
     pub(super) stale: bool,
     pub(super) value: Option<u8>,
@@ -153,9 +153,9 @@ fn fate() -> impl Strategy<Value = Fate> {
     ]
 }
 
-pub(super) fn step(restarts: bool) -> impl Strategy<Value = Step> {
+pub(super) fn step(restarts: bool) -> impl Strategy<Value = StoreOp> {
     let state = (0..2u8, prop::bool::weighted(0.2), prop::option::of(0..9u8))
-        .prop_map(|(key, stale, value)| State { key, stale, value });
+        .prop_map(|(key, stale, value)| StateOp { key, stale, value });
     let commit = (
         0..3u64,
         vec((any::<Pick>(), fate()), 0..3),
@@ -163,7 +163,7 @@ pub(super) fn step(restarts: bool) -> impl Strategy<Value = Step> {
         prop::option::weighted(0.2, state),
         prop::bool::weighted(0.2),
     )
-        .prop_map(|(owner, settles, puts, state, handler)| Step::Commit {
+        .prop_map(|(owner, settles, puts, state, handler)| StoreOp::Commit {
             owner,
             settles,
             puts,
@@ -184,7 +184,7 @@ pub(super) fn step(restarts: bool) -> impl Strategy<Value = Step> {
         prop::bool::weighted(0.2),
     )
         .prop_map(
-            |(owner, queue, which, max, fifo, skip_suspects)| Step::Take {
+            |(owner, queue, which, max, fifo, skip_suspects)| StoreOp::Take {
                 owner,
                 queue,
                 which,
@@ -197,16 +197,16 @@ pub(super) fn step(restarts: bool) -> impl Strategy<Value = Step> {
         8 => commit,
         8 => take,
         1 => (0..3u64, 0..2usize, any::<Pick>())
-            .prop_map(|(owner, queue, pick)| Step::TakeAny { owner, queue, pick }),
-        2 => (0..3u64, 0..3u8).prop_map(|(owner, token)| Step::TakeLeased { owner, token }),
-        2 => (0..3u64, any::<Pick>()).prop_map(|(owner, pick)| Step::Release { owner, pick }),
-        1 => (0..3u64).prop_map(|owner| Step::ReleaseAll { owner }),
-        2 => (0..3u64).prop_map(|owner| Step::Claim { owner }),
-        3 => millis().prop_map(|millis| Step::Pass { millis }),
-        1 => (0..2usize).prop_map(|queue| Step::Delete { queue }),
-        1 => (0..2usize).prop_map(|queue| Step::Define { queue }),
+            .prop_map(|(owner, queue, pick)| StoreOp::TakeAny { owner, queue, pick }),
+        2 => (0..3u64, 0..3u8).prop_map(|(owner, token)| StoreOp::TakeLeased { owner, token }),
+        2 => (0..3u64, any::<Pick>()).prop_map(|(owner, pick)| StoreOp::Release { owner, pick }),
+        1 => (0..3u64).prop_map(|owner| StoreOp::ReleaseAll { owner }),
+        2 => (0..3u64).prop_map(|owner| StoreOp::Claim { owner }),
+        3 => millis().prop_map(|millis| StoreOp::Pass { millis }),
+        1 => (0..2usize).prop_map(|queue| StoreOp::Delete { queue }),
+        1 => (0..2usize).prop_map(|queue| StoreOp::Define { queue }),
         2 => (0..2usize).prop_map(move |ending| {
-            if restarts { Step::Restart { ending } } else { Step::Pass { millis: 1 } }
+            if restarts { StoreOp::Restart { ending } } else { StoreOp::Pass { millis: 1 } }
         }),
     ]
 }

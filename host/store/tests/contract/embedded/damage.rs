@@ -8,12 +8,12 @@ use oncue_core::unit_of_work::OwnerId;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
 use oncue_store::{Store, StoreError, Take};
 
-use super::{Embedded, Home, copy, new_home, open, options};
+use super::{Embedded, StoreDir, copy, new_home, open, options};
 use crate::rig::{Rig, ids, next, queue, remove};
 
 /// A directory with a queue, closed.
 struct Closed {
-    path: Home,
+    path: StoreDir,
     q: QueueName,
 }
 

@@ -19,12 +19,12 @@ use crate::draft::Draft;
 use crate::rig::{END, Ending, Harness, Rig, ids, later, next, record, remove, requeue, settle};
 
 /// A store whose commits the case holds up.
-struct Held {
+struct PausedStore {
     home: tempfile::TempDir,
     store: Arc<parking_lot::Mutex<Option<Arc<EmbeddedStore>>>>,
 }
 
-impl Harness for Held {
+impl Harness for PausedStore {
     fn open(&self) -> Arc<dyn Store> {
         let store = Arc::new(open(self.home.path()));
         *self.store.lock() = Some(store.clone());
@@ -55,7 +55,7 @@ impl Case {
     /// With commits held up, and the queue followed.
     fn new() -> Self {
         let store = Arc::default();
-        let mut rig = Rig::new(Held {
+        let mut rig = Rig::new(PausedStore {
             home: new_home(),
             store: Arc::clone(&store),
         });
@@ -417,7 +417,7 @@ fn an_early_message_that_failed_is_retried_parked_or_moved_like_any_other() {
 }
 
 /// Submits a put of one kind.
-type Kind<'a> = &'a dyn Fn(&Case) -> (MessageId, Commit);
+type PutKind<'a> = &'a dyn Fn(&Case) -> (MessageId, Commit);
 
 #[test]
 fn only_plain_messages_are_taken_early_and_none_overtakes_another() {
@@ -432,7 +432,7 @@ fn only_plain_messages_are_taken_early_and_none_overtakes_another() {
         let draft = case.rig.draft(&case.q);
         case.submit(draft.body(vec![0_u8; (1 << 20) + 1]))
     };
-    let kinds: [Kind; 5] = [&key, &group, &delayed, &loose, &large];
+    let kinds: [PutKind; 5] = [&key, &group, &delayed, &loose, &large];
     for kind in kinds {
         let case = Case::new();
         let (before, first) = case.put();

@@ -10,7 +10,7 @@ use oncue_store::{CommitError, StopReason, Store};
 use rustix::io::Errno;
 
 use super::failing_disk::{Call, fail_once, has_failed};
-use super::{Embedded, Home, open, options, rounds};
+use super::{Embedded, StoreDir, open, options, rounds};
 use crate::rig::{Rig, queue};
 
 const JOURNAL: &str = "engine/0.jnl";
@@ -18,7 +18,7 @@ const JOURNAL: &str = "engine/0.jnl";
 /// A store, and the puts that it has acknowledged.
 struct Trial {
     rig: Rig,
-    home: Home,
+    home: StoreDir,
     acknowledged: Vec<MessageId>,
 }
 

@@ -10,7 +10,7 @@ use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
 use oncue_store::{Store, Take};
 use tempfile::TempDir;
 
-use super::{Embedded, Home, copy, new_home, open, options, rounds};
+use super::{Embedded, StoreDir, copy, new_home, open, options, rounds};
 use crate::rig::{ids, next, queue};
 
 const JOURNALS: usize = 3;
@@ -23,7 +23,7 @@ type Journals = Vec<Vec<Vec<u8>>>;
 /// A store that was killed before its high-water file knew of any commit. The engine seals a
 /// journal at 64 MB; here a short one is dealt out to three files.
 struct Killed {
-    home: Home,
+    home: StoreDir,
     journals: Journals,
     /// What each batch puts.
     puts: Vec<Option<MessageId>>,

@@ -1,27 +1,27 @@
 //! The rules of the model by their letter: every message is asked, whatever time it takes.
 
 use super::super::contents::Contents;
-use super::super::entry::{Entry, Home};
+use super::super::entry::{Location, MessageEntry};
 use super::super::{Model, Selection, State, Want};
 use crate::message::{MAX_PRIORITY, Sequence};
 use crate::names::QueueName;
 use crate::time::Timestamp;
 
-impl Entry {
+impl MessageEntry {
     pub(super) fn is_in_hand(&self) -> bool {
-        self.holder.is_some() || matches!(self.home, Home::Leased { .. })
+        self.holder.is_some() || matches!(self.home, Location::Leased { .. })
     }
 
     fn is_free(&self) -> bool {
-        self.holder.is_none() && self.home == Home::Free
+        self.holder.is_none() && self.home == Location::Free
     }
 }
 
 /// The other members of a message's group.
 pub(super) fn group_of<'a>(
     contents: &'a Contents,
-    entry: &'a Entry,
-) -> impl Iterator<Item = &'a Entry> {
+    entry: &'a MessageEntry,
+) -> impl Iterator<Item = &'a MessageEntry> {
     let group = entry.message.header.group.as_ref();
     contents.all().filter(move |other| {
         group.is_some()
@@ -34,7 +34,7 @@ pub(super) fn group_of<'a>(
 /// order.
 pub(super) fn literal_take(model: &Model, want: &Want<'_>) -> Vec<Sequence> {
     let contents = &model.queues[want.queue];
-    let may_be_taken = |entry: &&Entry| {
+    let may_be_taken = |entry: &&MessageEntry| {
         let others = || group_of(contents, entry);
         let wanted = match want.selection {
             Selection::Next => true,
@@ -52,7 +52,7 @@ pub(super) fn literal_take(model: &Model, want: &Want<'_>) -> Vec<Sequence> {
             && !entry.has_expired(want.now)
             && !(want.skip_suspects && entry.is_suspect())
     };
-    let mut takeable: Vec<&Entry> = contents.all().filter(may_be_taken).collect();
+    let mut takeable: Vec<&MessageEntry> = contents.all().filter(may_be_taken).collect();
     takeable.sort_by_key(|entry| {
         let level = if want.fifo {
             0
@@ -68,7 +68,7 @@ pub(super) fn literal_take(model: &Model, want: &Want<'_>) -> Vec<Sequence> {
             suspects += usize::from(entry.is_suspect());
             !entry.is_suspect() || suspects == 1
         })
-        .map(Entry::sequence)
+        .map(MessageEntry::sequence)
         .take(want.max)
         .collect()
 }
@@ -82,7 +82,7 @@ pub(super) fn literal_browse(
     ready_only: bool,
 ) -> Vec<Sequence> {
     let contents = &model.queues[queue];
-    let section = |entry: &Entry| match contents.state(entry) {
+    let section = |entry: &MessageEntry| match contents.state(entry) {
         State::Ready => 0,
         State::InUnit => 1,
         State::Leased(_) => 2,
@@ -90,11 +90,12 @@ pub(super) fn literal_browse(
         State::GroupHeld => 4,
         State::Parked => 5,
     };
-    let shown = |entry: &&Entry| !entry.has_expired(now) && (!ready_only || section(entry) == 0);
-    let mut shown: Vec<&Entry> = contents.all().filter(shown).collect();
+    let shown =
+        |entry: &&MessageEntry| !entry.has_expired(now) && (!ready_only || section(entry) == 0);
+    let mut shown: Vec<&MessageEntry> = contents.all().filter(shown).collect();
     shown.sort_by_key(|entry| {
         let inverse = MAX_PRIORITY - entry.message.header.priority;
         (section(entry), inverse, entry.sequence())
     });
-    shown.into_iter().map(Entry::sequence).collect()
+    shown.into_iter().map(MessageEntry::sequence).collect()
 }

@@ -51,7 +51,7 @@ fn any_plan() -> impl Strategy<Value = Plan> {
     )
 }
 
-struct Running {
+struct ModelTask {
     queue: QueueName,
     grant: Grant,
     messages: i64,
@@ -64,7 +64,7 @@ struct Simulation {
     processes: ProcessTable,
     ledger: Ledger,
     turns: Fairness,
-    tasks: BTreeMap<TaskId, Running>,
+    tasks: BTreeMap<TaskId, ModelTask>,
     now: Timestamp,
     next_task: u64,
     random: u64,
@@ -184,7 +184,7 @@ impl Simulation {
         self.failures_left -= u32::from(fails);
         self.tasks.insert(
             task,
-            Running {
+            ModelTask {
                 queue: name.clone(),
                 grant,
                 messages,
@@ -196,7 +196,7 @@ impl Simulation {
     }
 
     fn end(&mut self, task: TaskId) {
-        let Running {
+        let ModelTask {
             queue,
             grant,
             messages,

@@ -107,7 +107,7 @@ impl Host {
                         Some(reason)
                             if !matches!(
                                 update.state,
-                                State::Quarantined { .. } | State::Removed
+                                Runnable::Quarantined { .. } | Runnable::Removed
                             ) =>
                         {
                             Err(reason.clone())
@@ -117,7 +117,7 @@ impl Host {
                     if answer.is_ok() {
                         self.updates
                             .push(format!("{} {}", update.plugin, word(&update.state)));
-                        if update.state == State::Removed {
+                        if update.state == Runnable::Removed {
                             self.told.remove(&update.plugin);
                         } else {
                             self.told.insert(update.plugin.clone(), (*update).clone());
@@ -198,7 +198,7 @@ impl Host {
 
     fn reason(&self, plugin: &str) -> &str {
         match self.told.get(&name(plugin)).map(|update| &update.state) {
-            Some(State::Quarantined { reason, .. }) => reason,
+            Some(Runnable::Quarantined { reason, .. }) => reason,
             other => panic!("{plugin} is not quarantined but {other:?}"),
         }
     }
@@ -215,12 +215,12 @@ impl Host {
     }
 }
 
-fn word(state: &State) -> &'static str {
+fn word(state: &Runnable) -> &'static str {
     match state {
-        State::Compiling => "compiling",
-        State::Ready(_) => "ready",
-        State::Quarantined { .. } => "quarantined",
-        State::Missing => "missing",
-        State::Removed => "removed",
+        Runnable::Compiling => "compiling",
+        Runnable::Ready(_) => "ready",
+        Runnable::Quarantined { .. } => "quarantined",
+        Runnable::Missing => "missing",
+        Runnable::Removed => "removed",
     }
 }
