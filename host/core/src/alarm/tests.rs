@@ -238,7 +238,7 @@ fn a_clock_that_is_set_neither_rings_nor_silences() {
     }
     // Of a hold that began later than now, nobody knows how long it has lasted.
     let mut case = Case::new(TriggerType::First, ready(0, 1));
-    case.scene.held = Some(held(Step::S60, HoldReason::NoProcess(None), NOW));
+    case.scene.held = Some(held(Step::FindProcess, HoldReason::NoProcess(None), NOW));
     case.set = -DAY;
     assert_eq!(case.news(0), ["held-by-error"]);
 }
@@ -258,13 +258,13 @@ fn a_refused_put_rings_until_there_is_room() {
 #[test]
 fn a_start_held_by_an_error_rings_after_its_grace() {
     let mut case = Case::new(TriggerType::First, ready(0, 1));
-    case.scene.held = Some(held(Step::S60, HoldReason::NoProcess(None), NOW));
+    case.scene.held = Some(held(Step::FindProcess, HoldReason::NoProcess(None), NOW));
     assert_eq!(case.news(ERROR_GRACE - 1), [""; 0]);
     assert_eq!(case.news(ERROR_GRACE), ["held-by-error"]);
     case.scene.held = None;
     assert_eq!(case.news(ERROR_GRACE), ["-held-by-error"]);
     let compiling = HoldReason::ComponentCompiling("x.wasm".to_owned());
-    case.scene.held = Some(held(Step::S62, compiling, NOW));
+    case.scene.held = Some(held(Step::FindVersion, compiling, NOW));
     assert_eq!(case.news(9 * ERROR_GRACE), [""; 0]);
 }
 

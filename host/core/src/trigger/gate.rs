@@ -203,7 +203,7 @@ impl Gate {
         let since = self.held_since(&reason, now);
         self.held = Some(Box::new(HeldStart {
             reason,
-            step: Step::S64,
+            step: Step::StartTask,
             since,
             retry_at,
         }));
@@ -227,7 +227,7 @@ impl Gate {
         if self
             .held
             .as_ref()
-            .is_some_and(|held| held.step == Step::S52)
+            .is_some_and(|held| held.step == Step::NoResources)
         {
             self.held = None;
         }

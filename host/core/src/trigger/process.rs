@@ -109,7 +109,7 @@ where
 {
     let mut trace = Trace::default();
     entry.lapse_if_empty();
-    trace.pass(Step::S10);
+    trace.pass(Step::CheckRule);
     let facts = entry.facts(ask.host, ask.processes);
     let verdict = evaluate(&facts, ask.now);
     let counted = facts.counted();
@@ -126,7 +126,7 @@ where
     let pending = match gate.fire(&verdict, counted, ask.now) {
         Ok(pending) => pending,
         Err(reason) => {
-            trace.pass(Step::S16);
+            trace.pass(Step::NextQueue);
             let until = match verdict {
                 Verdict::Hold { until, .. } => until,
                 Verdict::Fire(_) => None,
@@ -137,10 +137,10 @@ where
             };
         }
     };
-    trace.pass(Step::S12);
+    trace.pass(Step::CheckMaxTasks);
     let running = pending.running();
     if running >= attributes.max_tasks {
-        trace.pass(Step::S16);
+        trace.pass(Step::NextQueue);
         ledger.forget(name);
         let reason = HoldReason::AtMaxTasks {
             running,
@@ -154,7 +154,7 @@ where
             },
         };
     }
-    trace.pass(Step::S14);
+    trace.pass(Step::CompleteTrigger);
     let mut process = Process {
         name,
         attributes,
@@ -182,7 +182,7 @@ pub fn finish(
     let known = entry.gate.lower(task, end, &entry.attributes, now);
     debug_assert!(known, "task {task} ended without an indicator");
     ledger.give_back(grant);
-    std::iter::once(Step::S68).collect()
+    std::iter::once(Step::ClearIndicator).collect()
 }
 
 /// The trigger process of one queue: what steps 50 to 68 work on.
@@ -212,7 +212,7 @@ impl Process<'_> {
             task,
             ..
         } = *self.ask;
-        self.trace.pass(Step::S50);
+        self.trace.pass(Step::CheckResources);
         let bound = self
             .attributes
             .process
@@ -227,23 +227,23 @@ impl Process<'_> {
         let grant = match reserved {
             Ok(grant) => grant,
             Err(refusal) => {
-                self.trace.pass(Step::S52);
+                self.trace.pass(Step::NoResources);
                 self.wait_for_resources(&mut pending, refusal);
                 return End::InsufficientResources(refusal);
             }
         };
-        self.trace.pass(Step::S54);
+        self.trace.pass(Step::CheckIndicator);
         if pending.second_is_running(self.attributes.max_tasks) {
-            self.trace.pass(Step::S56);
+            self.trace.pass(Step::AlreadyInProcess);
             self.ledger.give_back(grant);
             return End::AlreadyInProcess;
         }
-        self.trace.pass(Step::S58);
+        self.trace.pass(Step::SetIndicator);
         pending.raise(task);
         match self.look_up_and_start(grant, &pending, start) {
             Ok(grant) => {
                 pending.started();
-                self.trace.pass(Step::S66);
+                self.trace.pass(Step::DecrementPending);
                 pending.settle();
                 End::Started { task, grant }
             }
@@ -267,16 +267,16 @@ impl Process<'_> {
             now,
             task,
         } = *self.ask;
-        self.trace.pass(Step::S60);
+        self.trace.pass(Step::FindProcess);
         let bound = self.attributes.process.as_ref();
         let (name, process) = match processes.bound(bound) {
             Ok(found) => found,
-            Err(reason) => return Err((grant, Stop::At(Step::S60, reason))),
+            Err(reason) => return Err((grant, Stop::At(Step::FindProcess, reason))),
         };
-        self.trace.pass(Step::S62);
+        self.trace.pass(Step::FindVersion);
         let (version, demand) = match process.version(name) {
             Ok(found) => found,
-            Err(reason) => return Err((grant, Stop::At(Step::S62, reason))),
+            Err(reason) => return Err((grant, Stop::At(Step::FindVersion, reason))),
         };
         let grant = if demand == grant.demand() {
             grant
@@ -284,7 +284,7 @@ impl Process<'_> {
             let exchanged = self.ledger.exchange(self.name, grant, demand, now);
             exchanged.map_err(|(grant, refusal)| (grant, Stop::Resources(refusal)))?
         };
-        self.trace.pass(Step::S64);
+        self.trace.pass(Step::StartTask);
         let application = Application {
             process: name,
             attributes: &process.attributes,
@@ -314,7 +314,7 @@ impl Process<'_> {
         let refire = self.attributes.refire_interval;
         let refusal = match stop {
             Stop::Resources(refusal) => {
-                self.trace.pass(Step::S52);
+                self.trace.pass(Step::NoResources);
                 self.wait_for_resources(&mut pending, refusal);
                 Some(refusal)
             }
@@ -327,8 +327,8 @@ impl Process<'_> {
                 None
             }
         };
-        self.trace.pass(Step::S66);
-        self.trace.pass(Step::S68);
+        self.trace.pass(Step::DecrementPending);
+        self.trace.pass(Step::ClearIndicator);
         pending.clear(task);
         self.ledger.give_back(grant);
         let held = pending.held().cloned();
@@ -346,7 +346,7 @@ impl Process<'_> {
 
     fn wait_for_resources(&self, pending: &mut Pending<'_>, refusal: Shortage) {
         let refire = self.attributes.refire_interval;
-        pending.hold(Step::S52, refusal.into(), refire, self.ask.now);
+        pending.hold(Step::NoResources, refusal.into(), refire, self.ask.now);
     }
 }
 

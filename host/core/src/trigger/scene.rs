@@ -199,7 +199,7 @@ fn any_decisions(trigger: TriggerType, counts: Counts) -> impl Strategy<Value = 
 /// What tasks, consumers and earlier starts left behind.
 fn any_past(scene: Scene) -> impl Strategy<Value = Scene> {
     let reason = prop::sample::select(crate::trigger::hold::tests::start_reasons());
-    let held = (reason, any_time()).prop_map(|(reason, at)| held(Step::S62, reason, at));
+    let held = (reason, any_time()).prop_map(|(reason, at)| held(Step::FindVersion, reason, at));
     let backoff =
         (1..9_u32, any_time()).prop_map(|(failures, until)| BackOffState { failures, until });
     let inputs = prop_oneof![3 => Just(0_u32), 1 => 1..3_u32];

@@ -11,73 +11,73 @@ pub const MAX_TRACE: usize = 16;
 /// One step of the method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Step {
-    /// Is a trigger already pending, and does the rule fire?
-    S10,
-    /// Are as many tasks in process as the queue may have?
-    S12,
-    /// Complete the trigger: perform the trigger process.
-    S14,
-    /// Go to the next queue.
-    S16,
-    /// Are the resources there for a new task?
-    S50,
-    /// Insufficient resources.
-    S52,
-    /// Is a second trigger process running for the queue?
-    S54,
-    /// Already in process.
-    S56,
-    /// Set the indicator: trigger in process.
-    S58,
-    /// Queue table: queue to process entry.
-    S60,
-    /// Process table: process entry to component version.
-    S62,
-    /// Complete the trigger message, start the task.
-    S64,
-    /// Decrement the pending trigger counter.
-    S66,
-    /// Clear the indicator, return the grant, ask the rule again.
-    S68,
+    /// Step 10. Is a trigger already pending, and does the rule fire?
+    CheckRule,
+    /// Step 12. Are as many tasks in process as the queue may have?
+    CheckMaxTasks,
+    /// Step 14. Complete the trigger: perform the trigger process.
+    CompleteTrigger,
+    /// Step 16. Go to the next queue.
+    NextQueue,
+    /// Step 50. Are the resources there for a new task?
+    CheckResources,
+    /// Step 52. Insufficient resources.
+    NoResources,
+    /// Step 54. Is a second trigger process running for the queue?
+    CheckIndicator,
+    /// Step 56. Already in process.
+    AlreadyInProcess,
+    /// Step 58. Set the indicator: trigger in process.
+    SetIndicator,
+    /// Step 60. Queue table: queue to process entry.
+    FindProcess,
+    /// Step 62. Process table: process entry to component version.
+    FindVersion,
+    /// Step 64. Complete the trigger message, start the task.
+    StartTask,
+    /// Step 66. Decrement the pending trigger counter.
+    DecrementPending,
+    /// Step 68. Clear the indicator, return the grant, ask the rule again.
+    ClearIndicator,
 }
 
 impl Step {
     /// Every step, in order of number.
     pub const ALL: [Self; 14] = [
-        Self::S10,
-        Self::S12,
-        Self::S14,
-        Self::S16,
-        Self::S50,
-        Self::S52,
-        Self::S54,
-        Self::S56,
-        Self::S58,
-        Self::S60,
-        Self::S62,
-        Self::S64,
-        Self::S66,
-        Self::S68,
+        Self::CheckRule,
+        Self::CheckMaxTasks,
+        Self::CompleteTrigger,
+        Self::NextQueue,
+        Self::CheckResources,
+        Self::NoResources,
+        Self::CheckIndicator,
+        Self::AlreadyInProcess,
+        Self::SetIndicator,
+        Self::FindProcess,
+        Self::FindVersion,
+        Self::StartTask,
+        Self::DecrementPending,
+        Self::ClearIndicator,
     ];
 
     /// The permanent number.
     #[must_use]
     pub const fn number(self) -> u8 {
         match self {
-            Self::S10 => 10,
-            Self::S12 => 12,
-            Self::S14 => 14,
-            Self::S16 => 16,
-            Self::S50 => 50,
-            Self::S52 => 52,
-            Self::S54 => 54,
-            Self::S56 => 56,
-            Self::S58 => 58,
-            Self::S60 => 60,
-            Self::S62 => 62,
-            Self::S64 => 64,
-            Self::S66 => 66,
-            Self::S68 => 68,
+            Self::CheckRule => 10,
+            Self::CheckMaxTasks => 12,
+            Self::CompleteTrigger => 14,
+            Self::NextQueue => 16,
+            Self::CheckResources => 50,
+            Self::NoResources => 52,
+            Self::CheckIndicator => 54,
+            Self::AlreadyInProcess => 56,
+            Self::SetIndicator => 58,
+            Self::FindProcess => 60,
+            Self::FindVersion => 62,
+            Self::StartTask => 64,
+            Self::DecrementPending => 66,
+            Self::ClearIndicator => 68,
         }
     }
 
@@ -85,20 +85,26 @@ impl Step {
     #[must_use]
     pub const fn sentence(self) -> &'static str {
         match self {
-            Self::S10 => "Is a trigger already pending for the queue, and does its rule fire?",
-            Self::S12 => "Are as many tasks in process for the queue as it may have?",
-            Self::S14 => "Complete the trigger: perform the trigger process.",
-            Self::S16 => "Go to the next queue.",
-            Self::S50 => "Are memory, fuel and a task slot there for a new task?",
-            Self::S52 => "Insufficient resources: the queue waits until some are returned.",
-            Self::S54 => "Is a second trigger process running for the queue?",
-            Self::S56 => "Already in process: the other trigger process serves the queue.",
-            Self::S58 => "Set the indicator: a trigger is in process for the queue.",
-            Self::S60 => "Find the queue's process entry in the queue table.",
-            Self::S62 => "Find the process definition's component version in the process table.",
-            Self::S64 => "Complete the trigger message and start the task.",
-            Self::S66 => "Decrement the pending trigger counter.",
-            Self::S68 => "Clear the indicator, return the grant and ask the rule again.",
+            Self::CheckRule => {
+                "Is a trigger already pending for the queue, and does its rule fire?"
+            }
+            Self::CheckMaxTasks => "Are as many tasks in process for the queue as it may have?",
+            Self::CompleteTrigger => "Complete the trigger: perform the trigger process.",
+            Self::NextQueue => "Go to the next queue.",
+            Self::CheckResources => "Are memory, fuel and a task slot there for a new task?",
+            Self::NoResources => "Insufficient resources: the queue waits until some are returned.",
+            Self::CheckIndicator => "Is a second trigger process running for the queue?",
+            Self::AlreadyInProcess => {
+                "Already in process: the other trigger process serves the queue."
+            }
+            Self::SetIndicator => "Set the indicator: a trigger is in process for the queue.",
+            Self::FindProcess => "Find the queue's process entry in the queue table.",
+            Self::FindVersion => {
+                "Find the process definition's component version in the process table."
+            }
+            Self::StartTask => "Complete the trigger message and start the task.",
+            Self::DecrementPending => "Decrement the pending trigger counter.",
+            Self::ClearIndicator => "Clear the indicator, return the grant and ask the rule again.",
         }
     }
 }
@@ -121,7 +127,7 @@ pub struct Trace {
 impl Default for Trace {
     fn default() -> Self {
         Self {
-            steps: [Step::S10; MAX_TRACE],
+            steps: [Step::CheckRule; MAX_TRACE],
             length: 0,
         }
     }
@@ -217,9 +223,11 @@ mod tests {
 
     #[test]
     fn a_trace_reads_as_its_numbers() {
-        let trace: Trace = [Step::S10, Step::S12, Step::S14].into_iter().collect();
+        let trace: Trace = [Step::CheckRule, Step::CheckMaxTasks, Step::CompleteTrigger]
+            .into_iter()
+            .collect();
         assert_eq!(trace.to_string(), "10, 12, 14");
         assert_eq!(trace.numbers(), [10, 12, 14]);
-        assert_eq!(trace.last(), Some(Step::S14));
+        assert_eq!(trace.last(), Some(Step::CompleteTrigger));
     }
 }

@@ -70,7 +70,7 @@ impl Manager {
         self.capacity_freed();
         self.ready.push(&running.queue);
         let mut trace = running.trace;
-        trace.pass(Step::S68);
+        trace.pass(Step::ClearIndicator);
         record.steps = trace.numbers();
         record.start_latency = running.start_latency;
         if let Some(trigger) = trigger {

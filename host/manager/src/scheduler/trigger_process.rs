@@ -72,7 +72,7 @@ impl Manager {
             task_host.start(session).map_err(|error| error.to_string())
         });
         let trace = report.trace;
-        if trace.has(Step::S58) {
+        if trace.has(Step::SetIndicator) {
             // Used up, whether or not a task came of it: an id never means two starts.
             self.next_task = TaskId(self.next_task.0 + 1);
         }
@@ -99,7 +99,7 @@ impl Manager {
         begun: Option<Arc<TaskSession>>,
         now: Timestamp,
     ) {
-        let acted = trace.has(Step::S14);
+        let acted = trace.has(Step::CompleteTrigger);
         let (reason, until) = match end {
             End::Started { task, grant } => {
                 self.started(queue, task, grant, trace, begun, now);

@@ -66,65 +66,119 @@ pub(super) struct Word {
 /// What stands where: the step, column and row, kind, lines.
 const PLACES: [(Step, i32, i32, &str, [&str; 2]); 14] = [
     (
-        Step::S10,
+        Step::CheckRule,
         0,
         0,
         "ask",
         ["none pending, and", "the rule fires?"],
     ),
-    (Step::S12, 1, 0, "ask", ["fewer tasks than", "max-tasks?"]),
-    (Step::S14, 2, 0, "step", ["perform the", "trigger process"]),
-    (Step::S16, 0, 1, "stop", ["go to the", "next queue"]),
-    (Step::S50, 0, 2, "ask", ["resources for", "a new task?"]),
     (
-        Step::S54,
+        Step::CheckMaxTasks,
+        1,
+        0,
+        "ask",
+        ["fewer tasks than", "max-tasks?"],
+    ),
+    (
+        Step::CompleteTrigger,
+        2,
+        0,
+        "step",
+        ["perform the", "trigger process"],
+    ),
+    (Step::NextQueue, 0, 1, "stop", ["go to the", "next queue"]),
+    (
+        Step::CheckResources,
+        0,
+        2,
+        "ask",
+        ["resources for", "a new task?"],
+    ),
+    (
+        Step::CheckIndicator,
         1,
         2,
         "ask",
         ["no other trigger", "process for it?"],
     ),
     (
-        Step::S58,
+        Step::SetIndicator,
         2,
         2,
         "step",
         ["set the indicator:", "in process"],
     ),
-    (Step::S60, 3, 2, "step", ["queue table:", "process entry"]),
-    (Step::S62, 4, 2, "step", ["process table:", "component"]),
     (
-        Step::S64,
+        Step::FindProcess,
+        3,
+        2,
+        "step",
+        ["queue table:", "process entry"],
+    ),
+    (
+        Step::FindVersion,
+        4,
+        2,
+        "step",
+        ["process table:", "component"],
+    ),
+    (
+        Step::StartTask,
         5,
         2,
         "step",
         ["trigger message,", "start the task"],
     ),
-    (Step::S66, 6, 2, "step", ["pending counter", "down"]),
-    (Step::S68, 7, 2, "step", ["task ended: clear,", "ask again"]),
-    (Step::S52, 0, 3, "stop", ["insufficient", "resources"]),
-    (Step::S56, 1, 3, "stop", ["already", "in process"]),
+    (
+        Step::DecrementPending,
+        6,
+        2,
+        "step",
+        ["pending counter", "down"],
+    ),
+    (
+        Step::ClearIndicator,
+        7,
+        2,
+        "step",
+        ["task ended: clear,", "ask again"],
+    ),
+    (
+        Step::NoResources,
+        0,
+        3,
+        "stop",
+        ["insufficient", "resources"],
+    ),
+    (
+        Step::AlreadyInProcess,
+        1,
+        3,
+        "stop",
+        ["already", "in process"],
+    ),
 ];
 
 /// The straight ways: from, to, and the word beside.
 const WAYS: [(Step, Step, &str); 14] = [
-    (Step::S10, Step::S12, "yes"),
-    (Step::S12, Step::S14, "yes"),
-    (Step::S10, Step::S16, "no"),
-    (Step::S12, Step::S16, "no"),
-    (Step::S14, Step::S50, ""),
-    (Step::S50, Step::S54, "yes"),
-    (Step::S50, Step::S52, "no"),
-    (Step::S54, Step::S58, "yes"),
-    (Step::S54, Step::S56, "no"),
-    (Step::S58, Step::S60, ""),
-    (Step::S60, Step::S62, ""),
-    (Step::S62, Step::S64, ""),
-    (Step::S64, Step::S66, ""),
-    (Step::S66, Step::S68, ""),
+    (Step::CheckRule, Step::CheckMaxTasks, "yes"),
+    (Step::CheckMaxTasks, Step::CompleteTrigger, "yes"),
+    (Step::CheckRule, Step::NextQueue, "no"),
+    (Step::CheckMaxTasks, Step::NextQueue, "no"),
+    (Step::CompleteTrigger, Step::CheckResources, ""),
+    (Step::CheckResources, Step::CheckIndicator, "yes"),
+    (Step::CheckResources, Step::NoResources, "no"),
+    (Step::CheckIndicator, Step::SetIndicator, "yes"),
+    (Step::CheckIndicator, Step::AlreadyInProcess, "no"),
+    (Step::SetIndicator, Step::FindProcess, ""),
+    (Step::FindProcess, Step::FindVersion, ""),
+    (Step::FindVersion, Step::StartTask, ""),
+    (Step::StartTask, Step::DecrementPending, ""),
+    (Step::DecrementPending, Step::ClearIndicator, ""),
 ];
 
 /// The ways of a start that is held: past what is left of the start.
-const HELD: [(Step, i32); 2] = [(Step::S60, 14), (Step::S62, 8)];
+const HELD: [(Step, i32); 2] = [(Step::FindProcess, 14), (Step::FindVersion, 8)];
 
 /// Draws the flow with a trace, given as the numbers of its steps.
 pub(super) fn flow(trace: &[u8]) -> Flow {
@@ -188,7 +242,7 @@ fn edges(nodes: &[Node], trace: &[u8]) -> Vec<Edge> {
         }
     }
     for (from, height) in HELD {
-        if let (Some(a), Some(b)) = (find(nodes, from), find(nodes, Step::S66)) {
+        if let (Some(a), Some(b)) = (find(nodes, from), find(nodes, Step::DecrementPending)) {
             let top = a.y - height;
             let path = format!(
                 "M{} {} V{top} H{} V{}",
@@ -197,7 +251,7 @@ fn edges(nodes: &[Node], trace: &[u8]) -> Vec<Edge> {
                 b.middle() - 10 + height,
                 b.y - 2
             );
-            let label = (from == Step::S60).then_some(Word {
+            let label = (from == Step::FindProcess).then_some(Word {
                 text: "held",
                 x: a.middle() + 8,
                 y: top - 5,
@@ -205,7 +259,7 @@ fn edges(nodes: &[Node], trace: &[u8]) -> Vec<Edge> {
             });
             edges.push(Edge {
                 path,
-                lit: passed(from, Step::S66),
+                lit: passed(from, Step::DecrementPending),
                 label,
             });
         }
@@ -232,7 +286,7 @@ fn way(a: &Node, b: &Node) -> (String, (i32, i32)) {
         let path = format!("M{} {bottom} V{}", a.middle(), b.y - 2);
         return (path, (a.middle() + 6, bottom + 14));
     }
-    if a.step == Step::S14.number() {
+    if a.step == Step::CompleteTrigger.number() {
         // From the first row to the second, past the stop between them.
         let turn = b.y - 12;
         let path = format!(

@@ -211,8 +211,8 @@ fn about(frame: Frame, offers: Offers, view: &QueueView, explained: Explanation)
 
 /// The last trigger's steps, with the one that its task's end passes: none of the queue runs.
 fn ended(mut trace: Vec<u8>, running: u32) -> Vec<u8> {
-    if trace.last() == Some(&Step::S66.number()) && running == 0 {
-        trace.push(Step::S68.number());
+    if trace.last() == Some(&Step::DecrementPending.number()) && running == 0 {
+        trace.push(Step::ClearIndicator.number());
     }
     trace
 }

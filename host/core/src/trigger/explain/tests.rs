@@ -81,14 +81,20 @@ fn a80_the_deciding_condition_is_named_with_its_present_value() {
                 wanted: 64 << 20,
                 free: 12 << 20,
             };
-            scene.held = Some(held(Step::S52, reason, later(9)));
+            scene.held = Some(held(Step::NoResources, reason, later(9)));
         },
         "resources",
         "insufficient resources: memory 64 MiB wanted, 12 MiB free",
     );
     check(
         first,
-        |scene| scene.held = Some(held(Step::S60, HoldReason::NoProcess(None), later(1_000))),
+        |scene| {
+            scene.held = Some(held(
+                Step::FindProcess,
+                HoldReason::NoProcess(None),
+                later(1_000),
+            ))
+        },
         "start-not-held",
         "held at step 60: the queue names no process; set its process attribute; again in 1s",
     );

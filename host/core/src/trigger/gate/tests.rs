@@ -144,7 +144,7 @@ fn a_start_that_fails_is_held_with_its_reason_and_backed_off() {
     assert_eq!(held.reason, HoldReason::StartFailed("no export".to_owned()));
     assert_eq!(
         (held.step, held.since, held.retry_at),
-        (Step::S64, NOW, later(100))
+        (Step::StartTask, NOW, later(100))
     );
     gate.start_failed("no export".to_owned(), attributes.backoff, later(100));
     let held = gate.held().expect("held");

@@ -253,7 +253,7 @@ fn a49_step_64_holds_a_start_that_fails_and_backs_off() {
         assert_eq!(world.ledger.in_use(), Resources::default());
         match end {
             End::Held {
-                step: Step::S64,
+                step: Step::StartTask,
                 retry_at,
                 ..
             } => retry_at,

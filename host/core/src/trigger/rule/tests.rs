@@ -370,14 +370,15 @@ fn a_wait_for_time_says_until_when() {
 #[test]
 fn a_held_start_is_the_answer_until_its_time() {
     let reason = || HoldReason::NoProcess(None);
-    let with =
-        |at: Timestamp| move |scene: &mut Scene| scene.held = Some(held(Step::S60, reason(), at));
+    let with = |at: Timestamp| {
+        move |scene: &mut Scene| scene.held = Some(held(Step::FindProcess, reason(), at))
+    };
     check_first(ready(0, 1), with(later(1)), hold_until(reason(), later(1)));
     check_first(ready(0, 1), with(NOW), FIRES);
     check_first(Counts::default(), with(later(1)), hold(HoldReason::Empty));
     // Resources may have come back, so step 50 is asked again each time.
     let lacking = HoldReason::NoTaskSlot { slots: 1 };
-    let at_52 = |scene: &mut Scene| scene.held = Some(held(Step::S52, lacking, later(9)));
+    let at_52 = |scene: &mut Scene| scene.held = Some(held(Step::NoResources, lacking, later(9)));
     check_first(ready(0, 1), at_52, FIRES);
 }
 
