@@ -1,5 +1,5 @@
 //! `kill -9` under load and in the midst of a task: what was acknowledged is handled once in
-//! effect, and who was in hand is known.
+//! effect, and what was in flight is known.
 
 use std::path::Path;
 use std::time::Duration;
@@ -94,10 +94,10 @@ trigger = "first"
 retry = { initial = "1ms", max = "2ms" }
 "#;
 
-/// Waits until a handler has the only message of `sleeps` in hand, and answers the message.
+/// Waits until a handler has the only message of `sleeps` in flight, and answers the message.
 fn wait_for_sleeper(home: &Dirs, host: &Host) -> Value {
     // The mark is what the attempt is known by after a kill; it is set before the handler runs.
-    until("the message in hand", || {
+    until("the message in flight", || {
         let marks = std::fs::read(home.data().join("in-hand")).unwrap_or_default();
         marks.windows(6).any(|name| name == b"sleeps")
     });
@@ -121,7 +121,7 @@ fn a30_killed_in_a_task_the_message_is_a_suspect_and_charged_only_when_alone_aga
     let id = host.put("sleeps", b"get");
     check_counts(&wait_for_sleeper(&home, &host), 0, 0);
     host.kill();
-    // The first time it may be anybody's fault; the second time it was the only suspect in hand.
+    // The first time it may be anybody's fault; the second time it was the only suspect in flight.
     for (interrupted, backout) in [(1, 0), (2, 1)] {
         let host = home.start();
         let message = wait_for_sleeper(&home, &host);
@@ -168,7 +168,7 @@ fn a30_outputs_of_a_dead_task_are_never_seen_and_its_messages_are_back_once() {
     home.drop_sample(drain);
     let mut host = home.start_with(&[], &[("ONCUE_FAIL_POINT", "take.after-hold.abort:4")]);
     until("the host's end in the task", || !host.is_running());
-    // Four were in hand and three of them put on; now nothing handles them.
+    // Four were in flight and three of them put on; now nothing handles them.
     std::fs::remove_file(home.plugins().join("drain.wasm")).unwrap();
     let host = home.start();
     assert_eq!(browse(&host, "drained"), [] as [Value; 0]);

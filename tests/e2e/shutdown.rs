@@ -55,7 +55,7 @@ fn a82_a_task_that_outlives_the_deadline_is_cut_off_and_its_message_is_back_unch
         }
         // At the second start with no put.
         until("the task", || host.queue("sleeps")["running"] == 1);
-        until("the message in hand", || {
+        until("the message in flight", || {
             browse(&host, "sleeps")[0]["state"] == "in-unit"
         });
         host.signal("TERM");

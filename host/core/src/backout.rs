@@ -15,7 +15,7 @@ use crate::trigger::TaskId;
 use crate::trigger::gate::doubled;
 use crate::unit_of_work::{Disposition, Wait};
 
-/// What happened to a message in hand.
+/// What happened to a message in flight.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trouble {
     /// A charged failure: error, trap or limit.
@@ -39,7 +39,7 @@ pub enum Trouble {
     LeaseExpired,
     /// The host ended uncleanly. Charged only when [`charged_by_interruption`] says so.
     Interrupted {
-        /// It was the only suspect in hand.
+        /// It was the only suspect in flight.
         charged: bool,
     },
     /// Back for no fault of its own: the host failed, or others in its unit did.
@@ -402,17 +402,17 @@ pub fn after_failed_unit(
         .collect()
 }
 
-/// Which of the messages in hand at an unclean end of the host are charged: the only suspect, if
+/// Which of the messages in flight at an unclean end of the host are charged: the only suspect, if
 /// there is just one. The others become suspects.
 #[must_use]
-pub fn charged_by_interruption(in_hand: &[Attempts]) -> Vec<bool> {
+pub fn charged_by_interruption(in_flight: &[Attempts]) -> Vec<bool> {
     let is_suspect = |attempts: &Attempts| attempts.interrupted_count > 0;
-    let only = in_hand
+    let only = in_flight
         .iter()
         .filter(|attempts| is_suspect(attempts))
         .count()
         == 1;
-    in_hand
+    in_flight
         .iter()
         .map(|attempts| only && is_suspect(attempts))
         .collect()

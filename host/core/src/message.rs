@@ -137,7 +137,7 @@ pub struct Header {
 pub struct Attempts {
     /// Failed attempts charged to this message.
     pub backout_count: u32,
-    /// Unclean ends of the host while this message was in hand. Above zero the message is a
+    /// Unclean ends of the host while this message was in flight. Above zero the message is a
     /// *suspect*.
     pub interrupted_count: u32,
     /// When it was first deferred, to bound the age of deferral. Cleared by a charged attempt.

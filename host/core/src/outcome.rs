@@ -95,7 +95,7 @@ impl Outcome {
         }
     }
 
-    /// True when the guest is to blame, so the message in hand is charged an attempt.
+    /// True when the guest is to blame, so the message in flight is charged an attempt.
     #[must_use]
     pub const fn is_charged(self) -> bool {
         matches!(

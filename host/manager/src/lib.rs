@@ -13,7 +13,7 @@
 //! | [`observe`] | metrics, traces, records |
 //! | [`contract`] | plain types that cross threads |
 //!
-//! Refuses to do: know wasmtime, HTTP, or files other than the in-hand file.
+//! Refuses to do: know wasmtime, HTTP, or files other than the in-flight file.
 
 pub mod api;
 pub mod contract;

@@ -30,7 +30,7 @@ use crate::contract::plugin::PluginCommand;
 use crate::contract::probe::Probe;
 use crate::contract::status::BuildView;
 use crate::observe::traces::{TraceConfig, Tracer};
-use crate::queues::in_hand::InHand;
+use crate::queues::in_flight::InFlight;
 use crate::queues::{ManagerState, Phase};
 use crate::scheduler::checkpoint::Checkpoint;
 use crate::scheduler::main_loop::Manager;
@@ -58,8 +58,8 @@ pub struct ManagerConfig {
     pub sweep_period: Millis,
     /// How much is kept of task records.
     pub retention: Retention,
-    /// The in-hand file; `None` for a volatile manager.
-    pub in_hand: Option<PathBuf>,
+    /// The in-flight file; `None` for a volatile manager.
+    pub in_flight: Option<PathBuf>,
     /// Seed of the sweep's order; drawn when `None`.
     pub seed: Option<u64>,
     /// Real memory headroom in bytes, if it can be measured.
@@ -90,7 +90,7 @@ impl Default for ManagerConfig {
             default_demand,
             sweep_period: 1000,
             retention: Retention::default(),
-            in_hand: None,
+            in_flight: None,
             seed: None,
             headroom: None,
             traces: None,
@@ -120,13 +120,13 @@ impl Manager {
         task_host: Arc<dyn TaskHost>,
     ) -> Result<(Self, Handle, mpsc::Receiver<PluginCommand>), ApiError> {
         let recovered = store.take_recovered();
-        let checkpoint = Checkpoint::of(&recovered, config.in_hand.as_deref())?;
-        let (in_hand, suspects) = open_in_hand(config.in_hand.as_deref())?;
+        let checkpoint = Checkpoint::of(&recovered, config.in_flight.as_deref())?;
+        let (in_flight, suspects) = open_in_flight(config.in_flight.as_deref())?;
         let shared = ManagerState::new(
             store,
             clock,
             config.name.clone(),
-            in_hand,
+            in_flight,
             config.retention.memory(),
             (config.traces.map(Tracer::new), config.probe),
             (task_host.workers(), task_host.begins_in()),
@@ -270,12 +270,14 @@ impl QueueManager {
     }
 }
 
-/// The in-hand file, and the messages that stood in it after an unclean end.
-fn open_in_hand(path: Option<&Path>) -> Result<(InHand, Vec<(QueueName, MessageId)>), ApiError> {
+/// The in-flight file, and the messages that stood in it after an unclean end.
+fn open_in_flight(
+    path: Option<&Path>,
+) -> Result<(InFlight, Vec<(QueueName, MessageId)>), ApiError> {
     let Some(path) = path else {
-        return Ok((InHand::none(), Vec::new()));
+        return Ok((InFlight::none(), Vec::new()));
     };
-    InHand::open(path).map_err(|error| {
+    InFlight::open(path).map_err(|error| {
         let path = path.display();
         ApiError::new(
             oncue_core::code::Code::StoreStopped,

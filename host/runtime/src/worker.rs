@@ -29,7 +29,7 @@ use crate::engine::Sandbox;
 const HIGH_LANE: u64 = 5_000;
 
 /// A task past that time stays in the high lane while its messages take less than this on average,
-/// in microseconds, and the one in hand less than [`HIGH_LANE`].
+/// in microseconds, and the one in flight less than [`HIGH_LANE`].
 const SHORT_MESSAGE: u64 = 1_000;
 
 /// How often a worker without a task lets others run and looks again before it sleeps. On a machine
@@ -42,7 +42,7 @@ const LOOKS: u32 = 4;
 #[derive(Debug, Default)]
 pub(crate) struct Meter {
     micros: AtomicU64,
-    /// Those of the message in hand, from the first time that it gave way.
+    /// Those of the message in flight, from the first time that it gave way.
     message: AtomicU64,
     /// Messages that were begun.
     messages: AtomicU64,

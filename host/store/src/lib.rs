@@ -75,19 +75,19 @@ pub trait Store: Send + Sync + 'static {
     /// durable, for a task whose units follow them: it commits what it does as units of `chain`,
     /// which are durable only after those messages, or together with them. When the put of one is
     /// refused the chain is cut. Only messages without a key, group, delay, end of life or
-    /// correlation id are taken early, and none that stands behind one of the others.
+    /// correlation id are taken uncommitted, and none that stands behind one of the others.
     ///
     /// # Errors
     /// As [`Store::take`].
-    fn take_early(&self, take: &Take, chain: &Chain) -> Result<Vec<Message>, StoreError>;
+    fn take_uncommitted(&self, take: &Take, chain: &Chain) -> Result<Vec<Message>, StoreError>;
 
     /// Whether `owner` holds a message that is not yet durable. Once a unit of its chain is
     /// answered that was submitted afterwards and settles nothing, it is, or the chain is cut.
-    fn has_early(&self, owner: OwnerId) -> bool;
+    fn has_uncommitted(&self, owner: OwnerId) -> bool;
 
-    /// Whether an owner holds a suspect: a message that was in hand at an unclean end. Meanwhile a
-    /// take ends before any other suspect.
-    fn has_suspect_in_hand(&self) -> bool;
+    /// Whether an owner holds a suspect: a message that was in flight at an unclean end. Meanwhile
+    /// a take ends before any other suspect.
+    fn has_suspect_in_flight(&self) -> bool;
 
     /// Gives taken messages back as they were, where they were. Nothing is written. Those that
     /// `owner` does not hold are passed over, so a second release is harmless.
@@ -228,7 +228,7 @@ pub struct Take {
     pub max: usize,
     /// Arrival order alone, whatever the priorities (`delivery = "fifo"`).
     pub fifo: bool,
-    /// Pass over suspects: messages that were in hand at an unclean end of the host.
+    /// Pass over suspects: messages that were in flight at an unclean end of the host.
     pub skip_suspects: bool,
     /// What has expired by now is passed over.
     pub now: Timestamp,

@@ -180,11 +180,11 @@ impl Store for MemoryStore {
     }
 
     /// A commit is applied at once, so no message ever waits to be durable.
-    fn take_early(&self, take: &Take, _chain: &Chain) -> Result<Vec<Message>, StoreError> {
+    fn take_uncommitted(&self, take: &Take, _chain: &Chain) -> Result<Vec<Message>, StoreError> {
         self.take(take)
     }
 
-    fn has_early(&self, _owner: OwnerId) -> bool {
+    fn has_uncommitted(&self, _owner: OwnerId) -> bool {
         false
     }
 
@@ -230,8 +230,8 @@ impl Store for MemoryStore {
         Ok(due.collect())
     }
 
-    fn has_suspect_in_hand(&self) -> bool {
-        self.look(Model::has_suspect_in_hand)
+    fn has_suspect_in_flight(&self) -> bool {
+        self.look(Model::has_suspect_in_flight)
     }
 
     fn next_due(&self) -> Option<Timestamp> {

@@ -32,7 +32,7 @@ pub trait Wrapper: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Sees what [`Store::take`] or [`Store::take_early`] has found, before its caller does.
+    /// Sees what [`Store::take`] or [`Store::take_uncommitted`] has found, before its caller does.
     fn after_take(&self, _taken: &[Message]) {}
 
     /// Stands in for [`Store::commit`].
@@ -81,14 +81,14 @@ impl<W: Wrapper> Store for W {
         Ok(taken)
     }
 
-    fn take_early(&self, take: &Take, chain: &Chain) -> Result<Vec<Message>, StoreError> {
-        let taken = readable(self)?.take_early(take, chain)?;
+    fn take_uncommitted(&self, take: &Take, chain: &Chain) -> Result<Vec<Message>, StoreError> {
+        let taken = readable(self)?.take_uncommitted(take, chain)?;
         self.after_take(&taken);
         Ok(taken)
     }
 
-    fn has_early(&self, owner: OwnerId) -> bool {
-        self.inner().has_early(owner)
+    fn has_uncommitted(&self, owner: OwnerId) -> bool {
+        self.inner().has_uncommitted(owner)
     }
 
     fn release(&self, owner: OwnerId, messages: &[(QueueName, Sequence)]) {
@@ -112,8 +112,8 @@ impl<W: Wrapper> Store for W {
         readable(self)?.claim_due(owner, now, max)
     }
 
-    fn has_suspect_in_hand(&self) -> bool {
-        self.inner().has_suspect_in_hand()
+    fn has_suspect_in_flight(&self) -> bool {
+        self.inner().has_suspect_in_flight()
     }
 
     fn next_due(&self) -> Option<Timestamp> {

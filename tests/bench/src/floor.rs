@@ -17,7 +17,7 @@ use crate::raw_log::RawLog;
 /// How long a contender runs before it is measured.
 pub(crate) const WARM: Duration = Duration::from_millis(100);
 
-/// A message as a task would have it in hand.
+/// A message as a task would have it in flight.
 pub(crate) fn message(length: usize) -> Arc<Delivered> {
     let header = Header {
         id: MessageId {

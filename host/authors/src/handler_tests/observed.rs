@@ -23,7 +23,7 @@ const ID_LENGTH: usize = 24;
 #[derive(Clone, Debug)]
 pub(super) struct InputMessage {
     pub(super) id: MessageId,
-    /// None: no task had it in hand.
+    /// None: no task held it.
     pub(super) outcome: Option<Outcome>,
     /// The guest's words, or the trap's.
     pub(super) detail: Option<String>,

@@ -273,7 +273,7 @@ pub(crate) fn start_host(
         name: config.text("name").to_owned(),
         build: crate::build::view(),
         capacity,
-        in_hand: (!is_volatile).then(|| home.data.join("in-hand")),
+        in_flight: (!is_volatile).then(|| home.data.join("in-hand")),
         headroom: Some(Box::new(machine::headroom())),
         traces,
         retention: retention(config),

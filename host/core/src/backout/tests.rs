@@ -288,16 +288,16 @@ fn the_faults_of_the_host_charge_nobody() {
 }
 
 #[test]
-fn a30_the_only_suspect_in_hand_at_a_second_unclean_end_is_charged() {
+fn a30_the_only_suspect_in_flight_at_a_second_unclean_end_is_charged() {
     let charged = |interrupted: &[u32]| {
-        let in_hand: Vec<Attempts> = interrupted
+        let in_flight: Vec<Attempts> = interrupted
             .iter()
             .map(|count| Attempts {
                 interrupted_count: *count,
                 ..Attempts::default()
             })
             .collect();
-        charged_by_interruption(&in_hand)
+        charged_by_interruption(&in_flight)
     };
     assert_eq!(charged(&[]), [false; 0]);
     assert_eq!(charged(&[0]), [false]);
@@ -338,7 +338,7 @@ fn the_end_of_a_call_says_what_happened_to_its_message() {
 }
 
 #[test]
-fn blame_falls_on_who_is_known_to_be_in_hand() {
+fn blame_falls_on_who_is_known_to_be_in_flight() {
     let first = TriggerType::First;
     assert_eq!(blame(1, Style::Message, first), Blame::Delivered);
     assert_eq!(

@@ -18,24 +18,25 @@
 //! the commit: a put that commits late under an early id stands early. A move keeps the sequence.
 //!
 //! **Groups.** The members of a group are its committed messages in one queue, by sequence. A
-//! member is *free*, *in hand* (taken, claimed or leased) or *set back* (waiting or parked).
-//! - While a member is in hand, no free member counts as ready: all are `group_held`.
+//! member is *free*, *in flight* (taken, claimed or leased) or *set back* (waiting or parked).
+//! - While a member is in flight, no free member counts as ready: all are `group_held`.
 //! - A free member behind (after) one that is set back is `group_held`. One before it is not: a
 //!   message put with a delay does not delay what came earlier.
 //! - All other free members are `ready`, by their own priorities; but only the first member of the
 //!   group can be taken, and it stands in the queue's order at its own place. So arrival beats
 //!   priority within a group, and a high priority behind a low one does not pull the group forward.
-//! - While everything in hand is in hand of one owner, that owner alone may take the first free
+//! - While everything in flight is held by one owner, that owner alone may take the first free
 //!   member, unless that is behind one set back. One take gives at most one member.
 //! - A first member that a take passes over (expired, suspect) is not stepped over: its group waits
 //!   until it has been claimed or taken.
-//! - Claims, `take_leased` and `take_any` heed no group; what they take is in hand like any other.
+//! - Claims, `take_leased` and `take_any` heed no group; what they take is in flight like any
+//!   other.
 //!
-//! **Suspects.** A message with interruptions. While one is in hand of an owner, by whatever call,
+//! **Suspects.** A message with interruptions. While one is held by an owner, by whatever call,
 //! `take` gives no other, and nothing that stands behind another: a crash changes no order. With
 //! `skip_suspects` it passes over them all. The other calls do not care.
 //!
-//! **Due.** A message not in hand of an owner is due at the earlier of its expiry and its wait's
+//! **Due.** A message not held by an owner is due at the earlier of its expiry and its wait's
 //! end; when leased, at the lease's end alone. A claim says `Expiry` when it has expired, else what
 //! ended. Releasing it puts it back where it was, so it is due again.
 //!
@@ -105,7 +106,7 @@ pub struct Model {
     records: BTreeMap<(RecordKind, String), Bytes>,
     tasks: BTreeMap<u64, Bytes>,
     task_bytes: u64,
-    suspects_in_hand: usize,
+    suspects_in_flight: usize,
     /// Queues whose counts may differ from what was told: those that say so themselves.
     touched: Vec<QueueName>,
 }
@@ -145,7 +146,7 @@ pub struct Want<'a> {
 pub enum State {
     /// May be taken.
     Ready,
-    /// In hand of an owner.
+    /// Held by an owner.
     InUnit,
     /// Leased until then.
     Leased(Timestamp),
@@ -190,7 +191,7 @@ impl Model {
             records: BTreeMap::new(),
             tasks: BTreeMap::new(),
             task_bytes: 0,
-            suspects_in_hand: 0,
+            suspects_in_flight: 0,
             touched: Vec::new(),
         }
     }
@@ -340,8 +341,8 @@ impl Model {
         }
     }
 
-    /// Does what the end of a host and a new start do to a durable store: messages in hand are back
-    /// where they were, and those that are not persistent are gone. Nobody is told; the counts
+    /// Does what the end of a host and a new start do to a durable store: messages in flight are
+    /// back where they were, and those that are not persistent are gone. Nobody is told; the counts
     /// start anew.
     pub fn restart(&mut self) {
         let queues: Vec<QueueName> = self.queues.keys().cloned().collect();
@@ -367,7 +368,7 @@ impl Model {
             .expect("callers have looked the queue up")
     }
 
-    /// Changes who has a message in hand, and everything that follows from it.
+    /// Changes who holds a message, and everything that follows from it.
     fn hold(
         &mut self,
         queue: &QueueName,
@@ -383,8 +384,8 @@ impl Model {
                 self.due.insert((time, sequence), queue.clone());
             }
         }
-        self.suspects_in_hand += usize::from(after.is_suspect_in_hand);
-        self.suspects_in_hand -= usize::from(before.is_suspect_in_hand);
+        self.suspects_in_flight += usize::from(after.is_suspect_in_flight);
+        self.suspects_in_flight -= usize::from(before.is_suspect_in_flight);
         self.contents(queue)
     }
 
@@ -394,7 +395,7 @@ impl Model {
         if let Some(time) = entry.due() {
             self.due.remove(&(time, sequence));
         }
-        if let Location::Leased { token, .. } = entry.home
+        if let Location::Leased { token, .. } = entry.location
             && self
                 .leases
                 .get(&token)
@@ -403,7 +404,7 @@ impl Model {
             self.leases.remove(&token);
         }
         self.bytes -= entry.message.body.len();
-        self.suspects_in_hand -= usize::from(entry.is_suspect_in_hand());
+        self.suspects_in_flight -= usize::from(entry.is_suspect_in_flight());
         entry
     }
 
@@ -413,11 +414,11 @@ impl Model {
         if let Some(time) = entry.due() {
             self.due.insert((time, sequence), queue.clone());
         }
-        if let Location::Leased { token, .. } = entry.home {
+        if let Location::Leased { token, .. } = entry.location {
             self.leases.insert(token, (queue.clone(), sequence));
         }
         self.bytes += entry.message.body.len();
-        self.suspects_in_hand += usize::from(entry.is_suspect_in_hand());
+        self.suspects_in_flight += usize::from(entry.is_suspect_in_flight());
         self.touch(queue).insert(entry);
     }
 

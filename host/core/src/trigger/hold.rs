@@ -126,7 +126,7 @@ pub enum HoldReason {
         /// The trigger depth.
         depth: u64,
     },
-    /// The messages' groups are busy: a task or a consumer has another member in hand.
+    /// The messages' groups are busy: a task or a consumer holds another member.
     GroupBusy(u64),
     /// Failed messages wait to be tried again.
     RetryDelay(u64),

@@ -20,7 +20,7 @@ pub(super) const BULK_PAGE: usize = 250;
 pub(super) const MAX_BULK_PAGES: usize = 40_000;
 
 impl Handle {
-    /// Removes all messages that were put before the call and that nobody has in hand; answers how
+    /// Removes all messages that were put before the call and that nobody holds; answers how
     /// many.
     ///
     /// # Errors
@@ -52,7 +52,7 @@ impl Handle {
         }
     }
 
-    /// Settles those of a page's messages that nobody has in hand, in one unit; answers how many.
+    /// Settles those of a page's messages that nobody holds, in one unit; answers how many.
     pub(super) async fn settle_page<'a>(
         &self,
         queue: &QueueName,
@@ -61,12 +61,12 @@ impl Handle {
         let mut unit = BulkUnit::new(self, queue);
         for (browsed, disposition) in page {
             let id = browsed.message.header.id;
-            let in_hand = matches!(
+            let in_flight = matches!(
                 browsed.state,
                 MessageState::InUnit | MessageState::Leased(_)
             );
             let store = &self.shared.store;
-            if !in_hand && store.take_any(unit.held.owner, queue, id)?.is_some() {
+            if !in_flight && store.take_any(unit.held.owner, queue, id)?.is_some() {
                 unit.settle(id.sequence, disposition);
             }
         }

@@ -69,7 +69,7 @@ impl DeadLetterFilter {
 pub struct DeadLettersDone {
     /// Redriven, or discarded.
     pub done: u64,
-    /// Still there: the queue they came from is gone, or somebody has them in hand.
+    /// Still there: the queue they came from is gone, or somebody holds them.
     pub stayed: u64,
     /// Plugins of the queues to which messages went back, of which a next version is being
     /// compiled that came during the redrive: until it is ready, the version before it gets them.

@@ -27,7 +27,7 @@ pub struct Failure {
 }
 
 impl Handle {
-    /// The unit of a task that failed last, or the one that had `message` in hand.
+    /// The unit of a task that failed last, or the one that held `message`.
     ///
     /// # Errors
     /// `unknown-task`, or `no-case` with what became of the task.

@@ -142,7 +142,7 @@ impl Handle {
             .await?
     }
 
-    /// Deletes a queue; with `force` its messages too, unless somebody has one of them in hand.
+    /// Deletes a queue; with `force` its messages too, unless somebody holds one of them.
     /// Answers with how many were removed.
     ///
     /// # Errors
@@ -156,14 +156,14 @@ impl Handle {
         }
         // Only messages stand in the way. None is removed if the queue would stay all the same.
         let counts = self.queue(name.clone()).await?.counts;
-        let in_hand = counts.in_unit + counts.leased;
-        if in_hand > 0 {
+        let in_flight = counts.in_unit + counts.leased;
+        if in_flight > 0 {
             return Err(ApiError::new(
                 Code::QueueInUse,
                 format!(
                     "queue \"{name}\" has {} in the hand of consumers; have what they got settled, \
                      or wait for the end of the leases",
-                    number_of(in_hand.unsigned_abs(), "message")
+                    number_of(in_flight.unsigned_abs(), "message")
                 ),
             ));
         }
@@ -311,7 +311,7 @@ impl Handle {
     /// Somebody asked the host to stop. Should it be killed before it has, the messages that
     /// handlers work on come back as they were.
     pub fn stop_was_asked(&self) {
-        self.shared.in_hand.excuse_all();
+        self.shared.in_flight.excuse_all();
     }
 
     /// The wall clock, by which every moment is given that a handle answers.

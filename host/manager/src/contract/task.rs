@@ -37,7 +37,7 @@ pub struct Delivered {
     pub queue: QueueName,
     /// The message, with its moments by the wall clock.
     pub message: Message,
-    /// What was added to them for that; the clock may be set while the message is in hand.
+    /// What was added to them for that; the clock may be set while the message is in flight.
     pub skew: oncue_core::time::Skew,
     /// Attempts left before it is moved to the backout queue, this one included.
     pub attempts_left: u32,

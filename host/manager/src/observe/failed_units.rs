@@ -42,7 +42,7 @@ impl KeptBody {
     }
 }
 
-/// A message that the failed unit had in hand.
+/// A message that the failed unit held.
 #[derive(Clone, Debug)]
 pub struct KeptMessage {
     /// Where it was got; for an answer, the queue that was asked.
@@ -98,7 +98,7 @@ pub struct FailedUnit {
     pub detail: String,
     /// When.
     pub time: Timestamp,
-    /// Messages in hand, in the order in which they were got. In message style the first is the
+    /// Messages in flight, in the order in which they were got. In message style the first is the
     /// one that the handler was called for.
     pub messages: Vec<KeptMessage>,
     /// The state it read.
@@ -122,7 +122,7 @@ pub struct FailedUnit {
 }
 
 impl FailedUnit {
-    /// True when that message was in hand.
+    /// True when that message was in flight.
     #[must_use]
     pub fn had(&self, message: MessageId) -> bool {
         self.messages.iter().any(|kept| kept.header.id == message)

@@ -8,7 +8,7 @@ mod cell;
 pub mod consumer_trace;
 pub mod dead_letters;
 pub mod event;
-pub mod in_hand;
+pub mod in_flight;
 pub(crate) mod lease_end;
 pub mod pending;
 mod recent;
@@ -42,7 +42,7 @@ use crate::observe::metrics::Metrics;
 use crate::observe::records::Records;
 use crate::observe::traces::Tracer;
 use crate::queues::event::{Event, Inbox};
-use crate::queues::in_hand::InHand;
+use crate::queues::in_flight::InFlight;
 use wake::{CountChange, WakeTarget};
 
 pub(crate) use cell::Moment;
@@ -68,10 +68,10 @@ pub struct ManagerState {
     pub inbox: Arc<Inbox>,
     /// Task records, newest in memory.
     pub records: Records,
-    /// What the last failed units had in hand.
+    /// What the last failed units held.
     pub failures: Failures,
     /// Messages that handlers work on.
-    pub in_hand: InHand,
+    pub in_flight: InFlight,
     /// What is counted for monitoring.
     pub metrics: Metrics,
     /// Alarms in numbers.
@@ -141,7 +141,7 @@ impl ManagerState {
         store: Arc<dyn Store>,
         clock: Arc<dyn Clock>,
         name: String,
-        in_hand: InHand,
+        in_flight: InFlight,
         record_bytes: usize,
         (tracer, probe): (Option<Tracer>, Option<Arc<dyn Probe>>),
         (workers, begins_in): (usize, Duration),
@@ -154,7 +154,7 @@ impl ManagerState {
             inbox: Arc::new(Inbox::default()),
             records: Records::new(record_bytes),
             failures: Failures::default(),
-            in_hand,
+            in_flight,
             metrics: Metrics::default(),
             alarm_counts: AlarmCounts::default(),
             events: broadcast::channel(EVENT_BACKLOG).0,
@@ -332,7 +332,7 @@ impl ManagerState {
             Phase::Cancelling => 2,
         };
         if phase != Phase::Running {
-            self.in_hand.excuse_all();
+            self.in_flight.excuse_all();
         }
         self.stopping.fetch_max(value, Ordering::SeqCst);
         self.stop.notify_waiters();

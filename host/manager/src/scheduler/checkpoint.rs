@@ -33,13 +33,13 @@ pub(crate) struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// The last run's. Where that left none, the in-hand file, not yet opened, says how late it
+    /// The last run's. Where that left none, the in-flight file, not yet opened, says how late it
     /// was at least: a start without a clock must not leave stored dues decades ahead for good.
-    pub(crate) fn of(recovered: &Recovered, in_hand: Option<&Path>) -> Result<Self, ApiError> {
+    pub(crate) fn of(recovered: &Recovered, in_flight: Option<&Path>) -> Result<Self, ApiError> {
         match recovery::find(recovered, RecordKind::Host, ROW) {
             Some(bytes) => recovery::read(RecordKind::Host, ROW, bytes),
             None => Ok(Self {
-                time: TimeNote::not_before(in_hand.and_then(modified).unwrap_or_default()),
+                time: TimeNote::not_before(in_flight.and_then(modified).unwrap_or_default()),
                 ..Self::default()
             }),
         }

@@ -88,7 +88,7 @@ pub struct Manager {
     pub(crate) waits: BTreeMap<TaskId, QueueName>,
     /// Tasks whose reply is there and that want their slot back, in order.
     pub(crate) resuming: VecDeque<(TaskId, Option<Answer<()>>)>,
-    /// Queues whose next message is a suspect while another suspect is in hand.
+    /// Queues whose next message is a suspect while another suspect is in flight.
     pub(crate) behind_suspect: BTreeSet<QueueName>,
     pub(crate) ready: Fairness,
     pub(crate) notes: HashMap<QueueName, Note>,

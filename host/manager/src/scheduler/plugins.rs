@@ -106,7 +106,7 @@ impl Manager {
         let plugins = processes
             .into_iter()
             .filter_map(|name| self.plugin_of(name));
-        // In message style a task with a message in hand sees its stop before it takes another.
+        // In message style a task with a message in flight sees its stop before it takes another.
         let may_take = |running: &ActiveTask| {
             running.session.upgrade().is_some_and(|session| {
                 session.spec.component.style.works_the_queue()

@@ -1,5 +1,5 @@
-//! The start: what stood in the store becomes the loop's state, and what was in hand at an unclean
-//! end becomes suspect.
+//! The start: what stood in the store becomes the loop's state, and what was in flight at an
+//! unclean end becomes suspect.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,12 +29,12 @@ impl Manager {
     pub(crate) fn take_over(
         &mut self,
         recovered: &Recovered,
-        in_hand: &[(QueueName, MessageId)],
+        in_flight: &[(QueueName, MessageId)],
     ) -> Result<(), ApiError> {
         self.recover(recovered)?;
         self.refresh_components();
         attach(self);
-        self.suspect(in_hand)?;
+        self.suspect(in_flight)?;
         self.follow_wall_clock();
         self.prepare(recovered)
     }
@@ -156,12 +156,12 @@ impl Manager {
         self.write_rows(vec![row(RecordKind::Host, HOST_ROW, &host), checkpoint])
     }
 
-    /// Messages that were in hand at an unclean end: each becomes a suspect, and is charged only
-    /// when it was the only suspect in hand.
-    pub(crate) fn suspect(&mut self, in_hand: &[(QueueName, MessageId)]) -> Result<(), ApiError> {
+    /// Messages that were in flight at an unclean end: each becomes a suspect, and is charged only
+    /// when it was the only suspect in flight.
+    pub(crate) fn suspect(&mut self, in_flight: &[(QueueName, MessageId)]) -> Result<(), ApiError> {
         let owner = self.shared.new_owner();
         let mut taken = Vec::new();
-        for (queue, id) in in_hand {
+        for (queue, id) in in_flight {
             if self.queues.get(queue).is_none() {
                 continue;
             }
@@ -203,7 +203,7 @@ impl Manager {
         if !settles.is_empty() {
             tracing::warn!(
                 messages = settles.len(),
-                "the host ended uncleanly with messages in hand; they are suspects now"
+                "the host ended uncleanly with messages in flight; they are suspects now"
             );
         }
         self.shared.store.release(owner, &released);

@@ -200,9 +200,9 @@ impl<H: Handler> Drain<'_, H> {
             }
         }
         let taken =
-            session.take_of_what_is_left(|| match one_by_one || !session.may_begin_early() {
+            session.take_of_what_is_left(|| match one_by_one || !session.may_take_uncommitted() {
                 true => session.take(session.owner(), &session.cell, Select::Next, most),
-                false => session.take_early(most),
+                false => session.take_uncommitted(most),
             });
         session.first_get_answered();
         let taken = taken?;
@@ -224,7 +224,7 @@ impl<H: Handler> Drain<'_, H> {
     /// No message can be taken now: perhaps because those under way hold their groups.
     async fn nothing_there(&mut self) -> Next {
         let session = self.session;
-        let answered = if self.single || !session.may_begin_early() {
+        let answered = if self.single || !session.may_take_uncommitted() {
             session.oldest_answered().await
         } else {
             let either = async {
@@ -330,7 +330,7 @@ impl<H: Handler> Drain<'_, H> {
         }
     }
 
-    /// A unit was refused, and everything in hand is back.
+    /// A unit was refused, and everything in flight is back.
     fn refused(&mut self, error: CommitError) -> Next {
         let session = self.session;
         let mut progress = session.progress.lock();
@@ -359,11 +359,11 @@ impl<H: Handler> Drain<'_, H> {
 
     async fn one_message(&mut self, index: usize) -> Result<Settled, CommitError> {
         let session = self.session;
-        if session.shared.in_hand.is_full() {
+        if session.shared.in_flight.is_full() {
             // What is under way has slots, too.
             session.caught_up().await?;
         }
-        let Some((delivered, savepoint)) = put_in_hand(session, index) else {
+        let Some((delivered, savepoint)) = mark_in_flight(session, index) else {
             return Ok(Settled::NotTried);
         };
         let begun = Instant::now();
@@ -395,7 +395,7 @@ impl<H: Handler> Drain<'_, H> {
         // if its message is.
         session.caught_up().await?;
         if is_blamed(&report.end) {
-            session.hand_is_durable().await?;
+            session.in_flight_is_durable().await?;
         }
         Ok(failed_call(session, &delivered, &savepoint, &report))
     }
@@ -408,13 +408,13 @@ enum Settled {
     NotTried,
 }
 
-/// Marks a message of the open unit as in hand; from here on the call can be undone alone.
-fn put_in_hand(session: &TaskSession, index: usize) -> Option<(Arc<Delivered>, Savepoint)> {
+/// Marks a message of the open unit as in flight; from here on the call can be undone alone.
+fn mark_in_flight(session: &TaskSession, index: usize) -> Option<(Arc<Delivered>, Savepoint)> {
     let mut unit = session.unit.lock();
     let taken = unit.taken.get_mut(index)?;
     let delivered = Arc::clone(&taken.delivered);
     let header = &delivered.message.header;
-    taken.in_hand = session.shared.in_hand.mark(&delivered.queue, header.id);
+    taken.in_flight = session.shared.in_flight.mark(&delivered.queue, header.id);
     unit.hop = header.hop_count;
     unit.input = Some(header.id);
     unit.requests = 0;
@@ -440,7 +440,7 @@ fn failed_call(
         session.trace_failed(trace, report);
     }
     for taken in &extra {
-        session.shared.in_hand.clear(taken.in_hand);
+        session.shared.in_flight.clear(taken.in_flight);
     }
     let places: Vec<_> = extra.iter().map(|taken| taken.place()).collect();
     if !places.is_empty() {

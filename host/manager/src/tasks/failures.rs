@@ -89,7 +89,7 @@ impl Copier {
 }
 
 impl TaskSession {
-    /// Keeps what the unit has in hand that is about to be undone because its guest failed: since
+    /// Keeps what the unit holds that is about to be undone because its guest failed: since
     /// `savepoint`, with the message it was called for; or all of it (trigger style).
     pub(crate) fn keep_failure(
         &self,

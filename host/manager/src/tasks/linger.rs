@@ -27,7 +27,7 @@ impl TaskSession {
     /// Has puts wake the task before they are durable, if it may begin on those.
     fn uncommitted_wait(&self) -> Option<CountedWait<'_>> {
         let wakeups = self.cell.wakeups();
-        self.may_begin_early()
+        self.may_take_uncommitted()
             .then(|| wakeups.begin_uncommitted_wait())
     }
 

@@ -26,8 +26,8 @@ pub struct TakenMessage {
     pub delivered: Arc<Delivered>,
     /// What becomes of it; `None` while undecided.
     pub disposition: Option<Disposition>,
-    /// Its slot in the in-hand file.
-    pub in_hand: Option<u32>,
+    /// Its slot in the in-flight file.
+    pub in_flight: Option<u32>,
     /// It answers a request of this unit.
     pub is_reply: bool,
     /// Its call ended well: once the unit is durable it counts as committed.
@@ -68,7 +68,7 @@ pub struct OpenUnit {
     pub hop: u8,
     /// The message that the handler works on: delivered to the call, or got last (trigger style).
     pub input: Option<MessageId>,
-    /// Requests made since that message was in hand.
+    /// Requests made since that message was in flight.
     pub requests: u32,
     /// What the call has read, for the record of its failure.
     pub seen: CallReads,
@@ -156,7 +156,7 @@ impl OpenUnit {
     }
 
     /// Notes that a message was got.
-    pub fn got(&mut self, delivered: Arc<Delivered>, in_hand: Option<u32>) {
+    pub fn got(&mut self, delivered: Arc<Delivered>, in_flight: Option<u32>) {
         self.hop = self.hop.max(delivered.message.header.hop_count);
         self.input_bytes += delivered.bytes_in_memory();
         if self.taken.is_empty() {
@@ -166,7 +166,7 @@ impl OpenUnit {
         self.taken.push(TakenMessage {
             delivered,
             disposition: None,
-            in_hand,
+            in_flight,
             is_reply: false,
             is_done: false,
             trace: None,
@@ -225,7 +225,7 @@ impl OpenUnit {
 
     /// True when its `count` calls did nothing but handle their messages and put others: what
     /// follows it then sees the same whether or not it is durable yet. A suspect's unit is awaited,
-    /// so that a crash finds one of them in hand; one that put under a key, so that the next unit
+    /// so that a crash finds one of them in flight; one that put under a key, so that the next unit
     /// meets it.
     #[must_use]
     pub fn is_plain(&self, count: usize) -> bool {

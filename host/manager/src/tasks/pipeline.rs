@@ -111,7 +111,7 @@ impl TaskSession {
 
     /// Whether the task may begin on messages that are not yet durable: what it does follows them
     /// in its chain. Of type `first` only: the others count messages, or start for each.
-    pub(crate) fn may_begin_early(&self) -> bool {
+    pub(crate) fn may_take_uncommitted(&self) -> bool {
         self.pipelines
             && self.spec.queue_attributes.trigger == TriggerType::First
             && !self.cell.is_limited()
@@ -198,7 +198,7 @@ impl TaskSession {
     /// Waits until every unit under way is answered.
     ///
     /// # Errors
-    /// Why the first of them was refused that was. Then nothing is in hand any more: it, what
+    /// Why the first of them was refused that was. Then nothing is in flight any more: it, what
     /// followed it, the open unit and what was fetched are back, uncharged.
     pub(crate) async fn caught_up(&self) -> Result<(), CommitError> {
         while self.oldest_answered().await {}
@@ -224,19 +224,19 @@ impl TaskSession {
         }
         self.give_back_fetched();
         while self.oldest_answered().await {}
-        if self.hand_is_durable().await.is_err() || self.was_refused() {
+        if self.in_flight_is_durable().await.is_err() || self.was_refused() {
             return Err(PortError::Cancelled(CommitError::Undone.to_string()));
         }
         Ok(())
     }
 
-    /// Waits until every message in hand is durable.
+    /// Waits until every message in flight is durable.
     ///
     /// # Errors
     /// When one does not come to be: what was done with it is undone.
-    pub(crate) async fn hand_is_durable(&self) -> Result<(), CommitError> {
+    pub(crate) async fn in_flight_is_durable(&self) -> Result<(), CommitError> {
         let (owner, chain) = self.owner_and_chain();
-        if self.shared.store.has_early(owner) {
+        if self.shared.store.has_uncommitted(owner) {
             // A unit of the chain is answered after what the chain follows, and as that was.
             let unit = Unit {
                 chain: Some(chain.clone()),
@@ -264,7 +264,7 @@ impl TaskSession {
     /// What the store has said of a unit.
     fn answered(&self, submitted: Submitted, answer: Result<Receipt, CommitError>) {
         for taken in &submitted.taken {
-            self.shared.in_hand.clear(taken.in_hand);
+            self.shared.in_flight.clear(taken.in_flight);
         }
         self.return_borrowed();
         match answer {
@@ -334,7 +334,7 @@ impl TaskSession {
             let mut places = Vec::new();
             let mut not_tried = Vec::new();
             for taken in &unit.taken {
-                self.shared.in_hand.clear(taken.in_hand);
+                self.shared.in_flight.clear(taken.in_flight);
                 match taken.disposition {
                     Some(_) => places.push(taken.place()),
                     None => not_tried.push(taken.place()),
@@ -389,8 +389,8 @@ impl TaskSession {
         self.shared.store.release(owner, &places);
     }
 
-    /// Gives everything back that is still in hand, uncharged, and begins a new chain with an empty
-    /// unit. Nothing is under way any more, or it was handed over.
+    /// Gives everything back that is still in flight, uncharged, and begins a new chain with an
+    /// empty unit. Nothing is under way any more, or it was handed over.
     pub(crate) fn release_all(&self) {
         self.give_back_fetched();
         self.return_borrowed();
@@ -400,7 +400,7 @@ impl TaskSession {
         let unit = std::mem::replace(&mut *self.unit.lock(), open);
         *self.alone.lock() = None;
         for taken in &unit.taken {
-            self.shared.in_hand.clear(taken.in_hand);
+            self.shared.in_flight.clear(taken.in_flight);
         }
         let places: Vec<_> = unit.taken.iter().map(TakenMessage::place).collect();
         if !places.is_empty() {

@@ -32,7 +32,7 @@ pub struct OutputRoom {
 
 impl TaskSession {
     /// Puts need a grant, to the task's own queue too. Only the definition's `output` needs none,
-    /// and the manager's own reply queue while a message that wants its answer there is in hand.
+    /// and the manager's own reply queue while a message that wants its answer there is in flight.
     pub(crate) fn may_put(&self, queue: &QueueName) -> Result<Arc<QueueCell>, PortError> {
         let answers = || {
             let unit = self.unit.lock();

@@ -1,6 +1,6 @@
 //! Request and reply inside a handler: put at once, outside the unit, then await the answer.
 //!
-//! The put is under the idempotency key (id of the message in hand, ordinal of the call), so a
+//! The put is under the idempotency key (id of the message in flight, ordinal of the call), so a
 //! handler that is tried again meets its first request and its first answer. The answer is taken in
 //! the unit: it goes with the commit, and comes back with a backout.
 
@@ -136,7 +136,7 @@ impl TaskSession {
         }
     }
 
-    /// The put of a request: under the key of the message in hand and the call's ordinal, outside
+    /// The put of a request: under the key of the message in flight and the call's ordinal, outside
     /// the unit.
     fn build_request(
         &self,

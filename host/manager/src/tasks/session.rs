@@ -71,7 +71,7 @@ pub struct TaskSession {
     pub(crate) fuel: AtomicU64,
     /// Held while this task's unit runs alone in its namespace.
     pub(crate) alone: Mutex<Option<OwnedRwLockWriteGuard<()>>>,
-    /// Requests made with no message in hand: their ordinals, over all units of the task.
+    /// Requests made with no message in flight: their ordinals, over all units of the task.
     pub(crate) requests: AtomicU32,
     /// Set by the manager: the queue that a request waits for cannot start beside this task.
     giving_way: AtomicBool,
@@ -365,7 +365,7 @@ impl TaskSession {
         self.shared.metrics.handlers.got.add(1);
         let slot = self
             .shared
-            .in_hand
+            .in_flight
             .mark(&cell.name, delivered.message.header.id);
         unit.got(Arc::clone(&delivered), slot);
         if self.spec.component.style.works_the_queue() {
@@ -395,12 +395,12 @@ impl TaskSession {
 
     /// As [`Self::take`] of the next messages of its own queue, those among them that are not yet
     /// durable.
-    pub(crate) fn take_early(&self, max: usize) -> Result<Vec<Message>, PortError> {
+    pub(crate) fn take_uncommitted(&self, max: usize) -> Result<Vec<Message>, PortError> {
         let (owner, chain) = self.owner_and_chain();
         let take = self.what_to_take(owner, &self.cell, Select::Next, max);
         self.shared
             .store
-            .take_early(&take, &chain)
+            .take_uncommitted(&take, &chain)
             .map_err(|error| PortError::Other(error.to_string()))
     }
 

@@ -25,7 +25,7 @@ impl TaskSession {
     /// Undecided messages go back uncharged. The session then has a new, empty unit.
     ///
     /// # Errors
-    /// As the store's commit. Nothing is in hand then: everything is back, uncharged.
+    /// As the store's commit. Nothing is in flight then: everything is back, uncharged.
     pub(crate) async fn commit_unit(&self) -> Result<(), CommitError> {
         self.submit_unit().await;
         self.caught_up().await

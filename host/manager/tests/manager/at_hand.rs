@@ -289,7 +289,7 @@ fn no_more_is_done_by_waking_the_loop_while_all_workers_have_such_tasks() {
 }
 
 #[test]
-fn what_the_task_has_in_hand_before_what_is_left_counts() {
+fn what_the_task_has_in_flight_before_what_is_left_counts() {
     let mut case = Case::of(MANY, 3 * CALL, &[("batch", "6")], &[]);
     let handle = case.rig.handle.clone();
     let mut run = case.waits(with("c", move || {
@@ -446,7 +446,7 @@ fn what_comes_between_a_look_that_found_nothing_and_the_wait_is_handled_at_once(
 fn what_comes_as_the_task_begins_to_wait_for_a_sync_is_handled_at_once() {
     let mut case = Case::quick();
     case.rig.put("in", "b");
-    // Somebody else has b in hand, and gives it back at that moment.
+    // Somebody else holds b, and gives it back at that moment.
     let memory = case.rig.memory.clone();
     let (other, id) = (OwnerId(7), case.rig.browse("in")[1].message.header.id);
     let taken = memory.take_any(other, &name("in"), id);

@@ -150,7 +150,7 @@ fn a_directory_without_a_note_of_the_time_goes_on_from_its_last_use() {
     let used = std::time::UNIX_EPOCH + std::time::Duration::from_millis(YEAR);
     file.as_file().set_modified(used).unwrap();
     let mut rig = Rig::with(ManagerConfig {
-        in_hand: Some(file.path().to_owned()),
+        in_flight: Some(file.path().to_owned()),
         ..ManagerConfig::default()
     });
     assert_eq!(rig.manager.now(), Timestamp(YEAR));

@@ -333,7 +333,7 @@ fn a_parked_message_behind_thousands_of_others_is_found_by_later_sweeps() {
 }
 
 #[test]
-fn clear_removes_what_nobody_has_in_hand() {
+fn clear_removes_what_nobody_holds() {
     let mut rig = queue(&[]);
     for body in ["1", "2", "3"] {
         rig.put("in", body);

@@ -193,7 +193,7 @@ pub(crate) fn start_again(rig: Rig, directory: &tempfile::TempDir) -> (Rig, Arc<
     let store = Arc::new(Faulty::new(memory.clone()));
     store.set_pipelines(true);
     let config = ManagerConfig {
-        in_hand: Some(directory.path().join("in-hand")),
+        in_flight: Some(directory.path().join("in-hand")),
         ..ManagerConfig::default()
     };
     let mut rig = Rig::over(config, store.clone(), memory, clock);

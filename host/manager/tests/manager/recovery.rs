@@ -1,4 +1,4 @@
-//! Restarts: what is durable, what is owed, and messages that were in hand at an unclean end.
+//! Restarts: what is durable, what is owed, and messages that were in flight at an unclean end.
 
 use std::sync::Arc;
 
@@ -45,16 +45,17 @@ fn a9_every_start_that_was_owed_is_owed_after_a_kill() {
     rig.assert_ledger_empty();
 }
 
-/// A volatile store is no place for an in-hand file; the store of these tests plays a durable one.
+/// A volatile store is no place for an in-flight file; the store of these tests plays a durable
+/// one.
 fn config(directory: &tempfile::TempDir) -> ManagerConfig {
     ManagerConfig {
-        in_hand: Some(directory.path().join("in-hand")),
+        in_flight: Some(directory.path().join("in-hand")),
         ..ManagerConfig::default()
     }
 }
 
 #[test]
-fn a30_a_message_in_hand_at_a_kill_is_back_once_and_shown_as_interrupted() {
+fn a30_a_message_in_flight_at_a_kill_is_back_once_and_shown_as_interrupted() {
     let directory = tempfile::tempdir().unwrap();
     let process: Pairs<'_> = &[("grants.put", "out")];
     let queues: &[(&str, Pairs<'_>)] = &[("echo", &[("backout-threshold", "2")])];
@@ -73,7 +74,7 @@ fn a30_a_message_in_hand_at_a_kill_is_back_once_and_shown_as_interrupted() {
         rig.trigger_plugin("echo", process, queues);
         assert_eq!(rig.waiting(), 1, "its start follows");
     }
-    // The third kill with it as the only suspect in hand is its second charge: the threshold.
+    // The third kill with it as the only suspect in flight is its second charge: the threshold.
     let task = rig.next_task();
     assert_eq!(rig.got(&task), "one");
     let mut rig = rig.reopen(config(&directory), vec![task]);
@@ -81,7 +82,7 @@ fn a30_a_message_in_hand_at_a_kill_is_back_once_and_shown_as_interrupted() {
 }
 
 #[test]
-fn a30_among_several_in_hand_only_the_one_suspect_is_charged_and_the_others_become_suspects() {
+fn a30_among_several_in_flight_only_the_one_suspect_is_charged_and_the_others_become_suspects() {
     let directory = tempfile::tempdir().unwrap();
     let queues: &[(&str, Pairs<'_>)] = &[("echo", &[("max-tasks", "2"), ("trigger", "every")])];
     let mut rig = Rig::with(config(&directory));
@@ -124,8 +125,8 @@ fn serve_east_and_west(rig: &mut Rig) {
     rig.trigger_plugin("both", &[("grants.put", "west")], queues);
 }
 
-/// Two queues of 1, 2, 3 after a kill with each one's first in hand. The task of `east` has its
-/// first in hand again.
+/// Two queues of 1, 2, 3 after a kill with the first message of each in flight. The task of `east`
+/// has its first message in flight again.
 fn killed_at_work(directory: &tempfile::TempDir) -> (Rig, Arc<TaskSession>) {
     let mut rig = Rig::with(config(directory));
     serve_east_and_west(&mut rig);
@@ -196,7 +197,7 @@ fn a_suspect_that_asks_a_queue_which_waits_for_it_gives_way() {
 #[test]
 fn a30_with_several_units_pending_at_a_kill_each_message_is_back_once_as_a_suspect() {
     let directory = tempfile::tempdir().unwrap();
-    // The first start keeps an in-hand file, too.
+    // The first start keeps an in-flight file, too.
     let (rig, _) = gated(&[], &[], &[]);
     let (mut rig, store) = start_again(rig, &directory);
     rig.put_all(["a", "b", "c"].map(|body| plain("in", body)).into())
@@ -214,7 +215,7 @@ fn a30_with_several_units_pending_at_a_kill_each_message_is_back_once_as_a_suspe
         let attempts = browsed.message.attempts;
         assert_eq!((attempts.backout_count, attempts.interrupted_count), (0, 1));
     }
-    // Suspects are awaited one by one, so that a second kill finds one in hand.
+    // Suspects are awaited one by one, so that a second kill finds one in flight.
     rig.put("in", "d");
     store.stall();
     let mut run = Run::of(&mut rig, plainly);

@@ -53,7 +53,7 @@ fn serve(rig: &mut Rig) {
         ..PutOptions::default()
     };
     let to = header.reply_to.clone().expect("an answer is wanted");
-    // No grant: the manager's own reply queue is open while the question is in hand.
+    // No grant: the manager's own reply queue is open while the question is in flight.
     task.put(request(to.as_str(), "answer", options)).unwrap();
     rig.end(&task, CallEnd::Ok);
 }

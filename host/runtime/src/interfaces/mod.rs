@@ -63,7 +63,7 @@ pub(crate) struct Guest {
     cursors: keyvalue::Cursors,
     /// The message that it is called for: in every style but the trigger style, from its first call
     /// on.
-    pub(crate) in_hand: Option<Arc<Delivered>>,
+    pub(crate) in_flight: Option<Arc<Delivered>>,
     /// Bytes that the host keeps for it beside its own memory.
     kept_bytes: u64,
     /// Ticks of the epoch that have met it.
@@ -110,7 +110,7 @@ impl Guest {
             burnt_before: 0,
             refills,
             memory: limits.memory,
-            in_hand: None,
+            in_flight: None,
             kept_bytes: 0,
             ticks: 0,
             sockets: wasi::Sockets::default(),

@@ -1,5 +1,5 @@
 //! What borrowed shapes share: a put to where the guest says by name, its tie to the message in
-//! hand, and the function that a component exports.
+//! flight, and the function that a component exports.
 //!
 //! Grants and limits are the session's; the shapes turn what it refuses into errors of their own.
 
@@ -20,10 +20,10 @@ pub(super) fn queue_name(text: &str) -> Result<QueueName, PortError> {
     QueueName::new(text).map_err(unknown)
 }
 
-/// Puts as part of the unit of work. What goes where the message in hand wants its reply is the
+/// Puts as part of the unit of work. What goes where the message in flight wants its reply is the
 /// reply to it, unless the guest tied it to something else.
 pub(super) fn put(guest: &Guest, mut request: PutRequest) -> wasmtime::Result<Sent> {
-    if let Some(message) = &guest.in_hand {
+    if let Some(message) = &guest.in_flight {
         let header = &message.message.header;
         if header.reply_to.as_ref() == Some(&request.queue) {
             let known = &mut request.options.correlation_id;

@@ -109,7 +109,7 @@ async fn invoke(run: &Run, live: &mut Live<'_>, message: &Arc<Delivered>) -> Cal
         Some(instance) => instance,
         None => instance.insert(linked.instantiate(&mut *store).await?),
     };
-    store.data_mut().in_hand = Some(Arc::clone(message));
+    store.data_mut().in_flight = Some(Arc::clone(message));
     run.session.entered(message);
     caller.call(store, instance, message).await
 }

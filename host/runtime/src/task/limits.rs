@@ -8,7 +8,7 @@ use oncue_core::definition::ProcessAttributes;
 /// bytes.
 const HOST_CALL_SPARE: u64 = 64 << 10;
 
-/// Handles that the host itself gives: the message in hand, standard streams and what hangs on
+/// Handles that the host itself gives: the message in flight, standard streams and what hangs on
 /// them.
 const SPARE_HANDLES: usize = 8;
 

@@ -190,12 +190,12 @@ fn a_task_past_its_time_goes_to_the_low_lane() {
 
 #[test]
 fn a50_a_task_of_many_short_messages_stays_in_the_high_lane() {
-    let check = |micros: u64, messages: u64, in_hand: u64, is_high: bool| {
+    let check = |micros: u64, messages: u64, in_flight: u64, is_high: bool| {
         let meter = spent(micros);
         for _ in 0..messages {
             meter.begin_message();
         }
-        meter.message.store(in_hand, Ordering::Relaxed);
+        meter.message.store(in_flight, Ordering::Relaxed);
         assert_eq!(meter.is_high(), is_high, "{micros} us, {messages} messages");
     };
     check(90_000, 900, 0, true);

@@ -166,9 +166,9 @@ struct Worked {
     detail: String,
 }
 
-/// A message that a failed unit had in hand.
+/// A message that a failed unit held.
 #[derive(Debug)]
-struct InHand {
+struct InFlight {
     id: String,
     queue: String,
     content_type: Option<String>,
@@ -193,7 +193,7 @@ struct TaskPage {
     uses: Vec<Use>,
     messages: Vec<Worked>,
     more_messages: u64,
-    in_hand: Vec<InHand>,
+    in_flight: Vec<InFlight>,
     has_case: bool,
     /// Whoever looks may see messages of the queue, and what its handler said of them.
     browses: bool,
@@ -229,12 +229,12 @@ pub(super) async fn show(
     } else {
         None
     };
-    let in_hand = case.as_ref().map_or(&[][..], |case| &case.unit.messages);
+    let in_flight = case.as_ref().map_or(&[][..], |case| &case.unit.messages);
     let as_is = params.text("as");
-    let in_hand = in_hand
+    let in_flight = in_flight
         .iter()
         .filter(|kept| viewer.may_on(Right::Browse, &kept.queue));
-    let in_hand = in_hand.map(|kept| InHand {
+    let in_flight = in_flight.map(|kept| InFlight {
         id: kept.header.id.to_string(),
         queue: kept.queue.to_string(),
         content_type: kept.header.content_type.as_deref().map(format::plain),
@@ -249,7 +249,7 @@ pub(super) async fn show(
         uses: uses(&record, limits, now),
         messages: worked(&record),
         more_messages: (record.committed + record.failed).saturating_sub(told),
-        in_hand: in_hand.collect(),
+        in_flight: in_flight.collect(),
         has_case: case.is_some(),
         browses,
         sees_host,

@@ -7,7 +7,7 @@ use oncue_core::unit_of_work::{IdempotencyKey, OwnerId};
 use super::codec::{Cursors, QueueRow};
 use super::engine::Engine;
 use super::facts::{Facts, HeldMessage, Placement, own_counts};
-use super::index::{Index, IndexKind, LooseMessage, Queue};
+use super::index::{Index, IndexKind, NonPersistentMessage, Queue};
 use super::layout::{self, Key, QueueNo, Space};
 use super::plan::{Batch, Effect, Planned};
 use crate::KnownKey;
@@ -36,7 +36,7 @@ impl Index {
         }
         for (key, work) in std::mem::take(&mut batch.groups) {
             if let Some(group) = self.groups.get_mut(&key) {
-                group.tally = work.tally;
+                group.group_counts = work.group_counts;
             }
         }
         for (space, key, row) in batch.own.drain(..) {
@@ -49,7 +49,7 @@ impl Index {
             self.relist_group(engine, &key);
         }
         self.forget_idle_groups();
-        self.tell();
+        self.emit_changes();
     }
 
     fn apply_effect(
@@ -67,7 +67,9 @@ impl Index {
                 if let Some(number) = self.numbers.remove(&name) {
                     // Its last change was told when its last message went.
                     self.queues.remove(&number);
-                    self.loose.keys.retain(|(queue, _), _| *queue != number);
+                    self.non_persistent
+                        .keys
+                        .retain(|(queue, _), _| *queue != number);
                 }
             }
             Effect::Settled {
@@ -79,52 +81,56 @@ impl Index {
             }
             Effect::Put {
                 facts,
-                standing,
-                warm,
+                placement,
+                cached,
             } => {
                 self.notes_put(facts.sequence);
                 if let Some(owner) = held.get(&facts.sequence) {
-                    self.apply_in_hand(*owner, facts, standing);
+                    self.apply_in_flight(*owner, facts, placement);
                     return;
                 }
-                if let Some(message) = warm {
-                    self.warm.insert(facts.sequence, message);
+                if let Some(message) = cached {
+                    self.cached.insert(facts.sequence, message);
                 }
-                self.count(facts.queue, &own_counts(&facts, Some(standing.home)));
+                self.count(facts.queue, &own_counts(&facts, Some(placement.location)));
             }
-            Effect::PutLoose {
+            Effect::PutNonPersistent {
                 facts,
-                standing,
+                placement,
                 header,
                 body,
                 dead_letter,
             } => {
                 self.notes_put(facts.sequence);
-                self.count(facts.queue, &own_counts(&facts, Some(standing.home)));
-                self.loose.bytes += facts.size;
-                let message = LooseMessage {
+                self.count(facts.queue, &own_counts(&facts, Some(placement.location)));
+                self.non_persistent.bytes += facts.size;
+                let message = NonPersistentMessage {
                     facts: facts.clone(),
-                    standing,
+                    placement,
                     header: *header,
                     body,
                     dead_letter,
                 };
-                self.set_loose(message);
+                self.set_non_persistent(message);
                 touch(&facts, touched);
             }
-            Effect::LooseKey { queue, key, id } => self.apply_loose_key(queue, key, id),
+            Effect::NonPersistentKey { queue, key, id } => {
+                self.apply_non_persistent_key(queue, key, id)
+            }
         }
     }
 
-    fn apply_loose_key(&mut self, queue: QueueNo, key: IdempotencyKey, id: MessageId) {
+    fn apply_non_persistent_key(&mut self, queue: QueueNo, key: IdempotencyKey, id: MessageId) {
         let known = KnownKey {
             id,
             body_digest: key.body_digest,
         };
-        self.loose
+        self.non_persistent
             .key_ends
             .insert((key.until, queue, key.key.clone()));
-        self.loose.keys.insert((queue, key.key), (known, key.until));
+        self.non_persistent
+            .keys
+            .insert((queue, key.key), (known, key.until));
     }
 
     fn notes_put(&mut self, sequence: u64) {
@@ -133,13 +139,13 @@ impl Index {
     }
 
     /// A message was put that `owner` has taken before.
-    fn apply_in_hand(&mut self, owner: OwnerId, facts: Facts, standing: Placement) {
+    fn apply_in_flight(&mut self, owner: OwnerId, facts: Facts, placement: Placement) {
         self.count(facts.queue, &own_counts(&facts, None));
         let held = HeldMessage {
             owner,
             committing: false,
             facts,
-            standing,
+            placement,
         };
         self.held.insert(held.facts.sequence, held);
     }
@@ -157,60 +163,60 @@ impl Index {
         self.damaged.remove(&sequence);
         self.count(facts.queue, &-own_counts(&facts, None));
         touch(&facts, touched);
-        let moved = to.map(|(queue, standing)| {
+        let moved = to.map(|(queue, placement)| {
             (
                 Facts {
                     queue,
                     ..facts.clone()
                 },
-                standing,
+                placement,
             )
         });
-        if let Some((facts, standing)) = &moved {
-            self.count(facts.queue, &own_counts(facts, Some(standing.home)));
+        if let Some((facts, placement)) = &moved {
+            self.count(facts.queue, &own_counts(facts, Some(placement.location)));
             touch(facts, touched);
         }
         if facts.persistent {
             return;
         }
-        let Some(mut message) = self.loose.messages.remove(&sequence) else {
+        let Some(mut message) = self.non_persistent.messages.remove(&sequence) else {
             return;
         };
         self.queue(facts.queue)
-            .loose
+            .non_persistent
             .remove(&(MAX_PRIORITY - facts.priority, sequence));
-        if let super::codec::Location::Leased { token, .. } = message.standing.home {
-            self.loose.tokens.remove(&token.0);
+        if let super::codec::Location::Leased { token, .. } = message.placement.location {
+            self.non_persistent.tokens.remove(&token.0);
         }
-        let Some((facts, standing)) = moved else {
-            self.loose.bytes -= facts.size;
+        let Some((facts, placement)) = moved else {
+            self.non_persistent.bytes -= facts.size;
             return;
         };
         message.facts = facts;
-        message.standing = standing;
+        message.placement = placement;
         if let Some(dead_letter) = dead_letter {
             message.dead_letter = dead_letter;
         }
-        self.set_loose(message);
+        self.set_non_persistent(message);
     }
 
-    fn set_loose(&mut self, message: LooseMessage) {
-        let (facts, standing) = (message.facts.clone(), message.standing);
+    fn set_non_persistent(&mut self, message: NonPersistentMessage) {
+        let (facts, placement) = (message.facts.clone(), message.placement);
         let sequence = facts.sequence;
-        if let super::codec::Location::Leased { token, .. } = standing.home {
-            self.loose.tokens.insert(token.0, sequence);
+        if let super::codec::Location::Leased { token, .. } = placement.location {
+            self.non_persistent.tokens.insert(token.0, sequence);
         }
-        self.loose.messages.insert(sequence, message);
+        self.non_persistent.messages.insert(sequence, message);
         self.queue(facts.queue)
-            .loose
+            .non_persistent
             .insert((MAX_PRIORITY - facts.priority, sequence));
-        self.set_down_loose(&facts, &standing);
+        self.index_non_persistent(&facts, &placement);
     }
 
     /// Keeps the windows in step with a row that was written.
     fn mirror(&mut self, space: Space, key: &[u8], row: Planned) {
         match space {
-            Space::Ready | Space::Straggler => {
+            Space::Ready | Space::Requeued => {
                 self.mirror_lane(space, layout::split_ordered(key), row)
             }
             Space::Group => match layout::split_member(key) {
@@ -253,7 +259,7 @@ impl Index {
         }
         let kind = match space {
             Space::Ready => IndexKind::Ready,
-            Space::Straggler => IndexKind::Straggler,
+            Space::Requeued => IndexKind::Requeued,
             _ => IndexKind::Member,
         };
         self.change_window((number, priority, kind), |window| match row {
@@ -264,12 +270,12 @@ impl Index {
     }
 
     fn mirror_member(&mut self, key: &[u8], row: Planned) {
-        let Some((stand, tally, sequence)) = layout::split_in_group(key) else {
+        let Some((stand, group_counts, sequence)) = layout::split_in_group(key) else {
             return;
         };
         let limit = self.window_rows();
         let held = self.held.contains_key(&sequence);
-        let Some(group) = self.groups.get_mut(&tally) else {
+        let Some(group) = self.groups.get_mut(&group_counts) else {
             return;
         };
         match (stand, row) {
@@ -287,7 +293,7 @@ impl Index {
 
 fn touch(facts: &Facts, touched: &mut Vec<Key>) {
     if let Some(name) = &facts.group {
-        touched.push(layout::tally(facts.queue, name));
+        touched.push(layout::group_counts(facts.queue, name));
     }
 }
 
@@ -300,10 +306,10 @@ impl Queue {
             let cursors = Cursors {
                 priority: u8::try_from(priority).ok()?,
                 ready: lane.ready.low(),
-                straggler: lane.straggler.low(),
+                requeued: lane.requeued.low(),
                 member: lane.member.low(),
             };
-            let any = cursors.ready.or(cursors.straggler).or(cursors.member);
+            let any = cursors.ready.or(cursors.requeued).or(cursors.member);
             any.map(|_| cursors)
         });
         QueueRow {

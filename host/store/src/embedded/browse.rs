@@ -132,7 +132,7 @@ impl Index {
                 let state = self.state_of(
                     engine,
                     &found.facts,
-                    found.standing.home,
+                    found.placement.location,
                     found.holder.is_some(),
                 )?;
                 page.messages.push(Browsed {
@@ -204,8 +204,8 @@ impl Index {
         spot: Option<Spot>,
         looked_at: &mut usize,
     ) -> Result<Option<(Spot, bool)>, StoreError> {
-        let loose = self
-            .loose_after(engine, number, section, spot)?
+        let non_persistent = self
+            .non_persistent_after(engine, number, section, spot)?
             .map(|spot| (spot, true));
         let stored = match section {
             Section::InUnit => {
@@ -220,18 +220,18 @@ impl Index {
             Section::Ready => {
                 let ready =
                     self.row_after(engine, number, ByLane::Ready, section, spot, looked_at)?;
-                let straggler =
-                    self.row_after(engine, number, ByLane::Straggler, section, spot, looked_at)?;
+                let requeued =
+                    self.row_after(engine, number, ByLane::Requeued, section, spot, looked_at)?;
                 let member =
                     self.row_after(engine, number, ByLane::Member, section, spot, looked_at)?;
-                [ready, straggler, member].into_iter().flatten().min()
+                [ready, requeued, member].into_iter().flatten().min()
             }
             Section::GroupHeld => {
-                let straggler =
-                    self.row_after(engine, number, ByLane::Straggler, section, spot, looked_at)?;
+                let requeued =
+                    self.row_after(engine, number, ByLane::Requeued, section, spot, looked_at)?;
                 let member =
                     self.row_after(engine, number, ByLane::Member, section, spot, looked_at)?;
-                [straggler, member].into_iter().flatten().min()
+                [requeued, member].into_iter().flatten().min()
             }
             Section::Leased | Section::Waiting => {
                 self.row_after(engine, number, ByLane::Place, section, spot, looked_at)?
@@ -240,10 +240,10 @@ impl Index {
                 self.row_after(engine, number, ByLane::Parked, section, spot, looked_at)?
             }
         };
-        Ok([loose, stored].into_iter().flatten().min())
+        Ok([non_persistent, stored].into_iter().flatten().min())
     }
 
-    fn loose_after(
+    fn non_persistent_after(
         &mut self,
         engine: &Engine,
         number: QueueNo,
@@ -253,17 +253,21 @@ impl Index {
         let mut position = spot;
         loop {
             let start = position.map_or(Bound::Unbounded, Bound::Excluded);
-            let loose = self.queues.get(&number).map(|queue| &queue.loose);
-            let next =
-                loose.and_then(|loose| loose.range((start, Bound::Unbounded)).next().copied());
+            let non_persistent = self.queues.get(&number).map(|queue| &queue.non_persistent);
+            let next = non_persistent.and_then(|non_persistent| {
+                non_persistent
+                    .range((start, Bound::Unbounded))
+                    .next()
+                    .copied()
+            });
             let Some(spot) = next else { return Ok(None) };
             position = Some(spot);
-            let Some(message) = self.loose.messages.get(&spot.1) else {
+            let Some(message) = self.non_persistent.messages.get(&spot.1) else {
                 continue;
             };
-            let (facts, home) = (message.facts.clone(), message.standing.home);
+            let (facts, location) = (message.facts.clone(), message.placement.location);
             let held = self.held.contains_key(&spot.1);
-            if section_of(self.state_of(engine, &facts, home, held)?) == section {
+            if section_of(self.state_of(engine, &facts, location, held)?) == section {
                 return Ok(Some(spot));
             }
         }
@@ -294,9 +298,9 @@ impl Index {
             if self.held.contains_key(&sequence) {
                 continue;
             }
-            let (home, group) = kind.read(&key, &record)?;
+            let (location, group) = kind.read(&key, &record)?;
             let here = (MAX_PRIORITY - priority, sequence);
-            let fits = match (home, section) {
+            let fits = match (location, section) {
                 (Location::Leased { .. }, Section::Leased)
                 | (Location::Waiting(..), Section::Waiting)
                 | (Location::Parked, Section::Parked) => true,
@@ -327,7 +331,7 @@ impl Index {
             let lane = lane.as_deref()?;
             let low = match kind {
                 ByLane::Ready => lane.ready.low(),
-                ByLane::Straggler => lane.straggler.low(),
+                ByLane::Requeued => lane.requeued.low(),
                 ByLane::Member | ByLane::Place | ByLane::Parked => lane.member.low(),
             }?;
             Some((MAX_PRIORITY - u8::try_from(priority).ok()?, low))
@@ -351,7 +355,7 @@ fn section_of(state: MessageState) -> Section {
 #[derive(Clone, Copy)]
 enum ByLane {
     Ready,
-    Straggler,
+    Requeued,
     Member,
     Place,
     Parked,
@@ -361,7 +365,7 @@ impl ByLane {
     fn space(self) -> Space {
         match self {
             Self::Ready => Space::Ready,
-            Self::Straggler => Space::Straggler,
+            Self::Requeued => Space::Requeued,
             Self::Member => Space::Group,
             Self::Place => Space::Place,
             Self::Parked => Space::Parked,
@@ -371,7 +375,7 @@ impl ByLane {
     fn key(self, number: QueueNo, (inverse, sequence): Spot) -> Key {
         let priority = MAX_PRIORITY.saturating_sub(inverse);
         match self {
-            Self::Ready | Self::Straggler | Self::Parked => {
+            Self::Ready | Self::Requeued | Self::Parked => {
                 layout::ordered(number, priority, sequence).to_vec()
             }
             Self::Member => layout::member(number, priority, sequence),
@@ -390,7 +394,7 @@ impl ByLane {
 
     fn split(self, key: &[u8]) -> Option<(QueueNo, u8, u64)> {
         match self {
-            Self::Ready | Self::Straggler | Self::Parked => layout::split_ordered(key),
+            Self::Ready | Self::Requeued | Self::Parked => layout::split_ordered(key),
             Self::Member => layout::split_member(key),
             Self::Place => layout::split_place(key),
         }
@@ -402,9 +406,9 @@ impl ByLane {
         record: &Record,
     ) -> Result<(Location, Option<std::sync::Arc<str>>), StoreError> {
         Ok(match self {
-            Self::Place => (record.decode::<PlaceRow>(Space::Place, key)?.home, None),
+            Self::Place => (record.decode::<PlaceRow>(Space::Place, key)?.location, None),
             Self::Parked => (Location::Parked, None),
-            Self::Ready | Self::Straggler | Self::Member => (
+            Self::Ready | Self::Requeued | Self::Member => (
                 Location::Free,
                 record.decode::<IndexRow>(self.space(), key)?.group,
             ),

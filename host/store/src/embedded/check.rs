@@ -34,7 +34,7 @@ pub(super) struct Room {
     /// Persistent puts are refused.
     pub(super) disk_full: bool,
     /// Bytes of bodies that are not persistent.
-    pub(super) loose_bytes_max: u64,
+    pub(super) non_persistent_bytes_max: u64,
     /// No sequence from here on was used before this store was opened.
     pub(super) first_fresh: u64,
 }
@@ -113,7 +113,9 @@ impl Lookup for BatchLookup<'_> {
 
     fn is_used(&self, _: &QueueName, Sequence(sequence): Sequence) -> Result<bool, CommitError> {
         let index = self.index;
-        if self.batch.ids.contains(&sequence) || index.loose.messages.contains_key(&sequence) {
+        if self.batch.ids.contains(&sequence)
+            || index.non_persistent.messages.contains_key(&sequence)
+        {
             return Ok(true);
         }
         // What was put since the store was opened is at most the highest put, and the latest are
@@ -170,7 +172,7 @@ impl Batch {
         answers: &[PutAnswer],
         room: Room,
     ) -> Result<(), CommitError> {
-        let mut loose_bytes = 0_u64;
+        let mut non_persistent_bytes = 0_u64;
         for (put, answer) in unit.puts.iter().zip(answers) {
             if answer.repeated {
                 continue;
@@ -180,11 +182,16 @@ impl Batch {
                     return Err(CommitError::Full);
                 }
             } else {
-                loose_bytes = loose_bytes.saturating_add(put.body.len() as u64);
+                non_persistent_bytes = non_persistent_bytes.saturating_add(put.body.len() as u64);
             }
         }
-        let present = index.loose.bytes.saturating_add(self.loose_bytes);
-        if loose_bytes > 0 && present.saturating_add(loose_bytes) > room.loose_bytes_max {
+        let present = index
+            .non_persistent
+            .bytes
+            .saturating_add(self.non_persistent_bytes);
+        if non_persistent_bytes > 0
+            && present.saturating_add(non_persistent_bytes) > room.non_persistent_bytes_max
+        {
             return Err(CommitError::Full);
         }
         Ok(())
@@ -223,11 +230,11 @@ impl Batch {
             }
         }
         for (number, name, persistent) in touched {
-            let tally = index.group(engine, number, &name)?.tally.clone();
+            let group_counts = index.group(engine, number, &name)?.group_counts.clone();
             if persistent {
-                let work = || GroupWork::new(number, name.clone(), tally);
+                let work = || GroupWork::new(number, name.clone(), group_counts);
                 self.groups
-                    .entry(layout::tally(number, &name))
+                    .entry(layout::group_counts(number, &name))
                     .or_insert_with(work);
             }
         }
@@ -270,7 +277,7 @@ impl Index {
         number: QueueNo,
         key: &str,
     ) -> Result<Option<DedupRow>, StoreError> {
-        if let Some((known, until)) = self.loose.keys.get(&(number, key.to_owned())) {
+        if let Some((known, until)) = self.non_persistent.keys.get(&(number, key.to_owned())) {
             return Ok(Some(DedupRow {
                 id: known.id,
                 digest: known.body_digest,

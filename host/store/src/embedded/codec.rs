@@ -41,8 +41,8 @@ pub(super) struct Record(UserValue);
 impl Record {
     /// Checks a row.
     pub(super) fn open(space: Space, key: &[u8], value: UserValue) -> Result<Self, StoreError> {
-        let sealed = value.split_first_chunk::<SEAL_BYTES>();
-        match sealed {
+        let encoded = value.split_first_chunk::<SEAL_BYTES>();
+        match encoded {
             Some((seal, payload))
                 if u32::from_le_bytes(*seal) == checksum(space, key, &[payload]) =>
             {
@@ -187,7 +187,7 @@ pub(super) enum Location {
 /// The point index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct PlaceRow {
-    pub(super) home: Location,
+    pub(super) location: Location,
     pub(super) attempts: Attempts,
     pub(super) dead: bool,
 }
@@ -202,7 +202,7 @@ pub(super) struct Address {
 
 /// A group of a queue, in numbers. There is no row while it has no members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct TallyRow {
+pub(super) struct GroupCountsRow {
     /// Free members by priority.
     pub(super) free: [i64; PRIORITIES],
     /// Those of them before the barrier.
@@ -215,15 +215,16 @@ pub(super) struct TallyRow {
     pub(super) first: Option<(u64, u8)>,
 }
 
-impl TallyRow {
-    /// The member whose row stands in straggler: whom anyone may take, nothing being in hand.
+impl GroupCountsRow {
+    /// The member whose row is in the requeued index: whom anyone may take, nothing being in
+    /// flight.
     pub(super) fn open(&self) -> Option<(u64, u8)> {
         let barrier = self.barrier.unwrap_or(u64::MAX);
         self.first
             .filter(|(first, _)| self.leased == 0 && *first < barrier)
     }
 
-    /// What the group adds to its queue's counts, nothing being in hand.
+    /// What the group adds to its queue's counts, nothing being in flight.
     pub(super) fn counts(&self) -> Counts {
         let free: i64 = self.free.iter().sum();
         if self.leased > 0 {
@@ -251,7 +252,7 @@ impl TallyRow {
 pub(super) struct Cursors {
     pub(super) priority: u8,
     pub(super) ready: Option<u64>,
-    pub(super) straggler: Option<u64>,
+    pub(super) requeued: Option<u64>,
     pub(super) member: Option<u64>,
 }
 
@@ -348,20 +349,20 @@ mod tests {
 
     #[test]
     fn a_group_is_open_at_its_first_member_unless_something_stands_before_it() {
-        let mut tally = TallyRow {
+        let mut group_counts = GroupCountsRow {
             first: Some((5, 1)),
-            ..TallyRow::default()
+            ..GroupCountsRow::default()
         };
-        tally.free[1] = 2;
-        tally.ahead[1] = 2;
-        assert_eq!(tally.open(), Some((5, 1)));
-        assert_eq!(tally.counts().ready[1], 2);
-        tally.barrier = Some(4);
-        tally.ahead[1] = 0;
-        assert_eq!(tally.open(), None);
-        assert_eq!(tally.counts().group_held, 2);
-        tally.barrier = None;
-        tally.leased = 1;
-        assert_eq!(tally.open(), None);
+        group_counts.free[1] = 2;
+        group_counts.ahead[1] = 2;
+        assert_eq!(group_counts.open(), Some((5, 1)));
+        assert_eq!(group_counts.counts().ready[1], 2);
+        group_counts.barrier = Some(4);
+        group_counts.ahead[1] = 0;
+        assert_eq!(group_counts.open(), None);
+        assert_eq!(group_counts.counts().group_held, 2);
+        group_counts.barrier = None;
+        group_counts.leased = 1;
+        assert_eq!(group_counts.open(), None);
     }
 }

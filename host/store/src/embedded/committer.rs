@@ -20,13 +20,13 @@ use oncue_core::unit_of_work::{OwnerId, Unit};
 use parking_lot::MutexGuard;
 
 use super::check::Room;
-use super::early::Noted;
+use super::encoded::Encoded;
 use super::engine::{Engine, WriteFault};
 use super::index::Index;
 use super::plan::{Progress, stopped};
 use super::prepared::Prepared;
-use super::sealed::Sealed;
 use super::shared::StoreState;
+use super::uncommitted::Noted;
 use crate::{Commit, CommitAnswer, CommitError, StopReason};
 
 /// Units in one batch, at most.
@@ -74,7 +74,7 @@ impl Inbox {
             answer,
             bytes,
             noted,
-            sealed: Vec::new(),
+            encoded: Vec::new(),
             waited: false,
         });
     }
@@ -100,8 +100,8 @@ pub(super) struct QueuedUnit {
     /// Its puts that tasks may begin on, or that hold up such.
     pub(super) noted: Vec<Noted>,
     /// Rows of its puts' bodies, if who submitted it has made them.
-    pub(super) sealed: Vec<Option<Sealed>>,
-    /// A batch went before it, so that who has its message in hand can settle it in the next.
+    pub(super) encoded: Vec<Option<Encoded>>,
+    /// A batch went before it, so that whoever holds its message can settle it in the next.
     pub(super) waited: bool,
 }
 
@@ -158,7 +158,7 @@ impl Committer {
 
     /// Waits for units, and takes what fits into one batch; false when there are none any more.
     fn gather(&self, units: &mut VecDeque<QueuedUnit>) -> bool {
-        // Who was just answered, and workers with a message in hand, may wait for this core: what
+        // Who was just answered, and workers with a message in flight, may wait for this core: what
         // they bring at once shares the next sync.
         std::thread::yield_now();
         let mut inbox = self.shared.inbox.lock();
@@ -234,7 +234,7 @@ impl Committer {
     fn plan(&mut self, engine: &Engine, units: &mut VecDeque<QueuedUnit>) -> Option<Prepared> {
         let room = Room {
             disk_full: self.shared.stop_reason() == Some(StopReason::Full),
-            loose_bytes_max: self.shared.options.volatile_bytes_max,
+            non_persistent_bytes_max: self.shared.options.volatile_bytes_max,
             first_fresh: self.shared.first_fresh,
         };
         let progress = self.progress.clone();
@@ -253,7 +253,7 @@ impl Committer {
                 together = its;
                 MutexGuard::unlocked(&mut index, || ());
             }
-            let early = self.shared.early_holder(&waiting.noted);
+            let uncommitted = self.shared.uncommitted_holder(&waiting.noted);
             if can_wait.next() == Some(true) {
                 waiting.waited = true;
                 prepared.batch.keep_room(&index, &waiting.unit);
@@ -264,7 +264,14 @@ impl Committer {
                 units.push_front(waiting);
                 break;
             }
-            self.plan_unit(engine, &mut index, &mut prepared, waiting, room, early);
+            self.plan_unit(
+                engine,
+                &mut index,
+                &mut prepared,
+                waiting,
+                room,
+                uncommitted,
+            );
         }
         drop(index);
         next.append(units);
@@ -281,7 +288,7 @@ impl Committer {
         tracing::error!(%error, "a batch cannot be planned");
         index.unmark(batch);
         drop(index);
-        self.shared.refuse_early(&prepared.noted);
+        self.shared.refuse_uncommitted(&prepared.noted);
         let error = stopped(error);
         for (answer, _) in prepared.answers {
             answer.send(Err(error.clone()));
@@ -289,7 +296,7 @@ impl Committer {
         None
     }
 
-    /// Plans one unit, or refuses it. `early` has taken its one put already.
+    /// Plans one unit, or refuses it. `uncommitted` has taken its one put already.
     fn plan_unit(
         &self,
         engine: &Engine,
@@ -297,7 +304,7 @@ impl Committer {
         prepared: &mut Prepared,
         waiting: QueuedUnit,
         room: Room,
-        early: Option<OwnerId>,
+        uncommitted: Option<OwnerId>,
     ) {
         let Prepared {
             batch,
@@ -308,7 +315,7 @@ impl Committer {
             unit,
             answer,
             noted,
-            sealed,
+            encoded,
             ..
         } = waiting;
         let settled: Vec<u64> = unit
@@ -318,7 +325,9 @@ impl Committer {
             .collect();
         let removed = batch.removed.len();
         let planned = batch.check(engine, index, &unit, room);
-        match planned.and_then(|checked| batch.plan(engine, index, unit, checked, early, sealed)) {
+        match planned
+            .and_then(|checked| batch.plan(engine, index, unit, checked, uncommitted, encoded))
+        {
             Ok(receipt) => {
                 for sequence in settled {
                     index.mark_committing(sequence, true);
@@ -329,7 +338,7 @@ impl Committer {
             }
             // Cuts the unit's chain, so that later ones of it in this batch are refused too.
             Err(error) => {
-                self.shared.refuse_early(&noted);
+                self.shared.refuse_uncommitted(&noted);
                 answer.send(Err(error));
             }
         }
@@ -349,7 +358,7 @@ impl Committer {
 
     fn refuse(&self, units: &mut VecDeque<QueuedUnit>, error: &CommitError) {
         for waiting in units.drain(..) {
-            self.shared.refuse_early(&waiting.noted);
+            self.shared.refuse_uncommitted(&waiting.noted);
             waiting.answer.send(Err(error.clone()));
         }
     }
@@ -375,15 +384,15 @@ impl Committer {
         // With the index locked: for whoever takes, they are in one place or in the other.
         let held = match noted.is_empty() {
             true => QuickMap::default(),
-            false => self.shared.early.lock().applied(noted),
+            false => self.shared.uncommitted.lock().applied(noted),
         };
         for (queue, _) in batch.names.iter().filter(|(_, number)| number.is_none()) {
-            self.shared.early.lock().forget(queue);
+            self.shared.uncommitted.lock().forget(queue);
         }
         index.apply(engine, batch, &held);
         self.shared
             .volatile_bytes
-            .store(index.loose.bytes, Ordering::Relaxed);
+            .store(index.non_persistent.bytes, Ordering::Relaxed);
         drop(index);
         self.shared.inbox.lock().under_way = false;
         self.shared
@@ -400,7 +409,7 @@ impl Committer {
             WriteFault::Sync(_) => {
                 self.shared.stop_for_good(fault);
                 let why = format!("a sync failed ({fault})");
-                self.shared.refuse_early(&in_doubt.noted);
+                self.shared.refuse_uncommitted(&in_doubt.noted);
                 for (answer, _) in in_doubt.answers {
                     answer.send(Err(CommitError::Unknown(why.clone())));
                 }
@@ -459,7 +468,7 @@ impl Committer {
             answers,
             noted,
         } = prepared;
-        self.shared.refuse_early(&noted);
+        self.shared.refuse_uncommitted(&noted);
         if answers.is_empty() {
             shared.index.lock().give_back(engine, &batch);
         } else {

@@ -52,17 +52,17 @@ impl Index {
             };
             let FoundMessage {
                 facts,
-                standing,
+                placement,
                 message,
                 ..
             } = found;
             let expired = facts.expires.is_some_and(|time| time <= now);
-            let what = match standing.home {
+            let what = match placement.location {
                 Location::Waiting(wait, _) if !expired => DueWhat::Wait(wait),
                 Location::Leased { .. } if !expired => DueWhat::Lease,
                 _ => DueWhat::Expiry,
             };
-            self.hold(engine, owner, facts, standing)?;
+            self.hold(engine, owner, facts, placement)?;
             let queue = self.queue(number).name.clone();
             claimed.push(Due {
                 queue,
@@ -101,9 +101,13 @@ impl Index {
             }
         }
         let start = position.map_or(Bound::Unbounded, Bound::Excluded);
-        let loose = self.loose.due.range((start, Bound::Unbounded)).next();
-        if let Some((time, sequence)) = loose
-            && let Some(message) = self.loose.messages.get(sequence)
+        let non_persistent = self
+            .non_persistent
+            .due
+            .range((start, Bound::Unbounded))
+            .next();
+        if let Some((time, sequence)) = non_persistent
+            && let Some(message) = self.non_persistent.messages.get(sequence)
         {
             let candidate = (*time, *sequence, message.facts.queue);
             first = Some(first.map_or(candidate, |best| best.min(candidate)));
@@ -137,7 +141,7 @@ impl Index {
             // The first that anyone may take, and the first ready member of any group: the trigger
             // counts both.
             for _ in 0..PASSED_OVER_MAX {
-                let kinds = [IndexKind::Ready, IndexKind::Straggler, IndexKind::Member];
+                let kinds = [IndexKind::Ready, IndexKind::Requeued, IndexKind::Member];
                 let Some((sequence, row)) =
                     self.peek(engine, number, priority, position, &kinds)?
                 else {

@@ -54,7 +54,7 @@ impl Facts {
 /// Where a message stands when nobody has taken it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Placement {
-    pub(super) home: Location,
+    pub(super) location: Location,
     pub(super) attempts: Attempts,
     /// A place row stands for it.
     pub(super) placed: bool,
@@ -83,7 +83,7 @@ impl Placement {
     /// When it is to be claimed if nobody has taken it, and the index that says so. Never later
     /// than [`LAST_TIME`], so that it is the same here and in the index's keys.
     pub(super) fn due(&self, facts: &Facts) -> Option<(Space, (u64, u64))> {
-        let (space, time) = match self.home {
+        let (space, time) = match self.location {
             Location::Free | Location::Parked => (Space::Expiry, facts.expires?),
             Location::Waiting(_, until) => (
                 Space::Due,
@@ -102,18 +102,18 @@ pub(super) struct HeldMessage {
     /// A commit that settles it is under way: it can no longer be given back.
     pub(super) committing: bool,
     pub(super) facts: Facts,
-    pub(super) standing: Placement,
+    pub(super) placement: Placement,
 }
 
 /// What a message adds to its queue's counts by itself; `None` is in a unit. A free member of a
 /// group is counted by its group, except for its bytes.
-pub(super) fn own_counts(facts: &Facts, home: Option<Location>) -> Counts {
+pub(super) fn own_counts(facts: &Facts, location: Option<Location>) -> Counts {
     let bytes = i64::try_from(facts.size).expect("a body is shorter than an i64 counts");
     let mut counts = Counts {
         bytes,
         ..Counts::default()
     };
-    let field = match home {
+    let field = match location {
         None => &mut counts.in_unit,
         Some(Location::Free) if facts.group.is_some() => return counts,
         Some(Location::Free) => counts
@@ -128,7 +128,7 @@ pub(super) fn own_counts(facts: &Facts, home: Option<Location>) -> Counts {
     };
     *field = 1;
     counts.leased_open = i64::from(matches!(
-        home,
+        location,
         Some(Location::Leased {
             selective: false,
             ..

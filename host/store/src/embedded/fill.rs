@@ -20,8 +20,8 @@ pub(super) type Timed = ((u64, u64), Address);
 pub(super) type Portion<V> = (Vec<(u64, V)>, Option<u64>);
 
 impl Index {
-    /// The first row of a lane after `position` in any of `kinds` or among the loose, whoever may
-    /// take it.
+    /// The first row of a lane after `position` in any of `kinds` or among the non-persistent
+    /// messages, whoever may take it.
     ///
     /// # Errors
     /// A failed read.
@@ -61,7 +61,7 @@ impl Index {
         }
         let start = position.map_or(Bound::Unbounded, Bound::Excluded);
         let lane = self.queue(number).lane(priority);
-        if let Some((sequence, row)) = lane.loose.range((start, Bound::Unbounded)).next() {
+        if let Some((sequence, row)) = lane.non_persistent.range((start, Bound::Unbounded)).next() {
             offer(*sequence, row);
         }
         Ok(first)
@@ -76,14 +76,14 @@ impl Index {
         unread: u64,
     ) -> Result<(), StoreError> {
         let key = |sequence| match kind {
-            IndexKind::Ready | IndexKind::Straggler => {
+            IndexKind::Ready | IndexKind::Requeued => {
                 layout::ordered(number, priority, sequence).to_vec()
             }
             IndexKind::Member => layout::member(number, priority, sequence),
         };
         let space = match kind {
             IndexKind::Ready => Space::Ready,
-            IndexKind::Straggler => Space::Straggler,
+            IndexKind::Requeued => Space::Requeued,
             IndexKind::Member => Space::Group,
         };
         let (rows, next) = read_sequences(

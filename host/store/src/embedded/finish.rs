@@ -96,7 +96,7 @@ impl Batch {
             let Planned::Index(_) = row else { continue };
             let (spot, slot): (_, fn(&mut Cursors) -> &mut Option<u64>) = match space {
                 Space::Ready => (layout::split_ordered(key), |cursors| &mut cursors.ready),
-                Space::Straggler => (layout::split_ordered(key), |cursors| &mut cursors.straggler),
+                Space::Requeued => (layout::split_ordered(key), |cursors| &mut cursors.requeued),
                 Space::Group => (layout::split_member(key), |cursors| &mut cursors.member),
                 _ => continue,
             };

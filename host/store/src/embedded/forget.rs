@@ -73,21 +73,21 @@ impl Index {
     pub(super) fn forget_keys(&mut self, now: Timestamp) {
         self.forgotten = self.forgotten.max(now);
         for _ in 0..FORGOTTEN_PER_CLAIM {
-            let Some((until, queue, key)) = self.loose.key_ends.first().cloned() else {
+            let Some((until, queue, key)) = self.non_persistent.key_ends.first().cloned() else {
                 return;
             };
             if until > now {
                 return;
             }
-            self.loose.key_ends.pop_first();
+            self.non_persistent.key_ends.pop_first();
             let place = (queue, key);
             if self
-                .loose
+                .non_persistent
                 .keys
                 .get(&place)
                 .is_some_and(|(_, known_until)| *known_until == until)
             {
-                self.loose.keys.remove(&place);
+                self.non_persistent.keys.remove(&place);
             }
         }
     }

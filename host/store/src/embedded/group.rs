@@ -1,9 +1,9 @@
-//! Groups as everybody sees them: the durable tally, and over it who has members in hand and which
-//! members are not persistent. The rule is that of the reference model
+//! Groups as everybody sees them: the durable counts, and on top of them who holds members and
+//! which members are not persistent. The rule is that of the reference model
 //! (`oncue_core::queue::model`).
 //!
-//! A group is in memory while somebody has a member in hand or a member is not persistent, and
-//! otherwise only for speed. Counts move by the numbers of the tally; members are walked only where
+//! A group is in memory while somebody holds a member or a member is not persistent, and
+//! otherwise only for speed. Counts move by the stored numbers; members are walked only where
 //! a set-back member that is not persistent stands between persistent ones.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use oncue_core::message::PRIORITIES;
 use oncue_core::queue::Counts;
 use oncue_core::unit_of_work::OwnerId;
 
-use super::codec::{IndexRow, Location, TallyRow};
+use super::codec::{GroupCountsRow, IndexRow, Location};
 use super::engine::Engine;
 use super::facts::{Facts, Placement};
 use super::fill::read_sequences;
@@ -31,62 +31,62 @@ pub(super) struct Group {
     queue: QueueNo,
     name: std::sync::Arc<str>,
     /// Persistent members, as if nobody had taken any.
-    pub(super) tally: TallyRow,
+    pub(super) group_counts: GroupCountsRow,
     /// Persistent free members by arrival.
     pub(super) free: Window<u64, IndexRow>,
     /// Persistent members that are set back, by arrival.
     pub(super) set_back: Window<u64, ()>,
     hands: BTreeMap<OwnerId, usize>,
-    /// Of the persistent free members, those in hand.
+    /// Of the persistent free members, those in flight.
     taken_free: i64,
-    /// Of the persistent leased members, those in hand.
+    /// Of the persistent leased members, those in flight.
     taken_leased: i64,
-    loose_free: BTreeMap<u64, u8>,
-    loose_set_back: BTreeSet<u64>,
-    loose_leased: i64,
+    non_persistent_free: BTreeMap<u64, u8>,
+    non_persistent_set_back: BTreeSet<u64>,
+    non_persistent_leased: i64,
     /// What it adds to its queue's counts.
     listed: Counts,
 }
 
 impl Group {
-    fn new(queue: QueueNo, name: std::sync::Arc<str>, tally: TallyRow) -> Self {
-        let listed = tally.counts();
+    fn new(queue: QueueNo, name: std::sync::Arc<str>, group_counts: GroupCountsRow) -> Self {
+        let listed = group_counts.counts();
         Self {
             queue,
             name,
-            free: Window::unread_from(tally.first.map(|(first, _)| first)),
-            set_back: Window::unread_from(tally.barrier),
-            tally,
+            free: Window::unread_from(group_counts.first.map(|(first, _)| first)),
+            set_back: Window::unread_from(group_counts.barrier),
+            group_counts,
             hands: BTreeMap::new(),
             taken_free: 0,
             taken_leased: 0,
-            loose_free: BTreeMap::new(),
-            loose_set_back: BTreeSet::new(),
-            loose_leased: 0,
+            non_persistent_free: BTreeMap::new(),
+            non_persistent_set_back: BTreeSet::new(),
+            non_persistent_leased: 0,
             listed,
         }
     }
 
     fn leases(&self) -> i64 {
-        self.tally.leased - self.taken_leased + self.loose_leased
+        self.group_counts.leased - self.taken_leased + self.non_persistent_leased
     }
 
     /// True when a member is taken, claimed or leased.
-    fn is_in_hand(&self) -> bool {
+    fn is_in_flight(&self) -> bool {
         !self.hands.is_empty() || self.leases() > 0
     }
 
     fn is_idle(&self) -> bool {
         self.hands.is_empty()
-            && self.loose_free.is_empty()
-            && self.loose_set_back.is_empty()
-            && self.loose_leased == 0
+            && self.non_persistent_free.is_empty()
+            && self.non_persistent_set_back.is_empty()
+            && self.non_persistent_leased == 0
     }
 
-    /// The first member that is set back, nothing being in hand.
+    /// The first member that is set back, nothing being in flight.
     fn barrier(&self) -> u64 {
-        let loose = self.loose_set_back.first().copied();
-        [self.tally.barrier, loose]
+        let non_persistent = self.non_persistent_set_back.first().copied();
+        [self.group_counts.barrier, non_persistent]
             .into_iter()
             .flatten()
             .min()
@@ -95,44 +95,48 @@ impl Group {
 
     /// The member that anyone may take.
     pub(super) fn open(&self) -> Option<u64> {
-        if self.is_in_hand() {
+        if self.is_in_flight() {
             return None;
         }
-        let persistent = self.tally.first.map(|(first, _)| first);
-        let loose = self.loose_free.first_key_value().map(|(first, _)| *first);
-        let first = [persistent, loose].into_iter().flatten().min();
+        let persistent = self.group_counts.first.map(|(first, _)| first);
+        let non_persistent = self
+            .non_persistent_free
+            .first_key_value()
+            .map(|(first, _)| *first);
+        let first = [persistent, non_persistent].into_iter().flatten().min();
         first.filter(|first| *first < self.barrier())
     }
 
     /// Whether a free member is ready; else it is held.
     pub(super) fn is_ready(&self, sequence: u64) -> bool {
-        !self.is_in_hand() && sequence < self.barrier()
+        !self.is_in_flight() && sequence < self.barrier()
     }
 
     /// What it adds to its queue's counts now.
     fn list(&self, engine: &Engine, view: &Snapshot) -> Result<Counts, StoreError> {
-        let loose_free = i64::try_from(self.loose_free.len()).unwrap_or(i64::MAX);
-        let free = self.tally.free.iter().sum::<i64>() - self.taken_free + loose_free;
-        if self.is_in_hand() {
+        let non_persistent_free = i64::try_from(self.non_persistent_free.len()).unwrap_or(i64::MAX);
+        let free =
+            self.group_counts.free.iter().sum::<i64>() - self.taken_free + non_persistent_free;
+        if self.is_in_flight() {
             return Ok(Counts {
                 group_held: free,
                 ..Counts::default()
             });
         }
         let barrier = self.barrier();
-        let mut ready = if Some(barrier) == self.tally.barrier || barrier == u64::MAX {
-            self.tally.ahead
+        let mut ready = if Some(barrier) == self.group_counts.barrier || barrier == u64::MAX {
+            self.group_counts.ahead
         } else {
             count_ahead(
                 engine,
                 view,
                 self.queue,
                 &self.name,
-                &self.tally.free,
+                &self.group_counts.free,
                 barrier,
             )?
         };
-        for (_, priority) in self.loose_free.range(..barrier) {
+        for (_, priority) in self.non_persistent_free.range(..barrier) {
             add(&mut ready, *priority, 1);
         }
         let held = free - ready.iter().sum::<i64>();
@@ -217,15 +221,15 @@ impl Index {
         queue: QueueNo,
         name: &std::sync::Arc<str>,
     ) -> Result<&mut Group, StoreError> {
-        let key = layout::tally(queue, name);
+        let key = layout::group_counts(queue, name);
         if !self.groups.contains_key(&key) {
             let row = engine.get(&self.view, Space::Group, &key)?;
-            let tally = match row {
+            let group_counts = match row {
                 Some(record) => record.decode(Space::Group, &key)?,
-                None => TallyRow::default(),
+                None => GroupCountsRow::default(),
             };
             self.groups
-                .insert(key.clone(), Group::new(queue, name.clone(), tally));
+                .insert(key.clone(), Group::new(queue, name.clone(), group_counts));
         }
         Ok(self
             .groups
@@ -234,7 +238,7 @@ impl Index {
     }
 
     fn loaded_group(&mut self, facts: &Facts) -> Option<(Key, &mut Group)> {
-        let key = layout::tally(facts.queue, facts.group.as_ref()?);
+        let key = layout::group_counts(facts.queue, facts.group.as_ref()?);
         let group = self
             .groups
             .get_mut(&key)
@@ -243,27 +247,27 @@ impl Index {
     }
 
     /// A member comes into the hand of `owner`.
-    pub(super) fn join_hand(&mut self, owner: OwnerId, facts: &Facts, standing: &Placement) {
-        self.leave_group_loose(facts, standing);
+    pub(super) fn join_hand(&mut self, owner: OwnerId, facts: &Facts, placement: &Placement) {
+        self.leave_group_non_persistent(facts, placement);
         let Some((key, group)) = self.loaded_group(facts) else {
             return;
         };
         *group.hands.entry(owner).or_default() += 1;
         if facts.persistent {
-            group.taken_free += i64::from(standing.home == Location::Free);
-            group.taken_leased += i64::from(matches!(standing.home, Location::Leased { .. }));
+            group.taken_free += i64::from(placement.location == Location::Free);
+            group.taken_leased += i64::from(matches!(placement.location, Location::Leased { .. }));
         }
         self.hands.entry(owner).or_default().insert(key);
     }
 
     /// A member leaves the hand of `owner`.
-    pub(super) fn leave_hand(&mut self, owner: OwnerId, facts: &Facts, standing: &Placement) {
+    pub(super) fn leave_hand(&mut self, owner: OwnerId, facts: &Facts, placement: &Placement) {
         let Some((key, group)) = self.loaded_group(facts) else {
             return;
         };
         if facts.persistent {
-            group.taken_free -= i64::from(standing.home == Location::Free);
-            group.taken_leased -= i64::from(matches!(standing.home, Location::Leased { .. }));
+            group.taken_free -= i64::from(placement.location == Location::Free);
+            group.taken_leased -= i64::from(matches!(placement.location, Location::Leased { .. }));
         }
         let count = group
             .hands
@@ -282,34 +286,34 @@ impl Index {
     }
 
     /// A member that is not persistent is in nobody's hand.
-    pub(super) fn join_group_loose(&mut self, facts: &Facts, standing: &Placement) {
-        self.change_group_loose(facts, standing, true);
+    pub(super) fn join_group_non_persistent(&mut self, facts: &Facts, placement: &Placement) {
+        self.change_group_non_persistent(facts, placement, true);
     }
 
-    fn leave_group_loose(&mut self, facts: &Facts, standing: &Placement) {
+    fn leave_group_non_persistent(&mut self, facts: &Facts, placement: &Placement) {
         if !facts.persistent {
-            self.change_group_loose(facts, standing, false);
+            self.change_group_non_persistent(facts, placement, false);
         }
     }
 
-    fn change_group_loose(&mut self, facts: &Facts, standing: &Placement, joins: bool) {
+    fn change_group_non_persistent(&mut self, facts: &Facts, placement: &Placement, joins: bool) {
         let (sequence, priority) = (facts.sequence, facts.priority);
         let Some((_, group)) = self.loaded_group(facts) else {
             return;
         };
-        match standing.home {
-            Location::Leased { .. } => group.loose_leased += if joins { 1 } else { -1 },
+        match placement.location {
+            Location::Leased { .. } => group.non_persistent_leased += if joins { 1 } else { -1 },
             Location::Free if joins => {
-                group.loose_free.insert(sequence, priority);
+                group.non_persistent_free.insert(sequence, priority);
             }
             Location::Free => {
-                group.loose_free.remove(&sequence);
+                group.non_persistent_free.remove(&sequence);
             }
             Location::Waiting(..) | Location::Parked if joins => {
-                group.loose_set_back.insert(sequence);
+                group.non_persistent_set_back.insert(sequence);
             }
             Location::Waiting(..) | Location::Parked => {
-                group.loose_set_back.remove(&sequence);
+                group.non_persistent_set_back.remove(&sequence);
             }
         }
     }
@@ -317,7 +321,7 @@ impl Index {
     /// Brings the queue's counts up to a group's present members.
     pub(super) fn relist(&mut self, engine: &Engine, facts: &Facts) {
         if let Some(name) = &facts.group {
-            self.relist_group(engine, &layout::tally(facts.queue, name));
+            self.relist_group(engine, &layout::group_counts(facts.queue, name));
         }
     }
 
@@ -344,7 +348,7 @@ impl Index {
         }
     }
 
-    /// What `owner` may take of the groups of which it alone has members in hand: priority,
+    /// What `owner` may take of the groups of which it alone holds members: priority,
     /// sequence, row.
     ///
     /// # Errors
@@ -379,8 +383,8 @@ impl Index {
                 &mut group.free,
             )?;
             let persistent = persistent.map(|(sequence, row)| (sequence, row.priority));
-            let loose = group
-                .loose_free
+            let non_persistent = group
+                .non_persistent_free
                 .first_key_value()
                 .map(|(sequence, priority)| (*sequence, *priority));
             let barrier = first_in(
@@ -392,11 +396,11 @@ impl Index {
                 &mut group.set_back,
             )?;
             let barrier = barrier.map(|(sequence, ())| sequence);
-            let barrier = [barrier, group.loose_set_back.first().copied()]
+            let barrier = [barrier, group.non_persistent_set_back.first().copied()]
                 .into_iter()
                 .flatten()
                 .min();
-            let first = [persistent, loose].into_iter().flatten().min();
+            let first = [persistent, non_persistent].into_iter().flatten().min();
             if let Some((sequence, priority)) = first
                 && barrier.is_none_or(|barrier| sequence < barrier)
             {

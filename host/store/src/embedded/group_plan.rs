@@ -1,9 +1,10 @@
-//! What one batch does to one group: rows of members, the tally, and which member stands in
-//! straggler.
+//! What one batch does to one group: rows of members, the counts, and which member is in the
+//! requeued index.
 //!
-//! Every free member has a row by arrival, and one row by priority: in straggler when anyone may
-//! take it, else among the members. Every member that is set back has a row by arrival of its own.
-//! So the first of each kind is found by one seek, and the tally keeps even that.
+//! Every free member has a row by arrival, and one row by priority: in the requeued index when
+//! anyone may take it, else among the members. Every member that is set back has a row by arrival
+//! of its own. So the first of each kind is found by one seek, and the row of counts keeps even
+//! that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use fjall::Snapshot;
 use oncue_core::message::PRIORITIES;
 use oncue_core::queue::Counts;
 
-use super::codec::{IndexRow, Location, TallyRow, corrupt, encode};
+use super::codec::{GroupCountsRow, IndexRow, Location, corrupt, encode};
 use super::engine::Engine;
 use super::facts::{Facts, Placement};
 use super::group::{add, count_ahead};
@@ -29,9 +30,9 @@ pub(super) struct GroupWork {
     pub(super) queue: QueueNo,
     name: Arc<str>,
     /// As it stands on disk.
-    before: TallyRow,
+    before: GroupCountsRow,
     /// As it will stand; complete only after [`GroupWork::finish`].
-    pub(super) tally: TallyRow,
+    pub(super) group_counts: GroupCountsRow,
     free_in: BTreeMap<u64, IndexRow>,
     free_out: BTreeMap<u64, u8>,
     back_in: BTreeSet<u64>,
@@ -39,11 +40,11 @@ pub(super) struct GroupWork {
 }
 
 impl GroupWork {
-    pub(super) fn new(queue: QueueNo, name: Arc<str>, before: TallyRow) -> Self {
+    pub(super) fn new(queue: QueueNo, name: Arc<str>, before: GroupCountsRow) -> Self {
         Self {
             queue,
             name,
-            tally: before.clone(),
+            group_counts: before.clone(),
             before,
             free_in: BTreeMap::new(),
             free_out: BTreeMap::new(),
@@ -65,19 +66,19 @@ impl GroupWork {
 
     fn head(&self, priority: u8, sequence: u64) -> (Space, Key) {
         (
-            Space::Straggler,
+            Space::Requeued,
             layout::ordered(self.queue, priority, sequence).to_vec(),
         )
     }
 
     /// A member leaves where it stood before the batch.
-    pub(super) fn leave(&mut self, facts: &Facts, home: Location) -> Vec<PlannedRow> {
+    pub(super) fn leave(&mut self, facts: &Facts, location: Location) -> Vec<PlannedRow> {
         let Facts {
             sequence, priority, ..
         } = *facts;
-        match home {
+        match location {
             Location::Free => {
-                add(&mut self.tally.free, priority, -1);
+                add(&mut self.group_counts.free, priority, -1);
                 self.free_out.insert(sequence, priority);
                 let is_head = self.before.open().is_some_and(|(head, _)| head == sequence);
                 let by_priority = if is_head {
@@ -91,11 +92,11 @@ impl GroupWork {
                 ]
             }
             Location::Leased { .. } => {
-                self.tally.leased -= 1;
+                self.group_counts.leased -= 1;
                 Vec::new()
             }
             Location::Waiting(..) | Location::Parked => {
-                self.tally.set_back -= 1;
+                self.group_counts.set_back -= 1;
                 self.back_out.insert(sequence);
                 vec![(self.arrival(Stand::SetBack, sequence), Planned::Delete)]
             }
@@ -103,14 +104,14 @@ impl GroupWork {
     }
 
     /// A member comes to where it will stand.
-    pub(super) fn enter(&mut self, facts: &Facts, standing: &Placement) -> Vec<PlannedRow> {
+    pub(super) fn enter(&mut self, facts: &Facts, placement: &Placement) -> Vec<PlannedRow> {
         let Facts {
             sequence, priority, ..
         } = *facts;
-        match standing.home {
+        match placement.location {
             Location::Free => {
-                let row = standing.index_row(facts);
-                add(&mut self.tally.free, priority, 1);
+                let row = placement.index_row(facts);
+                add(&mut self.group_counts.free, priority, 1);
                 self.free_in.insert(sequence, row.clone());
                 vec![
                     (
@@ -121,11 +122,11 @@ impl GroupWork {
                 ]
             }
             Location::Leased { .. } => {
-                self.tally.leased += 1;
+                self.group_counts.leased += 1;
                 Vec::new()
             }
             Location::Waiting(..) | Location::Parked => {
-                self.tally.set_back += 1;
+                self.group_counts.set_back += 1;
                 self.back_in.insert(sequence);
                 vec![(self.arrival(Stand::SetBack, sequence), Planned::Bare)]
             }
@@ -141,11 +142,11 @@ impl GroupWork {
         engine: &Engine,
         view: &Snapshot,
     ) -> Result<(Vec<PlannedRow>, Counts), StoreError> {
-        self.tally.first = self.first_free(engine, view)?;
-        self.tally.barrier = self.first_set_back(engine, view)?;
-        self.tally.ahead = self.ahead(engine, view)?;
+        self.group_counts.first = self.first_free(engine, view)?;
+        self.group_counts.barrier = self.first_set_back(engine, view)?;
+        self.group_counts.ahead = self.ahead(engine, view)?;
         let mut rows = Vec::new();
-        let (old, new) = (self.before.open(), self.tally.open());
+        let (old, new) = (self.before.open(), self.group_counts.open());
         if let Some((sequence, priority)) = old
             && new != old
             && !self.free_out.contains_key(&sequence)
@@ -161,13 +162,13 @@ impl GroupWork {
             rows.push((self.member(priority, sequence), Planned::Delete));
             rows.push((self.head(priority, sequence), Planned::Index(row)));
         }
-        let key = layout::tally(self.queue, &self.name);
-        let row = match self.tally.is_empty() {
+        let key = layout::group_counts(self.queue, &self.name);
+        let row = match self.group_counts.is_empty() {
             true => Planned::Delete,
-            false => Planned::Sealed(encode(Space::Group, &key, &self.tally)),
+            false => Planned::Encoded(encode(Space::Group, &key, &self.group_counts)),
         };
         rows.push(((Space::Group, key), row));
-        let mut delta = self.tally.counts();
+        let mut delta = self.group_counts.counts();
         delta -= &self.before.counts();
         Ok((rows, delta))
     }
@@ -256,10 +257,14 @@ impl GroupWork {
     /// Free members before the barrier. Those on disk are walked only when the barrier has moved to
     /// between them.
     fn ahead(&self, engine: &Engine, view: &Snapshot) -> Result<[i64; PRIORITIES], StoreError> {
-        let Some(barrier) = self.tally.barrier else {
-            return Ok(self.tally.free);
+        let Some(barrier) = self.group_counts.barrier else {
+            return Ok(self.group_counts.free);
         };
-        if self.tally.first.is_none_or(|(first, _)| barrier <= first) {
+        if self
+            .group_counts
+            .first
+            .is_none_or(|(first, _)| barrier <= first)
+        {
             return Ok([0; PRIORITIES]);
         }
         let mut ahead = match self.before.barrier == Some(barrier) {

@@ -88,7 +88,7 @@ pub(super) struct DataDir {
 
 /// What a directory was found to be.
 pub(super) struct Arrival {
-    pub(super) home: DataDir,
+    pub(super) dir: DataDir,
     /// It was empty.
     pub(super) is_new: bool,
     /// The last end was not a clean one.
@@ -134,7 +134,7 @@ impl DataDir {
         };
         let unclean = running.is_some() && !is_new;
         let sync_failed = running.is_some_and(|text| text == SYNC_FAILED.as_bytes());
-        let home = Self {
+        let dir = Self {
             path: path.to_owned(),
             lock: Mutex::new(Some(lock)),
             high_water: Mutex::new((file, slot)),
@@ -144,7 +144,7 @@ impl DataDir {
             watch: SyncWatch::start(&engine).map_err(disk)?,
         };
         Ok(Arrival {
-            home,
+            dir,
             is_new,
             unclean,
             sync_failed,

@@ -1,7 +1,7 @@
 //! What the store knows in memory: queues with their counts, the fronts of the indexes, who holds
 //! what.
 //!
-//! Its size follows queues, messages in hand and window bounds, never the number of messages on
+//! Its size follows queues, messages in flight and window bounds, never the number of messages on
 //! disk. It is exactly as new as `view`, the engine's snapshot taken when the last batch was
 //! applied: rows that a batch under way has written are not met. Neighbours: `group.rs` (groups),
 //! `select.rs` (takes and claims), `look.rs` (single messages), `apply.rs` (what commits change).
@@ -17,14 +17,14 @@ use oncue_core::queue::{Counts, SparseCounts};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::OwnerId;
 
+use super::cached::MessageCache;
 use super::codec::{Address, IndexRow, Location};
+use super::encoded::Numbers;
 use super::engine::Engine;
 use super::facts::{Facts, HeldMessage, Placement, own_counts};
 use super::group::Group;
 use super::layout::{self, Key, QueueNo, Space};
 use super::recent::Recent;
-use super::sealed::Numbers;
-use super::warm::Warm;
 use super::window::Window;
 use crate::{ChangeSink, KnownKey, StoreError};
 use oncue_core::quick_hash::{QuickMap, QuickSet};
@@ -37,9 +37,9 @@ const NARROW_ROWS: usize = 16;
 
 /// A message that is not persistent.
 #[derive(Clone, Debug)]
-pub(super) struct LooseMessage {
+pub(super) struct NonPersistentMessage {
     pub(super) facts: Facts,
-    pub(super) standing: Placement,
+    pub(super) placement: Placement,
     pub(super) header: Header,
     pub(super) body: Bytes,
     pub(super) dead_letter: Option<Box<DeadLetter>>,
@@ -47,8 +47,8 @@ pub(super) struct LooseMessage {
 
 /// All that is not persistent.
 #[derive(Debug, Default)]
-pub(super) struct Loose {
-    pub(super) messages: QuickMap<u64, LooseMessage>,
+pub(super) struct NonPersistent {
+    pub(super) messages: QuickMap<u64, NonPersistentMessage>,
     pub(super) due: BTreeSet<(u64, u64)>,
     pub(super) tokens: HashMap<u128, u64>,
     pub(super) bytes: u64,
@@ -60,17 +60,17 @@ pub(super) struct Loose {
 #[derive(Debug, Default)]
 pub(super) struct Lane {
     pub(super) ready: Window<u64, IndexRow>,
-    pub(super) straggler: Window<u64, IndexRow>,
+    pub(super) requeued: Window<u64, IndexRow>,
     pub(super) member: Window<u64, IndexRow>,
     /// Free messages that are not persistent.
-    pub(super) loose: BTreeMap<u64, IndexRow>,
+    pub(super) non_persistent: BTreeMap<u64, IndexRow>,
 }
 
 /// An index of a lane that is on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum IndexKind {
     Ready,
-    Straggler,
+    Requeued,
     Member,
 }
 
@@ -78,7 +78,7 @@ impl Lane {
     pub(super) fn window(&mut self, kind: IndexKind) -> &mut Window<u64, IndexRow> {
         match kind {
             IndexKind::Ready => &mut self.ready,
-            IndexKind::Straggler => &mut self.straggler,
+            IndexKind::Requeued => &mut self.requeued,
             IndexKind::Member => &mut self.member,
         }
     }
@@ -94,7 +94,7 @@ pub(super) struct Queue {
     pub(super) durable: SparseCounts,
     pub(super) lanes: [Option<Box<Lane>>; PRIORITIES],
     /// Every message that is not persistent, in the order of a browse.
-    pub(super) loose: BTreeSet<(u8, u64)>,
+    pub(super) non_persistent: BTreeSet<(u8, u64)>,
     /// The row on disk has older cursors than memory.
     pub(super) stale: bool,
 }
@@ -106,7 +106,7 @@ impl Queue {
             counts: SparseCounts::default(),
             durable: SparseCounts::default(),
             lanes: [const { None }; PRIORITIES],
-            loose: BTreeSet::new(),
+            non_persistent: BTreeSet::new(),
             stale: false,
         }
     }
@@ -133,21 +133,21 @@ pub(super) struct Index {
     pub(super) numbers: Numbers,
     pub(super) held: QuickMap<u64, HeldMessage>,
     pub(super) groups: HashMap<Key, Group>,
-    /// The groups of which each owner has members in hand.
+    /// The groups of which each owner holds members.
     pub(super) hands: QuickMap<OwnerId, BTreeSet<Key>>,
     pub(super) due: Window<(u64, u64), Address>,
     pub(super) expiry: Window<(u64, u64), Address>,
-    pub(super) loose: Loose,
-    /// Given back while the engine was closed; bounded by what is in hand.
+    pub(super) non_persistent: NonPersistent,
+    /// Given back while the engine was closed; bounded by what is in flight.
     pub(super) late: Vec<(OwnerId, (QueueName, Sequence))>,
     /// The engine as of the last batch that was applied here.
     pub(super) view: Snapshot,
-    pub(super) suspects_in_hand: usize,
+    pub(super) suspects_in_flight: usize,
     /// The highest sequence put since the store was opened.
     pub(super) highest_put: u64,
     /// The latest of them.
     pub(super) recent: Recent,
-    pub(super) warm: Warm,
+    pub(super) cached: MessageCache,
     /// Messages whose rows cannot be read: takes and claims pass over them, looking at them says
     /// why.
     pub(super) damaged: QuickSet<u64>,
@@ -171,13 +171,13 @@ impl Index {
             hands: QuickMap::default(),
             due: Window::default(),
             expiry: Window::default(),
-            loose: Loose::default(),
+            non_persistent: NonPersistent::default(),
             late: Vec::new(),
             view,
-            suspects_in_hand: 0,
+            suspects_in_flight: 0,
             highest_put: 0,
             recent: Recent::default(),
-            warm: Warm::default(),
+            cached: MessageCache::default(),
             damaged: QuickSet::default(),
             forgotten: Timestamp(0),
             window_rows: window_rows.max(1),
@@ -220,14 +220,14 @@ impl Index {
         self.numbers.get(name)
     }
 
-    /// Changes a queue's counts; the sink hears of it at the next [`Index::tell`].
+    /// Changes a queue's counts; the sink hears of it at the next [`Index::emit_changes`].
     pub(super) fn count(&mut self, number: QueueNo, delta: &Counts) {
         self.queue(number).counts += delta;
         *self.untold.entry(number).or_default() += delta;
     }
 
     /// Tells the sink what has changed since the last time.
-    pub(super) fn tell(&mut self) {
+    pub(super) fn emit_changes(&mut self) {
         let untold = std::mem::take(&mut self.untold);
         let Some(sink) = &self.sink else { return };
         for (number, delta) in untold {
@@ -248,20 +248,20 @@ impl Index {
         engine: &Engine,
         owner: OwnerId,
         facts: Facts,
-        standing: Placement,
+        placement: Placement,
     ) -> Result<(), StoreError> {
         self.load_group(engine, &facts)?;
         let mut delta = own_counts(&facts, None);
-        delta -= &own_counts(&facts, Some(standing.home));
+        delta -= &own_counts(&facts, Some(placement.location));
         self.count(facts.queue, &delta);
         if facts.persistent {
-            self.warm.remove(facts.sequence);
-            self.mark_taken(&facts, &standing);
+            self.cached.remove(facts.sequence);
+            self.mark_taken(&facts, &placement);
         } else {
-            self.lift_loose(&facts, &standing);
+            self.unindex_non_persistent(&facts, &placement);
         }
-        self.join_hand(owner, &facts, &standing);
-        self.suspects_in_hand += usize::from(standing.is_suspect());
+        self.join_hand(owner, &facts, &placement);
+        self.suspects_in_flight += usize::from(placement.is_suspect());
         self.relist(engine, &facts);
         let sequence = facts.sequence;
         self.held.insert(
@@ -270,7 +270,7 @@ impl Index {
                 owner,
                 committing: false,
                 facts,
-                standing,
+                placement,
             },
         );
         Ok(())
@@ -279,26 +279,26 @@ impl Index {
     /// Ends a hold. The message is in no index until somebody puts it into one.
     pub(super) fn end_hold(&mut self, sequence: u64) -> Option<HeldMessage> {
         let held = self.held.remove(&sequence)?;
-        self.suspects_in_hand -= usize::from(held.standing.is_suspect());
-        self.leave_hand(held.owner, &held.facts, &held.standing);
+        self.suspects_in_flight -= usize::from(held.placement.is_suspect());
+        self.leave_hand(held.owner, &held.facts, &held.placement);
         Some(held)
     }
 
     /// Gives a taken message back, as it was and where it was.
     pub(super) fn let_go(&mut self, engine: &Engine, sequence: u64) {
         let Some(HeldMessage {
-            facts, standing, ..
+            facts, placement, ..
         }) = self.end_hold(sequence)
         else {
             return;
         };
-        let mut delta = own_counts(&facts, Some(standing.home));
+        let mut delta = own_counts(&facts, Some(placement.location));
         delta -= &own_counts(&facts, None);
         self.count(facts.queue, &delta);
         if facts.persistent {
-            self.mark_given_back(&facts, &standing);
+            self.mark_given_back(&facts, &placement);
         } else {
-            self.set_down_loose(&facts, &standing);
+            self.index_non_persistent(&facts, &placement);
         }
         self.relist(engine, &facts);
     }
@@ -311,16 +311,16 @@ impl Index {
         }
     }
 
-    fn mark_taken(&mut self, facts: &Facts, standing: &Placement) {
+    fn mark_taken(&mut self, facts: &Facts, placement: &Placement) {
         let sequence = facts.sequence;
-        if let Some((space, time)) = standing.due(facts) {
+        if let Some((space, time)) = placement.due(facts) {
             self.timed(space).take(time);
         }
-        let free = standing.home == Location::Free;
+        let free = placement.location == Location::Free;
         let Some(name) = &facts.group else {
             if free {
-                let kind = match standing.placed {
-                    true => IndexKind::Straggler,
+                let kind = match placement.placed {
+                    true => IndexKind::Requeued,
                     false => IndexKind::Ready,
                 };
                 self.change_window((facts.queue, facts.priority, kind), |window| {
@@ -331,18 +331,21 @@ impl Index {
         };
         let group = self
             .groups
-            .get_mut(&layout::tally(facts.queue, name))
+            .get_mut(&layout::group_counts(facts.queue, name))
             .expect("it was loaded");
         if !free {
-            if !matches!(standing.home, Location::Leased { .. }) {
+            if !matches!(placement.location, Location::Leased { .. }) {
                 group.set_back.take(sequence);
             }
             return;
         }
         group.free.take(sequence);
-        let is_head = group.tally.open().is_some_and(|(head, _)| head == sequence);
+        let is_head = group
+            .group_counts
+            .open()
+            .is_some_and(|(head, _)| head == sequence);
         let kind = match is_head {
-            true => IndexKind::Straggler,
+            true => IndexKind::Requeued,
             false => IndexKind::Member,
         };
         self.change_window((facts.queue, facts.priority, kind), |window| {
@@ -350,23 +353,23 @@ impl Index {
         });
     }
 
-    fn mark_given_back(&mut self, facts: &Facts, standing: &Placement) {
+    fn mark_given_back(&mut self, facts: &Facts, placement: &Placement) {
         let (sequence, limit) = (facts.sequence, self.window_rows());
-        if let Some((space, time)) = standing.due(facts) {
+        if let Some((space, time)) = placement.due(facts) {
             self.timed(space).give_back(time, facts.address(), limit);
         }
-        let row = standing.index_row(facts);
+        let row = placement.index_row(facts);
         if let Some(name) = &facts.group {
             let group = self
                 .groups
-                .get_mut(&layout::tally(facts.queue, name))
+                .get_mut(&layout::group_counts(facts.queue, name))
                 .expect("it was loaded");
             group.set_back.give_back(sequence, (), limit);
             group.free.give_back(sequence, row.clone(), limit);
         }
-        if standing.home == Location::Free {
+        if placement.location == Location::Free {
             // Only the index that had it takes it back.
-            for kind in [IndexKind::Ready, IndexKind::Straggler, IndexKind::Member] {
+            for kind in [IndexKind::Ready, IndexKind::Requeued, IndexKind::Member] {
                 self.change_window((facts.queue, facts.priority, kind), |window| {
                     window.give_back(sequence, row.clone(), limit);
                 });
@@ -374,31 +377,31 @@ impl Index {
         }
     }
 
-    /// Takes a loose message out of what can be taken or come due.
-    pub(super) fn lift_loose(&mut self, facts: &Facts, standing: &Placement) {
-        if let Some((_, time)) = standing.due(facts) {
-            self.loose.due.remove(&time);
+    /// Takes a non-persistent message out of what can be taken or come due.
+    pub(super) fn unindex_non_persistent(&mut self, facts: &Facts, placement: &Placement) {
+        if let Some((_, time)) = placement.due(facts) {
+            self.non_persistent.due.remove(&time);
         }
-        if standing.home == Location::Free {
+        if placement.location == Location::Free {
             self.queue(facts.queue)
                 .lane(facts.priority)
-                .loose
+                .non_persistent
                 .remove(&facts.sequence);
         }
     }
 
-    /// Puts a loose message where it can be taken or come due.
-    pub(super) fn set_down_loose(&mut self, facts: &Facts, standing: &Placement) {
-        if let Some((_, time)) = standing.due(facts) {
-            self.loose.due.insert(time);
+    /// Puts a non-persistent message where it can be taken or come due.
+    pub(super) fn index_non_persistent(&mut self, facts: &Facts, placement: &Placement) {
+        if let Some((_, time)) = placement.due(facts) {
+            self.non_persistent.due.insert(time);
         }
-        if standing.home == Location::Free {
-            let row = standing.index_row(facts);
+        if placement.location == Location::Free {
+            let row = placement.index_row(facts);
             self.queue(facts.queue)
                 .lane(facts.priority)
-                .loose
+                .non_persistent
                 .insert(facts.sequence, row);
         }
-        self.join_group_loose(facts, standing);
+        self.join_group_non_persistent(facts, placement);
     }
 }

@@ -32,8 +32,8 @@ pub(super) enum Space {
     /// Messages never touched since their put, free to take: by queue, priority, sequence.
     Ready,
     /// Messages that are free again, and the heads of free groups: same key.
-    Straggler,
-    /// Members of groups by arrival, the same members by priority, and one tally per group.
+    Requeued,
+    /// Members of groups by arrival, the same members by priority, and one row of counts per group.
     Group,
     /// The point index by sequence of all that are not plainly ready; lease tokens; dead-letter
     /// records.
@@ -62,7 +62,7 @@ impl Space {
     pub(super) const ALL: [Self; 13] = [
         Self::Body,
         Self::Ready,
-        Self::Straggler,
+        Self::Requeued,
         Self::Group,
         Self::Place,
         Self::Due,
@@ -80,7 +80,7 @@ impl Space {
         match self {
             Self::Body => "body",
             Self::Ready => "ready",
-            Self::Straggler => "straggler",
+            Self::Requeued => "straggler",
             Self::Group => "group",
             Self::Place => "place",
             Self::Due => "due",
@@ -98,7 +98,7 @@ impl Space {
 const MEMBER: u8 = b'm';
 const FREE_IN_GROUP: u8 = b'g';
 const SET_BACK_IN_GROUP: u8 = b'b';
-const TALLY: u8 = b't';
+const GROUP_COUNTS: u8 = b't';
 const PLACE: u8 = b'p';
 const TOKEN: u8 = b't';
 const DEAD: u8 = b'd';
@@ -154,7 +154,7 @@ pub(super) fn body_part(sequence: u64, part: u32) -> [u8; 12] {
     key
 }
 
-/// Key of ready, straggler and parked rows: the highest priority comes first.
+/// Key of ready, requeued and parked rows: the highest priority comes first.
 pub(super) fn ordered(queue: QueueNo, priority: u8, sequence: u64) -> [u8; 13] {
     let mut key = [0; 13];
     let (front, back) = key.split_at_mut(4);
@@ -193,8 +193,8 @@ pub(super) fn in_group(stand: Stand, queue: QueueNo, group: &str, sequence: u64)
     key
 }
 
-/// What an [`in_group`] key is about: the stand, the key of the group's [`tally`], the sequence.
-/// `None` for the other rows of the group keyspace.
+/// What an [`in_group`] key is about: the stand, the key of the group's [`group_counts`], the
+/// sequence. `None` for the other rows of the group keyspace.
 pub(super) fn split_in_group(key: &[u8]) -> Option<(Stand, Key, u64)> {
     let (tag, rest) = key.split_first()?;
     let stand = match *tag {
@@ -203,13 +203,13 @@ pub(super) fn split_in_group(key: &[u8]) -> Option<(Stand, Key, u64)> {
         _ => return None,
     };
     let (middle, sequence) = rest.split_last_chunk::<8>()?;
-    let mut tally = vec![TALLY];
-    tally.extend_from_slice(middle);
-    Some((stand, tally, u64::from_be_bytes(*sequence)))
+    let mut group_counts = vec![GROUP_COUNTS];
+    group_counts.extend_from_slice(middle);
+    Some((stand, group_counts, u64::from_be_bytes(*sequence)))
 }
 
-pub(super) fn tally(queue: QueueNo, group: &str) -> Key {
-    let mut key = tagged(TALLY, queue);
+pub(super) fn group_counts(queue: QueueNo, group: &str) -> Key {
+    let mut key = tagged(GROUP_COUNTS, queue);
     measured(&mut key, group);
     key
 }
@@ -407,7 +407,7 @@ mod tests {
         assert_eq!(split_ordered(&keys[2]), Some((1, 0, 1)));
         assert_eq!(split_member(&member(3, 4, 5)), Some((3, 4, 5)));
         let split = split_in_group(&in_group(Stand::SetBack, 3, "g", 5));
-        assert_eq!(split, Some((Stand::SetBack, tally(3, "g"), 5)));
+        assert_eq!(split, Some((Stand::SetBack, group_counts(3, "g"), 5)));
         assert_eq!(split_member(&in_group(Stand::Free, 3, "g", 5)), None);
     }
 

@@ -9,7 +9,7 @@ use super::body_row::BodyRow;
 use super::codec::{IndexRow, Location, PlaceRow, corrupt, decode_dead_letter};
 use super::engine::Engine;
 use super::facts::{Facts, HeldMessage, Placement};
-use super::index::{Index, LooseMessage};
+use super::index::{Index, NonPersistentMessage};
 use super::layout::{self, QueueNo, Space, Stand};
 use crate::{MessageState, StoreError};
 
@@ -20,7 +20,7 @@ pub(super) const PART_BYTES: u64 = 1024 * 1024;
 /// A message that is there.
 pub(super) struct FoundMessage {
     pub(super) facts: Facts,
-    pub(super) standing: Placement,
+    pub(super) placement: Placement,
     pub(super) holder: Option<OwnerId>,
     pub(super) message: Message,
 }
@@ -37,35 +37,35 @@ impl Index {
         sequence: u64,
     ) -> Result<Option<FoundMessage>, StoreError> {
         let holder = self.held.get(&sequence);
-        if let Some(loose) = self.loose.messages.get(&sequence) {
+        if let Some(non_persistent) = self.non_persistent.messages.get(&sequence) {
             let found = || {
-                let LooseMessage {
-                    facts, standing, ..
-                } = loose.clone();
+                let NonPersistentMessage {
+                    facts, placement, ..
+                } = non_persistent.clone();
                 let holder = holder.map(|held| held.owner);
                 FoundMessage {
                     facts,
-                    standing,
+                    placement,
                     holder,
-                    message: loose_message(loose),
+                    message: non_persistent_message(non_persistent),
                 }
             };
-            return Ok((loose.facts.queue == queue).then(found));
+            return Ok((non_persistent.facts.queue == queue).then(found));
         }
         if let Some(HeldMessage {
             owner,
             facts,
-            standing,
+            placement,
             ..
         }) = holder
         {
             if facts.queue != queue {
                 return Ok(None);
             }
-            let (facts, message) = read_message(engine, &self.view, queue, sequence, standing)?;
+            let (facts, message) = read_message(engine, &self.view, queue, sequence, placement)?;
             return Ok(Some(FoundMessage {
                 facts,
-                standing: *standing,
+                placement: *placement,
                 holder: Some(*owner),
                 message,
             }));
@@ -74,13 +74,13 @@ impl Index {
             return Ok(None);
         };
         let facts = Facts::new(queue, &row.header, row.parts);
-        let Some(standing) = read_standing(engine, &self.view, &facts)? else {
+        let Some(placement) = read_placement(engine, &self.view, &facts)? else {
             return Ok(None);
         };
-        let message = whole(engine, &self.view, &standing, row)?;
+        let message = whole(engine, &self.view, &placement, row)?;
         Ok(Some(FoundMessage {
             facts,
-            standing,
+            placement,
             holder: None,
             message,
         }))
@@ -94,13 +94,13 @@ impl Index {
         &mut self,
         engine: &Engine,
         facts: &Facts,
-        home: Location,
+        location: Location,
         held: bool,
     ) -> Result<MessageState, StoreError> {
         if held {
             return Ok(MessageState::InUnit);
         }
-        Ok(match home {
+        Ok(match location {
             Location::Waiting(wait, until) => MessageState::Waiting(wait, until),
             Location::Leased { until, .. } => MessageState::Leased(until),
             Location::Parked => MessageState::Parked,
@@ -118,13 +118,13 @@ impl Index {
     }
 }
 
-/// A loose message as it is handed out.
-pub(super) fn loose_message(loose: &LooseMessage) -> Message {
+/// A non-persistent message as it is handed out.
+pub(super) fn non_persistent_message(non_persistent: &NonPersistentMessage) -> Message {
     Message {
-        header: loose.header.clone(),
-        attempts: loose.standing.attempts,
-        body: Body::Whole(loose.body.clone()),
-        dead_letter: loose.dead_letter.clone(),
+        header: non_persistent.header.clone(),
+        attempts: non_persistent.placement.attempts,
+        body: Body::Whole(non_persistent.body.clone()),
+        dead_letter: non_persistent.dead_letter.clone(),
     }
 }
 
@@ -139,7 +139,7 @@ fn read_body_row(
 }
 
 /// Where a persistent message that nobody has taken stands; `None` when it is not in that queue.
-fn read_standing(
+fn read_placement(
     engine: &Engine,
     view: &Snapshot,
     facts: &Facts,
@@ -153,12 +153,12 @@ fn read_standing(
     let key = layout::place(queue, priority, sequence);
     if let Some(record) = engine.get(view, Space::Place, &key)? {
         let PlaceRow {
-            home,
+            location,
             attempts,
             dead,
         } = record.decode(Space::Place, &key)?;
         return Ok(Some(Placement {
-            home,
+            location,
             attempts,
             placed: true,
             dead,
@@ -179,7 +179,7 @@ fn read_standing(
     };
     let row: IndexRow = record.decode(space, &key)?;
     Ok(Some(Placement {
-        home: Location::Free,
+        location: Location::Free,
         attempts: row.attempts,
         placed: false,
         dead: row.dead,
@@ -195,18 +195,18 @@ pub(super) fn read_message(
     view: &Snapshot,
     queue: QueueNo,
     sequence: u64,
-    standing: &Placement,
+    placement: &Placement,
 ) -> Result<(Facts, Message), StoreError> {
     let row = read_body_row(engine, view, sequence)?
         .ok_or_else(|| corrupt(Space::Body, &layout::body(sequence), "is missing"))?;
     let facts = Facts::new(queue, &row.header, row.parts);
-    Ok((facts, whole(engine, view, standing, row)?))
+    Ok((facts, whole(engine, view, placement, row)?))
 }
 
 fn whole(
     engine: &Engine,
     view: &Snapshot,
-    standing: &Placement,
+    placement: &Placement,
     row: BodyRow,
 ) -> Result<Message, StoreError> {
     let parts = row.parts;
@@ -219,13 +219,13 @@ fn whole(
             size: header.size,
         },
     };
-    let dead_letter = match standing.dead {
+    let dead_letter = match placement.dead {
         true => Some(Box::new(read_dead_letter(engine, view, sequence)?)),
         false => None,
     };
     Ok(Message {
         header,
-        attempts: standing.attempts,
+        attempts: placement.attempts,
         body,
         dead_letter,
     })

@@ -6,25 +6,25 @@ use oncue_core::message::{DeadLetter, Header};
 
 use super::body_row::BodyRow;
 use super::codec::{Location, PlaceRow, Row, encode_dead_letter, seal};
+use super::encoded::Encoded;
 use super::facts::{Facts, Placement, own_counts};
 use super::layout::{self, QueueNo, Space};
 use super::look::PART_BYTES;
 use super::plan::{Batch, Planned};
-use super::sealed::Sealed;
 
 impl Batch {
-    /// Rows of a persistent message that changes its place. `letter` is set when its dead-letter
-    /// record changes.
+    /// Rows of a persistent message that changes its place. `dead_record` is set when its
+    /// dead-letter record changes.
     pub(super) fn plan_move(
         &mut self,
         facts: &Facts,
-        standing: &Placement,
+        placement: &Placement,
         to: Option<(QueueNo, Placement)>,
-        letter: Option<Option<&DeadLetter>>,
+        dead_record: Option<Option<&DeadLetter>>,
     ) {
-        self.plan_leave(facts, standing);
+        self.plan_leave(facts, placement);
         let Some((queue, new)) = to else {
-            self.plan_removal(facts, standing);
+            self.plan_removal(facts, placement);
             return;
         };
         let moved = Facts {
@@ -48,27 +48,27 @@ impl Batch {
             );
         }
         self.plan_enter(&moved, &new);
-        self.plan_letter(facts.sequence, letter, standing.dead);
+        self.plan_dead_letter(facts.sequence, dead_record, placement.dead);
     }
 
-    pub(super) fn plan_letter(
+    pub(super) fn plan_dead_letter(
         &mut self,
         sequence: u64,
-        letter: Option<Option<&DeadLetter>>,
+        dead_record: Option<Option<&DeadLetter>>,
         had_one: bool,
     ) {
-        match letter {
+        match dead_record {
             Some(Some(record)) => {
                 let key = layout::dead_letter(sequence);
                 let row = encode_dead_letter(&key, record);
-                self.set(Space::Place, key, Planned::Sealed(row));
+                self.set(Space::Place, key, Planned::Encoded(row));
             }
             Some(None) if had_one => self.delete(Space::Place, layout::dead_letter(sequence)),
             _ => {}
         }
     }
 
-    fn plan_removal(&mut self, facts: &Facts, standing: &Placement) {
+    fn plan_removal(&mut self, facts: &Facts, placement: &Placement) {
         let Facts {
             queue,
             priority,
@@ -85,26 +85,26 @@ impl Batch {
             let key = layout::correlation(queue, id, priority, sequence);
             self.set_own(Space::Correlation, key, Planned::Delete);
         }
-        self.plan_letter(sequence, Some(None), standing.dead);
+        self.plan_dead_letter(sequence, Some(None), placement.dead);
     }
 
     /// Out of the indexes that say where the message stands.
-    fn plan_leave(&mut self, facts: &Facts, standing: &Placement) {
+    fn plan_leave(&mut self, facts: &Facts, placement: &Placement) {
         let Facts {
             queue,
             priority,
             sequence,
             ..
         } = *facts;
-        *self.queues.entry(queue).or_default() -= &own_counts(facts, Some(standing.home));
-        if let Some((space, (time, sequence))) = standing.due(facts) {
+        *self.queues.entry(queue).or_default() -= &own_counts(facts, Some(placement.location));
+        if let Some((space, (time, sequence))) = placement.due(facts) {
             self.delete(space, layout::timed(time, sequence));
         }
-        match standing.home {
+        match placement.location {
             Location::Free if facts.group.is_none() => {
                 let key = layout::ordered(queue, priority, sequence);
-                match standing.placed {
-                    true => self.delete(Space::Straggler, key.to_vec()),
+                match placement.placed {
+                    true => self.delete(Space::Requeued, key.to_vec()),
                     false => self.set_own(Space::Ready, key, Planned::Delete),
                 }
             }
@@ -118,40 +118,40 @@ impl Batch {
         if let Some(name) = &facts.group {
             let work = self
                 .groups
-                .get_mut(&layout::tally(queue, name))
+                .get_mut(&layout::group_counts(queue, name))
                 .expect("the check has loaded it");
-            let rows = work.leave(facts, standing.home);
+            let rows = work.leave(facts, placement.location);
             for (key, row) in rows {
                 self.rows.insert(key, row);
             }
         }
-        if standing.placed {
+        if placement.placed {
             self.delete(Space::Place, layout::place(queue, priority, sequence));
         }
     }
 
     /// Into the indexes that say where the message stands.
-    pub(super) fn plan_enter(&mut self, facts: &Facts, standing: &Placement) {
+    pub(super) fn plan_enter(&mut self, facts: &Facts, placement: &Placement) {
         let Facts {
             queue,
             priority,
             sequence,
             ..
         } = *facts;
-        *self.queues.entry(queue).or_default() += &own_counts(facts, Some(standing.home));
-        if let Some((space, (time, sequence))) = standing.due(facts) {
+        *self.queues.entry(queue).or_default() += &own_counts(facts, Some(placement.location));
+        if let Some((space, (time, sequence))) = placement.due(facts) {
             self.set(
                 space,
                 layout::timed(time, sequence),
                 Planned::Timed(facts.address()),
             );
         }
-        match standing.home {
+        match placement.location {
             Location::Free if facts.group.is_none() => {
-                let row = Planned::Index(standing.index_row(facts));
+                let row = Planned::Index(placement.index_row(facts));
                 let key = layout::ordered(queue, priority, sequence);
-                match standing.placed {
-                    true => self.set(Space::Straggler, key.to_vec(), row),
+                match placement.placed {
+                    true => self.set(Space::Requeued, key.to_vec(), row),
                     // Only a put brings a message that no place row knows.
                     false => self.set_own(Space::Ready, key, row),
                 }
@@ -168,25 +168,25 @@ impl Batch {
         if let Some(name) = &facts.group {
             let work = self
                 .groups
-                .get_mut(&layout::tally(queue, name))
+                .get_mut(&layout::group_counts(queue, name))
                 .expect("the check has loaded it");
-            let rows = work.enter(facts, standing);
+            let rows = work.enter(facts, placement);
             for (key, row) in rows {
                 self.rows.insert(key, row);
             }
         }
-        if standing.placed {
+        if placement.placed {
             let Placement {
-                home,
+                location,
                 attempts,
                 dead,
                 ..
-            } = *standing;
+            } = *placement;
             self.put_row(
                 Space::Place,
                 layout::place(queue, priority, sequence),
                 &PlaceRow {
-                    home,
+                    location,
                     attempts,
                     dead,
                 },
@@ -201,22 +201,22 @@ impl Batch {
         header: &Header,
         body: &Bytes,
         parts: u32,
-        sealed: Option<Sealed>,
+        encoded: Option<Encoded>,
     ) -> Row {
         let sequence = header.id.sequence.0;
         let key = layout::body(sequence);
         let inline: &[u8] = if parts == 0 { body } else { &[] };
-        let row = match sealed {
-            Some(Sealed { queue, row }) if queue == number => row,
+        let row = match encoded {
+            Some(Encoded { queue, row }) if queue == number => row,
             _ => BodyRow::seal(&key, number, header, parts, inline),
         };
-        self.set_own(Space::Body, key, Planned::Sealed(row.clone()));
+        self.set_own(Space::Body, key, Planned::Encoded(row.clone()));
         if parts > 0 {
             let length = usize::try_from(PART_BYTES).expect("a part fits into memory");
             for (part, bytes) in (0..).zip(body.chunks(length)) {
                 let key = layout::body_part(sequence, part);
                 let row = seal(Space::Body, &key, &[bytes]);
-                self.set_own(Space::Body, key, Planned::Sealed(row));
+                self.set_own(Space::Body, key, Planned::Encoded(row));
             }
         }
         row

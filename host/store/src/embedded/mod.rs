@@ -5,9 +5,9 @@
 //! | `layout`, `codec`, `body_row` | keys and rows |
 //! | `engine`, `engine_log` | the only user of the engine; failures that it only logs |
 //! | `window`, `index`, `group` | what is in memory: fronts of indexes, who holds what |
-//! | `warm`, `recent`, `hash` | what spares the hot path a read or a slow hash |
+//! | `cached`, `recent`, `hash` | what spares the hot path a read or a slow hash |
 //! | `select`, `look`, `browse` | takes, claims and looks |
-//! | `early` | messages that a task may begin on before they are durable |
+//! | `uncommitted` | messages that a task may begin on before they are durable |
 //! | `check`, `plan`, `group_plan`, `forget` | units of work become one batch |
 //! | `committer`, `prepared`, `apply` | the batch becomes durable, then visible |
 //! | `recovery`, `journal`, `rebuild` | opening, also after damage |
@@ -25,11 +25,12 @@
 mod apply;
 mod body_row;
 mod browse;
+mod cached;
 mod check;
 mod codec;
 mod committer;
 mod due;
-mod early;
+mod encoded;
 mod engine;
 mod engine_log;
 mod facts;
@@ -52,12 +53,11 @@ mod prepared;
 mod rebuild;
 mod recent;
 mod recovery;
-mod sealed;
 mod select;
 mod shared;
 mod store;
 mod task_plan;
-mod warm;
+mod uncommitted;
 mod window;
 
 use std::path::Path;
@@ -103,11 +103,11 @@ impl EmbeddedStore {
     /// # Errors
     /// [`OpenError`]; the directory is then as it was.
     pub fn open(path: &Path, options: EmbeddedOptions) -> Result<Self, OpenError> {
-        let (home, opened) = recovery::open(path, &options)?;
-        home.make_ballast();
+        let (dir, opened) = recovery::open(path, &options)?;
+        dir.make_ballast();
         let shared = Arc::new(StoreState::new(
             options,
-            home,
+            dir,
             opened.engine,
             opened.index,
             opened.recovered.origin,
@@ -166,7 +166,7 @@ impl EmbeddedStore {
         let engine = engine.as_ref().ok_or_else(closed)?;
         let mut index = self.shared.index.lock();
         let result = f(engine, &mut index);
-        index.tell();
+        index.emit_changes();
         result
     }
 
@@ -185,17 +185,17 @@ impl EmbeddedStore {
 
     /// Closes the engine, and notes the end as a clean one if all of it was synced.
     fn end_cleanly(&self, engine: Engine, progress: Progress) -> Result<(), WriteFault> {
-        let home = &self.shared.home;
+        let dir = &self.shared.dir;
         let written = write_last(&self.shared, &engine, progress);
         drop(engine);
-        if let Some(why) = home.watch.failure() {
+        if let Some(why) = dir.watch.failure() {
             return Err(WriteFault::sync(why));
         }
-        home.write_high_water(guard::HighWater {
+        dir.write_high_water(guard::HighWater {
             commit: written?,
             opening: self.opening,
         })?;
-        Ok(home.mark_clean()?)
+        Ok(dir.mark_clean()?)
     }
 
     /// Takes messages; with a chain, after the durable ones also those that are not yet.
@@ -205,26 +205,26 @@ impl EmbeddedStore {
         let mut index = self.shared.index.lock();
         let chosen = index.take(engine, take);
         let number = index.number(&take.queue);
-        let early = match (&chosen, chain) {
-            (Ok((_, more)), Some(chain)) => self.take_young(&index, take, chain, *more),
+        let uncommitted = match (&chosen, chain) {
+            (Ok((_, more)), Some(chain)) => self.take_from_uncommitted(&index, take, chain, *more),
             _ => Vec::new(),
         };
-        index.tell();
+        index.emit_changes();
         drop(index);
         let ((chosen, _), Some(number)) = (chosen?, number) else {
-            return Ok(early);
+            return Ok(uncommitted);
         };
         let mut messages = match self.read_chosen(engine, take.owner, number, chosen) {
             Ok(messages) => messages,
             Err(error) => {
-                let mut given_back = self.shared.early.lock();
-                for message in &early {
+                let mut given_back = self.shared.uncommitted.lock();
+                for message in &uncommitted {
                     given_back.release(take.owner, message.header.id.sequence.0);
                 }
                 return Err(error);
             }
         };
-        messages.extend(early);
+        messages.extend(uncommitted);
         if !messages.is_empty() {
             fail_point::abort_at(fail_point::TAKE_ABORT);
         }
@@ -233,7 +233,13 @@ impl EmbeddedStore {
 
     /// Takes messages that are not yet durable. The index is locked: none of them becomes durable
     /// meanwhile, so what is taken is behind what is durable.
-    fn take_young(&self, index: &Index, take: &Take, chain: &Chain, max: usize) -> Vec<Message> {
+    fn take_from_uncommitted(
+        &self,
+        index: &Index,
+        take: &Take,
+        chain: &Chain,
+        max: usize,
+    ) -> Vec<Message> {
         let number = index.number(&take.queue);
         let Some(queue) = number.and_then(|number| index.queues.get(&number)) else {
             return Vec::new();
@@ -241,13 +247,13 @@ impl EmbeddedStore {
         if take.select != Select::Next || self.shared.stop_reason().is_some() {
             return Vec::new();
         }
-        self.shared.follow_early(&take.queue);
+        self.shared.follow_uncommitted(&take.queue);
         if max == 0 {
             return Vec::new();
         }
         let depth = u64::try_from(queue.counts.depth()).unwrap_or(0);
-        let mut early = self.shared.early.lock();
-        early.take(&take.queue, depth, (take.owner, chain), max)
+        let mut uncommitted = self.shared.uncommitted.lock();
+        uncommitted.take(&take.queue, depth, (take.owner, chain), max)
     }
 
     /// Reads the messages that a take has chosen; gives them all back when one cannot be read.
@@ -270,7 +276,7 @@ impl EmbeddedStore {
                 messages.push(message);
                 continue;
             }
-            match read_message(engine, &view, number, one.sequence, &one.standing) {
+            match read_message(engine, &view, number, one.sequence, &one.placement) {
                 Ok((facts, message)) => {
                     read.push(facts);
                     messages.push(message);
@@ -285,7 +291,7 @@ impl EmbeddedStore {
                     for sequence in sequences {
                         index.let_go(engine, sequence);
                     }
-                    index.tell();
+                    index.emit_changes();
                     return Err(error);
                 }
             }

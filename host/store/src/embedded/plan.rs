@@ -17,16 +17,16 @@ use oncue_core::unit_of_work::{
     StateWrite, Unit, Wait,
 };
 
+use super::cached::{CachedMessage, MessageCache};
 use super::check::Checked;
 use super::codec::{Address, DedupRow, IndexRow, Location, Row, RowKey, encode, seal};
+use super::encoded::Encoded;
 use super::engine::Engine;
 use super::facts::{Facts, HeldMessage, Placement};
 use super::group_plan::GroupWork;
 use super::index::Index;
 use super::layout::{self, Key, QueueNo, Space};
 use super::message_plan::parts_of;
-use super::sealed::Sealed;
-use super::warm::{Warm, WarmMessage};
 use crate::{CommitError, StoreError};
 use oncue_core::quick_hash::{QuickMap, QuickSet};
 
@@ -34,7 +34,7 @@ use oncue_core::quick_hash::{QuickMap, QuickSet};
 #[derive(Clone, Debug)]
 pub(super) enum Planned {
     Delete,
-    Sealed(Row),
+    Encoded(Row),
     Index(IndexRow),
     Timed(Address),
     /// A key that says it all.
@@ -42,11 +42,11 @@ pub(super) enum Planned {
 }
 
 impl Planned {
-    /// The row as bytes. What was sealed before is shared with the engine.
+    /// The row as bytes. What was encoded before is shared with the engine.
     pub(super) fn seal(&self, space: Space, key: &[u8]) -> Option<Row> {
         match self {
             Self::Delete => None,
-            Self::Sealed(row) => Some(row.clone()),
+            Self::Encoded(row) => Some(row.clone()),
             Self::Index(row) => Some(encode(space, key, row)),
             Self::Timed(address) => Some(encode(space, key, address)),
             Self::Bare => Some(seal(space, key, &[])),
@@ -66,18 +66,18 @@ pub(super) enum Effect {
     },
     Put {
         facts: Facts,
-        standing: Placement,
+        placement: Placement,
         /// So that its take need not read it.
-        warm: Option<WarmMessage>,
+        cached: Option<CachedMessage>,
     },
-    PutLoose {
+    PutNonPersistent {
         facts: Facts,
-        standing: Placement,
+        placement: Placement,
         header: Box<Header>,
         body: Bytes,
         dead_letter: Option<Box<DeadLetter>>,
     },
-    LooseKey {
+    NonPersistentKey {
         queue: QueueNo,
         key: IdempotencyKey,
         id: MessageId,
@@ -97,8 +97,8 @@ pub(super) struct Deferred {
 impl Deferred {
     /// The message as if it were there, for the checks of the unit that settles it.
     pub(super) fn held(&self) -> HeldMessage {
-        let standing = Placement {
-            home: Location::Free,
+        let placement = Placement {
+            location: Location::Free,
             attempts: Attempts::default(),
             placed: false,
             dead: false,
@@ -107,7 +107,7 @@ impl Deferred {
             owner: self.owner,
             committing: false,
             facts: Facts::new(self.queue, &self.put.header, 0),
-            standing,
+            placement,
         }
     }
 }
@@ -148,7 +148,7 @@ pub(super) struct Batch {
     pub(super) states: HashMap<Key, Option<Revision>>,
     pub(super) keys: HashMap<Key, DedupRow>,
     pub(super) ids: QuickSet<u64>,
-    pub(super) loose_bytes: u64,
+    pub(super) non_persistent_bytes: u64,
     pub(super) progress: Progress,
     pub(super) bytes: u64,
 }
@@ -168,7 +168,7 @@ impl Batch {
             states: HashMap::new(),
             keys: HashMap::new(),
             ids: QuickSet::default(),
-            loose_bytes: 0,
+            non_persistent_bytes: 0,
             progress,
             bytes: 0,
         }
@@ -179,7 +179,7 @@ impl Batch {
         !self.rows.is_empty() || !self.own.is_empty()
     }
 
-    /// Plans a unit that was found applicable. `sealed` are rows of its puts' bodies, if there are
+    /// Plans a unit that was found applicable. `encoded` are rows of its puts' bodies, if there are
     /// any.
     ///
     /// # Errors
@@ -190,8 +190,8 @@ impl Batch {
         index: &Index,
         unit: Unit,
         checked: Checked,
-        early: Option<OwnerId>,
-        sealed: Vec<Option<Sealed>>,
+        uncommitted: Option<OwnerId>,
+        encoded: Vec<Option<Encoded>>,
     ) -> Result<Receipt, CommitError> {
         let replaced = match &unit.task {
             Some(row) => self
@@ -211,16 +211,16 @@ impl Batch {
             };
             self.plan_settle(held, settle.disposition, to);
         }
-        let mut sealed = sealed.into_iter();
+        let mut encoded = encoded.into_iter();
         for (put, answer) in unit.puts.into_iter().zip(&checked.answers) {
-            let sealed = sealed.next().flatten();
+            let encoded = encoded.next().flatten();
             if !answer.repeated {
                 let number = self
                     .number(index, &put.queue)
                     .expect("the check has found the queue");
-                match early {
+                match uncommitted {
                     Some(owner) => self.defer(put, number, owner),
-                    None => self.plan_put(put, number, sealed),
+                    None => self.plan_put(put, number, encoded),
                 }
             }
         }
@@ -296,7 +296,7 @@ impl Batch {
 
     pub(super) fn put_row<T: serde::Serialize>(&mut self, space: Space, key: Key, value: &T) {
         let row = encode(space, &key, value);
-        self.set(space, key, Planned::Sealed(row));
+        self.set(space, key, Planned::Encoded(row));
     }
 
     pub(super) fn delete(&mut self, space: Space, key: Key) {
@@ -328,7 +328,7 @@ impl Batch {
         match change.value {
             Some(value) => {
                 let row = seal(Space::Meta, &key, &[&value]);
-                self.set(Space::Meta, key, Planned::Sealed(row));
+                self.set(Space::Meta, key, Planned::Encoded(row));
             }
             None => self.delete(Space::Meta, key),
         }
@@ -336,20 +336,20 @@ impl Batch {
 
     fn plan_settle(&mut self, held: HeldMessage, disposition: Disposition, to: Option<QueueNo>) {
         let HeldMessage {
-            facts, standing, ..
+            facts, placement, ..
         } = held;
         if self.deferred.remove(&facts.sequence).is_some() {
             *self.depths.entry(facts.queue).or_default() -= 1;
             self.removed.push(facts.sequence);
             return;
         }
-        let stand = |home: Location, attempts: Attempts| Placement {
-            home,
+        let stand = |location: Location, attempts: Attempts| Placement {
+            location,
             attempts,
             placed: true,
-            ..standing
+            ..placement
         };
-        let mut letter = None;
+        let mut dead_record = None;
         let new = match disposition {
             Disposition::Remove => None,
             Disposition::Requeue(attempts) => Some(stand(Location::Free, attempts)),
@@ -376,7 +376,7 @@ impl Batch {
                 record, attempts, ..
             } => {
                 let dead = record.is_some();
-                letter = Some(record);
+                dead_record = Some(record);
                 Some(Placement {
                     dead,
                     ..stand(Location::Free, attempts)
@@ -384,9 +384,10 @@ impl Batch {
             }
         };
         let sequence = facts.sequence;
-        let to = new.zip(to).map(|(standing, queue)| (queue, standing));
+        let to = new.zip(to).map(|(placement, queue)| (queue, placement));
         if facts.persistent {
-            self.plan_move(&facts, &standing, to, letter.as_ref().map(Option::as_deref));
+            let record = dead_record.as_ref().map(Option::as_deref);
+            self.plan_move(&facts, &placement, to, record);
         }
         let target = to.map(|(queue, _)| queue);
         if target != Some(facts.queue) {
@@ -395,7 +396,7 @@ impl Batch {
                 *self.depths.entry(queue).or_default() += 1;
             }
         }
-        let dead_letter = if facts.persistent { None } else { letter };
+        let dead_letter = if facts.persistent { None } else { dead_record };
         self.effects.push(Effect::Settled {
             sequence,
             to,
@@ -403,21 +404,21 @@ impl Batch {
         });
     }
 
-    fn plan_put(&mut self, put: Put, number: QueueNo, sealed: Option<Sealed>) {
+    fn plan_put(&mut self, put: Put, number: QueueNo, encoded: Option<Encoded>) {
         let mut header = put.header;
         header.size = put.body.len() as u64;
         let id = header.id;
         let parts = parts_of(header.size);
         let facts = Facts::new(number, &header, parts);
         // A delay that is over at the put is none.
-        let home = match put.due {
+        let location = match put.due {
             Some(until) if until > header.put_time => Location::Waiting(Wait::Delay, until),
             _ => Location::Free,
         };
-        let standing = Placement {
-            home,
+        let placement = Placement {
+            location,
             attempts: Attempts::default(),
-            placed: home != Location::Free,
+            placed: location != Location::Free,
             dead: put.dead_letter.is_some(),
         };
         *self.depths.entry(number).or_default() += 1;
@@ -427,35 +428,35 @@ impl Batch {
             self.plan_key(number, key, id, facts.persistent);
         }
         if !facts.persistent {
-            self.loose_bytes += header.size;
+            self.non_persistent_bytes += header.size;
             let header = Box::new(header);
             let (body, dead_letter) = (put.body, put.dead_letter);
-            self.effects.push(Effect::PutLoose {
+            self.effects.push(Effect::PutNonPersistent {
                 facts,
-                standing,
+                placement,
                 header,
                 body,
                 dead_letter,
             });
             return;
         }
-        let row = self.plan_body(number, &header, &put.body, parts, sealed);
+        let row = self.plan_body(number, &header, &put.body, parts, encoded);
         if let Some(id) = &facts.correlation {
             let key = layout::correlation(number, id, facts.priority, facts.sequence);
             self.set_own(Space::Correlation, key, Planned::Bare);
         }
-        self.plan_enter(&facts, &standing);
-        self.plan_letter(facts.sequence, put.dead_letter.as_deref().map(Some), false);
-        let is_plain = parts == 0 && home == Location::Free && !standing.dead;
-        let warm = if is_plain {
-            Warm::of(header, row)
+        self.plan_enter(&facts, &placement);
+        self.plan_dead_letter(facts.sequence, put.dead_letter.as_deref().map(Some), false);
+        let is_plain = parts == 0 && location == Location::Free && !placement.dead;
+        let cached = if is_plain {
+            MessageCache::of(header, row)
         } else {
             None
         };
         self.effects.push(Effect::Put {
             facts,
-            standing,
-            warm,
+            placement,
+            cached,
         });
     }
 
@@ -476,7 +477,8 @@ impl Batch {
                 Planned::Bare,
             );
         } else {
-            self.effects.push(Effect::LooseKey { queue, key, id });
+            self.effects
+                .push(Effect::NonPersistentKey { queue, key, id });
         }
     }
 
@@ -488,7 +490,7 @@ impl Batch {
             Some(value) => {
                 let row = seal(Space::State, &key, &[&revision.0.to_le_bytes(), &value]);
                 self.bytes += value.len() as u64;
-                self.set(Space::State, key, Planned::Sealed(row));
+                self.set(Space::State, key, Planned::Encoded(row));
             }
             None => self.delete(Space::State, key),
         }

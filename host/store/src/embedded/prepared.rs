@@ -5,15 +5,15 @@
 use oncue_core::unit_of_work::Receipt;
 
 use super::committer::BATCH_UNITS_MAX;
-use super::early::Noted;
 use super::plan::{Batch, Progress};
+use super::uncommitted::Noted;
 use crate::CommitAnswer;
 
 /// A planned batch.
 pub(super) struct Prepared {
     pub(super) batch: Batch,
     pub(super) answers: Vec<(CommitAnswer, Receipt)>,
-    /// Puts of it that are noted as early.
+    /// Puts of it that are noted as uncommitted.
     pub(super) noted: Vec<Noted>,
 }
 

@@ -12,7 +12,7 @@ use fjall::Snapshot;
 use oncue_core::message::Attempts;
 
 use super::body_row::BodyRow;
-use super::codec::{Location, MarkRow, MetaMarkRow, PlaceRow, QueueRow, TallyRow};
+use super::codec::{GroupCountsRow, Location, MarkRow, MetaMarkRow, PlaceRow, QueueRow};
 use super::engine::{Engine, WriteFault, unavailable};
 use super::facts::{Facts, Placement};
 use super::group_plan::GroupWork;
@@ -26,7 +26,7 @@ const CHUNK: usize = 4096;
 /// Keyspaces that hold nothing but what follows from bodies and places.
 const DERIVED: [Space; 7] = [
     Space::Ready,
-    Space::Straggler,
+    Space::Requeued,
     Space::Group,
     Space::Due,
     Space::Expiry,
@@ -38,7 +38,7 @@ struct Rebuild<'a> {
     engine: &'a Engine,
     places: HashMap<u64, (QueueNo, PlaceRow)>,
     queues: BTreeMap<QueueNo, QueueRow>,
-    tallies: HashMap<Key, TallyRow>,
+    counts_by_group: HashMap<Key, GroupCountsRow>,
 }
 
 /// Makes everything anew. The marks come last: until then the store is still found damaged.
@@ -58,7 +58,7 @@ pub(super) fn rebuild(engine: &Engine) -> Result<Vec<String>, StoreError> {
         engine,
         places: read_places(engine, &view)?,
         queues,
-        tallies: HashMap::new(),
+        counts_by_group: HashMap::new(),
     };
     for space in DERIVED {
         clear(engine, &view, space)?;
@@ -177,20 +177,25 @@ impl Rebuild<'_> {
         if !self.queues.contains_key(&queue) {
             return Ok(false);
         }
-        let letter = layout::dead_letter(sequence);
-        let dead = match self.engine.get(view, Space::Place, &letter) {
+        let dead_record = layout::dead_letter(sequence);
+        let dead = match self.engine.get(view, Space::Place, &dead_record) {
             Err(StoreError::Corrupt(_)) => false,
             read => read?.is_some(),
         };
-        let standing = match place {
-            Some((_, PlaceRow { home, attempts, .. })) => Placement {
-                home: *home,
+        let placement = match place {
+            Some((
+                _,
+                PlaceRow {
+                    location, attempts, ..
+                },
+            )) => Placement {
+                location: *location,
                 attempts: *attempts,
                 placed: true,
                 dead,
             },
             None => Placement {
-                home: Location::Free,
+                location: Location::Free,
                 attempts: Attempts::default(),
                 placed: false,
                 dead,
@@ -198,23 +203,24 @@ impl Rebuild<'_> {
         };
         let facts = Facts::new(queue, &body.header, body.parts);
         if let Some(name) = &facts.group {
-            let key = layout::tally(queue, name);
-            let tally = || self.tallies.get(&key).cloned().unwrap_or_default();
-            let work = || GroupWork::new(queue, name.clone(), tally());
+            let key = layout::group_counts(queue, name);
+            let group_counts = || self.counts_by_group.get(&key).cloned().unwrap_or_default();
+            let work = || GroupWork::new(queue, name.clone(), group_counts());
             batch.groups.entry(key.clone()).or_insert_with(work);
         }
         if let Some(id) = &facts.correlation {
             let key = layout::correlation(queue, id, facts.priority, sequence);
             batch.set(Space::Correlation, key, Planned::Bare);
         }
-        batch.plan_enter(&facts, &standing);
+        batch.plan_enter(&facts, &placement);
         Ok(true)
     }
 
     fn write(&mut self, mut batch: Batch) -> Result<(), StoreError> {
         batch.finish_groups(self.engine, &self.engine.view())?;
         for (key, work) in &batch.groups {
-            self.tallies.insert(key.clone(), work.tally.clone());
+            self.counts_by_group
+                .insert(key.clone(), work.group_counts.clone());
         }
         for (number, delta) in &batch.queues {
             if let Some(row) = self.queues.get_mut(number) {

@@ -47,16 +47,16 @@ pub(super) struct Opened {
 /// Opens a directory. When it fails, the journals are put back as they were.
 pub(super) fn open(path: &Path, options: &EmbeddedOptions) -> Result<(DataDir, Opened), OpenError> {
     let arrival = DataDir::enter(path, options)?;
-    let home = &arrival.home;
-    let kept = set_journals_aside(&arrival).map_err(|error| disk(home, error))?;
+    let dir = &arrival.dir;
+    let kept = set_journals_aside(&arrival).map_err(|error| disk(dir, error))?;
     match open_engine(&arrival, options, &kept) {
         Ok(opened) => {
-            kept.forget().map_err(|error| disk(home, error))?;
-            Ok((arrival.home, opened))
+            kept.forget().map_err(|error| disk(dir, error))?;
+            Ok((arrival.dir, opened))
         }
         Err(error) => {
-            if home.watch.failure().is_some() {
-                home.mark_sync_failed();
+            if dir.watch.failure().is_some() {
+                dir.mark_sync_failed();
             }
             if !arrival.is_new
                 && let Err(fault) = kept.put_back()
@@ -72,14 +72,14 @@ pub(super) fn open(path: &Path, options: &EmbeddedOptions) -> Result<(DataDir, O
 /// then without copies, unless the last end was a failed sync, after which the originals are not
 /// to be trusted.
 fn set_journals_aside(arrival: &Arrival) -> io::Result<JournalBackup> {
-    let home = &arrival.home;
-    if home.free_bytes().is_ok_and(|free| home.is_full(free)) {
-        home.drop_ballast();
+    let dir = &arrival.dir;
+    if dir.free_bytes().is_ok_and(|free| dir.is_full(free)) {
+        dir.drop_ballast();
     }
-    match JournalBackup::set_aside(&home.engine_path()) {
+    match JournalBackup::set_aside(&dir.engine_path()) {
         Err(error) if error.kind() == io::ErrorKind::StorageFull && !arrival.sync_failed => {
             tracing::warn!("the disk is full; the journals are opened without a copy of them");
-            JournalBackup::without_copies(&home.engine_path())
+            JournalBackup::without_copies(&dir.engine_path())
         }
         result => result,
     }
@@ -91,7 +91,7 @@ fn open_engine(
     kept: &JournalBackup,
 ) -> Result<Opened, OpenError> {
     let Arrival {
-        home,
+        dir,
         is_new,
         unclean,
         high_water,
@@ -99,17 +99,17 @@ fn open_engine(
     } = arrival;
     let (is_new, unclean, high_water) = (*is_new, *unclean, *high_water);
     let rows_read = Arc::new(AtomicU64::new(0));
-    let cut = check_journals(home, options, kept)?;
-    let (path, watch) = (home.engine_path(), home.watch.clone());
+    let cut = check_journals(dir, options, kept)?;
+    let (path, watch) = (dir.engine_path(), dir.watch.clone());
     let engine = Engine::open(&path, options.cache_bytes, rows_read.clone(), watch)
-        .map_err(|fault| engine_fault(home, &fault))?;
+        .map_err(|fault| engine_fault(dir, &fault))?;
     let may_lack_format = is_new || options.accept_loss;
-    let mut found = read_meta(home, &engine, may_lack_format)?;
+    let mut found = read_meta(dir, &engine, may_lack_format)?;
     let mut losses = Vec::from_iter(cut);
     if !is_new && !found.had_format {
         losses.push(NO_FORMAT_ROW.to_owned());
     }
-    match check_loss(home, &engine, &found.mark, high_water.commit) {
+    match check_loss(dir, &engine, &found.mark, high_water.commit) {
         Err(OpenError::Lost { what, .. } | OpenError::Damaged { what, .. })
             if options.accept_loss =>
         {
@@ -118,28 +118,28 @@ fn open_engine(
         checked => checked?,
     }
     if !losses.is_empty() {
-        accept_loss(home, &engine, kept, &losses.join("; "))?;
-        found = read_meta(home, &engine, may_lack_format)?;
+        accept_loss(dir, &engine, kept, &losses.join("; "))?;
+        found = read_meta(dir, &engine, may_lack_format)?;
     }
     let opening = found.opening.max(high_water.opening).saturating_add(1);
-    let (mut index, recovered, progress) = read_index(home, &engine, options, &mut found, unclean)?;
+    let (mut index, recovered, progress) = read_index(dir, &engine, options, &mut found, unclean)?;
     // A sequence is used once even when everything else of the last opening is lost: its number is
     // durable first.
     // What an older version wrote is read; what is written from now on it could not read.
     found.format.version = FORMAT;
-    if !is_new && !home.is_of_newest_format() {
-        home.write_format().map_err(|error| disk(home, error))?;
+    if !is_new && !dir.is_of_newest_format() {
+        dir.write_format().map_err(|error| disk(dir, error))?;
     }
-    write_opening(home, &engine, found.format, opening)?;
+    write_opening(dir, &engine, found.format, opening)?;
     if is_new {
-        home.write_format().map_err(|error| disk(home, error))?;
+        dir.write_format().map_err(|error| disk(dir, error))?;
     }
-    home.mark_running().map_err(|error| disk(home, error))?;
-    home.write_high_water(HighWater {
+    dir.mark_running().map_err(|error| disk(dir, error))?;
+    dir.write_high_water(HighWater {
         commit: progress.commit,
         opening,
     })
-    .map_err(|error| disk(home, error))?;
+    .map_err(|error| disk(dir, error))?;
     index.view = engine.view();
     let first_fresh = u64::from(opening) << SEQUENCE_BITS;
     Ok(Opened {
@@ -155,52 +155,52 @@ fn open_engine(
 
 /// Leaves journals that the engine can replay to their ends, and says what that has cost.
 fn check_journals(
-    home: &DataDir,
+    dir: &DataDir,
     options: &EmbeddedOptions,
     kept: &JournalBackup,
 ) -> Result<Option<String>, OpenError> {
-    let findings = journal_check::check(&home.engine_path()).map_err(|error| disk(home, error))?;
+    let findings = journal_check::check(&dir.engine_path()).map_err(|error| disk(dir, error))?;
     match findings.loss() {
         Some(what) if !options.accept_loss => Err(OpenError::Lost {
-            path: home.path().to_owned(),
+            path: dir.path().to_owned(),
             what,
         }),
         Some(_) if !kept.has_originals => {
             let why = "there is no room to keep the damaged journals";
-            Err(disk(home, io::Error::new(io::ErrorKind::StorageFull, why)))
+            Err(disk(dir, io::Error::new(io::ErrorKind::StorageFull, why)))
         }
         loss => findings
             .cut()
             .map(|()| loss)
-            .map_err(|error| disk(home, error)),
+            .map_err(|error| disk(dir, error)),
     }
 }
 
 /// Makes the store agree with what is left, keeps the journals as they were, and says so.
 fn accept_loss(
-    home: &DataDir,
+    dir: &DataDir,
     engine: &Engine,
     kept: &JournalBackup,
     what: &str,
 ) -> Result<(), OpenError> {
     tracing::error!("the loss is accepted; indexes and counts are made anew: {what}");
-    let changes = rebuild::rebuild(engine).map_err(|error| damaged(home, &error))?;
+    let changes = rebuild::rebuild(engine).map_err(|error| damaged(dir, &error))?;
     for change in &changes {
         tracing::error!("{change}");
     }
     let meaning = "messages, state and definitions that the lost commits wrote may be gone, and \
                    messages that they removed may be back";
     let report = format!("{what}\n{meaning}\n{}", changes.join("\n"));
-    let archive = kept.archive(&report).map_err(|error| disk(home, error))?;
+    let archive = kept.archive(&report).map_err(|error| disk(dir, error))?;
     let archive = archive.display();
     tracing::error!("{meaning}; the original journals and a report are in \"{archive}\"");
     Ok(())
 }
 
 /// The last commit of an engine that was opened again, if it has all up to `durable`.
-pub(super) fn last_commit(home: &DataDir, engine: &Engine, durable: u64) -> Result<u64, OpenError> {
-    let StoredMeta { mark, .. } = read_meta(home, engine, false)?;
-    check_loss(home, engine, &mark, durable)?;
+pub(super) fn last_commit(dir: &DataDir, engine: &Engine, durable: u64) -> Result<u64, OpenError> {
+    let StoredMeta { mark, .. } = read_meta(dir, engine, false)?;
+    check_loss(dir, engine, &mark, durable)?;
     Ok(mark.commit)
 }
 
@@ -212,7 +212,7 @@ struct StoredMeta {
 }
 
 fn read_meta(
-    home: &DataDir,
+    dir: &DataDir,
     engine: &Engine,
     may_lack_format: bool,
 ) -> Result<StoredMeta, OpenError> {
@@ -220,14 +220,14 @@ fn read_meta(
     let get = |key: &[u8]| {
         engine
             .get(&view, Space::Meta, key)
-            .map_err(|error| damaged(home, &error))
+            .map_err(|error| damaged(dir, &error))
     };
     let format = get(layout::FORMAT_KEY)?;
     let had_format = format.is_some();
     let format = match format {
         Some(record) => record
             .decode::<FormatRow>(Space::Meta, layout::FORMAT_KEY)
-            .map_err(|error| damaged(home, &error))?,
+            .map_err(|error| damaged(dir, &error))?,
         None if may_lack_format => FormatRow {
             version: FORMAT,
             origin: random_origin(),
@@ -235,7 +235,7 @@ fn read_meta(
         None => {
             let what = NO_FORMAT_ROW.to_owned();
             return Err(OpenError::Damaged {
-                path: home.path().to_owned(),
+                path: dir.path().to_owned(),
                 what,
             });
         }
@@ -243,7 +243,7 @@ fn read_meta(
     if !(1..=FORMAT).contains(&format.version) {
         let found = format.version.to_string();
         return Err(OpenError::Version {
-            path: home.path().to_owned(),
+            path: dir.path().to_owned(),
             found,
             known: FORMAT,
         });
@@ -251,13 +251,13 @@ fn read_meta(
     let opening = match get(layout::OPENING_KEY)? {
         Some(record) => record
             .decode(Space::Meta, layout::OPENING_KEY)
-            .map_err(|error| damaged(home, &error))?,
+            .map_err(|error| damaged(dir, &error))?,
         None => 0,
     };
     let mark = match get(layout::MARK_KEY)? {
         Some(record) => record
             .decode(Space::Meta, layout::MARK_KEY)
-            .map_err(|error| damaged(home, &error))?,
+            .map_err(|error| damaged(dir, &error))?,
         None => MetaMarkRow::default(),
     };
     Ok(StoredMeta {
@@ -270,7 +270,7 @@ fn read_meta(
 
 /// Compares the marks of all keyspaces with each other and with the high-water file.
 fn check_loss(
-    home: &DataDir,
+    dir: &DataDir,
     engine: &Engine,
     meta: &MetaMarkRow,
     durable: u64,
@@ -285,7 +285,7 @@ fn check_loss(
     for space in Space::ALL.into_iter().filter(|space| *space != Space::Meta) {
         let expected = meta.spaces.get(space as usize).copied().unwrap_or(0);
         let found = read_mark(engine, space)
-            .map_err(|error| damaged(home, &error))?
+            .map_err(|error| damaged(dir, &error))?
             .commit;
         if found != expected {
             lost.push(format!(
@@ -298,7 +298,7 @@ fn check_loss(
         return Ok(());
     }
     Err(OpenError::Lost {
-        path: home.path().to_owned(),
+        path: dir.path().to_owned(),
         what: lost.join("; "),
     })
 }
@@ -311,13 +311,13 @@ fn read_mark(engine: &Engine, space: Space) -> Result<MarkRow, StoreError> {
 }
 
 fn read_index(
-    home: &DataDir,
+    dir: &DataDir,
     engine: &Engine,
     options: &EmbeddedOptions,
     found: &mut StoredMeta,
     unclean: bool,
 ) -> Result<(Index, Recovered, Progress), OpenError> {
-    let fault = |error| damaged(home, &error);
+    let fault = |error| damaged(dir, &error);
     let mut index = Index::new(engine.view(), options.window_rows);
     let mut recovered = Recovered {
         origin: found.format.origin,
@@ -399,14 +399,14 @@ fn add_queue(index: &mut Index, number: QueueNo, name: QueueName, row: &QueueRow
     for Cursors {
         priority,
         ready,
-        straggler,
+        requeued,
         member,
     } in &row.cursors
     {
         if usize::from(*priority) < queue.lanes.len() {
             *queue.lane(*priority) = Lane {
                 ready: Window::unread_from(*ready),
-                straggler: Window::unread_from(*straggler),
+                requeued: Window::unread_from(*requeued),
                 member: Window::unread_from(*member),
                 ..Lane::default()
             };
@@ -417,7 +417,7 @@ fn add_queue(index: &mut Index, number: QueueNo, name: QueueName, row: &QueueRow
 }
 
 fn write_opening(
-    home: &DataDir,
+    dir: &DataDir,
     engine: &Engine,
     format: FormatRow,
     opening: u32,
@@ -430,7 +430,7 @@ fn write_opening(
     ];
     engine.write(rows).map_err(|fault| {
         let (WriteFault::Write(error) | WriteFault::Sync(error)) = fault;
-        engine_fault(home, &error)
+        engine_fault(dir, &error)
     })?;
     Ok(())
 }
@@ -443,31 +443,31 @@ fn random_origin() -> u32 {
     u32::try_from(hash >> 32).unwrap_or(1).max(1)
 }
 
-fn disk(home: &DataDir, error: io::Error) -> OpenError {
+fn disk(dir: &DataDir, error: io::Error) -> OpenError {
     OpenError::Disk {
-        path: home.path().to_owned(),
+        path: dir.path().to_owned(),
         error,
     }
 }
 
-fn damaged(home: &DataDir, error: &StoreError) -> OpenError {
+fn damaged(dir: &DataDir, error: &StoreError) -> OpenError {
     OpenError::Damaged {
-        path: home.path().to_owned(),
+        path: dir.path().to_owned(),
         what: error.to_string(),
     }
 }
 
-fn engine_fault(home: &DataDir, error: &fjall::Error) -> OpenError {
+fn engine_fault(dir: &DataDir, error: &fjall::Error) -> OpenError {
     if let Some(error) = io_error(error) {
-        return disk(home, io::Error::new(error.kind(), error.to_string()));
+        return disk(dir, io::Error::new(error.kind(), error.to_string()));
     }
     match error {
         fjall::Error::Locked => OpenError::InUse {
-            path: home.path().to_owned(),
+            path: dir.path().to_owned(),
             process: "of unknown id".to_owned(),
         },
         other => OpenError::Damaged {
-            path: home.path().to_owned(),
+            path: dir.path().to_owned(),
             what: format!("the engine says {other:?}"),
         },
     }

@@ -9,10 +9,10 @@ use super::engine::Engine;
 use super::facts::{Facts, Placement};
 use super::index::{Index, IndexKind};
 use super::layout::{self, QueueNo, Space};
-use super::look::{FoundMessage, loose_message};
+use super::look::{FoundMessage, non_persistent_message};
 use crate::{Select, StoreError, Take};
 
-/// Rows that one call passes over at most (expired, suspect, damaged, of groups in hand): bounds
+/// Rows that one call passes over at most (expired, suspect, damaged, of groups in flight): bounds
 /// its time. Those that expired are removed by the claims, so the next calls get further.
 pub(super) const PASSED_OVER_MAX: usize = 100_000;
 
@@ -22,7 +22,7 @@ const CORRELATED_MAX: usize = 10_000;
 /// A chosen message: its row, and whether its body is still to be read.
 pub(super) struct Chosen {
     pub(super) sequence: u64,
-    pub(super) standing: Placement,
+    pub(super) placement: Placement,
     /// Known already when it is not persistent, was put lately, or was found by id.
     pub(super) message: Option<Message>,
 }
@@ -79,7 +79,7 @@ impl Index {
         let mut sieve = Sieve {
             now: take.now,
             skip_suspects: take.skip_suspects,
-            suspects: self.suspects_in_hand,
+            suspects: self.suspects_in_flight,
             blocked: false,
         };
         let chosen: Vec<(Facts, Chosen)> = match &take.select {
@@ -108,7 +108,7 @@ impl Index {
         };
         let mut done: Vec<Chosen> = Vec::with_capacity(chosen.len());
         for (facts, one) in chosen {
-            if let Err(error) = self.hold(engine, take.owner, facts, one.standing) {
+            if let Err(error) = self.hold(engine, take.owner, facts, one.placement) {
                 for one in &done {
                     self.let_go(engine, one.sequence);
                 }
@@ -176,29 +176,29 @@ impl Index {
         sequence: u64,
     ) -> Result<Option<IndexRow>, StoreError> {
         let found = self.locate(engine, number, sequence)?;
-        Ok(found.map(|found| found.standing.index_row(&found.facts)))
+        Ok(found.map(|found| found.placement.index_row(&found.facts)))
     }
 
     fn choose_row(&mut self, number: QueueNo, sequence: u64, row: &IndexRow) -> (Facts, Chosen) {
-        if let Some(loose) = self.loose.messages.get(&sequence) {
-            let message = Some(loose_message(loose));
+        if let Some(non_persistent) = self.non_persistent.messages.get(&sequence) {
+            let message = Some(non_persistent_message(non_persistent));
             return (
-                loose.facts.clone(),
+                non_persistent.facts.clone(),
                 Chosen {
                     sequence,
-                    standing: loose.standing,
+                    placement: non_persistent.placement,
                     message,
                 },
             );
         }
-        let standing = Placement {
-            home: Location::Free,
+        let placement = Placement {
+            location: Location::Free,
             attempts: row.attempts,
             placed: row.placed,
             dead: row.dead,
         };
         if !row.placed
-            && let Some((header, body)) = self.warm.take(sequence)
+            && let Some((header, body)) = self.cached.take(sequence)
         {
             let facts = Facts::new(number, &header, 0);
             let message = Some(Message {
@@ -211,7 +211,7 @@ impl Index {
                 facts,
                 Chosen {
                     sequence,
-                    standing,
+                    placement,
                     message,
                 },
             );
@@ -234,7 +234,7 @@ impl Index {
             facts,
             Chosen {
                 sequence,
-                standing,
+                placement,
                 message: None,
             },
         )
@@ -250,14 +250,14 @@ impl Index {
     ) -> Result<Vec<(Facts, Chosen)>, StoreError> {
         let Some(FoundMessage {
             facts,
-            standing,
+            placement,
             holder: None,
             message,
         }) = found
         else {
             return Ok(Vec::new());
         };
-        if standing.home != Location::Free || take.max == 0 {
+        if placement.location != Location::Free || take.max == 0 {
             return Ok(Vec::new());
         }
         if let Some(name) = &facts.group {
@@ -266,7 +266,7 @@ impl Index {
                 return Ok(Vec::new());
             }
         }
-        if !sieve.passes(facts.expires, standing.is_suspect()) {
+        if !sieve.passes(facts.expires, placement.is_suspect()) {
             return Ok(Vec::new());
         }
         let sequence = facts.sequence;
@@ -274,7 +274,7 @@ impl Index {
             facts,
             Chosen {
                 sequence,
-                standing,
+                placement,
                 message: Some(message),
             },
         )])
@@ -304,10 +304,12 @@ impl Index {
             .queues
             .get(&number)
             .into_iter()
-            .flat_map(|queue| &queue.loose)
+            .flat_map(|queue| &queue.non_persistent)
         {
-            let message = self.loose.messages.get(sequence);
-            if message.is_some_and(|loose| loose.facts.correlation.as_deref() == Some(wanted)) {
+            let message = self.non_persistent.messages.get(sequence);
+            if message.is_some_and(|non_persistent| {
+                non_persistent.facts.correlation.as_deref() == Some(wanted)
+            }) {
                 sequences.push((MAX_PRIORITY - inverse, *sequence));
             }
         }
@@ -339,7 +341,7 @@ impl Walk<'_> {
         let mut best: Option<(u8, u64, IndexRow)> = None;
         for priority in (0..=MAX_PRIORITY).rev() {
             let position = self.position(priority);
-            let kinds = [IndexKind::Ready, IndexKind::Straggler];
+            let kinds = [IndexKind::Ready, IndexKind::Requeued];
             if let Some((sequence, row)) =
                 index.peek(engine, number, priority, *position, &kinds)?
                 && best.as_ref().is_none_or(|(_, first, _)| sequence < *first)

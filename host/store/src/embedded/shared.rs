@@ -1,7 +1,8 @@
 //! What the callers' threads, the committer and the guard share, and in which order they lock it.
 //!
-//! Lock order: engine, then index, then (alone) inbox or stop, then early (see `early.rs`). The
-//! engine is locked for writing only while it is closed and opened again after a failed write.
+//! Lock order: engine, then index, then (alone) inbox or stop, then uncommitted (see
+//! `uncommitted.rs`). The engine is locked for writing only while it is closed and opened again
+//! after a failed write.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,14 +13,14 @@ use oncue_core::unit_of_work::OwnerId;
 use parking_lot::{Condvar, Mutex, RwLock};
 
 use super::committer::Inbox;
-use super::early::Early;
+use super::encoded::Numbers;
 use super::engine::{Engine, WriteFault};
 use super::engine_log::is_shortage;
 use super::guard::{DataDir, HighWater};
 use super::index::Index;
 use super::options::EmbeddedOptions;
 use super::plan::{Batch, Effect, Progress};
-use super::sealed::Numbers;
+use super::uncommitted::Uncommitted;
 use super::{journal_check, recovery};
 use crate::StopReason;
 use crate::adaptive::AdaptiveMutex;
@@ -29,14 +30,14 @@ use crate::histogram::Histogram;
 /// Shared by all threads of a store.
 pub(super) struct StoreState {
     pub(super) options: EmbeddedOptions,
-    pub(super) home: DataDir,
+    pub(super) dir: DataDir,
     /// `None` while it could not be opened again, and after the end.
     pub(super) engine: RwLock<Option<Engine>>,
     pub(super) index: AdaptiveMutex<Index>,
     pub(super) numbers: Numbers,
     pub(super) inbox: AdaptiveMutex<Inbox>,
     /// Messages that tasks may begin on before they are durable.
-    pub(super) early: AdaptiveMutex<Early>,
+    pub(super) uncommitted: AdaptiveMutex<Uncommitted>,
     /// Some queue is followed there.
     pub(super) follows: AtomicBool,
     /// A unit has come, or the store closes.
@@ -66,7 +67,7 @@ impl StoreState {
     )]
     pub(super) fn new(
         options: EmbeddedOptions,
-        home: DataDir,
+        dir: DataDir,
         engine: Engine,
         index: Index,
         origin: u32,
@@ -76,12 +77,12 @@ impl StoreState {
     ) -> Self {
         Self {
             options,
-            home,
+            dir,
             engine: RwLock::new(Some(engine)),
             numbers: index.numbers.clone(),
             index: AdaptiveMutex::new(index),
             inbox: AdaptiveMutex::new(Inbox::default()),
-            early: AdaptiveMutex::default(),
+            uncommitted: AdaptiveMutex::default(),
             follows: AtomicBool::new(false),
             arrived: Condvar::new(),
             ending: Condvar::new(),
@@ -116,11 +117,11 @@ impl StoreState {
             *stop = Some(why);
         }
         match why {
-            StopReason::Full => self.home.drop_ballast(),
-            StopReason::SyncFailed => self.home.mark_sync_failed(),
+            StopReason::Full => self.dir.drop_ballast(),
+            StopReason::SyncFailed => self.dir.mark_sync_failed(),
             StopReason::Closed => {}
         }
-        self.tell_stopped(Some(why));
+        self.emit_stopped(Some(why));
     }
 
     /// There is room again.
@@ -133,10 +134,10 @@ impl StoreState {
             *stop = None;
         }
         tracing::info!("the store has room again");
-        self.tell_stopped(None);
+        self.emit_stopped(None);
     }
 
-    fn tell_stopped(&self, why: Option<StopReason>) {
+    fn emit_stopped(&self, why: Option<StopReason>) {
         let index = self.index.lock();
         if let Some(sink) = &index.sink {
             sink.stopped(why);
@@ -154,7 +155,7 @@ impl StoreState {
     /// Closes the engine and opens it again. Gives the last commit that it holds. After
     /// [`WriteFault::Write`] it may be tried again.
     pub(super) fn reopen(&self) -> Result<u64, WriteFault> {
-        let watch = &self.home.watch;
+        let watch = &self.dir.watch;
         let mut slot = self.engine.write();
         slot.as_ref().map_or(Ok(()), Engine::check_syncs)?;
         // Only one may be open: the old one ends first, and syncs as it does.
@@ -165,7 +166,7 @@ impl StoreState {
         if fail_point::hit(fail_point::REOPEN_FAIL) {
             return Err(std::io::Error::from(std::io::ErrorKind::StorageFull).into());
         }
-        let path = self.home.engine_path();
+        let path = self.dir.engine_path();
         let findings = journal_check::check(&path)?;
         if let Some(loss) = findings.loss() {
             return Err(WriteFault::sync(&loss));
@@ -174,7 +175,7 @@ impl StoreState {
         let rows_read = self.rows_read.clone();
         let engine = Engine::open(&path, self.options.cache_bytes, rows_read, watch.clone())?;
         let durable = self.durable_commit.load(Ordering::Acquire);
-        let commit = recovery::last_commit(&self.home, &engine, durable)
+        let commit = recovery::last_commit(&self.dir, &engine, durable)
             .map_err(|error| WriteFault::sync(&error.to_string()))?;
         self.index.lock().view = engine.view();
         *slot = Some(engine);
@@ -183,17 +184,17 @@ impl StoreState {
 
     /// Looks at the room on the disk, and stops or resumes puts by it.
     pub(super) fn look_at_disk(&self) {
-        let Ok(free) = self.home.free_bytes() else {
+        let Ok(free) = self.dir.free_bytes() else {
             return;
         };
         match self.stop_reason() {
-            None if self.home.is_full(free) => {
+            None if self.dir.is_full(free) => {
                 tracing::error!(free, "the disk is nearly full: puts are refused");
                 self.stop(StopReason::Full);
             }
-            Some(StopReason::Full) if self.home.has_room(free) && self.engine.read().is_some() => {
+            Some(StopReason::Full) if self.dir.has_room(free) && self.engine.read().is_some() => {
                 self.resume();
-                self.home.make_ballast();
+                self.dir.make_ballast();
             }
             _ => {}
         }
@@ -224,7 +225,7 @@ impl StoreState {
             self.look_at_disk();
             let commit = self.durable_commit.load(Ordering::Acquire);
             if commit > written {
-                match self.home.write_high_water(HighWater { commit, opening }) {
+                match self.dir.write_high_water(HighWater { commit, opening }) {
                     Ok(()) => {
                         written = commit;
                         trouble = false;
@@ -270,7 +271,7 @@ impl StoreState {
         if held.is_some() {
             index.let_go(engine, *sequence);
         } else if self.follows.load(Ordering::Acquire) {
-            self.early.lock().release(owner, *sequence);
+            self.uncommitted.lock().release(owner, *sequence);
         }
     }
 
@@ -281,7 +282,7 @@ impl StoreState {
         for (owner, place) in std::mem::take(&mut index.late) {
             self.give_back(Some(engine), &mut index, owner, &place);
         }
-        index.tell();
+        index.emit_changes();
     }
 
     /// The next sequence. Never the same twice: each opening of the store has a range of its own.
@@ -316,6 +317,6 @@ impl Index {
                 self.let_go(engine, *sequence);
             }
         }
-        self.tell();
+        self.emit_changes();
     }
 }

@@ -15,7 +15,7 @@ use super::engine::{Engine, WriteFault};
 use super::index::Index;
 use super::layout::{self, Space};
 use super::look::read_parts;
-use super::{EmbeddedStore, check, closed, sealed};
+use super::{EmbeddedStore, check, closed, encoded};
 use crate::{
     Browse, Browsed, ChangeSink, Commit, CommitError, Due, KnownKey, Page, Recovered, StopReason,
     Store, StoreError, StoreStatus, Take,
@@ -56,12 +56,13 @@ impl Store for EmbeddedStore {
         self.take_with(take, None)
     }
 
-    fn take_early(&self, take: &Take, chain: &Chain) -> Result<Vec<Message>, StoreError> {
+    fn take_uncommitted(&self, take: &Take, chain: &Chain) -> Result<Vec<Message>, StoreError> {
         self.take_with(take, Some(chain))
     }
 
-    fn has_early(&self, owner: OwnerId) -> bool {
-        self.shared.follows.load(Ordering::Acquire) && self.shared.early.lock().has_taken(owner)
+    fn has_uncommitted(&self, owner: OwnerId) -> bool {
+        self.shared.follows.load(Ordering::Acquire)
+            && self.shared.uncommitted.lock().has_taken(owner)
     }
 
     fn release(&self, owner: OwnerId, messages: &[(QueueName, Sequence)]) {
@@ -71,13 +72,13 @@ impl Store for EmbeddedStore {
             self.shared
                 .give_back(engine.as_ref(), &mut index, owner, place);
         }
-        index.tell();
+        index.emit_changes();
     }
 
     fn commit(&self, mut unit: Unit) -> Commit {
-        let rows = self.shared.seal(&mut unit);
+        let rows = self.shared.encode_bodies(&mut unit);
         let (answer, commit) = Commit::pending(&unit);
-        let bytes = weight(&unit) + sealed::weight(&rows);
+        let bytes = weight(&unit) + encoded::weight(&rows);
         let mut inbox = self.shared.inbox.lock();
         if inbox.closing {
             return Commit::refused(&unit, CommitError::Stopped("it is closed".to_owned()));
@@ -88,9 +89,9 @@ impl Store for EmbeddedStore {
             return Commit::refused(&unit, busy);
         }
         inbox.bytes += bytes;
-        // With the inbox locked: noted is what waits, and in hand is nothing that does not.
+        // With the inbox locked: noted is what waits, and nothing else is in flight.
         let noted = match self.shared.follows.load(Ordering::Acquire) {
-            true => self.shared.early.lock().note(&unit),
+            true => self.shared.uncommitted.lock().note(&unit),
             false => Vec::new(),
         };
         inbox.units.push_back(QueuedUnit {
@@ -98,7 +99,7 @@ impl Store for EmbeddedStore {
             answer,
             bytes,
             noted,
-            sealed: rows,
+            encoded: rows,
             waited: false,
         });
         drop(inbox);
@@ -122,8 +123,8 @@ impl Store for EmbeddedStore {
         })
     }
 
-    fn has_suspect_in_hand(&self) -> bool {
-        self.shared.index.lock().suspects_in_hand > 0
+    fn has_suspect_in_flight(&self) -> bool {
+        self.shared.index.lock().suspects_in_flight > 0
     }
 
     fn next_due(&self) -> Option<Timestamp> {
@@ -148,13 +149,13 @@ impl Store for EmbeddedStore {
                 .ok_or(StoreError::UnknownLease)?;
             let found = index.locate(engine, address.queue, address.sequence)?;
             let found = found.filter(|found| {
-                let home = found.standing.home;
+                let location = found.placement.location;
                 let same =
-                    matches!(home, codec::Location::Leased { token: its, .. } if its == token);
+                    matches!(location, codec::Location::Leased { token: its, .. } if its == token);
                 same && found.holder.is_none()
             });
             let found = found.ok_or(StoreError::UnknownLease)?;
-            index.hold(engine, owner, found.facts, found.standing)?;
+            index.hold(engine, owner, found.facts, found.placement)?;
             Ok((index.queue(address.queue).name.clone(), found.message))
         })
     }
@@ -173,7 +174,7 @@ impl Store for EmbeddedStore {
             let found =
                 found.filter(|found| found.holder.is_none() && found.message.header.id == id);
             let Some(found) = found else { return Ok(None) };
-            index.hold(engine, owner, found.facts, found.standing)?;
+            index.hold(engine, owner, found.facts, found.placement)?;
             Ok(Some(found.message))
         })
     }
@@ -192,7 +193,7 @@ impl Store for EmbeddedStore {
                 return Ok(None);
             };
             let held = found.holder.is_some();
-            let state = index.state_of(engine, &found.facts, found.standing.home, held)?;
+            let state = index.state_of(engine, &found.facts, found.placement.location, held)?;
             Ok(Some(Browsed {
                 message: found.message,
                 state,
@@ -314,7 +315,7 @@ impl Store for EmbeddedStore {
         StoreStatus {
             stopped: shared.stop_reason(),
             disk_used: shared.engine.read().as_ref().map_or(0, Engine::disk_used),
-            disk_free: shared.home.free_bytes().ok(),
+            disk_free: shared.dir.free_bytes().ok(),
             commits: shared.commits.load(Ordering::Relaxed),
             syncs: shared.syncs.load(Ordering::Relaxed),
             volatile_bytes: shared.volatile_bytes.load(Ordering::Relaxed),
@@ -337,7 +338,7 @@ impl Store for EmbeddedStore {
                 }
             }
         }
-        self.shared.home.unlock();
+        self.shared.dir.unlock();
         self.shared.stop(StopReason::Closed);
         // It knows the store, and neither would ever be dropped.
         self.shared.index.lock().sink = None;
@@ -347,12 +348,12 @@ impl Store for EmbeddedStore {
 impl Index {
     /// Where a leased message is.
     fn leased(&self, engine: &Engine, token: LeaseToken) -> Result<Option<Address>, StoreError> {
-        if let Some(sequence) = self.loose.tokens.get(&token.0) {
+        if let Some(sequence) = self.non_persistent.tokens.get(&token.0) {
             return Ok(self
-                .loose
+                .non_persistent
                 .messages
                 .get(sequence)
-                .map(|loose| loose.facts.address()));
+                .map(|non_persistent| non_persistent.facts.address()));
         }
         let key = layout::token(token.0);
         let record = engine.get(&self.view, Space::Place, &key)?;

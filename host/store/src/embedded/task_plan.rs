@@ -21,7 +21,7 @@ impl Batch {
     ) -> Result<u64, StoreError> {
         let key = layout::task(id);
         match self.rows.get(&(Space::Tasks, key.clone())) {
-            Some(Planned::Sealed(row)) => Ok((row.len() as u64).saturating_sub(4)),
+            Some(Planned::Encoded(row)) => Ok((row.len() as u64).saturating_sub(4)),
             Some(_) => Ok(0),
             None => {
                 let record = engine.get(&index.view, Space::Tasks, &key)?;
@@ -39,8 +39,8 @@ impl Batch {
         replaced: u64,
     ) -> Result<(), StoreError> {
         let key = layout::task(row.id);
-        let sealed = seal(Space::Tasks, &key, &[&row.value]);
-        self.set(Space::Tasks, key, Planned::Sealed(sealed));
+        let encoded = seal(Space::Tasks, &key, &[&row.value]);
+        self.set(Space::Tasks, key, Planned::Encoded(encoded));
         let progress = &mut self.progress;
         progress.task_bytes =
             (progress.task_bytes + row.value.len() as u64).saturating_sub(replaced);
@@ -73,7 +73,7 @@ impl Batch {
             .range((Space::Tasks, start.clone())..=(Space::Tasks, layout::MARK_KEY.to_vec()));
         let mut planned_deletes = BTreeSet::new();
         for ((_, key), row) in planned {
-            if let Planned::Sealed(row) = row {
+            if let Planned::Encoded(row) = row {
                 oldest.insert(key.clone(), (row.len() as u64).saturating_sub(4));
             } else {
                 planned_deletes.insert(key.clone());

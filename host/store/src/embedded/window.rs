@@ -56,7 +56,7 @@ impl<K: Ord + Copy, V> Window<K, V> {
             .min()
     }
 
-    /// A row was written that nobody has in hand. Keeps at most `limit` loaded: what comes behind
+    /// A row was written that nobody holds. Keeps at most `limit` loaded: what comes behind
     /// stays on disk only.
     pub(super) fn insert(&mut self, key: K, value: V, limit: usize) {
         self.taken.remove(&key);
@@ -71,7 +71,7 @@ impl<K: Ord + Copy, V> Window<K, V> {
         }
     }
 
-    /// A row was written that somebody already has in hand.
+    /// A row was written that somebody already holds.
     pub(super) fn insert_taken(&mut self, key: K) {
         self.loaded.remove(&key);
         self.taken.insert(key);

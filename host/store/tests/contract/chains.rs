@@ -23,7 +23,7 @@ fn link(rig: &Rig, chain: &Chain, owner: OwnerId, q: &QueueName, id: MessageId) 
 }
 
 /// `count` messages of a queue in the hands of one owner.
-fn in_hand(rig: &mut Rig, count: usize) -> (QueueName, OwnerId, Vec<MessageId>) {
+fn in_flight(rig: &mut Rig, count: usize) -> (QueueName, OwnerId, Vec<MessageId>) {
     let q = rig.define("q");
     rig.define(OUT);
     for _ in 0..count {
@@ -55,7 +55,7 @@ fn submit(rig: &Rig, units: Vec<Unit>) -> Vec<Result<u64, CommitError>> {
 }
 
 pub fn units_of_a_chain_are_applied_in_order(rig: &mut Rig) {
-    let (q, owner, taken) = in_hand(rig, 5);
+    let (q, owner, taken) = in_flight(rig, 5);
     let chain = Chain::default();
     let units: Vec<_> = taken
         .iter()
@@ -72,7 +72,7 @@ pub fn units_of_a_chain_are_applied_in_order(rig: &mut Rig) {
 }
 
 pub fn after_a_refused_unit_every_later_one_of_its_chain_is_undone(rig: &mut Rig) {
-    let (q, owner, taken) = in_hand(rig, 6);
+    let (q, owner, taken) = in_flight(rig, 6);
     let (chain, other) = (Chain::default(), Chain::default());
     let mut units: Vec<_> = taken
         .iter()
@@ -97,7 +97,7 @@ pub fn after_a_refused_unit_every_later_one_of_its_chain_is_undone(rig: &mut Rig
 }
 
 pub fn what_is_undone_stays_with_its_owner_and_can_be_run_again(rig: &mut Rig) {
-    let (q, owner, taken) = in_hand(rig, 3);
+    let (q, owner, taken) = in_flight(rig, 3);
     let chain = Chain::default();
     let mut units: Vec<_> = taken
         .iter()
@@ -121,7 +121,7 @@ pub fn what_is_undone_stays_with_its_owner_and_can_be_run_again(rig: &mut Rig) {
 }
 
 pub fn a_chain_that_was_cut_stays_cut(rig: &mut Rig) {
-    let (q, owner, taken) = in_hand(rig, 2);
+    let (q, owner, taken) = in_flight(rig, 2);
     let chain = Chain::default();
     let mut first = link(rig, &chain, owner, &q, taken[0]);
     first.reads = outdated();
@@ -140,7 +140,7 @@ pub fn a_chain_that_was_cut_stays_cut(rig: &mut Rig) {
 }
 
 pub fn any_refusal_undoes_puts_and_state_of_all_later_ones(rig: &mut Rig) {
-    let (q, owner, taken) = in_hand(rig, 3);
+    let (q, owner, taken) = in_flight(rig, 3);
     let chain = Chain::default();
     let mut units: Vec<_> = taken
         .iter()
@@ -166,7 +166,7 @@ pub fn any_refusal_undoes_puts_and_state_of_all_later_ones(rig: &mut Rig) {
 }
 
 pub fn a_closed_store_cuts_a_chain(rig: &mut Rig) {
-    let (q, owner, taken) = in_hand(rig, 1);
+    let (q, owner, taken) = in_flight(rig, 1);
     let chain = Chain::default();
     let unit = link(rig, &chain, owner, &q, taken[0]);
     rig.store().close();

@@ -79,7 +79,7 @@ pub fn a_claim_given_back_is_due_again(rig: &mut Rig) {
     let id = rig.draft(&q).due(SOON).send();
     let manager = rig.owner();
     assert_eq!(rig.claim(manager, SOON).len(), 1);
-    assert_eq!(rig.store().next_due(), None, "what is in hand is not due");
+    assert_eq!(rig.store().next_due(), None, "what is in flight is not due");
     assert!(rig.claim(rig.owner(), END).is_empty(), "it is claimed once");
     rig.release(manager, &q, id);
     assert_eq!(
@@ -128,7 +128,7 @@ pub fn next_due_is_exact(rig: &mut Rig) {
     assert_eq!(
         rig.store().next_due(),
         Some(at(50)),
-        "one in hand is not due"
+        "one in flight is not due"
     );
     rig.settle(owner, &q, expiring, lease(1, at(45))).unwrap();
     assert_eq!(
@@ -183,7 +183,7 @@ pub fn waiting_and_parked_messages_expire(rig: &mut Rig) {
     assert!(due.iter().all(|due| due.what == DueWhat::Expiry), "{due:?}");
 }
 
-pub fn what_is_in_hand_does_not_expire(rig: &mut Rig) {
+pub fn what_is_in_flight_does_not_expire(rig: &mut Rig) {
     let q = rig.define("q");
     let id = rig.draft(&q).expires(SOON).send();
     let (owner, _) = rig.take_one(&q);

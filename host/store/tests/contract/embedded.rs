@@ -15,7 +15,6 @@ mod busy;
 mod crash;
 mod damage;
 mod disk;
-mod early;
 #[cfg(target_os = "linux")]
 mod failed_syncs;
 #[cfg(target_os = "linux")]
@@ -23,6 +22,7 @@ mod failing_disk;
 mod journals;
 mod opening;
 mod together;
+mod uncommitted;
 mod windows;
 
 /// Small windows, so that what is in memory is never all.

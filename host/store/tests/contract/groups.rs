@@ -173,7 +173,7 @@ pub fn a_member_that_waits_holds_those_behind_it(rig: &mut Rig) {
         assert_eq!(rig.take_ids(&q, rig.owner(), 9), []);
         let owner = rig.owner();
         assert_eq!(rig.claim(owner, END).len(), 1);
-        assert_eq!(rig.take_ids(&q, rig.owner(), 9), [], "claimed is in hand");
+        assert_eq!(rig.take_ids(&q, rig.owner(), 9), [], "claimed is in flight");
         rig.settle(owner, &q, group[0], requeue()).unwrap();
         assert_eq!(states(rig, &q, &group), [Ready, Ready]);
         assert_eq!(rig.take_ids(&q, rig.owner(), 9), group[..1]);

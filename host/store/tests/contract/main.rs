@@ -95,7 +95,7 @@ macro_rules! contract {
                 the_faults_have_their_names,
                 a_released_message_is_fenced,
                 a_second_release_is_harmless,
-                a_refused_unit_keeps_its_messages_in_hand,
+                a_refused_unit_keeps_its_messages_in_flight,
                 an_empty_unit_commits,
                 commit_numbers_grow_by_one,
                 the_depth_bound_counts_messages_of_any_state,
@@ -140,7 +140,7 @@ macro_rules! contract {
                 next_due_is_exact,
                 a19_what_expired_unswept_is_not_taken_and_is_claimed,
                 waiting_and_parked_messages_expire,
-                what_is_in_hand_does_not_expire,
+                what_is_in_flight_does_not_expire,
                 a_time_past_every_clock_never_comes;
             leases:
                 an_ack_removes_the_message,
@@ -163,10 +163,10 @@ macro_rules! contract {
                 take_any_takes_nothing_that_is_not_there,
                 a_body_is_gone_when_its_message_is;
             suspects:
-                one_suspect_is_in_hand_at_a_time,
+                one_suspect_is_in_flight_at_a_time,
                 suspects_are_passed_over_when_asked,
                 suspects_count_like_any_other,
-                a_suspect_that_is_leased_is_no_longer_in_hand,
+                a_suspect_that_is_leased_is_no_longer_in_flight,
                 a_suspect_holds_its_group,
                 clearing_the_count_clears_the_suspicion;
             bodies:
@@ -209,12 +209,12 @@ macro_rules! durable_contract {
                 persistent_messages_survive,
                 settled_messages_stay_away,
                 volatile_messages_vanish,
-                what_was_in_hand_is_ready_again,
+                what_was_in_flight_is_ready_again,
                 waits_leases_and_parked_ones_survive,
                 the_lives_of_messages_survive,
                 keys_survive,
                 groups_survive,
-                a_group_in_hand_is_free_again,
+                a_group_in_flight_is_free_again,
                 moves_and_dead_letters_survive,
                 state_survives_with_its_revisions,
                 records_and_tasks_survive,

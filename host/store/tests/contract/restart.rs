@@ -1,4 +1,4 @@
-//! What outlives the end of a store. What was in hand is ready again; what is volatile is gone.
+//! What outlives the end of a store. What was in flight is ready again; what is volatile is gone.
 
 use bytes::Bytes;
 use oncue_core::message::Attempts;
@@ -59,7 +59,7 @@ pub fn volatile_messages_vanish(rig: &mut Rig) {
     }
 }
 
-pub fn what_was_in_hand_is_ready_again(rig: &mut Rig) {
+pub fn what_was_in_flight_is_ready_again(rig: &mut Rig) {
     let q = rig.define("q");
     let put: Vec<_> = (0..4).map(|_| rig.put(&q)).collect();
     for ending in ENDINGS {
@@ -199,7 +199,7 @@ pub fn groups_survive(rig: &mut Rig) {
     assert_eq!(taken, group);
 }
 
-pub fn a_group_in_hand_is_free_again(rig: &mut Rig) {
+pub fn a_group_in_flight_is_free_again(rig: &mut Rig) {
     let q = rig.define("q");
     let group: Vec<_> = [1, 9]
         .map(|p| rig.draft(&q).group("g").priority(p).send())

@@ -36,7 +36,7 @@ const PAGE: usize = 7;
 
 /// A kind of store, and how to get one.
 pub trait Harness {
-    /// A new, empty store in a home of its own.
+    /// A new, empty store in a directory of its own.
     fn open(&self) -> Arc<dyn Store>;
 
     /// Ends `store` in that way and opens what it left. Only for stores that keep something.
@@ -128,7 +128,7 @@ pub struct Rig {
     harness: Rc<dyn Harness>,
     /// `None` only while it is being opened again.
     store: Option<Arc<dyn Store>>,
-    told: Arc<RecordingSink>,
+    reported: Arc<RecordingSink>,
     queues: Vec<QueueName>,
     next_owner: AtomicU64,
 }
@@ -145,12 +145,12 @@ impl Rig {
 
     fn of(harness: Rc<dyn Harness>) -> Self {
         let store = harness.open();
-        let told = Arc::new(RecordingSink::default());
-        store.attach(told.clone());
+        let reported = Arc::new(RecordingSink::default());
+        store.attach(reported.clone());
         Self {
             harness,
             store: Some(store),
-            told,
+            reported,
             queues: Vec::new(),
             next_owner: AtomicU64::new(1),
         }
@@ -159,12 +159,12 @@ impl Rig {
     /// Ends the store, opens what it left, starts the ledger anew from what that says of itself,
     /// and checks it.
     pub fn reopen(&mut self, ending: Ending) {
-        // The rig keeps no handle: a store may lock its home until the last one is gone.
+        // The rig keeps no handle: a store may lock its directory until the last one is gone.
         let store = self.store.take().expect("the rig has a store");
         let store = self.harness.reopen(store, ending);
-        self.told = Arc::new(RecordingSink::default());
-        self.told.inner.lock().sums = store.recovered().counts.into_iter().collect();
-        store.attach(self.told.clone());
+        self.reported = Arc::new(RecordingSink::default());
+        self.reported.inner.lock().sums = store.recovered().counts.into_iter().collect();
+        store.attach(self.reported.clone());
         self.store = Some(store);
         self.check();
     }
@@ -331,7 +331,7 @@ impl Rig {
 
     /// The counts of a queue as the manager would know them: the sum of all changes.
     pub fn counts(&self, queue: &QueueName) -> Counts {
-        self.told
+        self.reported
             .inner
             .lock()
             .sums
@@ -342,17 +342,17 @@ impl Rig {
 
     /// How many changes were told so far.
     pub fn changes(&self) -> usize {
-        self.told.inner.lock().changes
+        self.reported.inner.lock().changes
     }
 
     /// What was told about stopping.
     pub fn stops(&self) -> Vec<Option<StopReason>> {
-        self.told.inner.lock().stopped.clone()
+        self.reported.inner.lock().stopped.clone()
     }
 
     /// Fails unless what was told is what a browse finds, in every defined queue.
     pub fn check(&self) {
-        let faults = self.told.inner.lock().faults.clone();
+        let faults = self.reported.inner.lock().faults.clone();
         assert!(faults.is_empty(), "the sink was told wrongly: {faults:#?}");
         if self.store().status().stopped == Some(StopReason::Closed) {
             // Its files are closed: nothing can be looked at any more.
@@ -372,16 +372,16 @@ impl Rig {
     }
 
     fn check_queue(&self, queue: &QueueName) {
-        let told = self.counts(queue);
-        let mut found = tally(&self.everything(queue));
+        let reported = self.counts(queue);
+        let mut found = totals(&self.everything(queue));
         // A browse does not say which leases are open ones; cases about leases do.
         assert!(
-            (0..=found.leased).contains(&told.leased_open),
-            "{queue}: {told:?}"
+            (0..=found.leased).contains(&reported.leased_open),
+            "{queue}: {reported:?}"
         );
-        found.leased_open = told.leased_open;
+        found.leased_open = reported.leased_open;
         assert_eq!(
-            told, found,
+            reported, found,
             "queue {queue}: told (left) is not what a browse finds (right)"
         );
     }
@@ -390,15 +390,15 @@ impl Rig {
 /// Fails unless a closed store has let go of its sink: who hears of it usually keeps it, and
 /// neither would ever be dropped.
 pub fn check_sink_is_let_go(harness: &impl Harness) {
-    let (store, told) = (harness.open(), Arc::new(RecordingSink::default()));
-    store.attach(told.clone());
+    let (store, reported) = (harness.open(), Arc::new(RecordingSink::default()));
+    store.attach(reported.clone());
     store.close();
-    assert_eq!(told.inner.lock().stopped, [Some(StopReason::Closed)]);
-    assert_eq!(Arc::strong_count(&told), 1);
+    assert_eq!(reported.inner.lock().stopped, [Some(StopReason::Closed)]);
+    assert_eq!(Arc::strong_count(&reported), 1);
 }
 
 /// Counts from scratch.
-fn tally(messages: &[Browsed]) -> Counts {
+fn totals(messages: &[Browsed]) -> Counts {
     let mut counts = Counts::default();
     for Browsed { message, state } in messages {
         counts.bytes += i64::try_from(message.body.len()).expect("a body is not that long");

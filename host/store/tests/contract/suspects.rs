@@ -1,4 +1,4 @@
-//! Suspects: messages that were in hand at an unclean end. One in hand at a time in the whole
+//! Suspects: messages that were in flight at an unclean end. One in flight at a time in the whole
 //! store.
 
 use oncue_core::message::{Attempts, MessageId};
@@ -25,15 +25,15 @@ fn suspects(rig: &Rig, queue: &QueueName, count: usize) -> Vec<MessageId> {
     put
 }
 
-pub fn one_suspect_is_in_hand_at_a_time(rig: &mut Rig) {
+pub fn one_suspect_is_in_flight_at_a_time(rig: &mut Rig) {
     let (q, other) = (rig.define("q"), rig.define("other"));
     let here = suspects(rig, &q, 3);
     let there = suspects(rig, &other, 1);
     let plain = rig.put(&q);
     let owner = rig.owner();
-    assert!(!rig.store().has_suspect_in_hand());
+    assert!(!rig.store().has_suspect_in_flight());
     assert_eq!(rig.take_ids(&q, owner, 9), [here[0]], "nothing overtakes");
-    assert!(rig.store().has_suspect_in_hand());
+    assert!(rig.store().has_suspect_in_flight());
     assert!(
         rig.take_id(&q, owner, plain).is_some(),
         "others run beside it"
@@ -73,7 +73,7 @@ pub fn suspects_count_like_any_other(rig: &mut Rig) {
     assert_eq!(rig.counts(&q).counted(0), 2);
 }
 
-pub fn a_suspect_that_is_leased_is_no_longer_in_hand(rig: &mut Rig) {
+pub fn a_suspect_that_is_leased_is_no_longer_in_flight(rig: &mut Rig) {
     let q = rig.define("q");
     let suspects = suspects(rig, &q, 2);
     let (owner, _) = rig.take_one(&q);

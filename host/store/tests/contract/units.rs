@@ -208,7 +208,7 @@ pub fn a_second_release_is_harmless(rig: &mut Rig) {
     assert!(rig.counts(&q).is_zero());
 }
 
-pub fn a_refused_unit_keeps_its_messages_in_hand(rig: &mut Rig) {
+pub fn a_refused_unit_keeps_its_messages_in_flight(rig: &mut Rig) {
     let q = rig.define("q");
     let put: Vec<_> = (0..3).map(|_| rig.put(&q)).collect();
     let owner = rig.owner();

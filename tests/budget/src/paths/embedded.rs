@@ -29,7 +29,7 @@ pub(super) const UNIT: Path = Path {
     run: |count| puts(count, UNIT_PUTS, true),
 };
 
-pub(super) const LOOSE: Path = Path {
+pub(super) const NON_PERSISTENT: Path = Path {
     name: "embedded-loose",
     unit: "instructions for 64 puts that are not persistent",
     count: 30,

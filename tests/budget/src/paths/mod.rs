@@ -29,7 +29,7 @@ pub const PATHS: &[Path] = &[
     embedded::PUT,
     embedded::UNIT,
     embedded::MESSAGE,
-    embedded::LOOSE,
+    embedded::NON_PERSISTENT,
     manager::PUT,
     manager::MESSAGE,
     manager::BURST,

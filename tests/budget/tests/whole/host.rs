@@ -61,7 +61,7 @@ impl Host {
         let store = EmbeddedStore::open(&path, options).expect("the store opens");
         let config = ManagerConfig {
             sweep_period: NEVER,
-            in_hand: Some(directory.path().join("in-hand")),
+            in_flight: Some(directory.path().join("in-hand")),
             seed: Some(7),
             ..ManagerConfig::default()
         };

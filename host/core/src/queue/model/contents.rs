@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
 
 use super::entry::{MessageEntry, Outside};
-use super::group::{ModelGroup, Stand};
+use super::group::{MemberState, ModelGroup};
 use super::order::{Key, PriorityOrder, merged, of_priority};
 use super::{KnownKey, Selection, State, Want};
 use crate::message::{MAX_PRIORITY, MessageId, Sequence};
@@ -168,7 +168,7 @@ impl Contents {
     }
 
     pub(super) fn insert(&mut self, entry: Box<MessageEntry>) {
-        let (key, stand) = (entry.key(), entry.stand());
+        let (key, member_state) = (entry.key(), entry.member_state());
         if let Some(everything) = &mut self.everything {
             everything.insert(key);
         }
@@ -180,26 +180,26 @@ impl Contents {
                 self.groups
                     .entry(name.clone())
                     .or_default()
-                    .insert(key, stand);
+                    .insert(key, member_state);
                 self.relist(&name);
             }
-            None if stand == Stand::Free => self.open(key),
+            None if member_state == MemberState::Free => self.open(key),
             None => {}
         }
     }
 
     pub(super) fn remove(&mut self, sequence: Sequence) -> Box<MessageEntry> {
         let entry = self.entry(sequence);
-        let (key, stand) = (entry.key(), entry.stand());
+        let (key, member_state) = (entry.key(), entry.member_state());
         match entry.message.header.group.clone() {
             Some(name) => {
                 self.groups
                     .entry(name.clone())
                     .or_default()
-                    .remove(key, stand);
+                    .remove(key, member_state);
                 self.relist(&name);
             }
-            None if stand == Stand::Free => self.close(key),
+            None if member_state == MemberState::Free => self.close(key),
             None => {}
         }
         if let Some(everything) = &mut self.everything {
@@ -216,7 +216,7 @@ impl Contents {
         entry
     }
 
-    /// Changes who has a message in hand; answers what is to be known of it before and after.
+    /// Changes who holds a message; answers what is to be known of it before and after.
     pub(super) fn hold(
         &mut self,
         sequence: Sequence,
@@ -233,7 +233,7 @@ impl Contents {
             return (before, after);
         }
         // Of no group: it stays where it is, and only its own place in the order changes.
-        let (key, was_free) = (entry.key(), entry.stand() == Stand::Free);
+        let (key, was_free) = (entry.key(), entry.member_state() == MemberState::Free);
         for counts in [&mut self.counts, &mut self.untold] {
             entry.count(counts, entry.own_state(), -1);
         }
@@ -241,7 +241,7 @@ impl Contents {
         for counts in [&mut self.counts, &mut self.untold] {
             entry.count(counts, entry.own_state(), 1);
         }
-        let (after, is_free) = (entry.outside(), entry.stand() == Stand::Free);
+        let (after, is_free) = (entry.outside(), entry.member_state() == MemberState::Free);
         match (was_free, is_free) {
             (true, false) => self.close(key),
             (false, true) => self.open(key),
@@ -253,7 +253,8 @@ impl Contents {
     /// Adds a message to the counts, or takes it from them. Free members are counted by their
     /// group's listing.
     fn count(&mut self, entry: &MessageEntry, sign: i64) {
-        let is_counted = entry.message.header.group.is_none() || entry.stand() != Stand::Free;
+        let is_counted =
+            entry.message.header.group.is_none() || entry.member_state() != MemberState::Free;
         for counts in [&mut self.counts, &mut self.untold] {
             counts.bytes += sign * entry.bytes();
             if is_counted {
@@ -367,10 +368,10 @@ impl Contents {
                     group.is_some() && other.message.header.group.as_ref() == group
                 })
             };
-            let held = others().any(|other| match other.stand() {
-                Stand::Free => false,
-                Stand::InHand(_) => true,
-                Stand::SetBack => other.sequence() < entry.sequence(),
+            let held = others().any(|other| match other.member_state() {
+                MemberState::Free => false,
+                MemberState::InFlight(_) => true,
+                MemberState::SetBack => other.sequence() < entry.sequence(),
             });
             let state = match entry.own_state() {
                 State::Ready if held => State::GroupHeld,

@@ -33,7 +33,7 @@ impl Model {
 
     fn over(&self, queue: &QueueName, sequence: Sequence, now: Timestamp) -> Over {
         let entry = self.queues[queue].entry(sequence);
-        match entry.home {
+        match entry.location {
             _ if entry.has_expired(now) => Over::Expiry,
             Location::Waiting(wait, _) => Over::Wait(wait),
             Location::Leased { .. } => Over::Lease,

@@ -1,19 +1,19 @@
-//! A message in a queue: where it stands, who has it in hand, and as what it counts.
+//! A message in a queue: where it stands, who holds it, and as what it counts.
 
 use super::State;
-use super::group::{Hand, Stand};
+use super::group::{Holder, MemberState};
 use super::order::{Key, key, priority};
 use crate::message::{Message, Sequence};
 use crate::queue::Counts;
 use crate::time::Timestamp;
 use crate::unit_of_work::{LeaseToken, OwnerId, Wait};
 
-/// A message, where it stands, and who has it in hand.
+/// A message, where it stands, and who holds it.
 #[derive(Clone, Debug)]
 pub(super) struct MessageEntry {
     pub(super) message: Message,
     /// Where it stands, and where a release leaves it.
-    pub(super) home: Location,
+    pub(super) location: Location,
     /// The owner who took it.
     pub(super) holder: Option<OwnerId>,
 }
@@ -44,7 +44,7 @@ impl MessageEntry {
         self.message.attempts.interrupted_count > 0
     }
 
-    pub(super) fn is_suspect_in_hand(&self) -> bool {
+    pub(super) fn is_suspect_in_flight(&self) -> bool {
         self.is_suspect() && self.holder.is_some()
     }
 
@@ -55,7 +55,7 @@ impl MessageEntry {
     /// When it is to be claimed.
     pub(super) fn due(&self) -> Option<Timestamp> {
         let expires = self.message.header.expires;
-        match (self.holder, self.home) {
+        match (self.holder, self.location) {
             (Some(_), _) => None,
             (None, Location::Free | Location::Parked) => expires,
             (None, Location::Waiting(_, until)) => {
@@ -65,18 +65,18 @@ impl MessageEntry {
         }
     }
 
-    pub(super) fn stand(&self) -> Stand {
-        match (self.holder, self.home) {
-            (Some(owner), _) => Stand::InHand(Hand::Owner(owner)),
-            (None, Location::Leased { .. }) => Stand::InHand(Hand::Lease),
-            (None, Location::Waiting(..) | Location::Parked) => Stand::SetBack,
-            (None, Location::Free) => Stand::Free,
+    pub(super) fn member_state(&self) -> MemberState {
+        match (self.holder, self.location) {
+            (Some(owner), _) => MemberState::InFlight(Holder::Owner(owner)),
+            (None, Location::Leased { .. }) => MemberState::InFlight(Holder::Lease),
+            (None, Location::Waiting(..) | Location::Parked) => MemberState::SetBack,
+            (None, Location::Free) => MemberState::Free,
         }
     }
 
     /// The state, except that a free message may be held by its group.
     pub(super) fn own_state(&self) -> State {
-        match (self.holder, self.home) {
+        match (self.holder, self.location) {
             (Some(_), _) => State::InUnit,
             (None, Location::Free) => State::Ready,
             (None, Location::Waiting(wait, until)) => State::Waiting(wait, until),
@@ -103,7 +103,7 @@ impl MessageEntry {
         };
         *field += sign;
         let open = matches!(
-            self.home,
+            self.location,
             Location::Leased {
                 selective: false,
                 ..
@@ -114,11 +114,11 @@ impl MessageEntry {
         }
     }
 
-    /// What a change of who has it in hand may alter beside its queue's own indexes.
+    /// What a change of who holds it may alter beside its queue's own indexes.
     pub(super) fn outside(&self) -> Outside {
         Outside {
             due: self.due(),
-            is_suspect_in_hand: self.is_suspect_in_hand(),
+            is_suspect_in_flight: self.is_suspect_in_flight(),
         }
     }
 }
@@ -127,5 +127,5 @@ impl MessageEntry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Outside {
     pub(super) due: Option<Timestamp>,
-    pub(super) is_suspect_in_hand: bool,
+    pub(super) is_suspect_in_flight: bool,
 }

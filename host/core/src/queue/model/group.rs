@@ -9,18 +9,18 @@ use crate::unit_of_work::OwnerId;
 
 /// How a message stands towards its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stand {
-    /// Neither in hand nor set back.
+pub(super) enum MemberState {
+    /// Neither in flight nor set back.
     Free,
     /// Taken, claimed or leased.
-    InHand(Hand),
+    InFlight(Holder),
     /// Waiting or parked: holds the members behind it.
     SetBack,
 }
 
 /// Whose hand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Hand {
+pub(super) enum Holder {
     Owner(OwnerId),
     /// Any outside consumer: no owner follows a lease.
     Lease,
@@ -31,7 +31,7 @@ pub(super) enum Hand {
 pub(super) struct ModelGroup {
     free: [BTreeSet<Sequence>; PRIORITIES],
     set_back: BTreeSet<Sequence>,
-    in_hand: BTreeMap<Hand, usize>,
+    in_flight: BTreeMap<Holder, usize>,
     /// What the queue's indexes and counts now say of this group.
     pub(super) listed: Listing,
 }
@@ -50,26 +50,26 @@ pub(super) struct Listing {
 }
 
 impl ModelGroup {
-    pub(super) fn insert(&mut self, key: Key, stand: Stand) {
-        match stand {
-            Stand::Free => drop(self.free[priority(key)].insert(key.1)),
-            Stand::SetBack => drop(self.set_back.insert(key.1)),
-            Stand::InHand(hand) => *self.in_hand.entry(hand).or_default() += 1,
+    pub(super) fn insert(&mut self, key: Key, member_state: MemberState) {
+        match member_state {
+            MemberState::Free => drop(self.free[priority(key)].insert(key.1)),
+            MemberState::SetBack => drop(self.set_back.insert(key.1)),
+            MemberState::InFlight(holder) => *self.in_flight.entry(holder).or_default() += 1,
         }
     }
 
-    pub(super) fn remove(&mut self, key: Key, stand: Stand) {
-        match stand {
-            Stand::Free => drop(self.free[priority(key)].remove(&key.1)),
-            Stand::SetBack => drop(self.set_back.remove(&key.1)),
-            Stand::InHand(hand) => {
+    pub(super) fn remove(&mut self, key: Key, member_state: MemberState) {
+        match member_state {
+            MemberState::Free => drop(self.free[priority(key)].remove(&key.1)),
+            MemberState::SetBack => drop(self.set_back.remove(&key.1)),
+            MemberState::InFlight(holder) => {
                 let count = self
-                    .in_hand
-                    .get_mut(&hand)
+                    .in_flight
+                    .get_mut(&holder)
                     .expect("the member was inserted so");
                 *count -= 1;
                 if *count == 0 {
-                    self.in_hand.remove(&hand);
+                    self.in_flight.remove(&holder);
                 }
             }
         }
@@ -77,13 +77,13 @@ impl ModelGroup {
 
     pub(super) fn is_empty(&self) -> bool {
         self.set_back.is_empty()
-            && self.in_hand.is_empty()
+            && self.in_flight.is_empty()
             && self.free.iter().all(BTreeSet::is_empty)
     }
 
     /// Whether a free member is ready; else it is held.
     pub(super) fn is_ready(&self, sequence: Sequence) -> bool {
-        self.in_hand.is_empty() && sequence < self.barrier()
+        self.in_flight.is_empty() && sequence < self.barrier()
     }
 
     /// The first member that holds those behind it.
@@ -96,10 +96,10 @@ impl ModelGroup {
         let barrier = self.barrier();
         let mut listing = Listing::default();
         let first = self.first_free(barrier);
-        if !self.in_hand.is_empty() {
+        if !self.in_flight.is_empty() {
             listing.held = self.free.iter().map(|set| length(set.len())).sum();
-            let mut hands = self.in_hand.keys();
-            if let (Some(Hand::Owner(owner)), None) = (hands.next(), hands.next()) {
+            let mut holders = self.in_flight.keys();
+            if let (Some(Holder::Owner(owner)), None) = (holders.next(), holders.next()) {
                 listing.own = first.map(|key| (*owner, key));
             }
             return listing;

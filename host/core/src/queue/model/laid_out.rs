@@ -71,7 +71,7 @@ impl LaidPut {
 
 impl From<Put> for LaidPut {
     fn from(put: Put) -> Self {
-        let home = match put.due {
+        let location = match put.due {
             Some(until) if is_ahead(until, put.header.put_time) => {
                 Location::Waiting(Wait::Delay, until)
             }
@@ -85,7 +85,7 @@ impl From<Put> for LaidPut {
         };
         let entry = MessageEntry {
             message,
-            home,
+            location,
             holder: None,
         };
         Self {

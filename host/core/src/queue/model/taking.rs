@@ -29,7 +29,7 @@ impl Model {
             self.queues.get_mut(want.queue)?.correlate();
         }
         let contents = self.queues.get(want.queue)?;
-        let mut suspects = self.suspects_in_hand;
+        let mut suspects = self.suspects_in_flight;
         let mut chosen = Vec::new();
         for sequence in contents.candidates(want) {
             if chosen.len() >= want.max {
@@ -55,8 +55,8 @@ impl Model {
 
     /// Whether an owner holds a suspect.
     #[must_use]
-    pub fn has_suspect_in_hand(&self) -> bool {
-        self.suspects_in_hand > 0
+    pub fn has_suspect_in_flight(&self) -> bool {
+        self.suspects_in_flight > 0
     }
 
     /// Gives one message back as it was. Does nothing unless `owner` holds it.

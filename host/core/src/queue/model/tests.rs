@@ -277,7 +277,7 @@ impl Run {
             let entry = self.model.queues[&queue].entry(sequence).clone();
             for other in group_of(&self.model.queues[&queue], &entry) {
                 assert!(
-                    !other.is_in_hand() || other.holder == Some(owner),
+                    !other.is_in_flight() || other.holder == Some(owner),
                     "a group is in two hands"
                 );
             }
@@ -410,15 +410,15 @@ impl Run {
             .filter_map(MessageEntry::due)
             .min();
         assert_eq!(self.model.next_due(), due);
-        let in_hand = |entry: &&MessageEntry| entry.is_suspect_in_hand();
+        let in_flight = |entry: &&MessageEntry| entry.is_suspect_in_flight();
         let suspects = self
             .model
             .queues
             .values()
             .flat_map(Contents::all)
-            .filter(in_hand)
+            .filter(in_flight)
             .count();
-        assert_eq!(self.model.suspects_in_hand, suspects);
+        assert_eq!(self.model.suspects_in_flight, suspects);
     }
 }
 

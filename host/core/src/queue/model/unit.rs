@@ -135,26 +135,26 @@ impl Model {
         let mut entry = self.lift(&settle.queue, settle.sequence);
         entry.holder = None;
         let mut queue = settle.queue;
-        let mut stand = |home: Location, attempts: Attempts| {
-            entry.home = home;
+        let mut member_state = |location: Location, attempts: Attempts| {
+            entry.location = location;
             entry.message.attempts = attempts;
         };
         match settle.disposition {
             Disposition::Remove => return Some(entry),
-            Disposition::Requeue(attempts) => stand(Location::Free, attempts),
-            Disposition::Park(attempts) => stand(Location::Parked, attempts),
+            Disposition::Requeue(attempts) => member_state(Location::Free, attempts),
+            Disposition::Park(attempts) => member_state(Location::Parked, attempts),
             Disposition::Later {
                 until,
                 wait,
                 attempts,
-            } => stand(Location::Waiting(wait, until), attempts),
+            } => member_state(Location::Waiting(wait, until), attempts),
             Disposition::Lease {
                 until,
                 token,
                 selective,
                 attempts,
             } => {
-                stand(
+                member_state(
                     Location::Leased {
                         until,
                         token,
@@ -168,7 +168,7 @@ impl Model {
                 record,
                 attempts,
             } => {
-                stand(Location::Free, attempts);
+                member_state(Location::Free, attempts);
                 entry.message.dead_letter = record;
                 queue = to;
             }

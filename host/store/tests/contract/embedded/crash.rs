@@ -175,7 +175,7 @@ fn a81_what_is_given_back_while_the_engine_is_closed_can_be_taken_once_it_is_ope
     assert!(output.status.success(), "{output:?}");
 }
 
-/// A home with a queue in it.
+/// A directory with a queue in it.
 fn home() -> tempfile::TempDir {
     let home = new_home();
     let store = open(home.path());
@@ -242,7 +242,7 @@ fn a31_death_before_and_after_the_sync_loses_nothing_that_was_answered() {
 }
 
 #[test]
-fn a30_death_with_a_message_in_hand_gives_it_back() {
+fn a30_death_with_a_message_in_flight_gives_it_back() {
     let home = home();
     let ledger = run(home.path(), "take.after-hold.abort:3");
     assert!(!ledger.ended);

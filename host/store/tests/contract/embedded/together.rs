@@ -1,5 +1,5 @@
-//! Many threads that put, take early and pass on at once, with nothing held up: batches are planned
-//! during the syncs of those before them.
+//! Many threads that put, take uncommitted messages and pass on at once, with nothing held up:
+//! batches are planned during the syncs of those before them.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -60,7 +60,7 @@ fn pass_on(
             max: 16,
             ..next(q, owner)
         };
-        for message in store.take_early(&take, &chain).expect("a take") {
+        for message in store.take_uncommitted(&take, &chain).expect("a take") {
             let out = outs.lock().pop().expect("no message is taken twice");
             commits.push_back(store.commit(Unit {
                 owner: Some(owner),

@@ -8,12 +8,12 @@ use crate::names::QueueName;
 use crate::time::Timestamp;
 
 impl MessageEntry {
-    pub(super) fn is_in_hand(&self) -> bool {
-        self.holder.is_some() || matches!(self.home, Location::Leased { .. })
+    pub(super) fn is_in_flight(&self) -> bool {
+        self.holder.is_some() || matches!(self.location, Location::Leased { .. })
     }
 
     fn is_free(&self) -> bool {
-        self.holder.is_none() && self.home == Location::Free
+        self.holder.is_none() && self.location == Location::Free
     }
 }
 
@@ -43,12 +43,12 @@ pub(super) fn literal_take(model: &Model, want: &Want<'_>) -> Vec<Sequence> {
                 entry.message.header.correlation_id.as_deref() == Some(id)
             }
         };
-        // In hand of nobody, or of this owner only; and nobody stands before it who could come
+        // Held by nobody, or by this owner only; and nobody stands before it who could come
         // first.
         wanted
             && entry.is_free()
-            && others().all(|other| !other.is_in_hand() || other.holder == Some(want.owner))
-            && others().all(|other| other.is_in_hand() || other.sequence() > entry.sequence())
+            && others().all(|other| !other.is_in_flight() || other.holder == Some(want.owner))
+            && others().all(|other| other.is_in_flight() || other.sequence() > entry.sequence())
             && !entry.has_expired(want.now)
             && !(want.skip_suspects && entry.is_suspect())
     };
@@ -61,7 +61,7 @@ pub(super) fn literal_take(model: &Model, want: &Want<'_>) -> Vec<Sequence> {
         };
         (level, entry.sequence())
     });
-    let mut suspects = model.suspects_in_hand;
+    let mut suspects = model.suspects_in_flight;
     takeable
         .into_iter()
         .take_while(|entry| {

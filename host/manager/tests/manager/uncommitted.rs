@@ -225,7 +225,7 @@ fn a_guest_whose_message_was_refused_sees_no_more() {
 }
 
 #[test]
-fn a_failure_of_an_early_message_is_charged_once_it_is_durable() {
+fn a_failure_of_an_uncommitted_message_is_charged_once_it_is_durable() {
     let fails = |session: Arc<TaskSession>, body: String| match body.as_str() {
         "first" => plainly(session, body),
         _ => at_once(retry()),
@@ -252,7 +252,7 @@ fn a_failure_of_an_early_message_is_charged_once_it_is_durable() {
 }
 
 #[test]
-fn a_task_that_ends_gives_back_what_it_took_early() {
+fn a_task_that_ends_gives_back_what_it_took_uncommitted() {
     let mut case = Case::new(&[], &[]);
     case.store.pause_commits(true);
     let stops = |session: Arc<TaskSession>, body: String| {
@@ -274,7 +274,7 @@ fn a_task_that_ends_gives_back_what_it_took_early() {
 }
 
 #[test]
-fn tasks_that_must_not_see_ahead_do_not_begin_early() {
+fn tasks_that_must_not_see_ahead_do_not_take_uncommitted_messages() {
     let network: Pairs<'_> = &[("grants.http", "https://example.org")];
     let depth: Pairs<'_> = &[("trigger", "depth"), ("trigger-depth", "1")];
     let every: Pairs<'_> = &[("trigger", "every")];

@@ -1,4 +1,4 @@
-//! The in-hand file: which messages handlers are working on, written before each run and never
+//! The in-flight file: which messages handlers are working on, written before each run and never
 //! synced.
 //!
 //! It is memory-mapped, so what is written survives the death of the process (that is what an
@@ -30,7 +30,7 @@ const NAME: usize = 16;
 
 /// The file, or nothing for a volatile manager.
 #[derive(Debug)]
-pub struct InHand(Option<Mutex<Slots>>);
+pub struct InFlight(Option<Mutex<Slots>>);
 
 #[derive(Debug)]
 struct Slots {
@@ -40,14 +40,15 @@ struct Slots {
     accuses: bool,
 }
 
-impl InHand {
+impl InFlight {
     /// No file: nothing is marked.
     #[must_use]
     pub fn none() -> Self {
         Self(None)
     }
 
-    /// Opens or makes the file, and answers what was in hand when the process that wrote it ended.
+    /// Opens or makes the file, and answers what was in flight when the process that wrote it
+    /// ended.
     ///
     /// # Errors
     /// The file cannot be made or mapped.
@@ -83,7 +84,7 @@ impl InHand {
         ))
     }
 
-    /// Marks a message as in hand; answers its slot.
+    /// Marks a message as in flight; answers its slot.
     pub fn mark(&self, queue: &QueueName, id: MessageId) -> Option<u32> {
         let mut slots = self.0.as_ref()?.lock();
         let number = slots.free.pop()?;
@@ -147,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_in_hand_is_read_back_and_what_was_cleared_is_not() {
+    fn what_was_in_flight_is_read_back_and_what_was_cleared_is_not() {
         let directory = tempfile::tempdir().expect("temporary directory");
         let path = directory.path().join("in-hand");
         let queue = QueueName::new("orders").expect("name");
@@ -156,16 +157,16 @@ mod tests {
             sequence: Sequence(n),
         };
         {
-            let (file, before) = InHand::open(&path).expect("open");
+            let (file, before) = InFlight::open(&path).expect("open");
             assert!(before.is_empty());
             let first = file.mark(&queue, id(1));
             file.mark(&queue, id(2));
             file.clear(first);
             // Dropped without clearing: as a killed process leaves it.
         }
-        let (_, after) = InHand::open(&path).expect("open again");
+        let (_, after) = InFlight::open(&path).expect("open again");
         assert_eq!(after, [(queue, id(2))]);
-        let (_, third) = InHand::open(&path).expect("open a third time");
+        let (_, third) = InFlight::open(&path).expect("open a third time");
         assert!(third.is_empty(), "read once, then forgotten");
     }
 }

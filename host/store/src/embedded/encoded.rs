@@ -16,13 +16,13 @@ use parking_lot::RwLock;
 
 use super::body_row::BodyRow;
 use super::codec::Row;
-use super::early::may_be_taken;
 use super::layout::{self, QueueNo};
 use super::shared::StoreState;
+use super::uncommitted::may_be_taken;
 
 /// Longer bodies are left to the committer, in bytes: with all that wait for it in two copies, a
 /// host under many large puts would hold twice as much.
-const SEALED_BYTES_MAX: usize = 16 * 1024;
+const ENCODED_BYTES_MAX: usize = 16 * 1024;
 
 /// The numbers of queues by their names, for all threads. Who changes them has the index locked.
 #[derive(Clone, Debug, Default)]
@@ -44,7 +44,7 @@ impl Numbers {
 
 /// The row of a body, as it is if its queue has that number when it is written.
 #[derive(Debug)]
-pub(super) struct Sealed {
+pub(super) struct Encoded {
     pub(super) queue: QueueNo,
     pub(super) row: Row,
 }
@@ -52,23 +52,23 @@ pub(super) struct Sealed {
 impl StoreState {
     /// Makes the rows of a unit's bodies: one for each put, or none at all. The bodies are seen in
     /// their rows from then on, so that they are in memory once.
-    pub(super) fn seal(&self, unit: &mut Unit) -> Vec<Option<Sealed>> {
+    pub(super) fn encode_bodies(&self, unit: &mut Unit) -> Vec<Option<Encoded>> {
         if !unit.puts.iter().any(is_simple) || self.is_awaited(unit) {
             return Vec::new();
         }
         let puts = unit.puts.iter_mut();
-        puts.map(|put| is_simple(put).then(|| self.seal_one(put))?)
+        puts.map(|put| is_simple(put).then(|| self.encode_body(put))?)
             .collect()
     }
 
-    fn seal_one(&self, put: &mut Put) -> Option<Sealed> {
+    fn encode_body(&self, put: &mut Put) -> Option<Encoded> {
         let queue = self.numbers.get(&put.queue)?;
         put.header.size = put.body.len() as u64;
         let key = layout::body(put.header.id.sequence.0);
         let row = BodyRow::seal(&key, queue, &put.header, 0, &put.body);
         let start = row.len().checked_sub(put.body.len())?;
         put.body = Bytes::from_owner(row.clone()).slice(start..);
-        Some(Sealed { queue, row })
+        Some(Encoded { queue, row })
     }
 
     /// Whether a task waits for the unit's one put and may take it before it is durable.
@@ -78,19 +78,19 @@ impl StoreState {
         };
         self.follows.load(Ordering::Acquire)
             && may_be_taken(unit, put)
-            && self.early.lock().follows(&put.queue)
+            && self.uncommitted.lock().follows(&put.queue)
     }
 }
 
 /// Whether a put has a row, with the whole of a short body in it.
 fn is_simple(put: &Put) -> bool {
-    put.header.persistent && put.body.len() <= SEALED_BYTES_MAX
+    put.header.persistent && put.body.len() <= ENCODED_BYTES_MAX
 }
 
 /// Bytes of rows beside the bodies that they were made of, which their putters may still hold.
-pub(super) fn weight(sealed: &[Option<Sealed>]) -> u64 {
-    let rows = sealed.iter().flatten();
-    rows.map(|sealed| sealed.row.len() as u64).sum()
+pub(super) fn weight(encoded: &[Option<Encoded>]) -> u64 {
+    let rows = encoded.iter().flatten();
+    rows.map(|encoded| encoded.row.len() as u64).sum()
 }
 
 #[cfg(test)]
@@ -129,12 +129,15 @@ mod tests {
     fn a_row_is_used_while_its_queue_has_the_number_in_it_and_else_made_anew() {
         let body = Bytes::from_static(b"a body longer than a row that stands in place");
         let (header, key) = (header(&body), layout::body(9));
-        for (sealed, planned) in [(2, 2), (2, 3)] {
-            let row = BodyRow::seal(&key, sealed, &header, 0, &body);
+        for (encoded, planned) in [(2, 2), (2, 3)] {
+            let row = BodyRow::seal(&key, encoded, &header, 0, &body);
             let made = row.as_ptr();
-            let sealed = Sealed { queue: sealed, row };
+            let encoded = Encoded {
+                queue: encoded,
+                row,
+            };
             let mut batch = Batch::new(Progress::default());
-            let row = batch.plan_body(planned, &header, &body, 0, Some(sealed));
+            let row = batch.plan_body(planned, &header, &body, 0, Some(encoded));
             assert_eq!(row.as_ptr() == made, planned == 2, "{planned}");
             let record = Record::open(Space::Body, &key, row).expect("its checksum is right");
             let read = BodyRow::read(&key, record).expect("it is whole");

@@ -13,10 +13,10 @@ use super::codec::Row;
 use oncue_core::quick_hash::QuickMap;
 
 /// Bytes of rows and headers kept, about.
-const WARM_BYTES_MAX: u64 = 32 * 1024 * 1024;
+const CACHED_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
 /// A longer row is not kept, in bytes: reading it costs little beside handling it.
-const WARM_ROW_BYTES_MAX: usize = 64 * 1024;
+const CACHED_ROW_BYTES_MAX: usize = 64 * 1024;
 
 /// What a message counts beside its row, in bytes: its header, and its places here.
 const ENTRY_BYTES: u64 = 512;
@@ -25,33 +25,33 @@ const ENTRY_BYTES: u64 = 512;
 const SLACK: usize = 1024;
 
 /// A message as it was put. Its body is the end of its row.
-pub(super) type WarmMessage = Box<(Header, Row)>;
+pub(super) type CachedMessage = Box<(Header, Row)>;
 
 /// The messages.
 #[derive(Debug, Default)]
-pub(super) struct Warm {
-    messages: QuickMap<u64, WarmMessage>,
+pub(super) struct MessageCache {
+    messages: QuickMap<u64, CachedMessage>,
     /// By age; those that have left are still in it, up to as many again.
     order: VecDeque<u64>,
     bytes: u64,
 }
 
-fn weight(message: &WarmMessage) -> u64 {
+fn weight(message: &CachedMessage) -> u64 {
     message.1.len() as u64 + ENTRY_BYTES
 }
 
-impl Warm {
+impl MessageCache {
     /// What is worth keeping of a put.
-    pub(super) fn of(header: Header, row: Row) -> Option<WarmMessage> {
-        (row.len() <= WARM_ROW_BYTES_MAX).then(|| Box::new((header, row)))
+    pub(super) fn of(header: Header, row: Row) -> Option<CachedMessage> {
+        (row.len() <= CACHED_ROW_BYTES_MAX).then(|| Box::new((header, row)))
     }
 
     /// A message became visible.
-    pub(super) fn insert(&mut self, sequence: u64, message: WarmMessage) {
+    pub(super) fn insert(&mut self, sequence: u64, message: CachedMessage) {
         self.bytes += weight(&message);
         self.messages.insert(sequence, message);
         self.order.push_back(sequence);
-        while self.bytes > WARM_BYTES_MAX
+        while self.bytes > CACHED_BYTES_MAX
             && let Some(oldest) = self.order.pop_front()
         {
             self.remove(oldest);
@@ -74,7 +74,7 @@ impl Warm {
     }
 
     /// A message leaves.
-    pub(super) fn remove(&mut self, sequence: u64) -> Option<WarmMessage> {
+    pub(super) fn remove(&mut self, sequence: u64) -> Option<CachedMessage> {
         let message = self.messages.remove(&sequence)?;
         self.bytes -= weight(&message);
         Some(message)

@@ -32,13 +32,13 @@ const NO_MESSAGE: u64 = 0;
 
 /// A message as it was put.
 #[derive(Debug)]
-struct Young {
+struct UncommittedMessage {
     header: Header,
     body: Bytes,
     max_depth: Option<u64>,
 }
 
-impl Young {
+impl UncommittedMessage {
     fn message(&self) -> Message {
         Message {
             header: self.header.clone(),
@@ -53,26 +53,26 @@ impl Young {
 #[derive(Debug, Default)]
 struct Followed {
     /// Puts that nobody has taken. `None` may not be.
-    waiting: BTreeMap<u64, Option<Young>>,
+    waiting: BTreeMap<u64, Option<UncommittedMessage>>,
     /// How many are taken.
     taken: u64,
 }
 
-/// A message in the hand of a task.
+/// A message held by a task.
 #[derive(Debug)]
 struct UncommittedTake {
     owner: OwnerId,
     /// Cut when the message does not come to be.
     chain: Chain,
     queue: QueueName,
-    young: Young,
+    pending: UncommittedMessage,
     /// The batch that puts it also removes it.
     removed: bool,
 }
 
 /// What is noted.
 #[derive(Debug, Default)]
-pub(super) struct Early {
+pub(super) struct Uncommitted {
     queues: QuickMap<QueueName, Followed>,
     taken: QuickMap<u64, UncommittedTake>,
     owners: QuickMap<OwnerId, usize>,
@@ -102,7 +102,7 @@ pub(super) fn may_be_taken(unit: &Unit, put: &Put) -> bool {
         && parts_of(put.body.len() as u64) == 0
 }
 
-impl Early {
+impl Uncommitted {
     /// Whether puts to the queue are noted.
     pub(super) fn follows(&self, queue: &QueueName) -> bool {
         self.queues.contains_key(queue)
@@ -124,25 +124,25 @@ impl Early {
     }
 
     /// Notes the puts of a unit that is about to wait. The caller gives them back by
-    /// [`Early::applied`] or [`Early::refused`].
+    /// [`Uncommitted::applied`] or [`Uncommitted::refused`].
     pub(super) fn note(&mut self, unit: &Unit) -> Vec<Noted> {
         let mut noted = Vec::new();
         for put in &unit.puts {
             let Some(queue) = self.queues.get_mut(&put.queue) else {
                 continue;
             };
-            let young = may_be_taken(unit, put).then(|| {
+            let pending = may_be_taken(unit, put).then(|| {
                 let mut header = put.header.clone();
                 header.size = put.body.len() as u64;
                 let (body, max_depth) = (put.body.clone(), put.max_depth);
-                Young {
+                UncommittedMessage {
                     header,
                     body,
                     max_depth,
                 }
             });
             let sequence = put.header.id.sequence.0;
-            queue.waiting.insert(sequence, young);
+            queue.waiting.insert(sequence, pending);
             noted.push((put.queue.clone(), sequence));
         }
         noted
@@ -166,7 +166,7 @@ impl Early {
         {
             // One that the queue has no room for is going to be refused.
             let most = match first.get() {
-                Some(young) => young.max_depth.unwrap_or(u64::MAX),
+                Some(pending) => pending.max_depth.unwrap_or(u64::MAX),
                 None => break,
             };
             let sequence = *first.key();
@@ -174,17 +174,17 @@ impl Early {
             if depth.saturating_add(all) > most {
                 break;
             }
-            let Some(Some(young)) = followed.waiting.remove(&sequence) else {
+            let Some(Some(pending)) = followed.waiting.remove(&sequence) else {
                 break;
             };
-            messages.push(young.message());
+            messages.push(pending.message());
             followed.taken += 1;
             *self.owners.entry(owner).or_default() += 1;
             let taken = UncommittedTake {
                 owner,
                 chain: chain.clone(),
                 queue: queue.clone(),
-                young,
+                pending,
                 removed: false,
             };
             self.taken.insert(sequence, taken);
@@ -215,10 +215,10 @@ impl Early {
         if !self.taken.get(&sequence).is_some_and(is_its) {
             return;
         }
-        if let Some(UncommittedTake { queue, young, .. }) = self.let_go(sequence)
+        if let Some(UncommittedTake { queue, pending, .. }) = self.let_go(sequence)
             && let Some(followed) = self.queues.get_mut(&queue)
         {
-            followed.waiting.insert(sequence, Some(young));
+            followed.waiting.insert(sequence, Some(pending));
         }
     }
 
@@ -273,14 +273,14 @@ impl Early {
 impl StoreState {
     /// Has the puts to a queue noted from now on. The index is locked: what is applied, the caller
     /// has seen.
-    pub(super) fn follow_early(&self, queue: &QueueName) {
-        if self.early.lock().follows(queue) {
+    pub(super) fn follow_uncommitted(&self, queue: &QueueName) {
+        if self.uncommitted.lock().follows(queue) {
             return;
         }
         let mut inbox = self.inbox.lock();
         let mut puts = inbox.units.iter().flat_map(|waiting| &waiting.unit.puts);
         let others = inbox.under_way || puts.any(|put| put.queue == *queue);
-        let noted = self.early.lock().follow(queue, others);
+        let noted = self.uncommitted.lock().follow(queue, others);
         self.follows.store(true, Ordering::Release);
         if let Some(noted) = noted {
             // Behind all that was not noted.
@@ -290,7 +290,7 @@ impl StoreState {
         }
     }
 
-    /// Which units of a batch may let it go before them, each once: puts whose message is in hand
+    /// Which units of a batch may let it go before them, each once: puts whose message is in flight
     /// and not settled beside them. None at all, when somebody asks whether his messages are
     /// durable by a unit of his chain that settles nothing; and no put that one behind it would
     /// overtake. Empty when there is none.
@@ -298,8 +298,8 @@ impl StoreState {
         if units.iter().all(|waiting| waiting.noted.is_empty()) {
             return Vec::new();
         }
-        let early = self.early.lock();
-        if early.taken.is_empty() {
+        let uncommitted = self.uncommitted.lock();
+        if uncommitted.taken.is_empty() {
             return Vec::new();
         }
         let mut settled = QuickSet::default();
@@ -313,7 +313,7 @@ impl StoreState {
         let mut can_wait = vec![false; units.len()];
         for (waiting, can_wait) in units.iter().zip(&mut can_wait).rev() {
             if let [(queue, sequence)] = &*waiting.noted
-                && early.holder(*sequence).is_some()
+                && uncommitted.holder(*sequence).is_some()
             {
                 if settled.contains(sequence) {
                     continue;
@@ -328,9 +328,9 @@ impl StoreState {
     }
 
     /// Who has taken the one put of a unit before it is durable.
-    pub(super) fn early_holder(&self, noted: &[Noted]) -> Option<OwnerId> {
+    pub(super) fn uncommitted_holder(&self, noted: &[Noted]) -> Option<OwnerId> {
         match noted {
-            [(_, sequence)] => self.early.lock().holder(*sequence),
+            [(_, sequence)] => self.uncommitted.lock().holder(*sequence),
             _ => None,
         }
     }
@@ -340,16 +340,16 @@ impl StoreState {
         let Some(removed @ [_, ..]) = removed else {
             return;
         };
-        let mut early = self.early.lock();
+        let mut uncommitted = self.uncommitted.lock();
         for sequence in removed {
-            early.mark_removed(*sequence);
+            uncommitted.mark_removed(*sequence);
         }
     }
 
     /// These puts were refused.
-    pub(super) fn refuse_early(&self, noted: &[Noted]) {
+    pub(super) fn refuse_uncommitted(&self, noted: &[Noted]) {
         if !noted.is_empty() {
-            self.early.lock().refused(noted);
+            self.uncommitted.lock().refused(noted);
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Messages that a task takes before they are durable.
 //!
-//! The cases say when units are written: in between, what was put waits and can be taken early.
+//! The cases say when units are written: in between, what was put waits and can be taken
+//! uncommitted.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -100,7 +101,11 @@ impl Case {
             max,
             ..next(&self.q, owner)
         };
-        ids(&self.rig.store().take_early(&take, chain).expect("a take"))
+        ids(&self
+            .rig
+            .store()
+            .take_uncommitted(&take, chain)
+            .expect("a take"))
     }
 
     fn take(&self, max: usize) -> Vec<MessageId> {
@@ -161,7 +166,7 @@ fn a_put_and_its_settle_share_one_sync_and_the_put_leaves_no_row() {
     assert_eq!(case.rig.changes(), changes + 1, "only of the other queue");
     assert!(case.rig.everything(&case.q).is_empty());
     assert_eq!(case.rig.everything(&case.out).len(), 1);
-    assert!(!case.rig.store().has_early(case.owner));
+    assert!(!case.rig.store().has_uncommitted(case.owner));
     case.rig.check();
     case.rig.reopen(Ending::Kill);
     assert!(case.rig.everything(&case.q).is_empty());
@@ -169,14 +174,14 @@ fn a_put_and_its_settle_share_one_sync_and_the_put_leaves_no_row() {
 }
 
 #[test]
-fn what_is_in_hand_when_it_becomes_durable_stays_in_hand() {
+fn what_is_in_flight_when_it_becomes_durable_stays_in_flight() {
     let mut case = Case::new();
     let (id, put) = case.put();
     assert_eq!(case.take(1), [id]);
-    assert!(case.rig.store().has_early(case.owner));
+    assert!(case.rig.store().has_uncommitted(case.owner));
     case.pause(false);
     put.wait().expect("the put is durable");
-    assert!(!case.rig.store().has_early(case.owner));
+    assert!(!case.rig.store().has_uncommitted(case.owner));
     assert_eq!(case.rig.state(&case.q, id), Some(MessageState::InUnit));
     assert_eq!(case.rig.counts(&case.q).in_unit, 1);
     case.rig.check();
@@ -191,7 +196,7 @@ fn what_is_in_hand_when_it_becomes_durable_stays_in_hand() {
 }
 
 #[test]
-fn a_message_with_a_correlation_id_is_taken_early_like_any_other() {
+fn a_message_with_a_correlation_id_is_taken_uncommitted_like_any_other() {
     let case = Case::new();
     let draft = || case.rig.draft(&case.q).correlation("c");
     let by_correlation = || {
@@ -211,13 +216,13 @@ fn a_message_with_a_correlation_id_is_taken_early_like_any_other() {
         commit.wait().expect("it is durable");
     }
     case.rig.check();
-    assert_eq!(by_correlation(), [], "one is gone, the other in hand");
+    assert_eq!(by_correlation(), [], "one is gone, the other in flight");
     case.rig.release(case.owner, &case.q, kept);
     assert_eq!(by_correlation(), [kept]);
 }
 
 #[test]
-fn a_put_in_hand_lets_one_batch_go_first_and_no_more() {
+fn a_put_in_flight_lets_one_batch_go_first_and_no_more() {
     let case = Case::new();
     let (id, put) = case.put();
     assert_eq!(case.take(1), [id]);
@@ -256,7 +261,10 @@ fn an_empty_unit_of_the_chain_is_answered_after_the_messages_that_it_follows() {
     case.pause(false);
     answer.recv().expect("it is answered");
     asked.wait().expect("nothing was refused");
-    assert!(!case.rig.store().has_early(case.owner), "it is durable");
+    assert!(
+        !case.rig.store().has_uncommitted(case.owner),
+        "it is durable"
+    );
     assert_eq!(case.rig.state(&case.q, id), Some(MessageState::InUnit));
     case.pause(false);
     put.wait().expect("the put is durable");
@@ -280,7 +288,7 @@ fn nothing_overtakes_a_put_that_waits_for_who_has_its_message() {
 }
 
 #[test]
-fn what_was_put_before_the_first_early_take_is_not_overtaken() {
+fn what_was_put_before_the_first_uncommitted_take_is_not_overtaken() {
     let case = Case::new();
     let draft = || case.rig.draft(&case.out);
     let take = || {
@@ -291,7 +299,7 @@ fn what_was_put_before_the_first_early_take_is_not_overtaken() {
         ids(&case
             .rig
             .store()
-            .take_early(&take, &case.chain)
+            .take_uncommitted(&take, &case.chain)
             .expect("a take"))
     };
     let (one, first) = case.submit(draft());
@@ -343,7 +351,7 @@ fn a_refused_put_undoes_the_chain_of_who_has_taken_it() {
     let refused = put.wait();
     assert_eq!(refused, Err(CommitError::UnknownQueue(case.q.clone())));
     assert_eq!(passed.wait(), Err(CommitError::Undone));
-    assert!(case.chain.is_cut() && !case.rig.store().has_early(case.owner));
+    assert!(case.chain.is_cut() && !case.rig.store().has_uncommitted(case.owner));
     assert!(case.rig.everything(&case.out).is_empty());
     case.rig.check();
 }
@@ -377,7 +385,7 @@ fn a_queue_is_not_deleted_under_a_put_that_waits_for_who_has_its_message() {
 }
 
 #[test]
-fn an_early_message_that_failed_is_retried_parked_or_moved_like_any_other() {
+fn an_uncommitted_message_that_failed_is_retried_parked_or_moved_like_any_other() {
     let case = Case::new();
     let to_out = Disposition::Move {
         to: case.out.clone(),
@@ -420,19 +428,19 @@ fn an_early_message_that_failed_is_retried_parked_or_moved_like_any_other() {
 type PutKind<'a> = &'a dyn Fn(&Case) -> (MessageId, Commit);
 
 #[test]
-fn only_plain_messages_are_taken_early_and_none_overtakes_another() {
+fn only_plain_messages_are_taken_uncommitted_and_none_overtakes_another() {
     let key = |case: &Case| {
         let draft = case.rig.draft(&case.q);
         case.submit(draft.key("k", None, END))
     };
     let group = |case: &Case| case.submit(case.rig.draft(&case.q).group("g"));
     let delayed = |case: &Case| case.submit(case.rig.draft(&case.q).due(END));
-    let loose = |case: &Case| case.submit(case.rig.draft(&case.q).volatile());
+    let non_persistent = |case: &Case| case.submit(case.rig.draft(&case.q).volatile());
     let large = |case: &Case| {
         let draft = case.rig.draft(&case.q);
         case.submit(draft.body(vec![0_u8; (1 << 20) + 1]))
     };
-    let kinds: [PutKind; 5] = [&key, &group, &delayed, &loose, &large];
+    let kinds: [PutKind; 5] = [&key, &group, &delayed, &non_persistent, &large];
     for kind in kinds {
         let case = Case::new();
         let (before, first) = case.put();
@@ -449,14 +457,14 @@ fn only_plain_messages_are_taken_early_and_none_overtakes_another() {
 }
 
 #[test]
-fn durable_messages_come_before_early_ones_and_a_full_queue_gives_none() {
+fn durable_messages_come_before_uncommitted_ones_and_a_full_queue_gives_none() {
     let case = Case::new();
     case.pause(false);
     let durable = case.rig.put(&case.q);
     case.pause(true);
-    let (early, first) = case.put();
+    let (uncommitted, first) = case.put();
     let (_, second) = case.submit(case.rig.draft(&case.q).max_depth(2));
-    assert_eq!(case.take(9), [durable, early]);
+    assert_eq!(case.take(9), [durable, uncommitted]);
     case.pause(false);
     first.wait().expect("the put is durable");
     let refused = second.wait();
@@ -466,14 +474,14 @@ fn durable_messages_come_before_early_ones_and_a_full_queue_gives_none() {
 }
 
 #[test]
-fn takes_by_id_and_closed_stores_know_nothing_of_early_messages() {
+fn takes_by_id_and_closed_stores_know_nothing_of_uncommitted_messages() {
     let mut case = Case::new();
     let (id, put) = case.put();
     let take = Take {
         select: Select::Id(id),
         ..next(&case.q, case.owner)
     };
-    let found = case.rig.store().take_early(&take, &case.chain);
+    let found = case.rig.store().take_uncommitted(&take, &case.chain);
     assert!(found.expect("a take").is_empty());
     assert_eq!(case.take(1), [id]);
     case.rig.reopen(Ending::Close);
@@ -491,7 +499,7 @@ enum Fate {
 
 /// Many orders of puts, takes, settles and returns, with commits held up and let go between them.
 #[test]
-fn any_order_of_early_takes_leaves_what_it_should() {
+fn any_order_of_uncommitted_takes_leaves_what_it_should() {
     for seed in 0..40 {
         let mut case = Case::new();
         let mut random = fastrand::Rng::with_seed(seed);
@@ -571,7 +579,7 @@ fn any_order_of_early_takes_leaves_what_it_should() {
 }
 
 #[test]
-fn nothing_is_taken_early_past_a_suspect_that_waits() {
+fn nothing_is_taken_uncommitted_past_a_suspect_that_waits() {
     let case = Case::new();
     case.pause(false);
     let [here, there] = [&case.q, &case.out].map(|queue| {
@@ -581,12 +589,12 @@ fn nothing_is_taken_early_past_a_suspect_that_waits() {
     });
     let (other, _) = case.rig.take_one(&case.out);
     case.pause(true);
-    let (young, put) = case.put();
+    let (uncommitted_id, put) = case.put();
     assert_eq!(case.take(9), []);
     case.rig
         .store()
         .release(other, &[(case.out.clone(), there.sequence)]);
-    assert_eq!(case.take(9), [here, young]);
+    assert_eq!(case.take(9), [here, uncommitted_id]);
     case.pause(false);
     put.wait().expect("it is put");
 }
