@@ -134,7 +134,7 @@ macro_rules! neighbour_test {
         }
     };
     (polite $name:ident) => {};
-    (borrowed $name:ident) => {};
+    (foreign $name:ident) => {};
     (command $name:ident) => {};
     (core $name:ident) => {};
 }

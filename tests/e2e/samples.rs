@@ -1,9 +1,9 @@
 //! Every sample plugin in a real host: the polite ones do their job, the hostile ones end as their
 //! manifest and `sample-plugins/README.md` say. A sample without a case here does not compile.
 
-mod borrowed;
 mod command;
 mod core;
+mod foreign;
 mod hostile;
 mod polite;
 

@@ -1,8 +1,8 @@
 //! Alarms: what a person should know of without asking. Each is raised once and cleared once; a
-//! level has hysteresis, so that one that wavers does not ring at every change.
+//! level has hysteresis, so that one that wavers does not fire at every change.
 //!
-//! [`Watch::judge`] is the rule for a queue: state, facts and now in, news out. Alarms of plugins
-//! and of the host need no rule: they are states that somebody else has decided.
+//! [`Watch::check_alarms`] is the rule for a queue: state, facts and now in, news out. Alarms of
+//! plugins and of the host need no rule: they are states that somebody else has decided.
 
 use crate::definition::{QueueAttributes, TriggerType};
 use crate::names::QueueName;
@@ -137,7 +137,7 @@ pub enum News {
     /// It is over.
     Cleared,
     /// It was told and is over at once.
-    Told(String),
+    Event(String),
 }
 
 /// One alarm's news.
@@ -203,7 +203,12 @@ impl Watch {
 
     /// True when a change of the counts may raise or clear an alarm. Cheap: asked at each change.
     #[must_use]
-    pub fn heeds(&self, queue: &QueueName, attributes: &QueueAttributes, counts: &Counts) -> bool {
+    pub fn needs_check(
+        &self,
+        queue: &QueueName,
+        attributes: &QueueAttributes,
+        counts: &Counts,
+    ) -> bool {
         let depth = unsigned(counts.depth());
         let high = attributes.alarm_depth_high;
         self.raised != 0
@@ -263,7 +268,7 @@ impl Watch {
     }
 
     /// The rule. Costs the same whatever the queue holds; answers with nothing while all is well.
-    pub fn judge(&mut self, seen: &AlarmInput<'_>, now: Now) -> Vec<Change> {
+    pub fn check_alarms(&mut self, seen: &AlarmInput<'_>, now: Now) -> Vec<Change> {
         // A queue that is full when the host starts was so before: who puts there is refused.
         let mut refused = seen.refused;
         if self.got == 0 {
@@ -299,7 +304,7 @@ impl Watch {
         if was_high && !is_high {
             changes.extend(depth_low(seen).map(|text| Change {
                 alarm: Alarm::DepthLow,
-                news: News::Told(text),
+                news: News::Event(text),
             }));
         }
         changes

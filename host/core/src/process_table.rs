@@ -106,7 +106,8 @@ impl ProcessTable {
         self.entries.get(name)
     }
 
-    /// The entry of a name, to change it. Queues bound to it must be cured and asked afterwards.
+    /// The entry of a name, to change it. Queues bound to it must have their holds cleared and be
+    /// asked afterwards.
     pub fn get_mut(&mut self, name: &ProcessName) -> Option<&mut ProcessEntry> {
         self.entries.get_mut(name)
     }

@@ -172,7 +172,7 @@ impl Manager {
             asked: 0,
             outcomes: std::collections::BTreeMap::new(),
             counts: crate::observe::metrics::LoopCounts::default(),
-            quiet: Vec::new(),
+            idle_waiters: Vec::new(),
             headroom: config.headroom,
         };
         manager.take_over(&recovered, &suspects)?;
@@ -236,23 +236,23 @@ impl QueueManager {
     pub async fn shutdown(mut self, deadline: Duration) -> bool {
         let shared = Arc::clone(&self.handle.shared);
         shared.enter(Phase::Draining);
-        shared.inbox.nudge();
-        let drained = tokio::time::timeout(deadline, self.handle.quiet())
+        shared.inbox.wake_loop();
+        let drained = tokio::time::timeout(deadline, self.handle.until_idle())
             .await
             .is_ok();
         if !drained {
             tracing::warn!("tasks still run at the shutdown deadline: they are cut off, uncharged");
         }
         shared.enter(Phase::Cancelling);
-        shared.inbox.nudge();
-        if tokio::time::timeout(CUT_OFF, self.handle.quiet())
+        shared.inbox.wake_loop();
+        if tokio::time::timeout(CUT_OFF, self.handle.until_idle())
             .await
             .is_err()
         {
             tracing::error!("a task did not end when it was cut off");
         }
         shared.inbox.close();
-        shared.inbox.nudge();
+        shared.inbox.wake_loop();
         let thread = self.thread.take();
         let store = Arc::clone(&shared.store);
         let closed = tokio::task::spawn_blocking(move || {

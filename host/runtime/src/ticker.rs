@@ -45,12 +45,12 @@ type TickWaiter = Mutex<Option<(u64, Waker)>>;
 
 /// Waits for ticks, again and again: without a timer, which would cost a system call each time.
 #[derive(Debug)]
-pub(crate) struct Patience {
+pub(crate) struct IdleTimeout {
     state: Arc<TickerState>,
     waiting: Arc<TickWaiter>,
 }
 
-impl Patience {
+impl IdleTimeout {
     /// Resolves after so many ticks, the present one included. To be polled by a task on a worker
     /// the first time: while its guest is said to run, ticks come.
     pub(crate) fn wait(&mut self, ticks: u64) -> impl Future<Output = ()> + Send + '_ {
@@ -115,11 +115,11 @@ impl Ticker {
     }
 
     /// For one who will wait for ticks.
-    pub(crate) fn patience(&self) -> Patience {
+    pub(crate) fn idle_timeout(&self) -> IdleTimeout {
         let waiting = Arc::default();
         self.state.waiting.lock().push(Arc::downgrade(&waiting));
         let state = Arc::clone(&self.state);
-        Patience { state, waiting }
+        IdleTimeout { state, waiting }
     }
 
     fn thread(&self) -> &Thread {
@@ -185,13 +185,13 @@ mod tests {
     fn who_waits_for_ticks_is_woken_and_keeps_them_coming() {
         let engine = Engine::default();
         let ticker = Ticker::start([&engine].into_iter()).expect("starts");
-        let mut patience = ticker.patience();
+        let mut idle_timeout = ticker.idle_timeout();
         let running = ticker.running();
         let mut running = Some(running);
         // More ticks than pass without a guest before the thread parks.
         for ticks in [1, 2 * u64::from(IDLE_TICKS)] {
             let before = ticker.state.ticks.load(Ordering::SeqCst);
-            let mut wait = std::pin::pin!(patience.wait(ticks));
+            let mut wait = std::pin::pin!(idle_timeout.wait(ticks));
             crate::measure::finish(poll_fn(|context| {
                 let polled = wait.as_mut().poll(context);
                 running.take();
@@ -200,7 +200,7 @@ mod tests {
             let after = ticker.state.ticks.load(Ordering::SeqCst);
             assert!(after >= before + ticks, "{before} {after}");
         }
-        drop(patience);
+        drop(idle_timeout);
         ticker.state.tick();
         assert!(ticker.state.waiting.lock().is_empty(), "it is forgotten");
     }

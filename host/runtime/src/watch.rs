@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     /// Long enough for any machine; nothing waits for it when all is well.
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const WAIT_MAX: Duration = Duration::from_secs(30);
 
     #[test]
     fn a_change_in_any_of_the_directories_gives_a_hint() {
@@ -86,11 +86,11 @@ mod tests {
         }));
         assert!(watch.set([one.as_path()]));
         fs::write(one.join("a"), "1").expect("written");
-        heard.recv_timeout(PATIENCE).expect("a hint");
+        heard.recv_timeout(WAIT_MAX).expect("a hint");
         assert!(watch.set([one.as_path(), two.as_path()]));
         while heard.try_recv().is_ok() {}
         fs::write(two.join("b"), "2").expect("written");
-        heard.recv_timeout(PATIENCE).expect("a hint");
+        heard.recv_timeout(WAIT_MAX).expect("a hint");
         assert!(!watch.set([one.as_path(), Path::new("/no/such/folder")]));
     }
 }

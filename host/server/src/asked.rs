@@ -58,17 +58,17 @@ impl AuditedRequest {
     }
 
     /// The entry of a change, or of a refusal.
-    fn entry(&self, code: Option<Code>, told: AuditDetail) -> Option<Entry> {
+    fn entry(&self, code: Option<Code>, audit_detail: AuditDetail) -> Option<Entry> {
         let action = self.rule.and_then(|rule| rule.action);
         if !is_refusal(code) && (action.is_none() || code == Some(Code::RateLimited)) {
             return None;
         }
         let result = code.map_or(audit::DONE, Code::as_str);
         let action = action.map_or_else(|| self.route(), str::to_owned);
-        let object = told.object.as_ref().unwrap_or(&self.object);
+        let object = audit_detail.object.as_ref().unwrap_or(&self.object);
         let entry = Entry {
             message: self.message.clone(),
-            messages: told.messages,
+            messages: audit_detail.messages,
             ..Entry::new(&action, object, result)
         };
         Some(entry.by(self.name(), self.peer.map(|peer| peer.0.ip())))
@@ -103,7 +103,7 @@ pub(crate) fn note(
     app: &App,
     asked: &AuditedRequest,
     code: Option<Code>,
-    told: Option<AuditDetail>,
+    audit_detail: Option<AuditDetail>,
     response: &Response,
     id: &str,
 ) {
@@ -111,7 +111,7 @@ pub(crate) fn note(
     let Some(audit) = &security.audit else {
         return;
     };
-    let Some(mut entry) = asked.entry(code, told.unwrap_or_default()) else {
+    let Some(mut entry) = asked.entry(code, audit_detail.unwrap_or_default()) else {
         return;
     };
     if is_refusal(code) {

@@ -149,12 +149,12 @@ async fn answer(
         Err(problem) => refusal(&request, problem),
     };
     let problem = response.extensions_mut().remove::<Problem>();
-    let told = response.extensions_mut().remove::<AuditDetail>();
+    let audit_detail = response.extensions_mut().remove::<AuditDetail>();
     let code = problem.as_ref().map(Problem::code);
     let code = code.or_else(|| console::failure_of(&response));
-    note(app, &asked, code, told, &response, &id);
+    note(app, &asked, code, audit_detail, &response, &id);
     if let Some(viewer) = viewer {
-        response = console::dressed(&viewer, response);
+        response = console::as_error_page(&viewer, response);
     }
     if let Some(problem) = problem {
         response = write_problem(problem, &response, &asked, &span, &id);

@@ -141,17 +141,17 @@ impl Share {
     /// grew last can thus finish, and half-read bodies never wait for each other in a circle.
     ///
     /// # Errors
-    /// `too-many-requests` when there was no room within `patience`.
+    /// `too-many-requests` when there was no room within `wait_max`.
     pub(crate) async fn grow(
         &mut self,
         more: usize,
         rest: usize,
-        patience: Duration,
+        wait_max: Duration,
     ) -> Result<(), Problem> {
         match self.try_grow(more, rest) {
             Ok(()) => Ok(()),
             // Boxed: a timer would enlarge the future of every request.
-            Err(_full) => Box::pin(self.wait_to_grow(more, rest, patience)).await,
+            Err(_full) => Box::pin(self.wait_to_grow(more, rest, wait_max)).await,
         }
     }
 
@@ -159,10 +159,10 @@ impl Share {
         &mut self,
         more: usize,
         rest: usize,
-        patience: Duration,
+        wait_max: Duration,
     ) -> Result<(), Problem> {
         let pool = Arc::clone(&self.pool);
-        let mut late = std::pin::pin!(tokio::time::sleep(patience));
+        let mut late = std::pin::pin!(tokio::time::sleep(wait_max));
         loop {
             let freed = pool.freed.notified();
             if self.try_grow(more, rest).is_ok() {

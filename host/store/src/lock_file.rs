@@ -5,7 +5,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// How long a lock that another has is tried for.
-const PATIENCE: Duration = Duration::from_millis(200);
+const WAIT_MAX: Duration = Duration::from_millis(200);
 
 /// Between two tries.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -20,7 +20,7 @@ pub fn lock(file: &File) -> Result<(), TryLockError> {
     let begun = Instant::now();
     loop {
         match file.try_lock() {
-            Err(TryLockError::WouldBlock) if begun.elapsed() < PATIENCE => sleep(PAUSE),
+            Err(TryLockError::WouldBlock) if begun.elapsed() < WAIT_MAX => sleep(PAUSE),
             done => return done,
         }
     }

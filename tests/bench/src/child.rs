@@ -12,7 +12,7 @@ use anyhow::Context as _;
 use serde_json::Value;
 
 /// How long an answer, and what is waited for, may take.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// How often something that is waited for is looked at.
 const LOOK: Duration = Duration::from_millis(2);
@@ -126,7 +126,7 @@ impl Client {
     fn connect(address: &str) -> anyhow::Result<Self> {
         let stream = TcpStream::connect(address).context("connect")?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(WAIT_MAX))?;
         Ok(Self {
             stream: BufReader::new(stream),
         })
@@ -197,7 +197,7 @@ impl Client {
         let begun = Instant::now();
         while !holds(self)? {
             anyhow::ensure!(
-                begun.elapsed() < PATIENCE,
+                begun.elapsed() < WAIT_MAX,
                 "it did not come to that in time"
             );
             std::thread::sleep(LOOK);

@@ -205,7 +205,7 @@ fn no_leftovers() {
 const OF_OTHER_HOSTS: &[&str] = &[
     "host/runtime/src/plugin/shape_messaging_tests.rs",
     "host/runtime/src/style/wasi_messaging",
-    "sample-plugins/borrowed",
+    "sample-plugins/foreign",
     "wit/styles/wasi-messaging.md",
     "wit/styles/wasmcloud-messaging.md",
 ];

@@ -43,7 +43,7 @@ const LOOK: Duration = Duration::from_millis(20);
 const MAX_RUN: Duration = Duration::from_secs(3_700);
 
 /// Milliseconds that a manual clock is moved on where nothing tells when a message is due again.
-const PATIENCE: u64 = 60_000;
+const WAIT_MAX: u64 = 60_000;
 
 /// Tasks of one run that may be reserved at a time; far more than one queue needs.
 const SLOTS: u32 = 16;
@@ -198,7 +198,7 @@ impl<'a> ActiveRun<'a> {
     pub(super) fn come_again(&self) -> Result<(), Failure> {
         let now = self.clock.now();
         let due = self.store.next_due().unwrap_or(now);
-        self.clock.advance(due.since(now).max(PATIENCE));
+        self.clock.advance(due.since(now).max(WAIT_MAX));
         self.settle()
     }
 

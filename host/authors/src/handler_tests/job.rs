@@ -22,7 +22,7 @@ use super::case::{Fields, Input};
 pub(super) const TEST_TIME: Timestamp = Timestamp(1_767_225_600_000);
 
 /// Attempts that a message has in a run with a fault, at least: the fault must not use it up.
-const PATIENCE: u32 = 10;
+const WAIT_MAX: u32 = 10;
 
 /// What a run is given.
 #[derive(Clone, Debug)]
@@ -99,7 +99,7 @@ impl Job {
     /// The same with enough attempts for a fault.
     pub(super) fn patient(&self) -> Self {
         let mut job = self.clone();
-        let threshold = self.attributes().backout_threshold.max(PATIENCE);
+        let threshold = self.attributes().backout_threshold.max(WAIT_MAX);
         job.set_queue("backout-threshold", &threshold.to_string());
         job
     }

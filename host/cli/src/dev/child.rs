@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     /// Long enough for any machine; nothing waits for it when all is well.
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const WAIT_MAX: Duration = Duration::from_secs(30);
 
     #[test]
     fn the_end_of_a_command_is_told() {
@@ -140,7 +140,7 @@ mod tests {
                 let _ = say.send(ended);
             });
         let _running = running.expect("it runs");
-        let ended = heard.recv_timeout(PATIENCE).expect("an end");
+        let ended = heard.recv_timeout(WAIT_MAX).expect("an end");
         assert_eq!(ended.expect("a status").code(), Some(3));
         assert!(folder.path().join("made").exists());
     }
@@ -154,11 +154,11 @@ mod tests {
             let _ = say.send(ended);
         });
         let _running = running.expect("it runs");
-        let ended = heard.recv_timeout(PATIENCE).expect("an end");
+        let ended = heard.recv_timeout(WAIT_MAX).expect("an end");
         assert!(ended.expect("a status").success());
         let pid = std::fs::read_to_string(folder.path().join("pid")).expect("the number");
         let begun = Instant::now();
-        while runs(pid.trim()) && begun.elapsed() < PATIENCE {
+        while runs(pid.trim()) && begun.elapsed() < WAIT_MAX {
             std::thread::yield_now();
         }
         assert!(!runs(pid.trim()));
@@ -185,17 +185,17 @@ mod tests {
         let running = running.expect("it runs");
         let pid = folder.path().join("pid");
         let begun = Instant::now();
-        while !pid.exists() && begun.elapsed() < PATIENCE {
+        while !pid.exists() && begun.elapsed() < WAIT_MAX {
             std::thread::yield_now();
         }
         let pid = std::fs::read_to_string(&pid).expect("the number of the inner process");
         assert!(runs(pid.trim()));
         drop(running);
-        while runs(pid.trim()) && begun.elapsed() < PATIENCE {
+        while runs(pid.trim()) && begun.elapsed() < WAIT_MAX {
             std::thread::yield_now();
         }
         assert!(!runs(pid.trim()));
         // Nobody tells of an end that was asked for.
-        assert!(heard.recv_timeout(PATIENCE).is_err());
+        assert!(heard.recv_timeout(WAIT_MAX).is_err());
     }
 }

@@ -31,7 +31,7 @@ const MAX_RESTLESS: usize = 20;
 /// Watches a project. Dropping it ends the thread.
 pub(super) struct Watcher {
     stop: Arc<AtomicBool>,
-    nudge: SyncSender<()>,
+    wake: SyncSender<()>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -42,12 +42,12 @@ impl Watcher {
     /// No thread can be had.
     pub(super) fn start(tree: Tree, events: Sender<Event>) -> Result<Self, Failure> {
         // One hint that waits stands for all.
-        let (nudge, hints) = sync_channel(1);
+        let (wake, hints) = sync_channel(1);
         let stop = Arc::new(AtomicBool::new(false));
         let hint = {
-            let nudge = nudge.clone();
+            let wake = wake.clone();
             Arc::new(move || {
-                let _ = nudge.try_send(());
+                let _ = wake.try_send(());
             })
         };
         let first = tree.look(&TreeSnapshot::default());
@@ -62,7 +62,7 @@ impl Watcher {
         };
         Ok(Self {
             stop,
-            nudge,
+            wake,
             thread: Some(thread),
         })
     }
@@ -71,7 +71,7 @@ impl Watcher {
 impl Drop for Watcher {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::SeqCst);
-        let _ = self.nudge.try_send(());
+        let _ = self.wake.try_send(());
         if let Some(thread) = self.thread.take() {
             // A panic there was printed there.
             let _ = thread.join();

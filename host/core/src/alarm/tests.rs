@@ -48,7 +48,7 @@ impl Case {
             time: Timestamp(later(millis).0.saturating_add_signed(self.set)),
             ran: ran(millis),
         };
-        let changes = self.watch.judge(&seen, now);
+        let changes = self.watch.check_alarms(&seen, now);
         let named = changes.into_iter().filter_map(|change| {
             let name = change.alarm.as_str();
             Some(match change.news {
@@ -58,7 +58,7 @@ impl Case {
                     name.to_owned()
                 }
                 News::Cleared => format!("-{name}"),
-                News::Told(_) => format!(".{name}"),
+                News::Event(_) => format!(".{name}"),
             })
         });
         named.collect()
@@ -132,7 +132,7 @@ fn an_old_message_that_nothing_serves_rings_once_and_again_after_it_was_served()
 }
 
 #[test]
-fn what_waits_as_it_was_told_to_does_not_ring() {
+fn what_waits_as_it_was_told_to_raises_no_alarm() {
     let mut gathers = Case::new(TriggerType::Depth, ready(0, 1));
     assert_eq!(gathers.news(2 * LIMIT), [""; 0]);
     let mut never = Case::new(TriggerType::None, ready(0, 1));
@@ -269,7 +269,7 @@ fn a_start_held_by_an_error_rings_after_its_grace() {
 }
 
 #[test]
-fn parked_messages_and_dead_letters_ring_while_they_are_there() {
+fn parked_messages_and_dead_letters_raise_alarms_while_they_are_there() {
     let mut case = Case::new(TriggerType::None, Counts::default());
     case.scene.counts.parked = 1;
     assert_eq!(case.news(0), ["parked-message"]);
@@ -282,18 +282,18 @@ fn parked_messages_and_dead_letters_ring_while_they_are_there() {
 }
 
 #[test]
-fn a_change_that_nothing_rings_for_is_not_heeded() {
+fn a_change_that_raises_no_alarm_needs_no_check() {
     let mut case = Case::new(TriggerType::First, ready(0, 1));
-    let heeds = |case: &Case| {
+    let needs_check = |case: &Case| {
         let Scene {
             attributes, counts, ..
         } = &case.scene;
-        case.watch.heeds(&case.queue, attributes, counts)
+        case.watch.needs_check(&case.queue, attributes, counts)
     };
-    assert!(!heeds(&case));
+    assert!(!needs_check(&case));
     assert_eq!(case.depth(9), ["depth-high"]);
-    assert!(heeds(&case));
+    assert!(needs_check(&case));
     assert_eq!(case.depth(0).len(), 2);
-    assert!(!heeds(&case));
+    assert!(!needs_check(&case));
     assert_eq!(case.watch.take_raised(), []);
 }

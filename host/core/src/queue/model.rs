@@ -29,7 +29,7 @@
 //!   member, unless that is behind one set back. One take gives at most one member.
 //! - A first member that a take passes over (expired, suspect) is not stepped over: its group waits
 //!   until it has been claimed or taken.
-//! - Claims, `take_leased` and `take_any` heed no group; what they take is in flight like any
+//! - Claims, `take_leased` and `take_any` ignore groups; what they take is in flight like any
 //!   other.
 //!
 //! **Suspects.** A message with interruptions. While one is held by an owner, by whatever call,

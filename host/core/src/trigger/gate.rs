@@ -184,7 +184,7 @@ impl Gate {
         Some(entry)
     }
 
-    /// A start was held: the rule answers with the reason until it is cured or `refire` is over.
+    /// A start was held: the rule answers with the reason until it is cleared or `refire` is over.
     pub fn hold(&mut self, step: Step, reason: HoldReason, refire: Millis, now: Timestamp) {
         let since = self.held_since(&reason, now);
         self.held = Some(Box::new(HeldStart {
@@ -235,7 +235,7 @@ impl Gate {
 
     /// Something changed that may have caused a hold or failures: a definition, a component, get,
     /// an operator's word. The next question is answered as if they had not been.
-    pub fn cure(&mut self) {
+    pub fn clear_hold(&mut self) {
         self.held = None;
         self.backoff = None;
     }
@@ -264,7 +264,7 @@ impl Gate {
             },
             false,
         );
-        self.cure();
+        self.clear_hold();
     }
 
     /// Undoes [`Self::set_control`] when the record of it could not be made durable. Should a task
@@ -281,7 +281,7 @@ impl Gate {
             self.set_control(new.trigger_control);
         }
         self.fit_control(new);
-        self.cure();
+        self.clear_hold();
     }
 
     /// Off by depth means nothing to other types, and an automatic re-arm that waits for no task
@@ -384,7 +384,7 @@ impl Gate {
         self.owed && !self.indicator.values().any(|entry| entry.serves_owed)
     }
 
-    /// The back-off, until the next progress or cure.
+    /// The back-off, until the next progress or until it is cleared.
     #[must_use]
     pub fn backoff(&self) -> Option<&BackOffState> {
         self.backoff.as_ref()

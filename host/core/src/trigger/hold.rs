@@ -194,7 +194,7 @@ impl HoldReason {
     /// another kind can: a task's end, its first get, an operator's word. `starting` tells whether
     /// one more start waits for the starts under way, however many messages count (type first).
     #[must_use]
-    pub const fn heeds_messages(&self, starting: bool) -> bool {
+    pub const fn wakes_on_messages(&self, starting: bool) -> bool {
         match self {
             Self::AtMaxTasks { .. } | Self::TriggerTypeNone => false,
             Self::AlreadyInProcess => !starting,

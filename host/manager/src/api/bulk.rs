@@ -27,7 +27,7 @@ impl Handle {
     /// `unknown-queue`, `draining`, or a store that does not write. What was removed until then is
     /// gone, and the error says how much.
     pub async fn clear(&self, queue: &QueueName) -> Result<u64, ApiError> {
-        self.cell(queue)?;
+        self.queue_state(queue)?;
         let mut clear = Clear {
             handle: self,
             queue,

@@ -131,7 +131,7 @@ impl Handle {
         self.handlers_current(self.origins(queue, filter)).await?;
         let mut origins = BTreeSet::new();
         let settled = self.settle_dead_letters(queue, filter, |record| {
-            self.cell(&record.queue).ok()?;
+            self.queue_state(&record.queue).ok()?;
             if !origins.contains(&record.queue) {
                 origins.insert(record.queue.clone());
             }

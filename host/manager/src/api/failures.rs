@@ -77,8 +77,8 @@ impl Handle {
     fn whole_body(&self, message: &KeptMessage) -> Option<KeptBody> {
         let backout = self
             .shared
-            .cell(&message.queue)
-            .and_then(|cell| cell.attributes.load().backout_queue.clone());
+            .queue_state(&message.queue)
+            .and_then(|queue_state| queue_state.attributes.load().backout_queue.clone());
         let mut places = vec![message.queue.clone()];
         places.extend(backout);
         places.push(QueueName::dead_letter());

@@ -22,7 +22,7 @@ use crate::observe::metrics::By;
 use crate::observe::traces::consumer::ConsumerAction;
 use crate::queues::consumer_trace::Stepping;
 use crate::queues::lease_end::consumer_failed;
-use crate::queues::{ManagerState, Phase, QueueCell};
+use crate::queues::{ManagerState, Phase, QueueState};
 
 /// Most messages of one get.
 pub const MAX_GET: u32 = 1000;
@@ -56,24 +56,29 @@ pub struct GetRequest {
 /// Holds a queue open for input while an unselective get waits.
 struct OpenInput<'a> {
     shared: &'a Arc<ManagerState>,
-    cell: &'a Arc<QueueCell>,
+    queue_state: &'a Arc<QueueState>,
 }
 
 impl<'a> OpenInput<'a> {
-    fn new(shared: &'a Arc<ManagerState>, cell: &'a Arc<QueueCell>) -> Self {
-        cell.waiting_inputs.fetch_add(1, Ordering::SeqCst);
-        shared.mark(cell);
-        Self { shared, cell }
+    fn new(shared: &'a Arc<ManagerState>, queue_state: &'a Arc<QueueState>) -> Self {
+        queue_state.waiting_inputs.fetch_add(1, Ordering::SeqCst);
+        shared.mark(queue_state);
+        Self {
+            shared,
+            queue_state,
+        }
     }
 }
 
 impl Drop for OpenInput<'_> {
     fn drop(&mut self) {
-        self.cell
+        self.queue_state
             .last_input_closed
             .store(self.shared.now().0, Ordering::SeqCst);
-        self.cell.waiting_inputs.fetch_sub(1, Ordering::SeqCst);
-        self.shared.mark(self.cell);
+        self.queue_state
+            .waiting_inputs
+            .fetch_sub(1, Ordering::SeqCst);
+        self.shared.mark(self.queue_state);
     }
 }
 
@@ -85,15 +90,16 @@ impl Handle {
     /// `unknown-queue`, `get-disabled`, `wait-too-long`, a bad lease, or a store that does not
     /// write.
     pub async fn get(&self, request: GetRequest) -> Result<Vec<Leased>, ApiError> {
-        let cell = self.cell(&request.queue)?;
+        let queue_state = self.queue_state(&request.queue)?;
         check(&request)?;
         let selective = request.id.is_some() || request.correlation_id.is_some();
-        let _open = (!selective && request.wait > 0).then(|| OpenInput::new(&self.shared, &cell));
+        let _open =
+            (!selective && request.wait > 0).then(|| OpenInput::new(&self.shared, &queue_state));
         let wait = Duration::from_millis(request.wait);
         let taken = if request.wait == 0 {
-            self.try_take(&cell, &request)?
+            self.try_take(&queue_state, &request)?
         } else {
-            tokio::time::timeout(wait, self.take_waiting(&cell, &request))
+            tokio::time::timeout(wait, self.take_waiting(&queue_state, &request))
                 .await
                 .unwrap_or(Ok(None))?
         };
@@ -105,18 +111,18 @@ impl Handle {
 
     async fn take_waiting(
         &self,
-        cell: &Arc<QueueCell>,
+        queue_state: &Arc<QueueState>,
         request: &GetRequest,
     ) -> Result<Option<(ClaimedMessages<'_>, Vec<Message>)>, ApiError> {
         loop {
-            let mut arrival = std::pin::pin!(cell.arrivals.notified());
+            let mut arrival = std::pin::pin!(queue_state.arrivals.notified());
             let mut stop = std::pin::pin!(self.shared.stop.notified());
             arrival.as_mut().enable();
             stop.as_mut().enable();
-            if cell.is_gone() {
-                return Err(ApiError::unknown_queue(&cell.name));
+            if queue_state.is_gone() {
+                return Err(ApiError::unknown_queue(&queue_state.name));
             }
-            if let Some(taken) = self.try_take(cell, request)? {
+            if let Some(taken) = self.try_take(queue_state, request)? {
                 return Ok(Some(taken));
             }
             if self.shared.phase() != Phase::Running {
@@ -131,19 +137,22 @@ impl Handle {
 
     fn try_take(
         &self,
-        cell: &QueueCell,
+        queue_state: &QueueState,
         request: &GetRequest,
     ) -> Result<Option<(ClaimedMessages<'_>, Vec<Message>)>, ApiError> {
-        let attributes = cell.attributes.load();
+        let attributes = queue_state.attributes.load();
         if !attributes.get {
             return Err(ApiError::new(
                 Code::GetDisabled,
-                format!("get is disabled for queue \"{}\"; enable it", cell.name),
+                format!(
+                    "get is disabled for queue \"{}\"; enable it",
+                    queue_state.name
+                ),
             ));
         }
         let owner = self.shared.new_owner();
         let take = Take {
-            queue: cell.name.clone(),
+            queue: queue_state.name.clone(),
             owner,
             select: match (&request.id, &request.correlation_id) {
                 (Some(id), _) => Select::Id(*id),
@@ -161,7 +170,7 @@ impl Handle {
         }
         let places = messages
             .iter()
-            .map(|m| (cell.name.clone(), m.header.id.sequence))
+            .map(|m| (queue_state.name.clone(), m.header.id.sequence))
             .collect();
         Ok(Some((
             ClaimedMessages {
@@ -229,7 +238,7 @@ impl Handle {
                 began,
                 caller: self.caller,
             };
-            step.tell(&self.shared);
+            step.emit(&self.shared);
         }
         unanswered.tokens.clear();
         Ok(self.shared.to_wall(leased))
@@ -327,7 +336,7 @@ impl Handle {
                 began,
                 caller: self.caller,
             };
-            step.tell(&self.shared);
+            step.emit(&self.shared);
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ use crate::contract::error::ApiError;
 use crate::contract::port::PutRequest;
 use crate::contract::put;
 use crate::observe::traces::{Sending, Span, What};
-use crate::queues::{Phase, QueueCell};
+use crate::queues::{Phase, QueueState};
 
 /// Messages of one browse page.
 pub const MAX_PAGE: usize = 1000;
@@ -71,14 +71,14 @@ impl Handle {
             ..Unit::default()
         };
         let mut traced = Vec::new();
-        let mut cells = Cells::default();
+        let mut queue_states = QueueStates::default();
         for mut request in puts {
-            let cell = self.cell(&request.queue)?;
-            let attributes = cell.attributes.load_full();
+            let queue = self.queue_state(&request.queue)?;
+            let attributes = queue.attributes.load_full();
             if !attributes.put {
                 return Err(ApiError::new(
                     Code::PutDisabled,
-                    format!("put is disabled for queue \"{}\"; enable it", cell.name),
+                    format!("put is disabled for queue \"{}\"; enable it", queue.name),
                 ));
             }
             let size = request.body.len() as u64;
@@ -88,7 +88,7 @@ impl Handle {
                     format!(
                         "the body has {size} bytes, queue \"{}\" takes {}; raise \
                          max-message-length",
-                        cell.name, attributes.max_message_length
+                        queue.name, attributes.max_message_length
                     ),
                 ));
             }
@@ -102,25 +102,25 @@ impl Handle {
             let mut put = put::build(request, &attributes, now, id, putter.clone())?;
             put.max_depth = Some(attributes.max_depth);
             unit.puts.push(put);
-            cells.push(cell);
+            queue_states.push(queue);
         }
         let began = self.shared.trace_time();
         let commit = self.shared.store.commit(unit);
-        cells.each(QueueCell::wake_for_uncommitted);
+        queue_states.each(QueueState::wake_for_uncommitted);
         let answer = commit.await;
         if let Err(error) = &answer {
             self.shared.note_refusal(error);
         }
         let answer = answer.map(|receipt| receipt.puts).map_err(ApiError::from);
         if let Ok(answers) = &answer {
-            cells.came(answers);
+            queue_states.came(answers);
         }
-        self.tell_puts(traced, began, &answer);
+        self.emit_put_spans(traced, began, &answer);
         answer
     }
 
-    /// Tells of puts in their traces, those that are recorded.
-    fn tell_puts(
+    /// Reports puts in their traces, those that are recorded.
+    fn emit_put_spans(
         &self,
         puts: Vec<(QueueName, u64, Option<Sending>)>,
         began: u64,
@@ -166,7 +166,7 @@ impl Handle {
         max: usize,
         ready_only: bool,
     ) -> Result<Page, ApiError> {
-        self.cell(queue)?;
+        self.queue_state(queue)?;
         let now = self.shared.now();
         let max = max.clamp(1, MAX_PAGE);
         let browse = Browse {
@@ -184,7 +184,7 @@ impl Handle {
     /// # Errors
     /// `unknown-queue` or `unknown-message`.
     pub fn message(&self, queue: &QueueName, id: MessageId) -> Result<Browsed, ApiError> {
-        self.cell(queue)?;
+        self.queue_state(queue)?;
         self.shared
             .store
             .find(queue, id)?
@@ -272,32 +272,33 @@ impl Handle {
     }
 }
 
-/// The cells of a unit's puts, in their order. One put, the usual, takes no memory of its own.
+/// The queue states of a unit's puts, in their order. One put, the usual, takes no memory of its
+/// own.
 #[derive(Default)]
-struct Cells {
-    first: Option<Arc<QueueCell>>,
-    more: Vec<Arc<QueueCell>>,
+struct QueueStates {
+    first: Option<Arc<QueueState>>,
+    more: Vec<Arc<QueueState>>,
 }
 
-impl Cells {
-    fn push(&mut self, cell: Arc<QueueCell>) {
+impl QueueStates {
+    fn push(&mut self, queue_state: Arc<QueueState>) {
         match &self.first {
-            None => self.first = Some(cell),
-            Some(_) => self.more.push(cell),
+            None => self.first = Some(queue_state),
+            Some(_) => self.more.push(queue_state),
         }
     }
 
-    fn each(&self, mut look: impl FnMut(&QueueCell)) {
-        for cell in self.first.iter().chain(&self.more) {
-            look(cell);
+    fn each(&self, mut look: impl FnMut(&QueueState)) {
+        for queue_state in self.first.iter().chain(&self.more) {
+            look(queue_state);
         }
     }
 
     /// Counts the puts that were made.
     fn came(&self, answers: &[PutAnswer]) {
-        for (cell, answer) in self.first.iter().chain(&self.more).zip(answers) {
+        for (queue_state, answer) in self.first.iter().chain(&self.more).zip(answers) {
             if !answer.repeated {
-                cell.came(1);
+                queue_state.came(1);
             }
         }
     }

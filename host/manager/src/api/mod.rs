@@ -25,7 +25,7 @@ use crate::contract::status::{
 };
 use crate::observe::alarm_counts::AlarmCount;
 use crate::queues::event::InboxRefused;
-use crate::queues::{ManagerState, Phase, QueueCell};
+use crate::queues::{ManagerState, Phase, QueueState};
 
 mod bulk;
 mod dead_letters;
@@ -110,7 +110,7 @@ impl Handle {
         wait.await.map_err(|_| stopping())
     }
 
-    pub(crate) fn cell(&self, queue: &QueueName) -> Result<Arc<QueueCell>, ApiError> {
+    pub(crate) fn queue_state(&self, queue: &QueueName) -> Result<Arc<QueueState>, ApiError> {
         self.shared
             .look_up(queue, Arc::clone)
             .ok_or_else(|| self.shared.unknown_queue(queue))
@@ -298,11 +298,11 @@ impl Handle {
     #[must_use]
     pub fn flows(&self) -> Vec<QueueFlow> {
         let mut flows = Vec::new();
-        self.shared.each_cell(|cell| {
+        self.shared.each_queue_state(|queue_state| {
             flows.push(QueueFlow {
-                queue: cell.name.clone(),
-                puts: cell.puts(),
-                depth: cell.depth(),
+                queue: queue_state.name.clone(),
+                puts: queue_state.puts(),
+                depth: queue_state.depth(),
             });
         });
         flows
@@ -517,9 +517,9 @@ impl Handle {
     }
 
     /// Answered when no task runs.
-    pub(crate) async fn quiet(&self) {
+    pub(crate) async fn until_idle(&self) {
         // An ended manager runs no task.
-        let _ = self.ask(Command::Quiet).await;
+        let _ = self.ask(Command::UntilIdle).await;
     }
 }
 

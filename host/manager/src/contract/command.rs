@@ -96,7 +96,7 @@ pub enum Command {
     /// Alarms that are raised.
     Alarms(Answer<AlarmsView>),
     /// Answered when no task runs.
-    Quiet(Answer<()>),
+    UntilIdle(Answer<()>),
 }
 
 /// What to pause.

@@ -46,10 +46,10 @@ impl AlarmCounts {
         if let Some(count) = self.active.get(alarm as usize) {
             count.fetch_add(1, Ordering::Relaxed);
         }
-        self.tell(alarm);
+        self.count_event(alarm);
     }
 
-    pub(crate) fn tell(&self, alarm: Alarm) {
+    pub(crate) fn count_event(&self, alarm: Alarm) {
         if let Some(count) = self.raised.get(alarm as usize) {
             count.fetch_add(1, Ordering::Relaxed);
         }

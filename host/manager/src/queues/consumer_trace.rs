@@ -55,15 +55,15 @@ impl Stepping<'_> {
         })
     }
 
-    /// Tells of it.
-    pub(crate) fn tell(&self, shared: &ManagerState) {
-        shared.tell_spans(self.span(shared));
+    /// Reports it.
+    pub(crate) fn emit(&self, shared: &ManagerState) {
+        shared.emit_spans(self.span(shared));
     }
 }
 
 impl ManagerState {
     /// Hands spans over, if anybody takes them.
-    pub(crate) fn tell_spans(&self, spans: impl IntoIterator<Item = Span>) {
+    pub(crate) fn emit_spans(&self, spans: impl IntoIterator<Item = Span>) {
         if let Some(tracer) = &self.tracer {
             spans.into_iter().for_each(|span| tracer.emit(span));
         }

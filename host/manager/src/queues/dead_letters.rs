@@ -12,13 +12,13 @@ use super::ManagerState;
 #[must_use]
 pub fn room(shared: &ManagerState, attributes: &QueueAttributes) -> Room {
     let takes = |name: &QueueName| {
-        shared.cell(name).is_some_and(|cell| {
-            let target = cell.attributes.load();
-            target.put && cell.depth() < target.max_depth
+        shared.queue_state(name).is_some_and(|queue_state| {
+            let target = queue_state.attributes.load();
+            target.put && queue_state.depth() < target.max_depth
         })
     };
     Room {
         backout_queue: attributes.backout_queue.as_ref().is_some_and(takes),
-        dead_letter_queue: shared.cell(&QueueName::dead_letter()).is_some(),
+        dead_letter_queue: shared.queue_state(&QueueName::dead_letter()).is_some(),
     }
 }

@@ -1,7 +1,7 @@
 //! Everything that can happen to the manager, as one closed list, and the inbox that it waits at.
 //!
-//! Two ways in. *Events* carry facts and are few: a task ended, an operator's command. The *ready
-//! ring* carries queues whose state changed: a queue is on it at most once, so it is bounded by the
+//! Two ways in. *Events* carry facts and are few: a task ended, an operator's command. The *dirty
+//! list* carries queues whose state changed: a queue is on it at most once, so it is bounded by the
 //! number of queues and no change can be lost, however fast changes come.
 //!
 //! Not everything is worth waking the loop for. A change that cannot start a task waits *quietly*
@@ -17,7 +17,7 @@ use oncue_core::time::Timestamp;
 use oncue_store::StopReason;
 use parking_lot::{Condvar, Mutex};
 
-use super::QueueCell;
+use super::QueueState;
 use super::pending::Pending;
 use crate::contract::command::{Answer, Command};
 use crate::contract::task::TaskId;
@@ -61,12 +61,12 @@ pub struct Inbox {
 struct InboxState {
     events: VecDeque<Event>,
     commands: usize,
-    ring: VecDeque<Arc<QueueCell>>,
+    dirty: VecDeque<Arc<QueueState>>,
     /// A turn is wanted. What waits quietly does not set it.
     wanted: bool,
     closed: bool,
     /// Empty buffers for what comes next.
-    spare: (VecDeque<Event>, VecDeque<Arc<QueueCell>>),
+    spare: (VecDeque<Event>, VecDeque<Arc<QueueState>>),
 }
 
 /// The inbox takes no more commands now.
@@ -109,14 +109,14 @@ impl Inbox {
         Ok(())
     }
 
-    /// Puts a queue on the ready ring. The caller has just set its dirty bit. `wanted` asks for a
+    /// Puts a queue on the dirty list. The caller has just set its dirty bit. `wanted` asks for a
     /// turn; else the next one is early enough.
-    pub fn ready(&self, cell: Arc<QueueCell>, wanted: bool) {
-        self.add(wanted, |state| state.ring.push_back(cell));
+    pub fn ready(&self, queue_state: Arc<QueueState>, wanted: bool) {
+        self.add(wanted, |state| state.dirty.push_back(queue_state));
     }
 
     /// Asks for a turn.
-    pub fn nudge(&self) {
+    pub fn wake_loop(&self) {
         self.add(true, |_| ());
     }
 
@@ -133,17 +133,17 @@ impl Inbox {
     }
 
     /// Takes all that waits.
-    pub fn take(&self) -> (VecDeque<Event>, VecDeque<Arc<QueueCell>>) {
+    pub fn take(&self) -> (VecDeque<Event>, VecDeque<Arc<QueueState>>) {
         let mut state = self.state.lock();
         state.wanted = false;
         if state.commands > 0 {
             self.heard.fetch_add(1, Ordering::SeqCst);
         }
         state.commands = 0;
-        let (events, ring) = std::mem::take(&mut state.spare);
+        let (events, dirty) = std::mem::take(&mut state.spare);
         (
             std::mem::replace(&mut state.events, events),
-            std::mem::replace(&mut state.ring, ring),
+            std::mem::replace(&mut state.dirty, dirty),
         )
     }
 
@@ -153,9 +153,9 @@ impl Inbox {
     }
 
     /// Gives back what [`Self::take`] answered, emptied: a turn allocates nothing for it.
-    pub fn give_back(&self, events: VecDeque<Event>, ring: VecDeque<Arc<QueueCell>>) {
-        debug_assert!(events.is_empty() && ring.is_empty(), "something is lost");
-        self.state.lock().spare = (events, ring);
+    pub fn give_back(&self, events: VecDeque<Event>, dirty: VecDeque<Arc<QueueState>>) {
+        debug_assert!(events.is_empty() && dirty.is_empty(), "something is lost");
+        self.state.lock().spare = (events, dirty);
     }
 
     /// Waits until a turn is wanted, or for `millis`.
@@ -168,15 +168,15 @@ impl Inbox {
         }
     }
 
-    /// Queues on the ready ring.
-    pub fn on_ring(&self) -> usize {
-        self.state.lock().ring.len()
+    /// Queues on the dirty list.
+    pub fn dirty_len(&self) -> usize {
+        self.state.lock().dirty.len()
     }
 
-    /// Loses what is on the ready ring: fault injection. The queues' dirty bits stay set, so that
+    /// Loses what is on the dirty list: fault injection. The queues' dirty bits stay set, so that
     /// only a sweep finds them.
-    pub fn lose_ring(&self) {
-        self.state.lock().ring.clear();
+    pub fn lose_dirty_list(&self) {
+        self.state.lock().dirty.clear();
     }
 
     /// True when a turn is wanted.
@@ -199,11 +199,11 @@ impl Inbox {
 
 /// Wakes the manager when a commit that it waits for is answered.
 #[derive(Debug)]
-pub struct Nudge(pub Arc<Inbox>);
+pub struct LoopWaker(pub Arc<Inbox>);
 
-impl Wake for Nudge {
+impl Wake for LoopWaker {
     fn wake(self: Arc<Self>) {
-        self.0.nudge();
+        self.0.wake_loop();
     }
 }
 

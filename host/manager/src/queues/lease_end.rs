@@ -17,8 +17,8 @@ pub(crate) fn consumer_failed(
     trouble: &Trouble,
     delay: Option<Millis>,
 ) -> Option<Disposition> {
-    let cell = shared.cell(queue)?;
-    let attributes = cell.attributes.load();
+    let queue_state = shared.queue_state(queue)?;
+    let attributes = queue_state.attributes.load();
     let now = shared.now();
     let case = Case {
         queue,

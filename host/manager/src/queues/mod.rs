@@ -1,10 +1,9 @@
 //! What the manager's loop, its tasks and its applications share: the store, the clock, and one
-//! cell per queue (`cell`).
+//! state per queue (`state`).
 //!
 //! Nothing here decides. Gates, indicators, counts and the ledger belong to the loop alone
-//! ([`crate::scheduler::main_loop`]); a cell only carries changes towards it.
+//! ([`crate::scheduler::main_loop`]); a queue state only carries changes towards it.
 
-mod cell;
 pub mod consumer_trace;
 pub mod dead_letters;
 pub mod event;
@@ -12,6 +11,7 @@ pub mod in_flight;
 pub(crate) mod lease_end;
 pub mod pending;
 mod recent;
+mod state;
 pub(crate) mod wake;
 
 use std::collections::HashMap;
@@ -45,8 +45,8 @@ use crate::queues::event::{Event, Inbox};
 use crate::queues::in_flight::InFlight;
 use wake::{CountChange, WakeTarget};
 
-pub(crate) use cell::Moment;
-pub use cell::QueueCell;
+pub(crate) use state::Moment;
+pub use state::QueueState;
 
 /// Events that a slow reader of `/v1/events` may lag behind before it skips some.
 const EVENT_BACKLOG: usize = 1024;
@@ -86,8 +86,8 @@ pub struct ManagerState {
     pub(crate) begins_in: Duration,
     /// Tasks in process, of all queues.
     pub(crate) running: AtomicUsize,
-    /// Those of them that are at hand ([`crate::tasks::at_hand`]).
-    pub(crate) at_hand: AtomicUsize,
+    /// Those of them that are about to poll ([`crate::tasks::about_to_poll`]).
+    pub(crate) about_to_poll: AtomicUsize,
     /// Bytes that tasks hold beyond their memory grants.
     pub(crate) borrowed_bytes: AtomicU64,
     /// Woken when the host begins to stop, so that waiting gets answer.
@@ -95,7 +95,7 @@ pub struct ManagerState {
     stopping: AtomicU8,
     /// Tells it from others in this process.
     number: u64,
-    queues: RwLock<QuickMap<QueueName, Arc<QueueCell>>>,
+    queues: RwLock<QuickMap<QueueName, Arc<QueueState>>>,
     owners: AtomicU64,
     /// Held by a unit that met three state conflicts, so that it runs alone in its namespace.
     alone: Mutex<HashMap<String, Arc<tokio::sync::RwLock<()>>>>,
@@ -162,7 +162,7 @@ impl ManagerState {
             workers,
             begins_in,
             running: AtomicUsize::new(0),
-            at_hand: AtomicUsize::new(0),
+            about_to_poll: AtomicUsize::new(0),
             borrowed_bytes: AtomicU64::new(0),
             stop: Notify::new(),
             stopping: AtomicU8::new(0),
@@ -181,40 +181,42 @@ impl ManagerState {
         OwnerId(self.owners.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// The cell of a queue, if it is defined.
+    /// The state of a queue, if it is defined.
     #[must_use]
-    pub fn cell(&self, queue: &QueueName) -> Option<Arc<QueueCell>> {
+    pub fn queue_state(&self, queue: &QueueName) -> Option<Arc<QueueState>> {
         self.queues.read().get(queue).cloned()
     }
 
-    /// Looks at the cell of a queue, if it is defined: one that this thread has just looked at,
+    /// Looks at the state of a queue, if it is defined: one that this thread has just looked at,
     /// without a lock that all threads share.
     pub(crate) fn look_up<T>(
         &self,
         queue: &QueueName,
-        look: impl FnOnce(&Arc<QueueCell>) -> T,
+        look: impl FnOnce(&Arc<QueueState>) -> T,
     ) -> Option<T> {
-        recent::look_up(self.number, queue, look, || self.cell(queue))
+        recent::look_up(self.number, queue, look, || self.queue_state(queue))
     }
 
-    /// Calls `look` for each queue's cell. Holds up those who define queues, and nobody else.
-    pub fn each_cell(&self, mut look: impl FnMut(&QueueCell)) {
-        for cell in self.queues.read().values() {
-            look(cell);
+    /// Calls `look` for each queue's state. Holds up those who define queues, and nobody else.
+    pub fn each_queue_state(&self, mut look: impl FnMut(&QueueState)) {
+        for queue_state in self.queues.read().values() {
+            look(queue_state);
         }
     }
 
-    /// Adds a cell; before the queue's first message can be committed.
-    pub fn add_cell(&self, cell: Arc<QueueCell>) {
-        self.queues.write().insert(cell.name.clone(), cell);
+    /// Adds a queue state; before the queue's first message can be committed.
+    pub fn add_queue_state(&self, queue_state: Arc<QueueState>) {
+        self.queues
+            .write()
+            .insert(queue_state.name.clone(), queue_state);
     }
 
-    /// Removes the cell of a deleted queue. Gets that wait on it learn that it is gone.
-    pub fn remove_cell(&self, queue: &QueueName) {
+    /// Removes the state of a deleted queue. Gets that wait on it learn that it is gone.
+    pub fn remove_queue_state(&self, queue: &QueueName) {
         let removed = self.queues.write().remove(queue);
-        if let Some(cell) = removed {
-            cell.gone.store(true, Ordering::SeqCst);
-            cell.arrivals.notify_waiters();
+        if let Some(queue_state) = removed {
+            queue_state.gone.store(true, Ordering::SeqCst);
+            queue_state.arrivals.notify_waiters();
         }
     }
 
@@ -244,35 +246,42 @@ impl ManagerState {
         self.queues.read().keys().cloned().collect()
     }
 
-    /// Puts a queue on the ready ring, once, and asks for a turn.
-    pub fn mark(&self, cell: &Arc<QueueCell>) {
-        cell.wakeups().mark(true, &ToLoop(self, cell));
+    /// Puts a queue on the dirty list, once, and asks for a turn.
+    pub fn mark(&self, queue_state: &Arc<QueueState>) {
+        queue_state.wakeups().mark(true, &ToLoop(self, queue_state));
     }
 
-    /// Takes a change over; answers the cell when messages became ready and waiting gets must know.
-    fn cell_changed(&self, cell: &Arc<QueueCell>, delta: &Counts) -> Option<Arc<QueueCell>> {
+    /// Takes a change over; answers the queue state when messages became ready and waiting gets
+    /// must know.
+    fn queue_state_changed(
+        &self,
+        queue_state: &Arc<QueueState>,
+        delta: &Counts,
+    ) -> Option<Arc<QueueState>> {
         let depth = delta.depth();
         if depth != 0 {
-            cell.moving.depth.fetch_add(depth, Ordering::Relaxed);
+            queue_state.moving.depth.fetch_add(depth, Ordering::Relaxed);
         }
         if depth < 0 {
-            cell.moving.removals.fetch_add(1, Ordering::Relaxed);
+            queue_state.moving.removals.fetch_add(1, Ordering::Relaxed);
         }
-        *cell.moving.delta.lock() += delta;
+        *queue_state.moving.delta.lock() += delta;
         let change = CountChange {
             ready: delta.ready.iter().sum(),
             arrived: delta.ready.iter().any(|n| *n > 0),
             moves_time: moves_time(delta),
         };
-        cell.wakeups().changed(change, &ToLoop(self, cell));
-        change.arrived.then(|| Arc::clone(cell))
+        queue_state
+            .wakeups()
+            .changed(change, &ToLoop(self, queue_state));
+        change.arrived.then(|| Arc::clone(queue_state))
     }
 
     /// The rule was asked for a queue: whether messages that become ready there can change its
     /// answer. While they cannot, they do not wake the loop.
-    pub(crate) fn heed_messages(&self, cell: &QueueCell, heed: bool) {
-        if cell.wakeups().set_wakes_loop(heed) {
-            self.inbox.nudge();
+    pub(crate) fn set_wakes_on_messages(&self, queue_state: &QueueState, wakes: bool) {
+        if queue_state.wakeups().set_wakes_loop(wakes) {
+            self.inbox.wake_loop();
         }
     }
 
@@ -286,15 +295,17 @@ impl ManagerState {
 
     /// A put was refused because the queue is full: its alarm is asked in the next turn.
     pub fn refused_for_room(&self, queue: &QueueName) {
-        if let Some(cell) = self.cell(queue)
-            && !cell.refused.swap(true, Ordering::Relaxed)
+        if let Some(queue_state) = self.queue_state(queue)
+            && !queue_state.refused.swap(true, Ordering::Relaxed)
         {
-            cell.wakeups().mark(false, &ToLoop(self, &cell));
+            queue_state
+                .wakeups()
+                .mark(false, &ToLoop(self, &queue_state));
         }
     }
 
     /// Tells whoever watches; nothing is made when nobody does.
-    pub fn tell(&self, event: impl FnOnce() -> HostEvent) {
+    pub fn emit(&self, event: impl FnOnce() -> HostEvent) {
         if self.events.receiver_count() > 0 {
             // The last one may just have gone.
             let _ = self.events.send(self.to_wall(event()));
@@ -307,7 +318,7 @@ impl ManagerState {
             %queue, %message,
             "message parked: neither its backout queue nor the dead-letter queue can take it"
         );
-        self.tell(|| HostEvent::Parked {
+        self.emit(|| HostEvent::Parked {
             queue: queue.clone(),
             message,
             time: self.now(),
@@ -356,8 +367,8 @@ impl ManagerState {
     /// Messages of a queue were settled by someone else than a task: what their failed units
     /// limited is over.
     pub fn settled(&self, queue: &QueueName, messages: impl IntoIterator<Item = Sequence>) {
-        if let Some(cell) = self.cell(queue) {
-            cell.settled(messages);
+        if let Some(queue_state) = self.queue_state(queue) {
+            queue_state.settled(messages);
         }
     }
 
@@ -408,16 +419,22 @@ impl ManagerState {
 }
 
 /// The way of one queue's changes to the loop.
-struct ToLoop<'a>(&'a ManagerState, &'a Arc<QueueCell>);
+struct ToLoop<'a>(&'a ManagerState, &'a Arc<QueueState>);
 
 impl WakeTarget for ToLoop<'_> {
     fn note_time(&self) {
-        let Self(shared, cell) = self;
-        if cell.moving.marked.load(Ordering::Relaxed) == 0 {
+        let Self(shared, queue_state) = self;
+        if queue_state.moving.marked.load(Ordering::Relaxed) == 0 {
             // First the one that is read first: a mark that is seen is whole.
             let micros = shared.metrics.micros();
-            cell.moving.marked_micros.store(micros, Ordering::Relaxed);
-            cell.moving.marked.store(shared.now().0, Ordering::Relaxed);
+            queue_state
+                .moving
+                .marked_micros
+                .store(micros, Ordering::Relaxed);
+            queue_state
+                .moving
+                .marked
+                .store(shared.now().0, Ordering::Relaxed);
         }
     }
 
@@ -426,22 +443,24 @@ impl WakeTarget for ToLoop<'_> {
     }
 
     fn wake(&self) {
-        self.0.inbox.nudge();
+        self.0.inbox.wake_loop();
     }
 
     fn are_all_polling(&self) -> bool {
-        let polling = self.0.at_hand.load(Ordering::SeqCst);
+        let polling = self.0.about_to_poll.load(Ordering::SeqCst);
         polling >= self.0.running.load(Ordering::SeqCst)
     }
 }
 
 impl ChangeSink for ManagerState {
     fn changed(&self, queue: &QueueName, delta: &Counts) {
-        let changed = self.look_up(queue, |cell| self.cell_changed(cell, delta));
+        let changed = self.look_up(queue, |queue_state| {
+            self.queue_state_changed(queue_state, delta)
+        });
         match changed {
             Some(None) => {}
             // Out of the look: whom it wakes may look up queues, too.
-            Some(Some(cell)) => cell.arrivals.notify_waiters(),
+            Some(Some(queue_state)) => queue_state.arrivals.notify_waiters(),
             None => tracing::error!(queue = %queue, "a queue that is not defined changed"),
         }
     }

@@ -16,6 +16,6 @@ pub struct Pending {
     pub(crate) commit: Commit,
     /// What to give back if it is refused.
     pub(crate) held: Option<HeldBy>,
-    /// What is told in traces once it is durable.
-    pub(crate) told: Vec<Span>,
+    /// The spans to emit once it is durable.
+    pub(crate) spans: Vec<Span>,
 }

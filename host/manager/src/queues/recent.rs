@@ -1,7 +1,7 @@
-//! The cells that a thread has looked at last: a task's own queue and the one that it puts to are
-//! looked up several times for each message, and the table of all queues has one lock.
+//! The queue states that a thread has looked at last: a task's own queue and the one that it puts
+//! to are looked up several times for each message, and the table of all queues has one lock.
 //!
-//! What is kept is no more than a way to a cell: one that is gone is looked up again.
+//! What is kept is no more than a way to a queue state: one that is gone is looked up again.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -9,16 +9,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use oncue_core::names::QueueName;
 
-use super::QueueCell;
+use super::QueueState;
 
-/// Cells that a thread keeps.
+/// Queue states that a thread keeps.
 const KEPT: usize = 2;
 
-/// Cells with the number of whose they are, the one that was looked at last first.
-type RecentQueues = [Option<(u64, Arc<QueueCell>)>; KEPT];
+/// Queue states with the number of whose they are, the one that was looked at last first.
+type RecentQueues = [Option<(u64, Arc<QueueState>)>; KEPT];
 
 thread_local! {
-    static CELLS: RefCell<RecentQueues> = const { RefCell::new([const { None }; KEPT]) };
+    static QUEUES_MAX: RefCell<RecentQueues> = const { RefCell::new([const { None }; KEPT]) };
 }
 
 /// A number that no other has asked for.
@@ -27,38 +27,38 @@ pub(super) fn number() -> u64 {
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
-/// Looks at the cell of a queue among those of `whose`; `find` finds one that is not kept.
+/// Looks at the state of a queue among those of `whose`; `find` finds one that is not kept.
 pub(super) fn look_up<T>(
     whose: u64,
     queue: &QueueName,
-    look: impl FnOnce(&Arc<QueueCell>) -> T,
-    find: impl FnOnce() -> Option<Arc<QueueCell>>,
+    look: impl FnOnce(&Arc<QueueState>) -> T,
+    find: impl FnOnce() -> Option<Arc<QueueState>>,
 ) -> Option<T> {
     // Not there any more at the thread's end.
-    if CELLS.try_with(|_| ()).is_err() {
+    if QUEUES_MAX.try_with(|_| ()).is_err() {
         return find().as_ref().map(look);
     }
-    CELLS.with(|cells| {
+    QUEUES_MAX.with(|queue_states| {
         // Borrowed while one is looked at.
-        let Ok(mut cells) = cells.try_borrow_mut() else {
+        let Ok(mut queue_states) = queue_states.try_borrow_mut() else {
             return find().as_ref().map(look);
         };
-        let is_it = |kept: &Option<(u64, Arc<QueueCell>)>| {
-            let it = |(number, cell): &(u64, Arc<QueueCell>)| {
-                *number == whose && cell.name == *queue && !cell.is_gone()
+        let is_it = |kept: &Option<(u64, Arc<QueueState>)>| {
+            let it = |(number, queue_state): &(u64, Arc<QueueState>)| {
+                *number == whose && queue_state.name == *queue && !queue_state.is_gone()
             };
             kept.as_ref().is_some_and(it)
         };
-        match cells.iter().position(is_it) {
-            Some(place) => cells.swap(0, place),
+        match queue_states.iter().position(is_it) {
+            Some(place) => queue_states.swap(0, place),
             None => {
                 let found = find()?;
-                cells.rotate_right(1);
-                cells[0] = Some((whose, found));
+                queue_states.rotate_right(1);
+                queue_states[0] = Some((whose, found));
             }
         }
-        let (_, cell) = cells[0].as_ref()?;
-        Some(look(cell))
+        let (_, queue_state) = queue_states[0].as_ref()?;
+        Some(look(queue_state))
     })
 }
 
@@ -70,23 +70,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cell_is_found_once_until_it_is_gone() {
+    fn a_queue_state_is_found_once_until_it_is_gone() {
         let name = |text: &str| QueueName::new(text).expect("a name");
-        let cell = |text: &str| {
+        let queue_state = |text: &str| {
             let attributes = Arc::new(QueueAttributes::default());
-            QueueCell::new(name(text), attributes, &Counts::default())
+            QueueState::new(name(text), attributes, &Counts::default())
         };
         let (mine, others) = (number(), number());
-        let ask = |whose, text: &str, found: Option<&Arc<QueueCell>>| {
+        let ask = |whose, text: &str, found: Option<&Arc<QueueState>>| {
             let mut asked = false;
             let find = || {
                 asked = true;
                 found.cloned()
             };
             let looked = look_up(whose, &name(text), Arc::clone, find);
-            (looked.map(|cell| cell.name.to_string()), asked)
+            (
+                looked.map(|queue_state| queue_state.name.to_string()),
+                asked,
+            )
         };
-        let (a, b) = (cell("a"), cell("b"));
+        let (a, b) = (queue_state("a"), queue_state("b"));
         let (is_a, is_b) = (Some("a".to_owned()), Some("b".to_owned()));
         assert_eq!(ask(mine, "c", None), (None, true));
         assert_eq!(ask(mine, "a", Some(&a)), (is_a.clone(), true));
@@ -97,6 +100,6 @@ mod tests {
         assert_eq!(ask(others, "a", None), (None, true));
         a.gone.store(true, Ordering::SeqCst);
         assert_eq!(ask(mine, "a", None), (None, true));
-        assert_eq!(ask(mine, "a", Some(&cell("a"))), (is_a, true));
+        assert_eq!(ask(mine, "a", Some(&queue_state("a"))), (is_a, true));
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! What an alarm is, core says ([`oncue_core::alarm`]). A queue is asked when its counts change in
 //! a way that may matter, and by the sweep. Every alarm is computed from what is there; only when
-//! it was raised is kept over a restart. Each is told of once: as an event, in the log, in the
+//! it was raised is kept over a restart. Each is reported once: as an event, in the log, in the
 //! counts.
 
 use std::collections::BTreeMap;
@@ -87,7 +87,7 @@ impl Alarms {
 
 impl Manager {
     /// Asks the alarms of a queue: after a change that may matter, and in the sweep.
-    pub(crate) fn judge(&mut self, queue: &QueueName, now: Timestamp) {
+    pub(crate) fn check_alarms(&mut self, queue: &QueueName, now: Timestamp) {
         let Some(entry) = self.queues.get(queue) else {
             return;
         };
@@ -99,12 +99,12 @@ impl Manager {
         // Until the plugins are read, what is missing may be there.
         let is_known = entry.counted() > 0 && !self.plugins_awaited;
         let unserved = is_known.then(|| self.unserved(entry)).flatten();
-        let cell = self.shared.cell(queue);
+        let queue_state = self.shared.queue_state(queue);
         let mut seen = AlarmInput {
             queue,
             facts: entry.facts(&self.host, &self.processes),
             oldest: None,
-            refused: cell.is_some_and(|cell| cell.take_refused()),
+            refused: queue_state.is_some_and(|queue_state| queue_state.take_refused()),
             unserved: unserved.as_ref(),
         };
         if watch.wants_oldest(&seen, both) {
@@ -113,7 +113,7 @@ impl Manager {
                 .store
                 .oldest(queue, entry.attributes.trigger_priority);
         }
-        let changes = watch.judge(&seen, both);
+        let changes = watch.check_alarms(&seen, both);
         if let Some(entry) = self.queues.get_mut(queue) {
             entry.watch = watch;
         }
@@ -154,7 +154,7 @@ impl Manager {
     }
 
     /// A plugin changed: whether it is quarantined.
-    pub(crate) fn judge_plugin(&mut self, plugin: &PluginName, now: Timestamp) {
+    pub(crate) fn check_plugin_alarm(&mut self, plugin: &PluginName, now: Timestamp) {
         let reason = match self.plugins.get(plugin).map(|known| &known.state) {
             Some(PluginState::Quarantined { reason, .. }) => {
                 Some(format!("plugin \"{plugin}\" is quarantined: {reason}"))
@@ -170,12 +170,12 @@ impl Manager {
     }
 
     /// The tokens file cannot be used, for that reason, or can again.
-    pub(crate) fn judge_tokens(&mut self, fault: Option<String>, now: Timestamp) {
+    pub(crate) fn check_tokens_alarm(&mut self, fault: Option<String>, now: Timestamp) {
         self.turn_listed(Subject::Host, Alarm::TokensUnusable, fault, now);
     }
 
     /// The store stopped writing, for the reason of that name, or writes again.
-    pub(crate) fn judge_store(&mut self, stopped: Option<&str>, now: Timestamp) {
+    pub(crate) fn check_store_alarm(&mut self, stopped: Option<&str>, now: Timestamp) {
         let detail = stopped.map(|why| format!("the store does not write: {why}"));
         self.turn_listed(Subject::Host, Alarm::StoreStopped, detail, now);
     }
@@ -205,7 +205,7 @@ impl Manager {
         let key = (subject, alarm);
         let (since, detail, cleared) = match news {
             News::Stands(detail) => {
-                // Told once; who asks hears what is now.
+                // Reported once; who asks hears what is now.
                 if let Some(listed) = self.alarms.listed.get_mut(&key) {
                     listed.detail = detail;
                 }
@@ -224,8 +224,8 @@ impl Manager {
                 }
                 (since, detail, false)
             }
-            News::Told(detail) => {
-                counts.tell(alarm);
+            News::Event(detail) => {
+                counts.count_event(alarm);
                 (now, detail, false)
             }
             News::Cleared => {
@@ -240,7 +240,7 @@ impl Manager {
         };
         log(alarm, &key.0, &detail, cleared);
         let (queue, plugin) = parts(&key.0);
-        self.shared.tell(|| HostEvent::Alarm {
+        self.shared.emit(|| HostEvent::Alarm {
             alarm: alarm.as_str(),
             queue,
             plugin,

@@ -37,13 +37,13 @@ impl Manager {
             return;
         };
         tracing::warn!(millis = step.by, "the clock was {step}");
-        self.judge_clock(step.at);
+        self.check_clock_alarm(step.at);
         let schedules = self.schedules.clock_stepped(step.by, self.shared.wall());
         self.checkpoint_with(schedules, step.at);
     }
 
     /// Raises the alarm of a recent step, or clears it.
-    pub(crate) fn judge_clock(&mut self, now: Timestamp) {
+    pub(crate) fn check_clock_alarm(&mut self, now: Timestamp) {
         let Some(step) = self.shared.time.last_step() else {
             return;
         };

@@ -10,19 +10,23 @@ use oncue_core::unit_of_work::Unit;
 
 use super::main_loop::Manager;
 use crate::observe::traces::Span;
-use crate::queues::event::Nudge;
+use crate::queues::event::LoopWaker;
 use crate::queues::pending::{HeldBy, Pending};
 
 impl Manager {
     /// Submits a commit of the manager's own. What `held` names is given back if it is refused.
     pub(crate) fn submit(&mut self, unit: Unit, held: Option<HeldBy>) {
-        self.submit_told(unit, held, Vec::new());
+        self.submit_traced(unit, held, Vec::new());
     }
 
-    /// The same; `told` is told in traces once it is durable.
-    pub(crate) fn submit_told(&mut self, unit: Unit, held: Option<HeldBy>, told: Vec<Span>) {
+    /// The same; `spans` are emitted once it is durable.
+    pub(crate) fn submit_traced(&mut self, unit: Unit, held: Option<HeldBy>, spans: Vec<Span>) {
         let commit = self.shared.store.commit(unit);
-        self.pending.push(Pending { commit, held, told });
+        self.pending.push(Pending {
+            commit,
+            held,
+            spans,
+        });
     }
 
     /// Takes the answers that are there.
@@ -30,14 +34,14 @@ impl Manager {
         if self.pending.is_empty() {
             return;
         }
-        let waker = Waker::from(Arc::new(Nudge(Arc::clone(&self.shared.inbox))));
+        let waker = Waker::from(Arc::new(LoopWaker(Arc::clone(&self.shared.inbox))));
         let mut context = Context::from_waker(&waker);
         let shared = Arc::clone(&self.shared);
         self.pending.retain_mut(
             |pending| match Pin::new(&mut pending.commit).poll(&mut context) {
                 Poll::Pending => true,
                 Poll::Ready(Ok(_)) => {
-                    shared.tell_spans(std::mem::take(&mut pending.told));
+                    shared.emit_spans(std::mem::take(&mut pending.spans));
                     false
                 }
                 Poll::Ready(Err(error)) => {

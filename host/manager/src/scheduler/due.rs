@@ -45,22 +45,22 @@ impl Manager {
                 .iter()
                 .map(|d| (d.queue.clone(), d.message.header.id.sequence))
                 .collect();
-            let mut told = Vec::new();
-            let settles = dues.into_iter().map(|due| self.settle_due(due, &mut told));
+            let mut spans = Vec::new();
+            let settles = dues.into_iter().map(|due| self.settle_due(due, &mut spans));
             let settles = settles.collect();
             let unit = Unit {
                 owner: Some(owner),
                 settles,
                 ..Unit::default()
             };
-            self.submit_told(unit, Some((owner, places)), told);
+            self.submit_traced(unit, Some((owner, places)), spans);
         }
         self.shared.store.next_due()
     }
 
     /// What becomes of a due message; what is to be told of it once that is durable goes to
-    /// `told`.
-    fn settle_due(&self, due: Due, told: &mut Vec<Span>) -> Settle {
+    /// `spans`.
+    fn settle_due(&self, due: Due, spans: &mut Vec<Span>) -> Settle {
         let Due {
             queue,
             message,
@@ -96,7 +96,7 @@ impl Manager {
                 began: self.shared.trace_time(),
                 caller: None,
             };
-            told.extend(step.span(&self.shared));
+            spans.extend(step.span(&self.shared));
         }
         if !matches!(disposition, Disposition::Requeue(_)) {
             self.shared.settled(&queue, [sequence]);

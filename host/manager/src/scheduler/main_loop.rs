@@ -30,7 +30,7 @@ use crate::contract::status::HostEvent;
 use crate::observe::metrics::LoopCounts;
 use crate::queues::event::{Event, Timer};
 use crate::queues::pending::Pending;
-use crate::queues::{ManagerState, Moment, Phase, QueueCell};
+use crate::queues::{ManagerState, Moment, Phase, QueueState};
 use crate::tasks::{TaskHost, TaskSession};
 
 /// Longest time between two turns, in milliseconds.
@@ -48,7 +48,7 @@ pub(crate) struct ActiveTask {
     pub(crate) trace: Trace,
     /// Milliseconds from the event that fired the trigger to the start.
     pub(crate) start_latency: Millis,
-    /// [`QueueCell::removals`] at its start.
+    /// [`QueueState::removals`] at its start.
     pub(crate) removals: u64,
     /// The trigger's type.
     pub(crate) kind: &'static str,
@@ -114,7 +114,7 @@ pub struct Manager {
     pub(crate) asked: u64,
     pub(crate) outcomes: BTreeMap<&'static str, u64>,
     pub(crate) counts: LoopCounts,
-    pub(crate) quiet: Vec<Answer<()>>,
+    pub(crate) idle_waiters: Vec<Answer<()>>,
     /// How real memory headroom is measured, if it is.
     pub(crate) headroom: Option<Box<dyn Fn() -> Option<u64> + Send>>,
 }
@@ -136,9 +136,9 @@ impl Manager {
         self.poll_commits();
         // First what time alone has changed, so that the rule sees the state as it is now.
         let due = self.apply_due(now);
-        let (mut events, mut ring) = self.shared.inbox.take();
-        for cell in &ring {
-            self.absorb(cell, now);
+        let (mut events, mut dirty) = self.shared.inbox.take();
+        for queue_state in &dirty {
+            self.absorb(queue_state, now);
         }
         let mut begun = Vec::new();
         for event in events.drain(..) {
@@ -147,21 +147,21 @@ impl Manager {
         self.make_gathered(now);
         // After the events: queues that wait for capacity which a task's end has freed stand in
         // line before a queue that has just been served.
-        for cell in ring.drain(..) {
-            self.ready.push(&cell.name);
+        for queue_state in dirty.drain(..) {
+            self.ready.push(&queue_state.name);
         }
         for queue in &begun {
             self.ready.push(queue);
         }
-        self.shared.inbox.give_back(events, ring);
+        self.shared.inbox.give_back(events, dirty);
         self.admit_next_suspect();
-        self.ring_timers(now);
+        self.fire_timers(now);
         self.put_scheduled(now);
         let swept = self.sweep(now);
         if swept {
             self.retain_records(now);
-            self.judge_clock(now);
-            self.judge_schedules(now);
+            self.check_clock_alarm(now);
+            self.check_schedule_alarms(now);
             self.forget_past_alarms(now);
             self.checkpoint_if_due(now);
             self.lend_fuel_of_waiting();
@@ -174,7 +174,7 @@ impl Manager {
             self.end_requests();
         }
         if self.running.is_empty() {
-            for answer in self.quiet.drain(..) {
+            for answer in self.idle_waiters.drain(..) {
                 // Whoever asked may have gone.
                 let _ = answer.send(());
             }
@@ -199,36 +199,38 @@ impl Manager {
         }
     }
 
-    /// Takes the change that has gathered in a queue's cell. The caller has the queue asked.
-    pub(crate) fn absorb(&mut self, cell: &Arc<QueueCell>, now: Timestamp) {
-        let delta = cell.take_delta();
+    /// Takes the change that has gathered in a queue's state. The caller has the queue asked.
+    pub(crate) fn absorb(&mut self, queue_state: &Arc<QueueState>, now: Timestamp) {
+        let delta = queue_state.take_delta();
         // What happened to a queue that was deleted since is nothing to another one of its name.
-        if cell.is_gone() {
+        if queue_state.is_gone() {
             return;
         }
-        let Some(entry) = self.queues.get_mut(&cell.name) else {
+        let Some(entry) = self.queues.get_mut(&queue_state.name) else {
             return;
         };
-        let removals = cell.removals();
+        let removals = queue_state.removals();
         entry
             .watch
             .notice(&entry.counts, &delta, removals, self.ran);
         entry.apply(&delta, now);
-        if let Some(marked) = cell.take_marked() {
-            let note = self.notes.entry(cell.name.clone()).or_default();
+        if let Some(marked) = queue_state.take_marked() {
+            let note = self.notes.entry(queue_state.name.clone()).or_default();
             note.changed.get_or_insert(marked);
         }
-        entry.waiting_inputs = cell.waiting_inputs.load(Ordering::SeqCst);
-        let closed = Timestamp(cell.last_input_closed.load(Ordering::SeqCst));
+        entry.waiting_inputs = queue_state.waiting_inputs.load(Ordering::SeqCst);
+        let closed = Timestamp(queue_state.last_input_closed.load(Ordering::SeqCst));
         if closed.0 > 0 {
             entry.last_input_closed = entry.last_input_closed.max(Some(closed));
         }
         if entry.counts.depth() <= 0 {
-            cell.lift_limit();
+            queue_state.lift_limit();
         }
         let (watch, counts) = (&entry.watch, &entry.counts);
-        if watch.heeds(&cell.name, &entry.attributes, counts) || cell.is_refused() {
-            self.judge(&cell.name, now);
+        if watch.needs_check(&queue_state.name, &entry.attributes, counts)
+            || queue_state.is_refused()
+        {
+            self.check_alarms(&queue_state.name, now);
         }
     }
 
@@ -252,8 +254,8 @@ impl Manager {
                 } else {
                     tracing::info!("the store writes again");
                 }
-                self.shared.tell(|| HostEvent::Store { state, time: now });
-                self.judge_store(why.is_some().then_some(state), now);
+                self.shared.emit(|| HostEvent::Store { state, time: now });
+                self.check_store_alarm(why.is_some().then_some(state), now);
                 self.ask_all();
             }
         }
@@ -274,7 +276,7 @@ impl Manager {
         news.then(|| running.queue.clone())
     }
 
-    fn ring_timers(&mut self, now: Timestamp) {
+    fn fire_timers(&mut self, now: Timestamp) {
         while let Some(Reverse(timer)) = self.timers.peek() {
             if timer.at > now {
                 break;
@@ -322,15 +324,15 @@ impl Manager {
         self.asked
     }
 
-    /// Queues on the ready ring: for tests, which step it by hand.
+    /// Queues on the dirty list: for tests, which step it by hand.
     #[must_use]
-    pub fn on_ring(&self) -> usize {
-        self.shared.inbox.on_ring()
+    pub fn dirty_len(&self) -> usize {
+        self.shared.inbox.dirty_len()
     }
 
-    /// Loses what waits on the ready ring, as a fault would: for tests of the sweep.
-    pub fn lose_ring(&self) {
-        self.shared.inbox.lose_ring();
+    /// Loses what waits on the dirty list, as a fault would: for tests of the sweep.
+    pub fn lose_dirty_list(&self) {
+        self.shared.inbox.lose_dirty_list();
     }
 
     /// Another manager of the same store entered (58) or left (66) its trigger process for the
@@ -346,7 +348,7 @@ impl Manager {
     /// Begins to stop, as [`crate::QueueManager::shutdown`] does: for tests, which step it by hand.
     pub fn drain(&self) {
         self.shared.enter(Phase::Draining);
-        self.shared.inbox.nudge();
+        self.shared.inbox.wake_loop();
     }
 
     /// True when something asks for a turn: for tests, which step it by hand. What waits quietly

@@ -38,11 +38,11 @@ impl Manager {
             .get(&update.name)
             .is_some_and(|known| known.state == PluginState::Compiling);
         if !(was_compiling && update.state == PluginState::Compiling) {
-            self.tell_plugin(&update, now);
+            self.emit_plugin_event(&update, now);
         }
         let name = update.name.clone();
         self.plugins.insert(name.clone(), update);
-        self.judge_plugin(&name, now);
+        self.check_plugin_alarm(&name, now);
         self.refresh_components();
         self.stop_tasks(|running| self.is_outdated(running));
         Ok(())
@@ -75,13 +75,13 @@ impl Manager {
             };
             self.write_rows(vec![record]).map_err(refused)?;
             self.processes.remove(process);
-            self.cure_bound(process);
+            self.clear_holds_of(process);
         } else {
             self.redefine_process(process, left).map_err(refused)?;
         }
         self.stop_tasks(|running| running.process == *process);
-        self.tell_plugin(update, now);
-        self.judge_plugin(&update.name, now);
+        self.emit_plugin_event(update, now);
+        self.check_plugin_alarm(&update.name, now);
         self.refresh_components();
         self.stop_tasks(|running| self.is_outdated(running));
         Ok(())
@@ -124,7 +124,7 @@ impl Manager {
         }
     }
 
-    fn tell_plugin(&self, update: &PluginUpdate, now: Timestamp) {
+    fn emit_plugin_event(&self, update: &PluginUpdate, now: Timestamp) {
         // That the next version is compiled is no news of the one that serves.
         let state = if update.awaits_next() {
             PluginState::Compiling.as_str()
@@ -143,7 +143,7 @@ impl Manager {
                 None
             }
         };
-        self.shared.tell(|| HostEvent::Plugin {
+        self.shared.emit(|| HostEvent::Plugin {
             name: plugin.to_string(),
             state,
             digest,

@@ -19,7 +19,7 @@ use oncue_store::Recovered;
 use super::main_loop::Manager;
 use super::rows::{HOST_ROW, HostRow, ProcessRow, QueueRow, TASKS_PER_START, row};
 use crate::contract::error::ApiError;
-use crate::queues::QueueCell;
+use crate::queues::QueueState;
 
 /// Different rows of queues that are remembered while the rest are read.
 const MAX_KNOWN_ROWS: usize = 1000;
@@ -128,14 +128,14 @@ impl Manager {
         self.queues.share(&mut entry);
         entry.paused = row.paused;
         entry.counts = counts.into();
-        let cell = QueueCell::new(name, Arc::clone(&entry.attributes), &counts);
+        let queue_state = QueueState::new(name, Arc::clone(&entry.attributes), &counts);
         if entry.is_idle() {
-            cell.rest();
+            queue_state.rest();
         } else {
             self.ready.push(&entry.name);
         }
-        self.shared.add_cell(Arc::clone(&cell));
-        self.sweep.add(cell);
+        self.shared.add_queue_state(Arc::clone(&queue_state));
+        self.sweep.add(queue_state);
         self.queues.insert(entry);
     }
 
@@ -175,10 +175,10 @@ impl Manager {
         let mut settles = Vec::new();
         let mut released = Vec::new();
         for ((queue, message), charged) in taken.into_iter().zip(charges) {
-            let Some(cell) = self.shared.cell(queue) else {
+            let Some(queue_state) = self.shared.queue_state(queue) else {
                 continue;
             };
-            let attributes = cell.attributes.load();
+            let attributes = queue_state.attributes.load();
             let case = Case {
                 queue,
                 attributes: &attributes,
@@ -262,7 +262,7 @@ fn valid<T, E: std::fmt::Display>(name: Result<T, E>) -> Result<T, ApiError> {
     name.map_err(|error| ApiError::new(oncue_core::code::Code::StoreCorrupt, error))
 }
 
-/// The cells of all recovered queues are told apart from the sink's first change by order: attach
+/// The states of all recovered queues are told apart from the sink's first change by order: attach
 /// comes last.
 pub(crate) fn attach(manager: &Manager) {
     let sink: Arc<dyn oncue_store::ChangeSink> = Arc::clone(&manager.shared) as _;

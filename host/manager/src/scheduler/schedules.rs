@@ -26,7 +26,7 @@ use super::main_loop::Manager;
 use super::rows::row;
 use crate::contract::error::ApiError;
 use crate::contract::port::{PutOptions, PutRequest};
-use crate::queues::event::Nudge;
+use crate::queues::event::LoopWaker;
 
 /// Who put the message.
 pub const PUT_BY: &str = "oncue.schedule";
@@ -287,10 +287,10 @@ impl Manager {
     }
 
     fn could_put(&self, queue: &QueueName) -> bool {
-        let cell = self.shared.cell(queue);
-        cell.is_some_and(|cell| {
-            let attributes = cell.attributes.load();
-            attributes.put && cell.depth() < attributes.max_depth
+        let queue_state = self.shared.queue_state(queue);
+        queue_state.is_some_and(|queue_state| {
+            let attributes = queue_state.attributes.load();
+            attributes.put && queue_state.depth() < attributes.max_depth
         })
     }
 
@@ -377,7 +377,7 @@ impl Manager {
         if self.schedules.under_way.is_empty() {
             return;
         }
-        let waker = Waker::from(Arc::new(Nudge(Arc::clone(&self.shared.inbox))));
+        let waker = Waker::from(Arc::new(LoopWaker(Arc::clone(&self.shared.inbox))));
         let mut context = Context::from_waker(&waker);
         let mut answered = Vec::new();
         self.schedules.under_way.retain_mut(|(queue, at, commit)| {

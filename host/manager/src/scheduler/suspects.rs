@@ -36,7 +36,7 @@ impl Manager {
         } else if let Some(queue) = self.behind_suspect.pop_first()
             && let Some(entry) = self.queues.get_mut(&queue)
         {
-            entry.gate.cure();
+            entry.gate.clear_hold();
             self.ready.push(&queue);
         }
     }

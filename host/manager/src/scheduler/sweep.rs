@@ -3,8 +3,8 @@
 //!
 //! A host may have very many queues, most of them idle. So the period is gone through in slices,
 //! each a bounded piece of one turn, and a queue that was found idle is passed over at the cost of
-//! a look at its cell: with nothing on it the rule cannot fire, whatever else has changed, and its
-//! cell shows every change, also one whose event was lost.
+//! a look at its state: with nothing on it the rule cannot fire, whatever else has changed, and its
+//! state shows every change, also one whose event was lost.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use oncue_core::unit_of_work::{Settle, Unit};
 use oncue_store::{Browse, MessageState};
 
 use super::main_loop::Manager;
-use crate::queues::QueueCell;
+use crate::queues::QueueState;
 
 /// Messages looked at for parked ones, per queue and sweep.
 const PARKED_LOOK: usize = 1000;
@@ -34,7 +34,7 @@ pub(crate) struct Sweep {
     /// When the next slice is due.
     pub(crate) next: Timestamp,
     /// Those before `at` have had their turn in this period.
-    cells: Vec<Arc<QueueCell>>,
+    queue_states: Vec<Arc<QueueState>>,
     at: usize,
 }
 
@@ -44,21 +44,21 @@ impl Sweep {
         Self {
             period,
             next: now.after(period),
-            cells: Vec::new(),
+            queue_states: Vec::new(),
             at: 0,
         }
     }
 
     /// Takes in a queue. One that is deleted is left out by itself.
-    pub(crate) fn add(&mut self, cell: Arc<QueueCell>) {
-        self.cells.push(cell);
+    pub(crate) fn add(&mut self, queue_state: Arc<QueueState>) {
+        self.queue_states.push(queue_state);
     }
 
     /// How many slices a period has, and the time between two of them.
     fn slices(&self) -> (usize, Millis) {
         let most = usize::try_from(self.period / SLICE_GAP).unwrap_or(usize::MAX);
         let slices = self
-            .cells
+            .queue_states
             .len()
             .div_ceil(SLICE_QUEUES)
             .clamp(1, most.max(1));
@@ -74,25 +74,29 @@ impl Sweep {
         let (slices, gap) = self.slices();
         let late = usize::try_from(now.since(self.next) / gap.max(1)).unwrap_or(usize::MAX);
         self.next = now.after(gap);
-        let slice = self.cells.len().div_ceil(slices);
+        let slice = self.queue_states.len().div_ceil(slices);
         Some(
             slice
                 .saturating_mul(late.saturating_add(1))
-                .min(self.cells.len()),
+                .min(self.queue_states.len()),
         )
     }
 
     /// The next queue, drawn from those that have not had their turn.
-    fn draw(&mut self, random: &mut fastrand::Rng) -> Option<Arc<QueueCell>> {
-        while self.at < self.cells.len() {
-            let drawn = random.usize(self.at..self.cells.len());
-            if self.cells.get(drawn).is_some_and(|cell| cell.is_gone()) {
-                self.cells.swap_remove(drawn);
+    fn draw(&mut self, random: &mut fastrand::Rng) -> Option<Arc<QueueState>> {
+        while self.at < self.queue_states.len() {
+            let drawn = random.usize(self.at..self.queue_states.len());
+            if self
+                .queue_states
+                .get(drawn)
+                .is_some_and(|queue_state| queue_state.is_gone())
+            {
+                self.queue_states.swap_remove(drawn);
                 continue;
             }
-            self.cells.swap(self.at, drawn);
+            self.queue_states.swap(self.at, drawn);
             self.at += 1;
-            return self.cells.get(self.at - 1).cloned();
+            return self.queue_states.get(self.at - 1).cloned();
         }
         None
     }
@@ -106,38 +110,38 @@ impl Manager {
             return false;
         };
         for _ in 0..due {
-            let Some(cell) = self.sweep.draw(&mut self.random) else {
+            let Some(queue_state) = self.sweep.draw(&mut self.random) else {
                 break;
             };
-            if !cell.is_quiet() {
-                self.sweep_one(&cell, now);
+            if !queue_state.is_idle() {
+                self.sweep_one(&queue_state, now);
             }
         }
-        let all = self.sweep.at >= self.sweep.cells.len();
+        let all = self.sweep.at >= self.sweep.queue_states.len();
         if all {
             self.sweep.at = 0;
         }
         all
     }
 
-    fn sweep_one(&mut self, cell: &Arc<QueueCell>, now: Timestamp) {
-        self.absorb(cell, now);
+    fn sweep_one(&mut self, queue_state: &Arc<QueueState>, now: Timestamp) {
+        self.absorb(queue_state, now);
         if !self.host.draining {
-            self.judge(&cell.name, now);
+            self.check_alarms(&queue_state.name, now);
         }
-        self.ready.push(&cell.name);
-        let Some(entry) = self.queues.get_mut(&cell.name) else {
+        self.ready.push(&queue_state.name);
+        let Some(entry) = self.queues.get_mut(&queue_state.name) else {
             return;
         };
         if entry.counts.counted(0) > 0 && (entry.waiting_inputs > 0 || entry.gate.running() > 0) {
             // A get may wait behind a suspect whose turn has come, and no arrival tells it.
-            cell.arrivals.notify_waiters();
+            queue_state.arrivals.notify_waiters();
         }
         if entry.is_idle() {
             entry.counts.trim();
-            cell.rest();
+            queue_state.rest();
         } else if entry.counts.parked > 0 {
-            self.retry_parked(&cell.name, now);
+            self.retry_parked(&queue_state.name, now);
         }
     }
 
@@ -165,10 +169,10 @@ impl Manager {
 
     /// Moves parked messages to where they belong, if something can take them now.
     fn retry_parked(&mut self, queue: &QueueName, now: Timestamp) {
-        let Some(cell) = self.shared.cell(queue) else {
+        let Some(queue_state) = self.shared.queue_state(queue) else {
             return;
         };
-        let room = crate::queues::dead_letters::room(&self.shared, &cell.attributes.load());
+        let room = crate::queues::dead_letters::room(&self.shared, &queue_state.attributes.load());
         if self.host.store_stopped || !(room.backout_queue || room.dead_letter_queue) {
             return;
         }
@@ -177,7 +181,7 @@ impl Manager {
         for id in self.some_parked(queue, now) {
             let taken = self.shared.store.take_any(owner, queue, id);
             let Ok(Some(message)) = taken else { continue };
-            let attributes = cell.attributes.load();
+            let attributes = queue_state.attributes.load();
             let case = Case {
                 queue,
                 attributes: &attributes,

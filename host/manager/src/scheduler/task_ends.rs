@@ -37,16 +37,17 @@ impl Manager {
             found_nothing: false,
         };
         // What the task's last commit changed must be in the counts before the rule is asked again.
-        let cell = self.shared.cell(&running.queue);
-        if let Some(cell) = &cell {
-            self.absorb(cell, now);
+        let queue_state = self.shared.queue_state(&running.queue);
+        if let Some(queue_state) = &queue_state {
+            self.absorb(queue_state, now);
         }
         if found_none
             && outcome == Outcome::NoProgress
             && let Some(entry) = self.queues.get(&running.queue)
         {
             // Nothing counts, or others were quicker: then the queue as a whole goes on.
-            let others_did = cell.is_some_and(|cell| cell.removals() != running.removals);
+            let others_did =
+                queue_state.is_some_and(|queue_state| queue_state.removals() != running.removals);
             gate_end.found_nothing = others_did || entry.counted() == 0;
             if !gate_end.found_nothing {
                 self.wait_if_behind_suspect(&running.queue);
@@ -75,13 +76,13 @@ impl Manager {
         record.start_latency = running.start_latency;
         if let Some(trigger) = trigger {
             record.trace = Some(trigger.context.trace.to_string());
-            self.tell_trigger(trigger, &record, running.kind, running.held);
+            self.emit_trigger_span(trigger, &record, running.kind, running.held);
         }
         self.keep_record(record, outcome, now);
     }
 
-    /// Tells of a trigger in the trace of the first message that it answered.
-    fn tell_trigger(
+    /// Reports a trigger in the trace of the first message that it answered.
+    fn emit_trigger_span(
         &self,
         trigger: TriggerTrace,
         record: &TaskRecord,
@@ -113,7 +114,7 @@ impl Manager {
         });
     }
 
-    /// Counts and keeps a task's record, then tells of its end.
+    /// Counts and keeps a task's record, then reports its end.
     fn keep_record(&mut self, record: TaskRecord, outcome: Outcome, now: Timestamp) {
         *self.outcomes.entry(outcome.as_str()).or_default() += 1;
         self.counts.ended(&record, outcome.is_failure());
@@ -143,7 +144,7 @@ impl Manager {
         }
         // Kept before it is told: whoever hears of the end may ask for the record.
         let record = self.shared.records.add(record);
-        self.shared.tell(|| HostEvent::TaskEnded {
+        self.shared.emit(|| HostEvent::TaskEnded {
             task: record.id,
             queue: record.queue.clone(),
             outcome,

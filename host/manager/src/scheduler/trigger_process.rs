@@ -25,7 +25,7 @@ const MAX_HELD: usize = 16;
 impl Manager {
     /// Asks the rule for one queue and performs the trigger process if it fires.
     pub(crate) fn ask(&mut self, queue: &QueueName, now: Timestamp) {
-        let Some(cell) = self.shared.cell(queue) else {
+        let Some(queue_state) = self.shared.queue_state(queue) else {
             return;
         };
         let Some(entry) = self.queues.get_mut(queue) else {
@@ -64,7 +64,7 @@ impl Manager {
                 component: start.version.clone(),
                 trigger: start.message.clone(),
             };
-            let session = TaskSession::new(Arc::clone(shared), Arc::clone(&cell), spec);
+            let session = TaskSession::new(Arc::clone(shared), Arc::clone(&queue_state), spec);
             if let Some(event) = notes.get(queue).and_then(|note| note.changed) {
                 session.begun_by(event);
             }
@@ -81,12 +81,12 @@ impl Manager {
         }
         // A start of type first waits for the one under way, however many messages there are.
         let starting = entry.attributes.trigger == TriggerType::First;
-        let heed = match &report.end {
-            End::NextQueue { reason, .. } => reason.heeds_messages(starting),
+        let wakes = match &report.end {
+            End::NextQueue { reason, .. } => reason.wakes_on_messages(starting),
             _ => true,
         };
         tracing::debug!(%queue, %trace, "asked");
-        self.shared.heed_messages(&cell, heed);
+        self.shared.set_wakes_on_messages(&queue_state, wakes);
         self.write_control(queue);
         self.after_asking(queue, report.end, trace, begun, now);
     }
@@ -145,7 +145,7 @@ impl Manager {
                     held.push((reason, self.shared.trace_time()));
                 }
             }
-            self.shared.tell(|| HostEvent::Held {
+            self.shared.emit(|| HostEvent::Held {
                 queue: queue.clone(),
                 reason,
                 time: now,
@@ -177,7 +177,7 @@ impl Manager {
         let event = event.map(|event| event.time);
         let start_latency = self.shared.now().since(event.unwrap_or(now));
         let process = &session.spec.process;
-        self.shared.tell(|| HostEvent::TaskStarted {
+        self.shared.emit(|| HostEvent::TaskStarted {
             task,
             queue: queue.clone(),
             process: process.clone(),
@@ -193,7 +193,7 @@ impl Manager {
             start_latency,
             kind: session.spec.queue_attributes.trigger.as_str(),
             held,
-            removals: session.cell.removals(),
+            removals: session.queue_state.removals(),
         };
         self.running.insert(task, running);
         // A second task may be due where max-tasks allows.

@@ -66,7 +66,7 @@ impl Manager {
     }
 
     /// Raises or clears the alarm of each schedule; the sweep passes over their empty queues.
-    pub(crate) fn judge_schedules(&mut self, now: Timestamp) {
+    pub(crate) fn check_schedule_alarms(&mut self, now: Timestamp) {
         let entries = self
             .schedules
             .queues()

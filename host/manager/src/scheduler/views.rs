@@ -92,7 +92,7 @@ impl Manager {
             Command::Alarms(answer) => {
                 let _ = answer.send(self.alarms_view());
             }
-            Command::Quiet(answer) => self.quiet.push(answer),
+            Command::UntilIdle(answer) => self.idle_waiters.push(answer),
             // Orders are done in `definitions`.
             _ => {}
         }
@@ -179,7 +179,10 @@ impl Manager {
         QueueView {
             name: entry.name.clone(),
             depth: u64::try_from(entry.counts.depth()).unwrap_or(0),
-            puts: self.shared.cell(&entry.name).map_or(0, |cell| cell.puts()),
+            puts: self
+                .shared
+                .queue_state(&entry.name)
+                .map_or(0, |queue_state| queue_state.puts()),
             counted,
             running: entry.gate.running(),
             owed: counted.saturating_sub(u64::from(entry.gate.starting())),

@@ -18,8 +18,8 @@ use oncue_core::unit_of_work::Disposition;
 use oncue_store::{CommitError, Select};
 
 use super::Handler;
-use super::at_hand::give_way;
-use super::linger::Waited;
+use super::about_to_poll::give_way;
+use super::idle_wait::Waited;
 use super::open_unit::Savepoint;
 use super::seen::CallReads;
 use super::session::TaskSession;
@@ -57,7 +57,9 @@ enum Next {
 /// Drains the session's queue through `handler` until it is empty or the task should end. The
 /// caller then finishes the session.
 pub async fn drain<H: Handler>(session: &Arc<TaskSession>, handler: &mut H) {
-    session.at_hand_in(pin!(work_off(session, handler))).await;
+    session
+        .about_to_poll_in(pin!(work_off(session, handler)))
+        .await;
 }
 
 async fn work_off<H: Handler>(session: &Arc<TaskSession>, handler: &mut H) {
@@ -112,7 +114,7 @@ impl Pace {
 /// What one task may fetch of its queue, so that something is left for the others. All that is
 /// there when nothing is durable yet: others look for that only while they run.
 fn share(session: &TaskSession) -> usize {
-    let depth = session.cell.depth();
+    let depth = session.queue_state.depth();
     if depth == 0 {
         return usize::MAX;
     }
@@ -154,7 +156,7 @@ impl<H: Handler> Drain<'_, H> {
         let conflicts = session.progress.lock().conflicts;
         session.run_alone_after(conflicts).await;
         let one_by_one = self.single || self.serial || conflicts > 0;
-        let batch = if one_by_one || session.cell.is_limited() {
+        let batch = if one_by_one || session.queue_state.is_limited() {
             1
         } else {
             session.spec.attributes.batch as usize
@@ -181,7 +183,7 @@ impl<H: Handler> Drain<'_, H> {
     /// True when a message is there, from the last fetch or a new one.
     async fn fetch(&mut self, batch: usize, one_by_one: bool) -> Result<bool, PortError> {
         let session = self.session;
-        if !session.cell.attributes.load().get {
+        if !session.queue_state.attributes.load().get {
             session.give_back_fetched();
             session.first_get_answered();
             return Ok(false);
@@ -195,13 +197,13 @@ impl<H: Handler> Drain<'_, H> {
         if session.pipelines {
             // A task that never waits must let others of its worker run.
             session.stand_by(pin!(give_way())).await;
-            if batch == 1 && !one_by_one && !session.cell.is_limited() {
+            if batch == 1 && !one_by_one && !session.queue_state.is_limited() {
                 most = self.pace.fetch(session);
             }
         }
         let taken =
             session.take_of_what_is_left(|| match one_by_one || !session.may_take_uncommitted() {
-                true => session.take(session.owner(), &session.cell, Select::Next, most),
+                true => session.take(session.owner(), &session.queue_state, Select::Next, most),
                 false => session.take_uncommitted(most),
             });
         session.first_get_answered();
@@ -217,8 +219,10 @@ impl<H: Handler> Drain<'_, H> {
 
     /// Waits a moment for the next message; false when the task is to end.
     async fn another_comes(&mut self) -> bool {
-        let patience = self.handler.patience();
-        self.session.another_comes(patience, &mut self.waited).await
+        let idle_timeout = self.handler.idle_timeout();
+        self.session
+            .another_comes(idle_timeout, &mut self.waited)
+            .await
     }
 
     /// No message can be taken now: perhaps because those under way hold their groups.
@@ -471,7 +475,7 @@ impl TaskSession {
     /// had it before.
     fn deliver_first(&self, mut message: Message) -> Arc<Delivered> {
         let skew = self.shared.shift_to_wall(&mut message);
-        let threshold = self.cell.attributes.load().backout_threshold;
+        let threshold = self.queue_state.attributes.load().backout_threshold;
         let failed = message.attempts.backout_count;
         Arc::new(Delivered {
             queue: self.spec.queue.clone(),

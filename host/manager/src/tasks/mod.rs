@@ -12,10 +12,10 @@ use oncue_core::trigger::TaskId;
 
 use crate::contract::task::{CallReport, Delivered};
 
-pub(crate) mod at_hand;
+pub(crate) mod about_to_poll;
 pub mod drain;
 pub mod failures;
-pub(crate) mod linger;
+pub(crate) mod idle_wait;
 mod memory;
 pub mod open_unit;
 pub mod pipeline;
@@ -78,7 +78,7 @@ pub trait Handler: Send {
 
     /// Resolves when a task that has emptied its queue has waited long enough for the next message:
     /// some milliseconds. At once, where nothing is gained by waiting.
-    fn patience(&mut self) -> impl Future<Output = ()> + Send {
+    fn idle_timeout(&mut self) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
 }

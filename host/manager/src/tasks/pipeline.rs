@@ -114,7 +114,7 @@ impl TaskSession {
     pub(crate) fn may_take_uncommitted(&self) -> bool {
         self.pipelines
             && self.spec.queue_attributes.trigger == TriggerType::First
-            && !self.cell.is_limited()
+            && !self.queue_state.is_limited()
     }
 
     /// Submits the open unit; the session then has a new, empty one. Waits only while another unit
@@ -279,7 +279,7 @@ impl TaskSession {
     }
 
     fn is_durable(&self, mut submitted: Submitted) {
-        self.tell_traces(&mut submitted);
+        self.emit_traces(&mut submitted);
         *self.alone.lock() = None;
         let mut released = Vec::new();
         let mut progress = self.progress.lock();
@@ -287,7 +287,7 @@ impl TaskSession {
         progress.put(&submitted.puts);
         for put in &submitted.puts {
             self.shared
-                .look_up(&put.queue, |cell| cell.came(put.messages));
+                .look_up(&put.queue, |queue_state| queue_state.came(put.messages));
         }
         let metrics = &self.shared.metrics;
         metrics.handlers.put.add(submitted.put);
@@ -302,7 +302,7 @@ impl TaskSession {
                 metrics.settled(By::Handler, disposition);
             }
             progress.moved_on = true;
-            self.cell.settled([id.sequence]);
+            self.queue_state.settled([id.sequence]);
             if taken.is_done {
                 progress.note(id, Outcome::Committed, None);
             }
@@ -313,12 +313,12 @@ impl TaskSession {
         }
     }
 
-    /// Tells of what the unit did, in the traces of its messages.
-    fn tell_traces(&self, submitted: &mut Submitted) {
+    /// Reports what the unit did, in the traces of its messages.
+    fn emit_traces(&self, submitted: &mut Submitted) {
         let calls = submitted.taken.iter_mut();
         let calls = calls.filter_map(|taken| taken.trace.take());
         for trace in submitted.trace.take().into_iter().chain(calls) {
-            self.tell_trace(*trace);
+            self.emit_trace(*trace);
         }
     }
 
@@ -344,7 +344,7 @@ impl TaskSession {
             orphans.push(Pending {
                 commit: unit.commit,
                 held: Some((unit.owner, places)),
-                told: Vec::new(),
+                spans: Vec::new(),
             });
         }
         if !orphans.is_empty() {
@@ -371,7 +371,7 @@ impl TaskSession {
             if expires.is_none_or(|time| time > self.shared.now()) {
                 return Some(message);
             }
-            let place = (self.cell.name.clone(), message.header.id.sequence);
+            let place = (self.queue_state.name.clone(), message.header.id.sequence);
             self.shared.store.release(self.owner(), &[place]);
         }
     }
@@ -384,7 +384,7 @@ impl TaskSession {
         }
         let (owner, ahead) = (pipeline.owner, std::mem::take(&mut pipeline.ahead));
         drop(pipeline);
-        let place = |message: &Message| (self.cell.name.clone(), message.header.id.sequence);
+        let place = |message: &Message| (self.queue_state.name.clone(), message.header.id.sequence);
         let places: Vec<_> = ahead.iter().map(place).collect();
         self.shared.store.release(owner, &places);
     }

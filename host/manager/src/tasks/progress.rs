@@ -155,12 +155,12 @@ impl TaskEnd {
     ) -> Self {
         let found_none = tried && progress.had.is_empty();
         let mut record = progress.record(spec, started);
-        let quiet = if progress.moved_on {
+        let by_default = if progress.moved_on {
             Outcome::Committed
         } else {
             Outcome::NoProgress
         };
-        record.outcome = Some(progress.outcome.unwrap_or(quiet));
+        record.outcome = Some(progress.outcome.unwrap_or(by_default));
         record.ended = Some(ended);
         record.cost = cost;
         Self {

@@ -19,7 +19,7 @@ use crate::contract::probe::SessionCall;
 use crate::contract::put::property_bytes;
 use crate::contract::task::Delivered;
 use crate::observe::traces::Sending;
-use crate::queues::QueueCell;
+use crate::queues::QueueState;
 
 /// Where an output goes, and how much of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub struct OutputRoom {
 impl TaskSession {
     /// Puts need a grant, to the task's own queue too. Only the definition's `output` needs none,
     /// and the manager's own reply queue while a message that wants its answer there is in flight.
-    pub(crate) fn may_put(&self, queue: &QueueName) -> Result<Arc<QueueCell>, PortError> {
+    pub(crate) fn may_put(&self, queue: &QueueName) -> Result<Arc<QueueState>, PortError> {
         let answers = || {
             let unit = self.unit.lock();
             let mut headers = unit.taken.iter().map(|t| &t.delivered.message.header);
@@ -53,7 +53,7 @@ impl TaskSession {
     /// See [`PortError`].
     pub fn put(&self, request: PutRequest) -> Result<MessageId, PortError> {
         self.probe(SessionCall::Put(&request.queue))?;
-        let cell = self.may_put(&request.queue)?;
+        let queue_state = self.may_put(&request.queue)?;
         if self.stop_requested() {
             return Err(PortError::Stopping);
         }
@@ -65,25 +65,25 @@ impl TaskSession {
                  earlier [output-limit]"
             )));
         }
-        let attributes = cell.attributes.load();
-        takes(&cell, &attributes, size)?;
+        let attributes = queue_state.attributes.load();
+        takes(&queue_state, &attributes, size)?;
         self.admit_output(&unit, size + property_bytes(&request.options.properties))?;
         let own = unit
             .puts
             .iter()
-            .filter(|put| put.queue == cell.name)
+            .filter(|put| put.queue == queue_state.name)
             .count() as u64;
-        let depth = cell.depth() + own;
+        let depth = queue_state.depth() + own;
         if depth >= attributes.max_depth {
-            self.shared.refused_for_room(&cell.name);
+            self.shared.refused_for_room(&queue_state.name);
             return Err(PortError::Full(format!(
                 "queue \"{}\" is full (depth {depth} of {}); raise max-depth or drain it \
                  [queue-full]",
-                cell.name, attributes.max_depth
+                queue_state.name, attributes.max_depth
             )));
         }
-        let (mut put, sending) = self.build_put(&unit, &cell, &attributes, request)?;
-        if put.queue == cell.name {
+        let (mut put, sending) = self.build_put(&unit, &queue_state, &attributes, request)?;
+        if put.queue == queue_state.name {
             // The depth above is without what other tasks and this one have under way: the store
             // has the last word. A dead letter past the hop limit is always taken.
             put.max_depth = Some(attributes.max_depth);
@@ -103,7 +103,7 @@ impl TaskSession {
     pub(crate) fn build_put(
         &self,
         unit: &OpenUnit,
-        cell: &QueueCell,
+        queue_state: &QueueState,
         attributes: &QueueAttributes,
         mut request: PutRequest,
     ) -> Result<(Put, Option<Sending>), PortError> {
@@ -117,7 +117,11 @@ impl TaskSession {
             .map_err(|error| PortError::Other(error.message))?;
         put.header.hop_count = hop;
         if hop > attributes.hop_limit {
-            put.dead_letter = Some(Box::new(self.hop_limit_record(cell, &put.header, now)));
+            put.dead_letter = Some(Box::new(self.hop_limit_record(
+                queue_state,
+                &put.header,
+                now,
+            )));
             put.queue = QueueName::dead_letter();
             put.key = None;
             put.due = None;
@@ -125,11 +129,16 @@ impl TaskSession {
         Ok((put, sending))
     }
 
-    fn hop_limit_record(&self, cell: &QueueCell, header: &Header, now: Timestamp) -> DeadLetter {
-        let limit = cell.attributes.load().hop_limit;
+    fn hop_limit_record(
+        &self,
+        queue_state: &QueueState,
+        header: &Header,
+        now: Timestamp,
+    ) -> DeadLetter {
+        let limit = queue_state.attributes.load().hop_limit;
         DeadLetter {
             reason: DeadLetterReason::HopLimit,
-            queue: cell.name.clone(),
+            queue: queue_state.name.clone(),
             process: Some(self.spec.process.to_string()),
             digest: Some(self.spec.component.digest.clone()),
             attempts: 0,
@@ -214,8 +223,8 @@ impl TaskSession {
     pub fn output_room(&self, message: &Delivered) -> Option<OutputRoom> {
         let queue = self.output_queue(message)?;
         // One that is not defined refuses the put, with its reason.
-        let most = match self.shared.cell(&queue) {
-            Some(cell) => cell.attributes.load().max_message_length,
+        let most = match self.shared.queue_state(&queue) {
+            Some(queue_state) => queue_state.attributes.load().max_message_length,
             None => QueueAttributes::default().max_message_length,
         };
         Some(OutputRoom { queue, most })
@@ -260,21 +269,21 @@ pub fn correlation(header: &Header) -> String {
 
 /// Whether a queue takes a body of that size.
 pub(crate) fn takes(
-    cell: &QueueCell,
+    queue_state: &QueueState,
     attributes: &QueueAttributes,
     size: u64,
 ) -> Result<(), PortError> {
     if !attributes.put {
         return Err(PortError::Other(format!(
             "put is disabled for queue \"{}\"; enable it [put-disabled]",
-            cell.name
+            queue_state.name
         )));
     }
     if size > attributes.max_message_length {
         return Err(PortError::TooLarge(format!(
             "the body has {size} bytes, queue \"{}\" takes {}; raise max-message-length \
              [too-large]",
-            cell.name, attributes.max_message_length
+            queue_state.name, attributes.max_message_length
         )));
     }
     Ok(())

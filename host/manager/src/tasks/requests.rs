@@ -19,7 +19,7 @@ use crate::contract::port::{MAX_WAIT, PortError, PutRequest};
 use crate::contract::probe::SessionCall;
 use crate::contract::task::Delivered;
 use crate::observe::traces::Sending;
-use crate::queues::QueueCell;
+use crate::queues::QueueState;
 use crate::queues::event::Event;
 
 /// How long a request's key is remembered: far beyond any retry of its input, in milliseconds (7
@@ -75,17 +75,17 @@ impl TaskSession {
         wait: Millis,
     ) -> Result<Arc<Delivered>, PortError> {
         self.probe(SessionCall::Request(&request.queue))?;
-        let cell = self.may_put(&request.queue)?;
+        let queue_state = self.may_put(&request.queue)?;
         self.guest_catches_up().await?;
         let replies = QueueName::replies();
-        let reply_cell = self.shared.cell(&replies).ok_or_else(|| {
+        let reply_state = self.shared.queue_state(&replies).ok_or_else(|| {
             PortError::UnknownQueue(format!(
                 "reply queue \"{replies}\" is not defined; define it first [unknown-queue]"
             ))
         })?;
         let asked = request.options.correlation_id.clone();
-        let (put, sending) = self.build_request(&cell, request)?;
-        let told = sending.map(|sending| self.asking(sending, &put));
+        let (put, sending) = self.build_request(&queue_state, request)?;
+        let span = sending.map(|sending| self.asking(sending, &put));
         let unit = Unit {
             puts: vec![put],
             ..Unit::default()
@@ -108,18 +108,21 @@ impl TaskSession {
             .first()
             .map(|answer| answer.id)
             .ok_or(PortError::Stopping)?;
-        self.tell_request(told, id);
+        self.emit_request_span(span, id);
         let asked = asked.unwrap_or_else(|| id.to_string());
         // A request that was made before may have its answer already.
-        if let Some(found) = self.take_reply(&reply_cell, &cell.name, &asked)? {
+        if let Some(found) = self.take_reply(&reply_state, &queue_state.name, &asked)? {
             return Ok(found);
         }
         // Others may have to commit before the answer can come.
         *self.alone.lock() = None;
-        let lent = LentSlot::new(self, &cell.name);
+        let lent = LentSlot::new(self, &queue_state.name);
         let limit = std::time::Duration::from_millis(wait.min(MAX_WAIT));
-        match tokio::time::timeout(limit, self.wait_for_reply(&reply_cell, &cell.name, &asked))
-            .await
+        match tokio::time::timeout(
+            limit,
+            self.wait_for_reply(&reply_state, &queue_state.name, &asked),
+        )
+        .await
         {
             Ok(Err(fatal)) => Err(fatal),
             Ok(Ok(found)) => {
@@ -140,11 +143,11 @@ impl TaskSession {
     /// the unit.
     fn build_request(
         &self,
-        cell: &QueueCell,
+        queue_state: &QueueState,
         mut request: PutRequest,
     ) -> Result<(Put, Option<Sending>), PortError> {
-        let attributes = cell.attributes.load_full();
-        takes(cell, &attributes, request.body.len() as u64)?;
+        let attributes = queue_state.attributes.load_full();
+        takes(queue_state, &attributes, request.body.len() as u64)?;
         request.options.reply_to = Some(QueueName::replies());
         request.options.idempotency_key = None;
         let mut unit = self.unit.lock();
@@ -156,7 +159,7 @@ impl TaskSession {
                 unit.input_bytes
             )));
         }
-        let (mut put, sending) = self.build_put(&unit, cell, &attributes, request)?;
+        let (mut put, sending) = self.build_put(&unit, queue_state, &attributes, request)?;
         let key = match unit.input {
             Some(input) => {
                 unit.requests += 1;
@@ -173,34 +176,34 @@ impl TaskSession {
             until: self.shared.now().after(REQUEST_KEY_LIFE),
         });
         // Past the hop limit it is a dead letter, for which there is always room.
-        put.max_depth = (put.queue == cell.name).then_some(attributes.max_depth);
+        put.max_depth = (put.queue == queue_state.name).then_some(attributes.max_depth);
         Ok((put, sending))
     }
 
     fn take_reply(
         &self,
-        cell: &Arc<QueueCell>,
+        queue_state: &Arc<QueueState>,
         target: &QueueName,
         correlation: &str,
     ) -> Result<Option<Arc<Delivered>>, PortError> {
         let owner = self.unit.lock().owner;
         let select = Select::Correlation(correlation.to_owned());
-        let Some(message) = self.take(owner, cell, select, 1)?.pop() else {
+        let Some(message) = self.take(owner, queue_state, select, 1)?.pop() else {
             return Ok(None);
         };
-        let delivered = self.deliver(cell, message);
+        let delivered = self.deliver(queue_state, message);
         self.unit.lock().got_reply(target, Arc::clone(&delivered));
         Ok(Some(delivered))
     }
 
     async fn wait_for_reply(
         &self,
-        cell: &Arc<QueueCell>,
+        queue_state: &Arc<QueueState>,
         target: &QueueName,
         correlation: &str,
     ) -> Result<Arc<Delivered>, PortError> {
         loop {
-            let mut arrival = std::pin::pin!(cell.arrivals.notified());
+            let mut arrival = std::pin::pin!(queue_state.arrivals.notified());
             let mut way = std::pin::pin!(self.boundary().notified());
             let mut stop = std::pin::pin!(self.shared.stop.notified());
             arrival.as_mut().enable();
@@ -209,7 +212,7 @@ impl TaskSession {
             if self.stop_requested() {
                 return Err(PortError::Stopping);
             }
-            if let Some(found) = self.take_reply(cell, target, correlation)? {
+            if let Some(found) = self.take_reply(queue_state, target, correlation)? {
                 return Ok(found);
             }
             if self.is_giving_way() {

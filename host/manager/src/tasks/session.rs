@@ -19,7 +19,7 @@ use oncue_store::{Browse, Page, Select, Take};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedRwLockWriteGuard};
 
-use super::at_hand::AtHand;
+use super::about_to_poll::AboutToPoll;
 use super::memory::MemoryAccount;
 use super::open_unit::OpenUnit;
 use super::pipeline::{Pipeline, may_pipeline};
@@ -30,7 +30,7 @@ use crate::contract::task::{Delivered, Refusal, TaskCost, TaskSpec};
 use crate::observe::masking::MIN_HIDDEN;
 use crate::observe::traces::call::TriggerTrace;
 use crate::queues::event::{Event, TaskEnd};
-use crate::queues::{ManagerState, Moment, Phase, QueueCell};
+use crate::queues::{ManagerState, Moment, Phase, QueueState};
 
 /// Messages of one browse page for a guest.
 pub const MAX_BROWSE: u32 = 100;
@@ -43,7 +43,7 @@ const MAX_REFUSALS: usize = 32;
 pub struct TaskSession {
     pub(crate) shared: Arc<ManagerState>,
     pub(crate) spec: TaskSpec,
-    pub(crate) cell: Arc<QueueCell>,
+    pub(crate) queue_state: Arc<QueueState>,
     pub(crate) unit: Mutex<OpenUnit>,
     /// Units under way and messages fetched ahead. Locked after `unit`, never before it.
     pub(crate) pipeline: Mutex<Pipeline>,
@@ -79,7 +79,7 @@ pub struct TaskSession {
     /// Texts that must not stand in the record, by their names.
     pub(super) hidden: OnceLock<Vec<(String, String)>>,
     finished: AtomicBool,
-    pub(crate) at_hand: AtHand,
+    pub(crate) about_to_poll: AboutToPoll,
     pub(crate) memory: MemoryAccount,
 }
 
@@ -100,7 +100,11 @@ pub const QUANTUM_MILLIS: u64 = 100;
 impl TaskSession {
     /// A session for a task that is about to start.
     #[must_use]
-    pub fn new(shared: Arc<ManagerState>, cell: Arc<QueueCell>, mut spec: TaskSpec) -> Arc<Self> {
+    pub fn new(
+        shared: Arc<ManagerState>,
+        queue_state: Arc<QueueState>,
+        mut spec: TaskSpec,
+    ) -> Arc<Self> {
         // Each message that it has bears the name.
         spec.queue = spec.queue.apart();
         shared.shift_to_wall(&mut spec.trigger);
@@ -114,7 +118,7 @@ impl TaskSession {
             progress: Mutex::new(Progress::default()),
             shared,
             spec,
-            cell,
+            queue_state,
             started,
             event_micros: AtomicU64::new(0),
             event_began: AtomicU64::new(0),
@@ -131,7 +135,7 @@ impl TaskSession {
             refusals: Mutex::new(BTreeMap::new()),
             hidden: OnceLock::new(),
             finished: AtomicBool::new(false),
-            at_hand: AtHand::default(),
+            about_to_poll: AboutToPoll::default(),
             memory: MemoryAccount::default(),
         })
     }
@@ -248,13 +252,13 @@ impl TaskSession {
         }
     }
 
-    /// The cell of a queue that the task may use so; a refusal is recorded.
+    /// The state of a queue that the task may use so; a refusal is recorded.
     pub(crate) fn granted(
         &self,
         verb: &str,
         granted: bool,
         queue: &QueueName,
-    ) -> Result<Arc<QueueCell>, PortError> {
+    ) -> Result<Arc<QueueState>, PortError> {
         if !granted {
             self.refused(&format!("{verb} {queue}"));
             return Err(PortError::NotGranted(format!(
@@ -263,8 +267,8 @@ impl TaskSession {
                 self.spec.process
             )));
         }
-        let cell = self.shared.look_up(queue, Arc::clone);
-        cell.ok_or_else(|| {
+        let queue_state = self.shared.look_up(queue, Arc::clone);
+        queue_state.ok_or_else(|| {
             PortError::UnknownQueue(format!(
                 "queue \"{queue}\" is not defined; define it first [unknown-queue]"
             ))
@@ -286,18 +290,18 @@ impl TaskSession {
             .unwrap_or_else(|| self.spec.queue.clone());
         self.probe(SessionCall::Get(&queue))?;
         let granted = queue == self.spec.queue || self.spec.attributes.grants.may_get(&queue);
-        let cell = self.granted("get", granted, &queue)?;
+        let queue_state = self.granted("get", granted, &queue)?;
         self.guest_catches_up().await?;
         if self.spec.component.style.works_the_queue() && self.unit.lock().taken.is_empty() {
-            let conflicts = self.cell.conflicts.load(Ordering::Relaxed);
+            let conflicts = self.queue_state.conflicts.load(Ordering::Relaxed);
             self.run_alone_after(conflicts).await;
         }
         let wait = options.wait.unwrap_or(0).min(MAX_WAIT);
         let limit = std::time::Duration::from_millis(wait);
         let answer = if wait == 0 {
-            self.try_get(&cell, &options)
+            self.try_get(&queue_state, &options)
         } else {
-            tokio::time::timeout(limit, self.get_waiting(&cell, &options))
+            tokio::time::timeout(limit, self.get_waiting(&queue_state, &options))
                 .await
                 .unwrap_or(Ok(Got::Empty))
         };
@@ -307,17 +311,17 @@ impl TaskSession {
 
     async fn get_waiting(
         &self,
-        cell: &Arc<QueueCell>,
+        queue_state: &Arc<QueueState>,
         options: &GetOptions,
     ) -> Result<Got, PortError> {
         loop {
-            let mut arrival = std::pin::pin!(cell.arrivals.notified());
+            let mut arrival = std::pin::pin!(queue_state.arrivals.notified());
             let mut boundary = std::pin::pin!(self.boundary.notified());
             let mut stop = std::pin::pin!(self.shared.stop.notified());
             arrival.as_mut().enable();
             boundary.as_mut().enable();
             stop.as_mut().enable();
-            match self.try_get(cell, options)? {
+            match self.try_get(queue_state, options)? {
                 Got::Empty => {}
                 answer => return Ok(answer),
             }
@@ -329,7 +333,11 @@ impl TaskSession {
         }
     }
 
-    fn try_get(&self, cell: &Arc<QueueCell>, options: &GetOptions) -> Result<Got, PortError> {
+    fn try_get(
+        &self,
+        queue_state: &Arc<QueueState>,
+        options: &GetOptions,
+    ) -> Result<Got, PortError> {
         if self.stop_requested() {
             return Err(PortError::Stopping);
         }
@@ -337,7 +345,7 @@ impl TaskSession {
         if unit.taken.is_empty() && self.should_end() {
             return Ok(Got::Stop);
         }
-        let bound = if self.cell.is_limited() {
+        let bound = if self.queue_state.is_limited() {
             1
         } else {
             self.spec.attributes.max_unit
@@ -346,10 +354,10 @@ impl TaskSession {
             return Ok(Got::Stop);
         }
         self.account(unit.bytes())?;
-        if !cell.attributes.load().get {
+        if !queue_state.attributes.load().get {
             return Err(PortError::Other(format!(
                 "get is disabled for queue \"{}\" [get-disabled]",
-                cell.name
+                queue_state.name
             )));
         }
         let select = match (&options.id, &options.correlation_id) {
@@ -357,16 +365,16 @@ impl TaskSession {
             (None, Some(correlation)) => Select::Correlation(correlation.clone()),
             (None, None) => Select::Next,
         };
-        let mut taken = self.take(unit.owner, cell, select, 1)?;
+        let mut taken = self.take(unit.owner, queue_state, select, 1)?;
         let Some(message) = taken.pop() else {
             return Ok(Got::Empty);
         };
-        let delivered = self.deliver(cell, message);
+        let delivered = self.deliver(queue_state, message);
         self.shared.metrics.handlers.got.add(1);
         let slot = self
             .shared
             .in_flight
-            .mark(&cell.name, delivered.message.header.id);
+            .mark(&queue_state.name, delivered.message.header.id);
         unit.got(Arc::clone(&delivered), slot);
         if self.spec.component.style.works_the_queue() {
             match &mut unit.trace {
@@ -382,11 +390,11 @@ impl TaskSession {
     pub(crate) fn take(
         &self,
         owner: OwnerId,
-        cell: &QueueCell,
+        queue_state: &QueueState,
         select: Select,
         max: usize,
     ) -> Result<Vec<Message>, PortError> {
-        let take = self.what_to_take(owner, cell, select, max);
+        let take = self.what_to_take(owner, queue_state, select, max);
         self.shared
             .store
             .take(&take)
@@ -397,33 +405,39 @@ impl TaskSession {
     /// durable.
     pub(crate) fn take_uncommitted(&self, max: usize) -> Result<Vec<Message>, PortError> {
         let (owner, chain) = self.owner_and_chain();
-        let take = self.what_to_take(owner, &self.cell, Select::Next, max);
+        let take = self.what_to_take(owner, &self.queue_state, Select::Next, max);
         self.shared
             .store
             .take_uncommitted(&take, &chain)
             .map_err(|error| PortError::Other(error.to_string()))
     }
 
-    fn what_to_take(&self, owner: OwnerId, cell: &QueueCell, select: Select, max: usize) -> Take {
+    fn what_to_take(
+        &self,
+        owner: OwnerId,
+        queue_state: &QueueState,
+        select: Select,
+        max: usize,
+    ) -> Take {
         self.tried.store(true, Ordering::Relaxed);
         Take {
-            queue: cell.name.clone(),
+            queue: queue_state.name.clone(),
             owner,
             select,
             max,
-            fifo: cell.attributes.load().delivery == oncue_core::definition::Delivery::Fifo,
+            fifo: queue_state.attributes.load().delivery == oncue_core::definition::Delivery::Fifo,
             skip_suspects: false,
             now: self.shared.now(),
         }
     }
 
-    pub(crate) fn deliver(&self, cell: &QueueCell, mut message: Message) -> Arc<Delivered> {
+    pub(crate) fn deliver(&self, queue_state: &QueueState, mut message: Message) -> Arc<Delivered> {
         let skew = self.shared.shift_to_wall(&mut message);
-        let threshold = cell.attributes.load().backout_threshold;
+        let threshold = queue_state.attributes.load().backout_threshold;
         let mut progress = self.progress.lock();
         let fresh = progress.seen(message.header.id);
         Arc::new(Delivered {
-            queue: cell.name.clone(),
+            queue: queue_state.name.clone(),
             attempts_left: threshold
                 .saturating_sub(message.attempts.backout_count)
                 .max(1),
@@ -481,10 +495,10 @@ impl TaskSession {
         self.probe(SessionCall::Depth(queue))?;
         let grants = &self.spec.attributes.grants;
         let named = self.may_browse(queue) || grants.may_get(queue) || grants.may_put(queue);
-        let cell = self.granted("browse", named, queue)?;
+        let queue_state = self.granted("browse", named, queue)?;
         self.guest_catches_up().await?;
         self.unit.lock().seen.browsed = true;
-        Ok(cell.depth())
+        Ok(queue_state.depth())
     }
 
     /// Reads a part of a body; less at its end.
@@ -526,7 +540,7 @@ impl TaskSession {
         self.shared.inbox.push(Event::TaskEnded(Box::new(end)));
     }
 
-    /// The host could not start the task: there is no end to tell of.
+    /// The host could not start the task: there is no end to report.
     pub(crate) fn abandon(&self) {
         self.mark_finished();
     }

@@ -87,10 +87,10 @@ impl TaskSession {
         let Some(first) = members.first() else {
             return none();
         };
-        let Some(cell) = self.shared.cell(&first.queue) else {
+        let Some(queue_state) = self.shared.queue_state(&first.queue) else {
             return none();
         };
-        let attributes = cell.attributes.load_full();
+        let attributes = queue_state.attributes.load_full();
         let culprit = Culprit {
             process: Some(self.spec.process.clone()),
             digest: Some(self.spec.component.digest.clone()),
@@ -182,7 +182,7 @@ impl TaskSession {
             if blamed {
                 // Those of other queues too: it may be one of them that makes the units fail.
                 let sequences = taken.iter().map(|taken| taken.message.header.id.sequence);
-                self.cell.failed_together(sequences);
+                self.queue_state.failed_together(sequences);
             }
             let (outcome, detail) = (self.outcome(&report.end), detail(&report.end));
             self.progress
@@ -191,7 +191,7 @@ impl TaskSession {
             // Nothing is left to become durable.
             let trace = self.unit.lock().trace.take();
             if let Some(trace) = trace {
-                self.tell_trace(*trace);
+                self.emit_trace(*trace);
             }
             self.release_all();
             return;

@@ -57,8 +57,8 @@ impl TaskSession {
         self.shared.trace_time()
     }
 
-    /// Tells of work, now that what became of it is durable.
-    pub(crate) fn tell_trace(&self, trace: CallTrace) {
+    /// Reports work, now that what became of it is durable.
+    pub(crate) fn emit_trace(&self, trace: CallTrace) {
         if let Some(tracer) = &self.shared.tracer {
             let spans = trace.spans(&self.spec);
             spans.into_iter().for_each(|span| tracer.emit(span));
@@ -86,8 +86,8 @@ impl TaskSession {
         }
     }
 
-    /// Tells of that request, now that it is put.
-    pub(crate) fn tell_request(&self, asked: Option<Span>, id: MessageId) {
+    /// Reports that request, now that it is put.
+    pub(crate) fn emit_request_span(&self, asked: Option<Span>, id: MessageId) {
         if let (Some(tracer), Some(mut span)) = (&self.shared.tracer, asked) {
             span.ended = self.trace_time();
             if let What::Send { message, .. } = &mut span.what {

@@ -36,12 +36,12 @@ impl TaskSession {
         }
         match self.commit_unit().await {
             Ok(()) => {
-                self.cell.conflicts.store(0, Ordering::Relaxed);
+                self.queue_state.conflicts.store(0, Ordering::Relaxed);
                 Ok(())
             }
             Err(error) => {
                 if matches!(error, CommitError::Conflict(_)) {
-                    self.cell.conflicts.fetch_add(1, Ordering::Relaxed);
+                    self.queue_state.conflicts.fetch_add(1, Ordering::Relaxed);
                 }
                 Err(match error {
                     CommitError::Conflict(_) => PortError::Conflict(error.to_string()),

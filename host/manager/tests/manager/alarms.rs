@@ -16,14 +16,14 @@ use crate::values::{Pairs, name, plain, queue_patch, retry, update};
 const MINUTE: u64 = 60_000;
 
 /// What was told since the last look: names, with a minus when cleared.
-fn told(events: &mut Receiver<HostEvent>) -> Vec<String> {
-    let mut told = Vec::new();
+fn reported(events: &mut Receiver<HostEvent>) -> Vec<String> {
+    let mut reported = Vec::new();
     while let Ok(event) = events.try_recv() {
         if let HostEvent::Alarm { alarm, cleared, .. } = event {
-            told.push(format!("{}{alarm}", if cleared { "-" } else { "" }));
+            reported.push(format!("{}{alarm}", if cleared { "-" } else { "" }));
         }
     }
-    told
+    reported
 }
 
 /// The raised alarms with what they are about, the newest first.
@@ -59,13 +59,13 @@ fn a_message_that_nothing_is_started_for_rings_once_until_it_is_served() {
     rig.plugin("q", &[], &[("q", &[("trigger-control", "off")])]);
     rig.put("q", "m");
     wait(&mut rig, 4);
-    assert_eq!(told(&mut events), [""; 0]);
+    assert_eq!(reported(&mut events), [""; 0]);
     wait(&mut rig, 4);
-    assert_eq!(told(&mut events), ["oldest-waiting"]);
+    assert_eq!(reported(&mut events), ["oldest-waiting"]);
     assert_eq!(raised(&mut rig), about("oldest-waiting", "q"));
     rig.trigger("q", true);
     assert_eq!(rig.run_all(), ["m"]);
-    assert_eq!(told(&mut events), ["-oldest-waiting"]);
+    assert_eq!(reported(&mut events), ["-oldest-waiting"]);
     assert_eq!(raised(&mut rig), []);
     let count = rig.handle.alarm_counts()[Alarm::OldestWaiting as usize];
     assert_eq!((count.active, count.raised), (0, 1));
@@ -85,7 +85,7 @@ fn a_healthy_queue_is_silent() {
         assert_eq!(rig.run_all(), ["m"]);
         rig.advance(20_000);
     }
-    assert_eq!(told(&mut events), [""; 0]);
+    assert_eq!(reported(&mut events), [""; 0]);
 }
 
 #[test]
@@ -96,14 +96,14 @@ fn a_queue_that_nothing_is_got_from_rings_after_its_service_interval() {
     wait(&mut rig, 2);
     rig.put("q", "m");
     rig.advance(9_000);
-    assert_eq!(told(&mut events), [""; 0]);
+    assert_eq!(reported(&mut events), [""; 0]);
     wait(&mut rig, 1);
-    assert_eq!(told(&mut events), ["service-interval"]);
+    assert_eq!(reported(&mut events), ["service-interval"]);
     let id = rig.browse("q")[0].message.header.id;
     let handle = rig.handle.clone();
     rig.ask(async move { handle.remove(&name("q"), id).await })
         .unwrap();
-    assert_eq!(told(&mut events), ["-service-interval"]);
+    assert_eq!(reported(&mut events), ["-service-interval"]);
 }
 
 #[test]
@@ -118,20 +118,20 @@ fn depth_rings_high_full_and_low() {
     for _ in 0..3 {
         rig.put("q", "m");
     }
-    assert_eq!(told(&mut events), [""; 0]);
+    assert_eq!(reported(&mut events), [""; 0]);
     rig.put("q", "m");
-    assert_eq!(told(&mut events), ["depth-high"]);
+    assert_eq!(reported(&mut events), ["depth-high"]);
     rig.put("q", "m");
     for _ in 0..3 {
         let refused = rig.put_all(vec![plain("q", "m")]);
         assert_eq!(refused.unwrap_err().code.as_str(), "queue-full");
         rig.advance(1_000);
     }
-    assert_eq!(told(&mut events), ["queue-full"]);
+    assert_eq!(reported(&mut events), ["queue-full"]);
     rig.trigger("q", true);
     assert_eq!(rig.run_all().len(), 5);
     assert_eq!(
-        told(&mut events),
+        reported(&mut events),
         ["-depth-high", "-queue-full", "depth-low"]
     );
     assert_eq!(raised(&mut rig), []);
@@ -144,18 +144,18 @@ fn a_start_held_by_an_error_rings_after_ten_seconds() {
     rig.define("q", &[]);
     rig.put("q", "m");
     rig.advance(9_000);
-    assert_eq!(told(&mut events), [""; 0]);
+    assert_eq!(reported(&mut events), [""; 0]);
     for _ in 0..60 {
         rig.advance(1_000);
     }
-    assert_eq!(told(&mut events), ["held-by-error"]);
+    assert_eq!(reported(&mut events), ["held-by-error"]);
     rig.plugin("q", &[], &[("q", &[])]);
     assert_eq!(rig.run_all(), ["m"]);
-    assert_eq!(told(&mut events), ["-held-by-error"]);
+    assert_eq!(reported(&mut events), ["-held-by-error"]);
 }
 
 #[test]
-fn dead_letters_ring_until_none_is_left_and_again_after_a_restart() {
+fn dead_letters_raise_an_alarm_until_none_is_left_and_again_after_a_restart() {
     let mut rig = Rig::new();
     let mut events = rig.handle.events();
     rig.plugin("q", &[], &[("q", &[])]);
@@ -163,7 +163,7 @@ fn dead_letters_ring_until_none_is_left_and_again_after_a_restart() {
     rig.run(|_| CallEnd::Failed(Failure::Reject("no".to_owned())));
     rig.put("q", "poison");
     rig.run(|_| CallEnd::Failed(Failure::Reject("no".to_owned())));
-    assert_eq!(told(&mut events), ["dead-letter"]);
+    assert_eq!(reported(&mut events), ["dead-letter"]);
     let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
     let mut events = rig.handle.events();
     rig.advance(1_000);
@@ -172,7 +172,7 @@ fn dead_letters_ring_until_none_is_left_and_again_after_a_restart() {
     let handle = rig.handle.clone();
     rig.ask(async move { handle.clear(&name("oncue.dead-letter")).await })
         .unwrap();
-    assert_eq!(told(&mut events), ["dead-letter", "-dead-letter"]);
+    assert_eq!(reported(&mut events), ["dead-letter", "-dead-letter"]);
 }
 
 #[test]
@@ -198,11 +198,11 @@ fn a_parked_message_rings() {
     rig.plugin("q", &[], &[]);
     rig.put("oncue.dead-letter", "m");
     rig.run(|_| retry());
-    assert_eq!(told(&mut events), ["dead-letter", "parked-message"]);
+    assert_eq!(reported(&mut events), ["dead-letter", "parked-message"]);
     let handle = rig.handle.clone();
     rig.ask(async move { handle.clear(&name("oncue.dead-letter")).await })
         .unwrap();
-    assert_eq!(told(&mut events), ["-parked-message", "-dead-letter"]);
+    assert_eq!(reported(&mut events), ["-parked-message", "-dead-letter"]);
 }
 
 #[test]
@@ -217,10 +217,10 @@ fn a_quarantined_plugin_rings_until_a_good_version_comes() {
         .unwrap();
     rig.update(update("q", bad("no export"), &[], &[("q", &[])]))
         .unwrap();
-    assert_eq!(told(&mut events), ["quarantined"]);
+    assert_eq!(reported(&mut events), ["quarantined"]);
     assert_eq!(raised(&mut rig), about("quarantined", "q"));
     rig.plugin("q", &[], &[("q", &[])]);
-    assert_eq!(told(&mut events), ["-quarantined"]);
+    assert_eq!(reported(&mut events), ["-quarantined"]);
 }
 
 #[test]
@@ -229,7 +229,7 @@ fn a_store_that_stops_rings() {
     let mut events = rig.handle.events();
     rig.memory.close();
     rig.settle();
-    assert_eq!(told(&mut events), ["store-stopped"]);
+    assert_eq!(reported(&mut events), ["store-stopped"]);
     assert_eq!(raised(&mut rig), [("store-stopped", None)]);
 }
 
@@ -240,12 +240,12 @@ fn a_queue_that_is_deleted_takes_its_alarms_along() {
     rig.define("q", &[("trigger", "none"), ("service-interval", "1s")]);
     rig.put("q", "m");
     rig.advance(MINUTE);
-    assert_eq!(told(&mut events), ["service-interval"]);
+    assert_eq!(reported(&mut events), ["service-interval"]);
     rig.put("q", "n");
     let handle = rig.handle.clone();
     rig.ask(async move { handle.delete_queue(name("q"), true).await })
         .unwrap();
-    assert_eq!(told(&mut events), ["-service-interval"]);
+    assert_eq!(reported(&mut events), ["-service-interval"]);
     assert_eq!(raised(&mut rig), []);
 }
 
@@ -274,13 +274,13 @@ fn a_unit_of_work_that_finds_no_room_at_its_commit_rings() {
     let refused = rig.drive(task.commit());
     assert!(matches!(refused, Err(PortError::Full(_))), "{refused:?}");
     rig.advance(1_000);
-    assert_eq!(told(&mut events), ["queue-full"]);
+    assert_eq!(reported(&mut events), ["queue-full"]);
     assert_eq!(raised(&mut rig), about("queue-full", "out"));
     rig.end(&task, CallEnd::Ok);
     let handle = rig.handle.clone();
     rig.ask(async move { handle.clear(&name("out")).await })
         .unwrap();
-    assert_eq!(told(&mut events), ["-queue-full"]);
+    assert_eq!(reported(&mut events), ["-queue-full"]);
 }
 
 #[test]
@@ -297,8 +297,8 @@ fn a_full_queue_rings_again_after_a_kill_and_once() {
     let refused = rig.put_all(vec![plain("out", "m")]);
     assert_eq!(refused.unwrap_err().code.as_str(), "queue-full");
     rig.advance(1_000);
-    let told = told(&mut events);
-    assert!(told.len() <= 1, "{told:?}");
+    let reported = reported(&mut events);
+    assert!(reported.len() <= 1, "{reported:?}");
 }
 
 /// Alters the queue `q`.
@@ -323,7 +323,7 @@ fn an_alarm_whose_attribute_is_taken_away_is_over_at_once() {
     rig.put_all(vec![plain("q", "1"), plain("q", "2")]).unwrap();
     wait(&mut rig, 1);
     assert_eq!(
-        told(&mut events),
+        reported(&mut events),
         ["depth-high", "service-interval", "oldest-waiting"]
     );
     for (attribute, over) in [
@@ -332,7 +332,7 @@ fn an_alarm_whose_attribute_is_taken_away_is_over_at_once() {
         (("alarm-depth-high", "never"), "-depth-high"),
     ] {
         alter(&mut rig, &[attribute]);
-        assert_eq!(told(&mut events), [over]);
+        assert_eq!(reported(&mut events), [over]);
     }
     assert_eq!(raised(&mut rig), []);
 }
@@ -348,13 +348,16 @@ fn a_refused_schedule_that_is_altered_is_no_alarm_any_more() {
     ];
     rig.define("q", attributes);
     wait(&mut rig, 2);
-    assert_eq!(told(&mut events), ["schedule-refused"]);
+    assert_eq!(reported(&mut events), ["schedule-refused"]);
     alter(&mut rig, &[("schedule", "0 0 1 1 *")]);
-    assert_eq!(told(&mut events), ["-schedule-refused"]);
+    assert_eq!(reported(&mut events), ["-schedule-refused"]);
     alter(&mut rig, &[("schedule", "* * * * *")]);
     wait(&mut rig, 2);
     alter(&mut rig, &[("schedule", "")]);
-    assert_eq!(told(&mut events), ["schedule-refused", "-schedule-refused"]);
+    assert_eq!(
+        reported(&mut events),
+        ["schedule-refused", "-schedule-refused"]
+    );
 }
 
 #[test]
@@ -372,10 +375,10 @@ fn a_clock_that_is_set_rings_for_nothing_else_and_stops_no_alarm() {
         let time = if forward { now + DAY } else { now - DAY };
         rig.clock.set(Timestamp(time));
         rig.advance(1_000);
-        assert_eq!(told(&mut events), ["clock-stepped"], "{forward}");
+        assert_eq!(reported(&mut events), ["clock-stepped"], "{forward}");
         rig.advance(4_000);
         rig.advance(1_000);
-        assert_eq!(told(&mut events), ["service-interval"], "{forward}");
+        assert_eq!(reported(&mut events), ["service-interval"], "{forward}");
     }
 }
 
@@ -389,10 +392,10 @@ fn a_held_start_rings_once_while_plugins_come_and_its_queue_is_altered() {
         rig.plugin(&format!("other-{second}"), &[], &[]);
         rig.advance(1_000);
     }
-    assert_eq!(told(&mut events), ["held-by-error"]);
+    assert_eq!(reported(&mut events), ["held-by-error"]);
     alter(&mut rig, &[("max-tasks", "2")]);
     wait(&mut rig, 1);
-    assert_eq!(told(&mut events), [""; 0]);
+    assert_eq!(reported(&mut events), [""; 0]);
 }
 
 #[test]

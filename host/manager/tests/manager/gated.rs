@@ -29,7 +29,7 @@ struct Script<F> {
     handler: F,
     calls: Arc<Mutex<Vec<String>>>,
     /// Told when it has waited long enough for the next message; without it, it never waits.
-    patience: Option<Arc<Notify>>,
+    idle_timeout: Option<Arc<Notify>>,
 }
 
 impl<F: FnMut(Arc<TaskSession>, String) -> Ending + Send> Handler for Script<F> {
@@ -39,8 +39,8 @@ impl<F: FnMut(Arc<TaskSession>, String) -> Ending + Send> Handler for Script<F> 
         report((self.handler)(self.session.clone(), body).await)
     }
 
-    async fn patience(&mut self) {
-        if let Some(over) = &self.patience {
+    async fn idle_timeout(&mut self) {
+        if let Some(over) = &self.idle_timeout {
             over.notified().await;
         }
     }
@@ -81,7 +81,7 @@ impl Run {
     fn begin(
         rig: &mut Rig,
         handler: impl FnMut(Arc<TaskSession>, String) -> Ending + Send + 'static,
-        patience: Option<Arc<Notify>>,
+        idle_timeout: Option<Arc<Notify>>,
     ) -> Self {
         let session = rig.next_task();
         let calls = Arc::new(Mutex::new(Vec::new()));
@@ -89,7 +89,7 @@ impl Run {
             session: session.clone(),
             handler,
             calls: calls.clone(),
-            patience,
+            idle_timeout,
         };
         let own = session.clone();
         let drain = Box::pin(async move {

@@ -3,8 +3,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a test may")]
 
+mod about_to_poll;
 mod alarms;
-mod at_hand;
 mod batches;
 mod change;
 mod clearing;
@@ -18,7 +18,7 @@ mod fairness;
 mod found;
 mod gated;
 mod groups;
-mod lingers;
+mod idle_waits;
 mod logged;
 mod memory;
 mod pipelines;

@@ -42,7 +42,7 @@ fn a_component_that_may_be_there_is_not_missing_before_the_directory_was_read() 
 }
 
 #[test]
-fn a_version_is_told_of_as_ready_when_it_serves_and_not_when_its_compilation_begins() {
+fn a_version_is_reported_as_ready_when_it_serves_and_not_when_its_compilation_begins() {
     let mut rig = Rig::new();
     let mut events = rig.handle.events();
     for update in [
@@ -52,13 +52,16 @@ fn a_version_is_told_of_as_ready_when_it_serves_and_not_when_its_compilation_beg
     ] {
         rig.update(update).expect("taken");
     }
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     while let Ok(event) = events.try_recv() {
         if let HostEvent::Plugin { state, digest, .. } = event {
-            told.push(format!("{state} {}", digest.as_deref().unwrap_or("-")));
+            reported.push(format!("{state} {}", digest.as_deref().unwrap_or("-")));
         }
     }
-    assert_eq!(told, ["ready echo-1", "compiling echo-1", "ready echo-2"]);
+    assert_eq!(
+        reported,
+        ["ready echo-1", "compiling echo-1", "ready echo-2"]
+    );
 }
 
 #[test]

@@ -177,7 +177,7 @@ fn happen(mut rig: Rig, happening: &Happening, puts: &mut Vec<String>) -> Rig {
             rig.define(QUEUES[*queue].0, &[(attribute, value)]);
         }
         Happening::Replace(version) => serve(&mut rig, *version),
-        Happening::LoseEvents => rig.manager.lose_ring(),
+        Happening::LoseEvents => rig.manager.lose_dirty_list(),
         Happening::Kill => {
             rig = rig.reopen(ManagerConfig::default(), Vec::new());
             serve(&mut rig, 0);

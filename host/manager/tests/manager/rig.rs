@@ -44,8 +44,8 @@ pub(crate) struct ScriptedHost {
 }
 
 impl ScriptedHost {
-    /// A host that says this of itself. One that says that a task begins at once has no task at
-    /// hand, so that nothing depends on how fast the machine is.
+    /// A host that says this of itself. One that says that a task begins at once has no task about
+    /// to poll, so that nothing depends on how fast the machine is.
     pub(crate) fn of(workers: usize, begins_in: Duration) -> Self {
         Self {
             workers: Some(workers),

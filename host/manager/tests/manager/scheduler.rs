@@ -1,4 +1,4 @@
-//! Capacity, fairness, the ready ring and the sweep; several evaluators of one queue.
+//! Capacity, fairness, the dirty list and the sweep; several evaluators of one queue.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::steps::room_for;
 use crate::values::{Pairs, name, plain};
 
 #[test]
-fn a28_one_commit_puts_each_queue_on_the_ready_ring_once_after_all_are_visible() {
+fn a28_one_commit_puts_each_queue_on_the_dirty_list_once_after_all_are_visible() {
     let mut rig = Rig::new();
     for queue in ["a", "b", "c"] {
         rig.plugin(queue, &[], &[(queue, &[])]);
@@ -21,7 +21,7 @@ fn a28_one_commit_puts_each_queue_on_the_ready_ring_once_after_all_are_visible()
     let puts = (0..500).map(|n| plain(queue(n), &n.to_string())).collect();
     let handle = rig.handle.clone();
     crate::values::at_once(handle.put(puts, None)).unwrap();
-    assert_eq!(rig.manager.on_ring(), 3);
+    assert_eq!(rig.manager.dirty_len(), 3);
     let visible: usize = ["a", "b", "c"]
         .map(|queue| rig.browse(queue).len())
         .iter()
@@ -195,7 +195,7 @@ fn a44_one_sweep_repairs_an_event_that_was_lost() {
     let handle = rig.handle.clone();
     for body in ["1", "2"] {
         crate::values::at_once(handle.put(vec![plain("echo", body)], None)).unwrap();
-        rig.manager.lose_ring();
+        rig.manager.lose_dirty_list();
     }
     rig.settle();
     assert_eq!(
@@ -207,7 +207,7 @@ fn a44_one_sweep_repairs_an_event_that_was_lost() {
     assert_eq!(rig.waiting(), 0);
     rig.advance(1);
     assert_eq!(rig.run_all(), ["1", "2"]);
-    // And the ring works again.
+    // And the dirty list works again.
     rig.put("echo", "3");
     assert_eq!(rig.run_all(), ["3"]);
 }
@@ -260,7 +260,7 @@ fn a44_a_lost_event_of_one_among_ten_thousand_is_repaired_within_a_period() {
         let queue = format!("idle.{}", round * 3_333);
         let handle = rig.handle.clone();
         crate::values::at_once(handle.put(vec![plain(&queue, "lost")], None)).unwrap();
-        rig.manager.lose_ring();
+        rig.manager.lose_dirty_list();
         rig.settle();
         assert_eq!(rig.waiting(), 0, "nothing was heard");
         // The period is gone through in slices: it comes in one of them.

@@ -92,7 +92,7 @@ impl Handler for Mixed<'_> {
         report(CallEnd::Ok)
     }
 
-    fn patience(&mut self) -> impl Future<Output = ()> + Send {
+    fn idle_timeout(&mut self) -> impl Future<Output = ()> + Send {
         std::future::pending()
     }
 }

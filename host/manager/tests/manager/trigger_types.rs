@@ -61,8 +61,11 @@ fn a3_a_message_after_the_task_was_told_empty_starts_a_new_task() {
     let task = rig.next_task();
     assert_eq!(rig.got(&task), "one");
     rig.drive(task.commit()).unwrap();
-    let told = rig.get(&task);
-    assert!(matches!(told, oncue_manager::contract::port::Got::Empty));
+    let reported = rig.get(&task);
+    assert!(matches!(
+        reported,
+        oncue_manager::contract::port::Got::Empty
+    ));
     rig.put("echo", "two");
     assert_eq!(
         rig.waiting(),

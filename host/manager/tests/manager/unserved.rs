@@ -1,4 +1,4 @@
-//! A trigger or a schedule that no process serves is told of before the first message.
+//! A trigger or a schedule that no process serves is reported before the first message.
 
 use oncue_manager::contract::plugin::PluginState;
 
@@ -8,7 +8,7 @@ use crate::values::{Pairs, update};
 const NIGHTLY: (&str, &str) = ("schedule", "0 2 * * *");
 
 /// Whether there is a warning, a failing line in `explain`, and an alarm.
-fn told(rig: &mut Rig) -> [bool; 3] {
+fn reported(rig: &mut Rig) -> [bool; 3] {
     rig.advance(1_000);
     let mut lines = rig.explain("q").conditions.into_iter();
     [
@@ -19,7 +19,7 @@ fn told(rig: &mut Rig) -> [bool; 3] {
 }
 
 #[test]
-fn a_queue_that_nothing_serves_is_told_of_while_it_is_empty() {
+fn a_queue_that_nothing_serves_is_reported_while_it_is_empty() {
     let cases: [(Pairs<'_>, _); 5] = [
         (&[NIGHTLY], [true; 3]),
         (&[("trigger", "every")], [true, true, false]),
@@ -30,7 +30,7 @@ fn a_queue_that_nothing_serves_is_told_of_while_it_is_empty() {
     for (attributes, wanted) in cases {
         let mut rig = Rig::new();
         rig.define("q", attributes);
-        assert_eq!(told(&mut rig), wanted, "{attributes:?}");
+        assert_eq!(reported(&mut rig), wanted, "{attributes:?}");
     }
 }
 
@@ -44,14 +44,14 @@ fn the_alarm_of_a_schedule_follows_its_plugin_and_ends_with_the_schedule() {
         &[("q", &[NIGHTLY])],
     ))
     .unwrap();
-    assert_eq!(told(&mut rig), [false, true, false]);
+    assert_eq!(reported(&mut rig), [false, true, false]);
     for _ in 0..2 {
         rig.plugin("q", &[], &[("q", &[NIGHTLY])]);
-        assert_eq!(told(&mut rig), [false; 3]);
+        assert_eq!(reported(&mut rig), [false; 3]);
         rig.update(update("q", PluginState::Removed, &[], &[]))
             .unwrap();
-        assert_eq!(told(&mut rig), [true; 3]);
+        assert_eq!(reported(&mut rig), [true; 3]);
     }
     rig.define("q", &[("schedule", "")]);
-    assert_eq!(told(&mut rig), [true, true, false]);
+    assert_eq!(reported(&mut rig), [true, true, false]);
 }

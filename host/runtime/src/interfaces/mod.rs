@@ -17,7 +17,7 @@ use wasmtime_wasi::WasiCtx;
 use crate::classify::Stop;
 use crate::limiter::Limiter;
 use crate::sink::Log;
-use crate::style::{Caller, Dressing, STYLES, StyleData};
+use crate::style::{Caller, GuestSetup, STYLES, StyleData};
 use crate::task::deadline::Deadline;
 use crate::task::limits::Limits;
 
@@ -87,15 +87,15 @@ impl Guest {
         let mut wasi = None;
         let mut kept = StyleData::default();
         if let (Some(session), Some((caller, message))) = (&session, message) {
-            let mut dressing = Dressing {
+            let mut setup = GuestSetup {
                 session,
                 message,
                 kept: &mut kept,
                 log,
                 wasi: None,
             };
-            caller.dress(&mut dressing);
-            wasi = dressing.wasi;
+            caller.prepare(&mut setup);
+            wasi = setup.wasi;
         }
         Self {
             http: http::Http::new(session.as_ref()),

@@ -91,7 +91,7 @@ pub(crate) enum Event {
 
 /// Whether there was nothing left to do at some time.
 #[derive(Default)]
-struct Quiet {
+struct IdleSignal {
     reached: Mutex<bool>,
     changed: Condvar,
 }
@@ -100,7 +100,7 @@ struct Quiet {
 pub struct PluginDirectory {
     inbox: mpsc::Sender<Event>,
     cancelled: Cancelled,
-    quiet: Arc<Quiet>,
+    idle_signal: Arc<IdleSignal>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -128,12 +128,12 @@ impl PluginDirectory {
     ) -> Result<Self, PluginError> {
         check(&config)?;
         let cancelled: Cancelled = Arc::new(AtomicBool::new(false));
-        let quiet = Arc::new(Quiet::default());
+        let idle_signal = Arc::new(IdleSignal::default());
         let (inbox, events) = mpsc::channel(MAX_COMMANDS);
         let mut directory = Self {
             inbox,
             cancelled,
-            quiet: Arc::clone(&quiet),
+            idle_signal: Arc::clone(&idle_signal),
             threads: Vec::new(),
         };
         let workers = config.compile_concurrency.max(1);
@@ -159,7 +159,7 @@ impl PluginDirectory {
                 commands,
                 trials,
                 idle: workers,
-                quiet,
+                idle_signal,
                 stopping,
                 is_read: false,
                 loading: watch::Sender::default(),
@@ -214,9 +214,9 @@ impl PluginDirectory {
     /// Waits until all that was in the directory at the start serves or is refused; at most for
     /// `timeout`. Answers whether that came to be.
     #[must_use]
-    pub fn wait_until_quiet(&self, timeout: Duration) -> bool {
-        let mut reached = self.quiet.reached.lock();
-        self.quiet
+    pub fn wait_until_idle(&self, timeout: Duration) -> bool {
+        let mut reached = self.idle_signal.reached.lock();
+        self.idle_signal
             .changed
             .wait_while_for(&mut reached, |reached| !*reached, timeout);
         *reached
@@ -285,7 +285,7 @@ struct Thread {
     trials: SyncSender<(Trial, Source)>,
     /// Workers without a trial.
     idle: usize,
-    quiet: Arc<Quiet>,
+    idle_signal: Arc<IdleSignal>,
     /// Set when the directory is let go, also when its inbox is too full to say so.
     stopping: Cancelled,
     /// Whether the manager was told that all is known that was there at the start.
@@ -309,7 +309,7 @@ impl Thread {
         handle: &Handle,
         inbox: mpsc::Sender<Event>,
     ) {
-        let tell = async |update: Update| {
+        let publish = async |update: Update| {
             let update = seam::update(&config.directory, &update);
             handle
                 .plugin_changed(update)
@@ -324,7 +324,7 @@ impl Thread {
             config.data.join("plugins-kept"),
             config.settle,
             config.capacity,
-            tell,
+            publish,
             unload,
         )
         .with_keys(config.keys.clone());
@@ -336,8 +336,8 @@ impl Thread {
             if !self.loading.is_closed() {
                 self.loading.send_replace(keeper.loading());
             }
-            if schedule.has_looked && self.idle == workers && keeper.is_quiet() {
-                self.say_quiet();
+            if schedule.has_looked && self.idle == workers && keeper.is_idle() {
+                self.signal_idle();
             }
             let wake = tokio::select! {
                 biased;
@@ -404,12 +404,12 @@ impl Thread {
         }
     }
 
-    fn say_quiet(&self) {
-        let mut reached = self.quiet.reached.lock();
+    fn signal_idle(&self) {
+        let mut reached = self.idle_signal.reached.lock();
         if !*reached {
             *reached = true;
             info!("the plugins directory is loaded");
-            self.quiet.changed.notify_all();
+            self.idle_signal.changed.notify_all();
         }
     }
 }

@@ -15,7 +15,7 @@ use super::*;
 use crate::host::WasmTaskHost;
 
 /// Long enough for any machine; nothing waits for it when all is well.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_MAX: Duration = Duration::from_secs(120);
 /// Memory of the store, bytes.
 const STORE_BYTES: u64 = 1 << 20;
 
@@ -102,7 +102,7 @@ impl Host {
         };
         let waited = self
             .runtime
-            .block_on(async { tokio::time::timeout(PATIENCE, waiting).await });
+            .block_on(async { tokio::time::timeout(WAIT_MAX, waiting).await });
         waited.unwrap_or_else(|_| panic!("it never came so: {:?}", self.now()))
     }
 
@@ -116,7 +116,7 @@ impl Host {
         if let Some(directory) = self.directory.take() {
             directory.shutdown();
         }
-        assert!(self.runtime.block_on(self.manager.shutdown(PATIENCE)));
+        assert!(self.runtime.block_on(self.manager.shutdown(WAIT_MAX)));
     }
 }
 
@@ -138,7 +138,7 @@ fn a65_a_dropped_component_is_live_and_goes_with_its_file() {
     host.write("orders.wasm", &good());
     host.open();
     let directory = host.directory.as_ref().expect("open");
-    assert!(directory.wait_until_quiet(PATIENCE));
+    assert!(directory.wait_until_idle(WAIT_MAX));
     let view = host.wait_for(is_state("ready")).expect("a plugin");
     assert_eq!(
         view.queues

@@ -35,7 +35,7 @@ pub(crate) struct Keeper<T> {
     catalog: Catalog,
     kept: VersionArchive,
     /// Tells the manager, and waits for its answer.
-    tell: T,
+    publish: T,
     /// Takes a component out of those that can be started.
     unload: Box<dyn FnMut(&Digest) + Send>,
     trials: VecDeque<Trial>,
@@ -60,7 +60,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         kept: PathBuf,
         settle: Duration,
         capacity: Capacity,
-        tell: T,
+        publish: T,
         unload: Box<dyn FnMut(&Digest) + Send>,
     ) -> Self {
         let mut kept = VersionArchive::open(kept);
@@ -71,7 +71,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
             settler: Settler::new(settle),
             catalog: Catalog::new(capacity, records),
             kept,
-            tell,
+            publish,
             unload,
             trials: VecDeque::new(),
             loaded: BTreeSet::new(),
@@ -226,7 +226,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
     }
 
     /// Whether there is nothing to wait for: every file has settled, every trial is given out.
-    pub(crate) fn is_quiet(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.trials.is_empty() && self.has_settled()
     }
 
@@ -279,9 +279,9 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         while let Some(action) = actions.pop_front() {
             match action {
                 Action::Check(trial) => self.trials.push_back(*trial),
-                Action::Tell(update) => {
-                    let answer = (self.tell)((*update).clone()).await;
-                    actions.extend(self.catalog.told(*update, answer));
+                Action::Publish(update) => {
+                    let answer = (self.publish)((*update).clone()).await;
+                    actions.extend(self.catalog.published(*update, answer));
                 }
                 Action::Remember(plugin, record) => {
                     if let Err(error) = self.kept.write_record(&plugin, &record) {

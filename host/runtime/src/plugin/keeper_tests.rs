@@ -46,9 +46,10 @@ fn host() -> Host<impl AsyncFnMut(Update) -> Result<(), String>> {
 
 fn host_in(folder: TempDir) -> Host<impl AsyncFnMut(Update) -> Result<(), String>> {
     let updates = Updates::default();
-    let told = Rc::clone(&updates);
-    let tell = async move |update: Update| {
-        told.borrow_mut()
+    let published = Rc::clone(&updates);
+    let publish = async move |update: Update| {
+        published
+            .borrow_mut()
             .push((update.plugin.to_string(), word(&update.state)));
         Ok(())
     };
@@ -65,7 +66,7 @@ fn host_in(folder: TempDir) -> Host<impl AsyncFnMut(Update) -> Result<(), String
     };
     let (plugins, kept) = (folder.path().join("plugins"), folder.path().join("kept"));
     fs::create_dir_all(&plugins).expect("a folder");
-    let keeper = Keeper::new(plugins, kept, SETTLE, capacity, tell, unload);
+    let keeper = Keeper::new(plugins, kept, SETTLE, capacity, publish, unload);
     Host {
         folder,
         keeper,
@@ -105,7 +106,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Host<T> {
         }
         // A child that another test is starting has a written file open for a moment.
         for _ in 0..1_000_000 {
-            if self.keeper.is_quiet() {
+            if self.keeper.is_idle() {
                 return;
             }
             self.look();

@@ -196,7 +196,7 @@ fn a63_another_type_of_spin_sqs_is_told_what_differs() {
 }
 
 #[test]
-fn a61_an_unknown_import_of_a_borrowed_shape_is_named() {
+fn a61_an_unknown_import_of_a_foreign_shape_is_named() {
     let import = r#"(import "fermyon:spin/sqlite@2.0.0" (instance (export "open" (func))))"#;
     check(
         &sqs("handle-queue-message", "2.0.0", TEXT, ACTIONS, import),

@@ -6,7 +6,7 @@ use super::super::reading;
 use super::judge;
 use super::tests::{ON_MESSAGE, check, component, handler, style_of};
 
-/// The types of the package that a borrowed handler's export needs.
+/// The types of the package that a foreign handler's export needs.
 fn message_types(package: &str) -> String {
     let (package, version) = package.split_once('@').expect("a version");
     format!(
@@ -23,7 +23,7 @@ fn message_types(package: &str) -> String {
 
 /// A component that exports `interface` with a function of the type `(func TYPE)` after some
 /// definitions. It would trap if it were called; it is never run.
-fn borrowed(definitions: &str, interface: &str, name: &str, function: &str) -> Vec<u8> {
+fn foreign(definitions: &str, interface: &str, name: &str, function: &str) -> Vec<u8> {
     let flat = match (function.contains("$record"), function.contains("string")) {
         (true, _) => "i32 i32 i32 i32 i32 i32 i32",
         (false, true) if !function.contains("own") => "i32 i32",
@@ -58,7 +58,7 @@ const HANDLE_OWN: &str = r#"(param "message" (own $message)) (result (result (er
 fn the_shapes_of_other_hosts_are_known_by_their_exports() {
     let wasmcloud = |version: &str| {
         let interface = format!("wasmcloud:messaging/handler@{version}");
-        borrowed(BROKER, &interface, "handle-message", HANDLE_BROKER)
+        foreign(BROKER, &interface, "handle-message", HANDLE_BROKER)
     };
     for version in ["0.2.0", "0.2.1"] {
         let style = style_of(&wasmcloud(version), Style::Auto);
@@ -66,7 +66,7 @@ fn the_shapes_of_other_hosts_are_known_by_their_exports() {
     }
     for package in ["wasi:messaging@0.2.0-draft", "wasmcloud:messaging@0.3.0"] {
         let interface = package.replace('@', "/incoming-handler@");
-        let bytes = borrowed(&message_types(package), &interface, "handle", HANDLE_OWN);
+        let bytes = foreign(&message_types(package), &interface, "handle", HANDLE_OWN);
         let style = style_of(&bytes, Style::Auto);
         assert_eq!(style, Ok(Style::WasiMessaging), "{package}");
     }
@@ -83,7 +83,7 @@ fn a63_a_shape_of_another_host_in_another_version_or_type_is_told_apart() {
                 wasmcloud:messaging/handler@0.2.0";
     let wasmcloud = |version: &str, function: &str| {
         let interface = format!("wasmcloud:messaging/handler@{version}");
-        borrowed(BROKER, &interface, "handle-message", function)
+        foreign(BROKER, &interface, "handle-message", function)
     };
     for version in ["0.1.0", "0.3.0"] {
         let parts = [
@@ -100,7 +100,7 @@ fn a63_a_shape_of_another_host_in_another_version_or_type_is_told_apart() {
     let no_answer = r#"(param "msg" $record) (result string)"#;
     let says = "answers a value that is string instead of a result";
     check(&wasmcloud("0.2.0", no_answer), &[near, says], "wrong-world");
-    let lacks = borrowed(
+    let lacks = foreign(
         BROKER,
         "wasmcloud:messaging/handler@0.2.0",
         "handle",
@@ -114,7 +114,7 @@ fn a63_a_shape_of_another_host_in_another_version_or_type_is_told_apart() {
     let wasi = |version: &str, function: &str| {
         let interface = format!("wasi:messaging/incoming-handler@{version}");
         let types = message_types("wasi:messaging@0.2.0-draft");
-        borrowed(&types, &interface, "handle", function)
+        foreign(&types, &interface, "handle", function)
     };
     let says = "its version is 0.2.0, and this host knows 0.2.0-draft;";
     check(&wasi("0.2.0", HANDLE_OWN), &[near, says], "wrong-world");
@@ -163,7 +163,7 @@ fn a61_what_other_hosts_offer_and_this_one_does_not_is_named() {
 
 #[test]
 fn of_two_shapes_the_first_is_used_with_a_warning() {
-    let wasmcloud = borrowed(
+    let wasmcloud = foreign(
         BROKER,
         "wasmcloud:messaging/handler@0.2.0",
         "handle-message",

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     /// Long enough for any machine; nothing waits for it when all is well.
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const WAIT_MAX: Duration = Duration::from_secs(30);
 
     #[test]
     fn a_change_gives_a_hint_and_a_replaced_directory_is_watched() {
@@ -117,7 +117,7 @@ mod tests {
         let mut watch = Watch::new(plugins.clone(), hint);
         assert!(watch.is_watching());
         fs::write(plugins.join("a.wasm"), "one").expect("written");
-        heard.recv_timeout(PATIENCE).expect("a hint");
+        heard.recv_timeout(WAIT_MAX).expect("a hint");
 
         fs::rename(&plugins, folder.path().join("old")).expect("renamed");
         watch.refresh();
@@ -127,7 +127,7 @@ mod tests {
         assert!(watch.is_watching());
         while heard.try_recv().is_ok() {}
         fs::write(plugins.join("a.wasm"), "two").expect("written");
-        heard.recv_timeout(PATIENCE).expect("a hint");
+        heard.recv_timeout(WAIT_MAX).expect("a hint");
     }
 
     #[test]

@@ -21,7 +21,7 @@ use wasmtime_wasi::I32Exit;
 use wasmtime_wasi::p2::bindings::exports::wasi::cli::run::GuestIndices;
 
 use self::pipes::{Body, Capture};
-use super::{Bound, CallResult, Caller, Calling, Dressing, HandlerExport, StyleDef, output};
+use super::{Bound, CallResult, Caller, Calling, GuestSetup, HandlerExport, StyleDef, output};
 use crate::interfaces::Guest;
 use crate::plugin::contract::{Function, Type};
 use crate::sink::Log;
@@ -77,7 +77,7 @@ impl Caller for CommandStyle {
         self.0.load(store, instance).map(drop)
     }
 
-    fn dress(&self, guest: &mut Dressing<'_>) {
+    fn prepare(&self, guest: &mut GuestSetup<'_>) {
         let (session, message) = (guest.session, guest.message);
         let wasi = guest.wasi();
         wasi.args(&environment::arguments(session.spec()));
@@ -188,7 +188,7 @@ struct Written {
 impl Drop for Written {
     fn drop(&mut self) {
         if let Some(capture) = &self.capture {
-            capture.tell(&self.log);
+            capture.write_to_log(&self.log);
         }
     }
 }

@@ -129,7 +129,7 @@ pub(crate) trait Caller: Send + Sync {
 
     /// What the instance for a message is given of WASI beside the usual: arguments, environment,
     /// standard input and output. Called before it is made.
-    fn dress(&self, _guest: &mut Dressing<'_>) {}
+    fn prepare(&self, _guest: &mut GuestSetup<'_>) {}
 
     /// Calls the handler for one message. The store belongs to this instance.
     fn call<'a>(
@@ -141,7 +141,7 @@ pub(crate) trait Caller: Send + Sync {
 }
 
 /// What a style may look at when it prepares WASI for an instance.
-pub(crate) struct Dressing<'a> {
+pub(crate) struct GuestSetup<'a> {
     /// The task that the instance works for.
     pub(crate) session: &'a Arc<oncue_manager::tasks::TaskSession>,
     /// The message that it is made for.
@@ -154,7 +154,7 @@ pub(crate) struct Dressing<'a> {
     pub(crate) wasi: Option<WasiCtxBuilder>,
 }
 
-impl Dressing<'_> {
+impl GuestSetup<'_> {
     /// What the instance is given of WASI: the usual, to be added to.
     pub(crate) fn wasi(&mut self) -> &mut WasiCtxBuilder {
         let usual = || wasi::context(Some(self.session), self.log);
@@ -162,8 +162,8 @@ impl Dressing<'_> {
     }
 }
 
-/// What a style keeps beside an instance from [`Caller::dress`] to the end of the call: pipes, for
-/// example. One value, of the style's own type.
+/// What a style keeps beside an instance from [`Caller::prepare`] to the end of the call: pipes,
+/// for example. One value, of the style's own type.
 #[derive(Default)]
 pub(crate) struct StyleData(Option<Box<dyn std::any::Any + Send>>);
 

@@ -1,4 +1,4 @@
-//! What borrowed shapes share: a put to where the guest says by name, its tie to the message in
+//! What foreign shapes share: a put to where the guest says by name, its tie to the message in
 //! flight, and the function that a component exports.
 //!
 //! Grants and limits are the session's; the shapes turn what it refuses into errors of their own.

@@ -16,11 +16,11 @@ use crate::interfaces::Guest;
 use crate::loaded::Linked;
 use crate::pool::PoolSlot;
 use crate::style::{Bound, CallResult, Caller, StyleDef};
-use crate::ticker::Patience;
+use crate::ticker::IdleTimeout;
 
 /// How long a task that has emptied its queue waits for the next message, in ticks of a
 /// millisecond, the present one included.
-const LINGER_TICKS: u64 = 3;
+const IDLE_WAIT_TICKS: u64 = 3;
 
 /// Calls a component for one message after the other.
 pub(super) struct EachMessage<'a> {
@@ -33,7 +33,7 @@ pub(super) struct EachMessage<'a> {
     /// The instance that may be used again.
     live: Option<Live<'a>>,
     /// To wait for the next message with; made when it is first waited for.
-    patience: Option<Patience>,
+    idle_timeout: Option<IdleTimeout>,
 }
 
 /// An instance, or the store for one to come.
@@ -60,7 +60,7 @@ impl<'a> EachMessage<'a> {
             style: def.style,
             reuse,
             live: None,
-            patience: None,
+            idle_timeout: None,
         }
     }
 
@@ -132,9 +132,11 @@ impl Handler for EachMessage<'_> {
         report
     }
 
-    fn patience(&mut self) -> impl Future<Output = ()> + Send {
+    fn idle_timeout(&mut self) -> impl Future<Output = ()> + Send {
         let ticker = self.run.sandbox.ticker();
-        let patience = self.patience.get_or_insert_with(|| ticker.patience());
-        patience.wait(LINGER_TICKS)
+        let idle_timeout = self
+            .idle_timeout
+            .get_or_insert_with(|| ticker.idle_timeout());
+        idle_timeout.wait(IDLE_WAIT_TICKS)
     }
 }

@@ -91,7 +91,7 @@ impl Run {
         }
     }
 
-    /// A `wasmtime::Store` for a new instance in that place, dressed by its style for the message
+    /// A `wasmtime::Store` for a new instance in that place, prepared by its style for the message
     /// that it is made for.
     fn open(
         &self,

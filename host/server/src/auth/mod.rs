@@ -14,8 +14,8 @@ mod reload;
 pub(crate) mod rights;
 mod sessions;
 pub(crate) mod sight;
-mod standing;
 pub mod tokens;
+mod waiting_caller;
 
 use std::net::IpAddr;
 use std::num::NonZeroU32;
@@ -34,8 +34,8 @@ pub(crate) use extract::{Who, not_permitted};
 use identity::Identity;
 pub(crate) use sessions::CSRF;
 use sessions::Sessions;
-pub(crate) use standing::{Proof, WaitingCaller};
 use tokens::{Tokens, TokensError, hash_of};
+pub(crate) use waiting_caller::{Proof, WaitingCaller};
 
 use crate::error::Problem;
 use crate::files::Stamp;

@@ -13,10 +13,10 @@ use oncue_core::time::Timestamp;
 use oncue_manager::api::{Browsed, Handle};
 use tokio::sync::mpsc;
 
+use super::dead_letter_groups::{self, Done, Filter, MAX_LOOKED_AT};
 use super::form::{Form, back, confirmed};
 use super::format;
 use super::frame::Frame;
-use super::letters::{self, Done, Filter, MAX_LOOKED_AT};
 use super::message::MessageRow;
 use super::page::{PageError, PageResult, page};
 use super::params::{Params, address};
@@ -123,7 +123,7 @@ impl DeadLetterQuery {
         )
     }
 
-    fn group(&self, group: &letters::DeadLetterSummary, now: Timestamp) -> GroupRow {
+    fn group(&self, group: &dead_letter_groups::DeadLetterSummary, now: Timestamp) -> GroupRow {
         let reason = group.reason;
         GroupRow {
             reason,
@@ -175,7 +175,7 @@ pub(super) async fn show(
     let (handle, queue, filter) = (app.handle.clone(), asked.queue.clone(), asked.filter());
     let from = cursor.clone();
     let read = move || -> Result<_, PageError> {
-        let view = letters::groups(&handle, &queue)?;
+        let view = dead_letter_groups::groups(&handle, &queue)?;
         let (rows, next) = find(&handle, &queue, &filter, from, ROWS)?;
         Ok((view, rows, next))
     };
@@ -256,7 +256,7 @@ pub(super) async fn redrive(
     form: Form,
 ) -> Result<Response, PageError> {
     let done = match meant(&form, &who) {
-        Ok((asked, filter)) => letters::redrive(&app.handle, &asked.queue, &filter)
+        Ok((asked, filter)) => dead_letter_groups::redrive(&app.handle, &asked.queue, &filter)
             .await
             .map_err(PageError::from),
         Err(error) => Err(error),
@@ -276,7 +276,7 @@ pub(super) async fn discard(
     form: Form,
 ) -> Result<Response, PageError> {
     let done = match confirmed(&form, "discard").and_then(|()| meant(&form, &who)) {
-        Ok((asked, filter)) => letters::discard(&app.handle, &asked.queue, &filter)
+        Ok((asked, filter)) => dead_letter_groups::discard(&app.handle, &asked.queue, &filter)
             .await
             .map_err(PageError::from),
         Err(error) => Err(error),
@@ -294,11 +294,11 @@ fn settled(app: &App, form: &Form, done: Result<Done, PageError>, what: &str) ->
         Some(Ok(queue)) => queue,
         _ => QueueName::dead_letter(),
     };
-    let told = AuditDetail {
+    let audit_detail = AuditDetail {
         object: Some(queue.to_string()),
         messages,
     };
-    told.with(response)
+    audit_detail.with(response)
 }
 
 /// What became of those that were meant.

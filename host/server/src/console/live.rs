@@ -37,7 +37,7 @@ pub(super) async fn watch(
     State(app): State<App>,
     Who(identity): Who,
     viewer: Viewer,
-    standing: WaitingCaller,
+    waiting_caller: WaitingCaller,
 ) -> Result<Response, PageError> {
     let place = app.waiting.take_one(Holder::of(&identity))?;
     // One event may wait: it says the same as any that would follow.
@@ -45,8 +45,8 @@ pub(super) async fn watch(
     tokio::spawn(async move {
         let _place = place;
         tokio::select! {
-            () = tell(&app, &viewer, &sender) => {}
-            () = standing.lost() => {}
+            () = emit_changes(&app, &viewer, &sender) => {}
+            () = waiting_caller.lost() => {}
             // The page has gone, or the server stops: the stream ends.
             () = sender.closed() => {}
             () = app.stopped() => {}
@@ -57,7 +57,11 @@ pub(super) async fn watch(
 
 /// Looks once in a while, and tells the page when something is different that it may show. That
 /// something was committed somewhere is for those who see the whole host.
-async fn tell(app: &App, viewer: &Viewer, sender: &mpsc::Sender<Result<Event, Infallible>>) {
+async fn emit_changes(
+    app: &App,
+    viewer: &Viewer,
+    sender: &mpsc::Sender<Result<Event, Infallible>>,
+) {
     let sees_all = viewer.may(Right::Observe);
     let mut events = app.handle.events();
     let mut commits = app.handle.store_status().commits;

@@ -25,8 +25,8 @@ pub(super) fn page(template: &impl Template) -> PageResult {
     }
 }
 
-/// Why there is no page, or why an action was not done. It becomes a page in [`dressed`], which
-/// knows who looks.
+/// Why there is no page, or why an action was not done. It becomes a page in [`as_error_page`],
+/// which knows who looks.
 #[derive(Clone, Debug)]
 pub(crate) struct PageError(Problem);
 
@@ -88,7 +88,7 @@ pub(crate) fn failure_of(response: &Response) -> Option<Code> {
 }
 
 /// Makes a page of an answer that is an error.
-pub(crate) fn dressed(viewer: &Viewer, mut response: Response) -> Response {
+pub(crate) fn as_error_page(viewer: &Viewer, mut response: Response) -> Response {
     let Some(PageError(problem)) = response.extensions_mut().remove() else {
         return response;
     };

@@ -109,11 +109,11 @@ pub(super) async fn clear(it: OnQueue) -> Response {
     };
     let messages = done.as_ref().ok().copied();
     let said = |count| format!("{} removed from \"{queue}\".", format::of(count, "message"));
-    let told = AuditDetail {
+    let audit_detail = AuditDetail {
         messages,
         ..AuditDetail::default()
     };
-    told.with(it.back(done.map(said)))
+    audit_detail.with(it.back(done.map(said)))
 }
 
 /// Frees a parked message, or one that waits.

@@ -51,7 +51,7 @@ impl TriggerBadge {
     /// How a queue stands.
     pub(super) fn of(view: &QueueView) -> Self {
         let text = view.reason_text.clone().unwrap_or_default();
-        let standing = |tone, word: &str| Self {
+        let badge = |tone, word: &str| Self {
             tone,
             word: word.to_owned(),
             text: text.clone(),
@@ -67,9 +67,9 @@ impl TriggerBadge {
                 word: "runs".to_owned(),
                 text: format::of(u64::from(view.running), "task") + " in process",
             },
-            Some("empty") => standing("calm", "idle"),
-            Some("trigger-type-none") => standing("calm", "no trigger"),
-            Some(reason) => standing(tone_of(reason), reason),
+            Some("empty") => badge("calm", "idle"),
+            Some("trigger-type-none") => badge("calm", "no trigger"),
+            Some(reason) => badge(tone_of(reason), reason),
         }
     }
 }

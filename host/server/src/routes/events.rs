@@ -46,7 +46,7 @@ pub(super) fn routes() -> OpenApiRouter<App> {
 async fn watch_events(
     State(app): State<App>,
     Who(identity): Who,
-    standing: WaitingCaller,
+    waiting_caller: WaitingCaller,
     query: Query,
 ) -> RouteResult<Response> {
     query.nothing()?;
@@ -57,7 +57,7 @@ async fn watch_events(
         let _place = place;
         tokio::select! {
             () = pass_on(events, &identity, &sender) => {}
-            () = standing.lost() => {}
+            () = waiting_caller.lost() => {}
             // The client has gone, or the server stops: the stream ends.
             () = sender.closed() => {}
             () = app.stopped() => {}

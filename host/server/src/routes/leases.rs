@@ -70,7 +70,7 @@ async fn get_messages(
     State(app): State<App>,
     QueuePath(queue): QueuePath,
     Who(identity): Who,
-    standing: WaitingCaller,
+    waiting_caller: WaitingCaller,
     query: Query,
     headers: HeaderMap,
 ) -> RouteResult<Response> {
@@ -88,7 +88,7 @@ async fn get_messages(
         biased;
         leased = handle.get(request) => leased?,
         () = app.stopped() => Vec::new(),
-        () = standing.lost() => return Err(WaitingCaller::problem()),
+        () = waiting_caller.lost() => return Err(WaitingCaller::problem()),
     };
     if leased.is_empty() {
         return waiting.map(|_place| StatusCode::NO_CONTENT.into_response());

@@ -286,6 +286,6 @@ async fn clear_queue(
 ) -> RouteResult<(Extension<AuditDetail>, Json<Cleared>)> {
     query.nothing()?;
     let cleared = app.handle.clear(&queue).await?;
-    let told = Extension(AuditDetail::messages(cleared));
-    Ok((told, Json(Cleared { cleared })))
+    let audit_detail = Extension(AuditDetail::messages(cleared));
+    Ok((audit_detail, Json(Cleared { cleared })))
 }

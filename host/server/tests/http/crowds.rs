@@ -9,11 +9,11 @@ use tokio::net::TcpStream;
 use crate::listener::{CLOSE, Listening, listen, rest, send};
 
 /// Ends a test that would otherwise hang; shorter than the server's own time limits.
-const PATIENCE: Duration = Duration::from_secs(40);
+const WAIT_MAX: Duration = Duration::from_secs(40);
 
 async fn ask(listening: &Listening, request: &str) -> String {
     let stream = send(listening.address, &format!("{request} HTTP/1.1\r\n{CLOSE}")).await;
-    tokio::time::timeout(PATIENCE, rest(stream))
+    tokio::time::timeout(WAIT_MAX, rest(stream))
         .await
         .expect("an answer")
 }

@@ -14,14 +14,14 @@ use crate::commands::Context;
 use crate::config::Config;
 
 /// How long an answer is waited for: whether a host runs is one question of many.
-const PATIENCE: Duration = Duration::from_secs(5);
+const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Plugins whose names are said.
 const NAMED: usize = 5;
 
 /// Looks at the host, and says whether one runs.
 pub(super) fn check(context: &Context, config: &Config) -> (Vec<Line>, bool) {
-    let client = context.client.waiting(PATIENCE);
+    let client = context.client.waiting(WAIT_MAX);
     let status = client.ask(Request::get(&["status"]));
     match status {
         Ok(status) => {

@@ -51,7 +51,7 @@ pub struct BackOffState {
     pub until: Timestamp,
 }
 
-/// Where the last start was held, until it is cured or tried again.
+/// Where the last start was held, until the hold is cleared or the start is tried again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldStart {
     /// Why.

@@ -153,7 +153,7 @@ fn a_start_that_fails_is_held_with_its_reason_and_backed_off() {
         (NOW, later(300)),
         "since the first of them"
     );
-    gate.cure();
+    gate.clear_hold();
     assert_eq!((gate.held(), gate.backoff()), (None, None));
 }
 

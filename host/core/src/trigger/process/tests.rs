@@ -159,7 +159,7 @@ fn a33_step_60_holds_without_a_process_and_starts_when_it_is_defined() {
         "held until cured or the re-fire interval is over"
     );
     world.processes.insert(process("p"), defined);
-    world.entry.gate.cure();
+    world.entry.gate.clear_hold();
     let task = world.check(&STARTED).expect("started");
     world.finish(task, &TaskEnd::DONE);
 }
@@ -208,7 +208,7 @@ fn a34_step_62_holds_for_the_components_state_and_starts_when_it_is_fixed() {
         world.check_held(&[10, 12, 14, 50, 54, 58, 60, 62, 66, 68], &reason);
         assert_eq!(world.entry.gate.held().map(|held| held.since), Some(NOW));
         world.process().component = version(DEMAND);
-        world.entry.gate.cure();
+        world.entry.gate.clear_hold();
         let task = world.check(&STARTED).expect("started");
         world.finish(task, &TaskEnd::DONE);
     }

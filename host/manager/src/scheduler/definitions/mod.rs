@@ -69,7 +69,7 @@ impl Manager {
                 let _ = answer.send(());
             }
             Command::TokensFault(fault, answer) => {
-                self.judge_tokens(fault, now);
+                self.check_tokens_alarm(fault, now);
                 let _ = answer.send(());
             }
             question => self.answer(question, now),
@@ -112,7 +112,7 @@ impl Manager {
                 self.write_rows(vec![row(RecordKind::Queue, name.as_str(), &row_of)])?;
                 if let Some(entry) = self.queues.get_mut(name) {
                     entry.paused = paused;
-                    entry.gate.cure();
+                    entry.gate.clear_hold();
                 }
                 if paused {
                     self.stop_tasks(|running| running.queue == *name);
@@ -135,7 +135,7 @@ impl Manager {
                 if paused {
                     self.stop_tasks(|running| running.process == *name);
                 }
-                self.cure_bound(name);
+                self.clear_holds_of(name);
             }
         }
         Ok(())
@@ -172,7 +172,7 @@ impl Manager {
 
     pub(crate) fn defined(&self, what: &'static str, name: &str, now: Timestamp) {
         tracing::info!(what, name, "definition changed");
-        self.shared.tell(|| HostEvent::Defined {
+        self.shared.emit(|| HostEvent::Defined {
             what,
             name: name.to_owned(),
             time: now,

@@ -104,7 +104,7 @@ impl Manager {
             self.stop_tasks(|running| running.process == *name);
         }
         self.refresh_components();
-        self.cure_bound(name);
+        self.clear_holds_of(name);
     }
 
     pub(super) fn delete_process(
@@ -123,20 +123,20 @@ impl Manager {
         self.write_rows(vec![record])?;
         self.processes.remove(name);
         self.stop_tasks(|running| running.process == *name);
-        self.cure_bound(name);
+        self.clear_holds_of(name);
         self.defined("process", name.as_str(), now);
         Ok(())
     }
 
     /// Something about a process changed: its queues are asked as if it had never held them.
-    pub(crate) fn cure_bound(&mut self, process: &ProcessName) {
+    pub(crate) fn clear_holds_of(&mut self, process: &ProcessName) {
         self.cure_queues_of(|bound| bound == process);
     }
 
     fn cure_queues_of(&mut self, is_meant: impl Fn(&ProcessName) -> bool) {
         for entry in self.queues.iter_mut() {
             if entry.attributes.process.as_ref().is_some_and(&is_meant) {
-                entry.gate.cure();
+                entry.gate.clear_hold();
                 if !entry.is_idle() {
                     self.ready.push(&entry.name);
                 }

@@ -16,7 +16,7 @@ use super::invalid;
 use crate::contract::command::Answer;
 use crate::contract::error::ApiError;
 use crate::contract::status::QueueView;
-use crate::queues::QueueCell;
+use crate::queues::QueueState;
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::rows::{QueueRow, row};
 
@@ -27,8 +27,8 @@ pub(crate) struct Definition {
     answer: Answer<Result<(QueueView, bool), ApiError>>,
 }
 
-/// A queue that is to be made, and its cell.
-pub(crate) type NewQueue = (QueueEntry, Arc<QueueCell>);
+/// A queue that is to be made, and its state.
+pub(crate) type NewQueue = (QueueEntry, Arc<QueueState>);
 
 /// Backout queues of backout queues that are followed to find a circle.
 const MAX_BACKOUT_CHAIN: usize = 1000;
@@ -129,12 +129,13 @@ impl Manager {
                 self.schedules
                     .change(&name, schedule, self.shared.to_wall(now)),
             );
-            let cell = QueueCell::new(name, Arc::clone(&entry.attributes), &Counts::default());
+            let queue_state =
+                QueueState::new(name, Arc::clone(&entry.attributes), &Counts::default());
             // It is asked below, and nothing is on it.
-            cell.rest();
-            // The cell first: the store reports the queue's first change to it.
-            self.shared.add_cell(Arc::clone(&cell));
-            made.push((entry, cell));
+            queue_state.rest();
+            // The queue state first: the store reports the queue's first change to it.
+            self.shared.add_queue_state(Arc::clone(&queue_state));
+            made.push((entry, queue_state));
         }
         made
     }
@@ -142,17 +143,17 @@ impl Manager {
     /// Forgets queues that could not be made durable.
     pub(crate) fn give_up_queues(&self, made: &[NewQueue]) {
         for (entry, _) in made {
-            self.shared.remove_cell(&entry.name);
+            self.shared.remove_queue_state(&entry.name);
         }
     }
 
     /// Puts queues in force that are durable.
     pub(crate) fn queues_in_force(&mut self, made: Vec<NewQueue>, now: Timestamp) {
-        for (entry, cell) in made {
+        for (entry, queue_state) in made {
             let schedule = entry.attributes.schedule.as_deref();
             self.schedules
                 .define(&entry.name, schedule, self.shared.to_wall(now));
-            self.sweep.add(cell);
+            self.sweep.add(queue_state);
             self.ready.push(&entry.name);
             self.queues.insert(entry);
         }
@@ -240,8 +241,8 @@ impl Manager {
             self.turn_alarm(name, Alarm::ScheduleRefused, None, now);
         }
         if let Some(entry) = self.queues.get_mut(name) {
-            if let Some(cell) = self.shared.cell(name) {
-                cell.attributes.store(Arc::clone(&entry.attributes));
+            if let Some(queue_state) = self.shared.queue_state(name) {
+                queue_state.attributes.store(Arc::clone(&entry.attributes));
             }
             // What a running task works by has changed: it ends at its next boundary, and the next
             // start goes by the new definition.
@@ -251,7 +252,7 @@ impl Manager {
         }
         self.write_control(name);
         self.ready.push(name);
-        self.judge(name, now);
+        self.check_alarms(name, now);
     }
 
     fn check_queue(&self, name: &QueueName, definition: &QueueDefinition) -> Result<(), ApiError> {
@@ -313,7 +314,7 @@ impl Manager {
             .remove(name)
             .map(|mut entry| entry.watch.take_raised());
         self.forget_alarms(name, raised.unwrap_or_default(), now);
-        self.shared.remove_cell(name);
+        self.shared.remove_queue_state(name);
         self.ready.forget(name);
         self.ledger.forget(name);
         self.notes.remove(name);

@@ -78,7 +78,7 @@ pub(super) struct PluginEntry {
     pub(super) record: Record,
     pub(super) checks: BTreeMap<Key, VersionCheck>,
     /// The last update that the manager took.
-    pub(super) told: Option<Update>,
+    pub(super) published: Option<Update>,
     /// The queues that the manager has bound to it.
     pub(super) bound: BTreeSet<QueueName>,
     pub(super) waiting: Option<PendingRollback>,
@@ -164,9 +164,9 @@ impl PluginEntry {
 
     /// Whether the update says anything new.
     pub(super) fn is_news(&self, update: &Update) -> bool {
-        match (&self.told, &update.state) {
+        match (&self.published, &update.state) {
             (None, Runnable::Removed) => false,
-            (told, _) => told.as_ref() != Some(update),
+            (published, _) => published.as_ref() != Some(update),
         }
     }
 
@@ -200,7 +200,7 @@ impl PluginEntry {
             }
             _ => {}
         }
-        self.told = Some(update);
+        self.published = Some(update);
     }
 
     /// A kept version stands in from now on.

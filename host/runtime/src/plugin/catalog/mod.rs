@@ -115,8 +115,8 @@ pub(crate) enum NotPassed {
 pub(crate) enum Action {
     /// Load and try a version; answer with [`Catalog::checked`].
     Check(Box<Trial>),
-    /// Tell the manager; answer with [`Catalog::told`].
-    Tell(Box<Update>),
+    /// Publish it to the manager; answer with [`Catalog::published`].
+    Publish(Box<Update>),
     /// Write what is remembered of a plugin.
     Remember(PluginName, Record),
     /// Forget a plugin that is gone.
@@ -228,7 +228,7 @@ impl Catalog {
     }
 
     /// Takes in the manager's answer to an update.
-    pub(crate) fn told(&mut self, update: Update, answer: Result<(), String>) -> Vec<Action> {
+    pub(crate) fn published(&mut self, update: Update, answer: Result<(), String>) -> Vec<Action> {
         let plugin = update.plugin.clone();
         let Some(entry) = self.entries.get_mut(&plugin) else {
             return Vec::new();
@@ -278,7 +278,7 @@ impl Catalog {
                 continue;
             };
             if self.is_arriving(plugin, entry) {
-                actions.extend(entry.arriving(plugin).map(Box::new).map(Action::Tell));
+                actions.extend(entry.arriving(plugin).map(Box::new).map(Action::Publish));
                 continue;
             }
             let conflict = |queues: &BTreeSet<QueueName>| self.conflict(plugin, queues);
@@ -292,7 +292,7 @@ impl Catalog {
             }
             match target.update {
                 Some(update) if entry.is_news(&update) => {
-                    actions.push(Action::Tell(Box::new(update)));
+                    actions.push(Action::Publish(Box::new(update)));
                 }
                 Some(update) if update.state == Runnable::Removed => {
                     // Nobody was told of it; nobody has to be told that it is gone.
@@ -360,7 +360,7 @@ impl Catalog {
 
     /// Whether a file of a plugin that was never read is there, and not whole yet.
     fn is_arriving(&self, plugin: &PluginName, entry: &PluginEntry) -> bool {
-        let is_new = match entry.told.as_ref().map(|told| &told.state) {
+        let is_new = match entry.published.as_ref().map(|published| &published.state) {
             None | Some(Runnable::Missing | Runnable::Compiling) => entry.good.is_none(),
             Some(_) => false,
         };

@@ -168,8 +168,8 @@ impl PluginEntry {
 
     /// The answer to a rollback, once the manager has taken what follows from it.
     pub(super) fn answer_waiting(&mut self) -> Option<Action> {
-        let (waiting, told) = (self.waiting.as_ref()?, self.told.as_ref()?);
-        match &told.state {
+        let (waiting, published) = (self.waiting.as_ref()?, self.published.as_ref()?);
+        match &published.state {
             Runnable::Ready(version) if version.component == waiting.component => {
                 let waiting = self.waiting.take()?;
                 Some(Action::Answer(waiting.id, Ok(waiting.component)))

@@ -19,7 +19,7 @@ pub(super) struct Target {
 }
 
 impl Target {
-    fn tell(update: Update) -> Self {
+    fn publish(update: Update) -> Self {
         Self {
             update: Some(update),
             trials: Vec::new(),
@@ -53,7 +53,7 @@ impl PluginEntry {
         conflict: impl Fn(&BTreeSet<QueueName>) -> Option<String>,
     ) -> Target {
         let Some(wanted) = self.meant(plugin) else {
-            return Target::tell(self.update(plugin, Runnable::Removed, None));
+            return Target::publish(self.update(plugin, Runnable::Removed, None));
         };
         if let Some(reason) = wanted.fault(plugin, capacity) {
             let definitions = wanted
@@ -122,8 +122,10 @@ impl PluginEntry {
 
     /// What was told last, with the news that another version is being found out.
     fn interim(&self) -> Option<Update> {
-        let told = self.told.as_ref();
-        let mut update = told.filter(|told| told.state.serving().is_some())?.clone();
+        let published = self.published.as_ref();
+        let mut update = published
+            .filter(|published| published.state.serving().is_some())?
+            .clone();
         if !update.is_interim {
             update.is_interim = true;
             let fact = (NEXT_VERSION.to_owned(), "is being compiled".to_owned());
@@ -146,7 +148,7 @@ impl PluginEntry {
             .iter()
             .find(|refusal| refusal.update == update)
         {
-            None => Target::tell(update),
+            None => Target::publish(update),
             Some(RefusedUpdate { reason, .. }) => {
                 self.refused(plugin, reason.clone(), Some(definitions), true, conflict)
             }
@@ -172,14 +174,14 @@ impl PluginEntry {
                 Restored::Pending => {
                     let news = || self.update(plugin, Runnable::Compiling, None);
                     return Target {
-                        update: self.told.is_none().then(news),
+                        update: self.published.is_none().then(news),
                         trials,
                     };
                 }
                 Restored::Nothing => None,
             },
         };
-        let (version, told, facts) = match serving {
+        let (version, published, facts) = match serving {
             Some(good) => (Some(good.version), Some(good.definitions), good.facts),
             None if unbound => {
                 let process = definitions
@@ -197,7 +199,7 @@ impl PluginEntry {
             reason,
             serving: version,
         };
-        let mut update = self.update(plugin, state, told);
+        let mut update = self.update(plugin, state, published);
         update.facts = facts;
         let is_refused = self.refusals.iter().any(|refusal| refusal.update == update);
         Target {
@@ -286,9 +288,9 @@ impl PluginEntry {
         let file = match &self.wanted {
             Some(wanted) => wanted.file.clone(),
             None => self
-                .told
+                .published
                 .as_ref()
-                .map(|told| told.file.clone())
+                .map(|published| published.file.clone())
                 .unwrap_or_default(),
         };
         let previous = self.previous(state.serving().map(|version| &version.component));

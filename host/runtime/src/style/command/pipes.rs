@@ -152,7 +152,7 @@ impl Capture {
     }
 
     /// Writes the end of what is in it to a log.
-    pub(super) fn tell(&self, log: &Log) {
+    pub(super) fn write_to_log(&self, log: &Log) {
         let bytes = self.bytes.lock();
         if bytes.is_empty() {
             return;

@@ -118,8 +118,8 @@ fn the_other_process() {
             say("STOPPED", &format!("{why:?}"));
         }
         // Else a quick process has ended before the guard has looked at the disk again.
-        let patience = Instant::now() + Duration::from_secs(30);
-        while rig.store().status().stopped == Some(StopReason::Full) && Instant::now() < patience {
+        let timeout = Instant::now() + Duration::from_secs(30);
+        while rig.store().status().stopped == Some(StopReason::Full) && Instant::now() < timeout {
             std::thread::yield_now();
         }
     }
@@ -150,9 +150,9 @@ fn the_process_that_gives_back() {
     let closed = rig.store().take(&next(&q, owner));
     assert!(closed.is_err(), "the engine is closed");
     rig.release(owner, &q, one);
-    let patience = Instant::now() + Duration::from_secs(60);
+    let timeout = Instant::now() + Duration::from_secs(60);
     while rig.store().status().stopped.is_some() {
-        assert!(Instant::now() < patience, "it is opened again");
+        assert!(Instant::now() < timeout, "it is opened again");
         std::thread::yield_now();
     }
     rig.check();

@@ -187,10 +187,10 @@ fn a83_a_torn_last_batch_is_cut_off_when_nobody_was_answered_for_it() {
         let kept = rig.put(&q);
         rig.draft(&q).body(vec![b'x'; 9_000]).send();
         let torn = new_home();
-        let patience = Instant::now() + Duration::from_secs(60);
+        let timeout = Instant::now() + Duration::from_secs(60);
         while known_durable && !high_water_says(&path, 3) {
             assert!(
-                Instant::now() < patience,
+                Instant::now() < timeout,
                 "commit 3 never came to the high-water file"
             );
             std::thread::yield_now();

@@ -10,7 +10,7 @@ fn a65_a_component_alone_serves_the_queue_of_its_name() {
     host.work(&[]);
     host.check("orders", "ready one");
     assert_eq!(host.queues("orders"), ["orders"]);
-    let definitions = host.told[&name("orders")]
+    let definitions = host.published[&name("orders")]
         .definitions
         .clone()
         .expect("definitions");
@@ -111,7 +111,7 @@ fn a_component_that_comes_is_told_of_before_it_is_whole() {
     };
     restless(&mut host, &["orders.wasm", "orders.toml"]);
     host.check("orders", "compiling");
-    assert_eq!(host.told[&name("orders")].file, "orders.wasm");
+    assert_eq!(host.published[&name("orders")].file, "orders.wasm");
     // It goes before it is whole.
     restless(&mut host, &[]);
     host.check("orders", "none");
@@ -156,7 +156,7 @@ fn a60_a_manifest_alone_changes_definitions() {
     assert_eq!(host.trials.len(), 1);
     assert_eq!(host.trials[0].attributes.memory, 48 << 20);
     host.work(&[]);
-    let definitions = host.told[&name("orders")]
+    let definitions = host.published[&name("orders")]
         .definitions
         .clone()
         .expect("definitions");
@@ -276,7 +276,7 @@ fn names_that_no_plugin_can_have_are_warned_of_once() {
     );
     host.check("oncue.x", "quarantined");
     assert!(host.reason("oncue.x").ends_with("[reserved-name]"));
-    assert_eq!(host.told[&name("oncue.x")].definitions, None);
+    assert_eq!(host.published[&name("oncue.x")].definitions, None);
 }
 
 #[test]

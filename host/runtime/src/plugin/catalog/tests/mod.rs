@@ -21,7 +21,7 @@ struct Host {
     /// Trials that nobody has done yet.
     trials: Vec<Trial>,
     /// What the manager took, by plugin.
-    told: BTreeMap<PluginName, Update>,
+    published: BTreeMap<PluginName, Update>,
     /// What the manager was told in all.
     updates: Vec<String>,
     /// What the manager refuses, by plugin.
@@ -52,7 +52,7 @@ impl Host {
             catalog: Catalog::new(CAPACITY, records.clone()),
             records,
             trials: Vec::new(),
-            told: BTreeMap::new(),
+            published: BTreeMap::new(),
             updates: Vec::new(),
             refusals: BTreeMap::new(),
             answers: Vec::new(),
@@ -102,7 +102,7 @@ impl Host {
         for action in actions {
             match action {
                 Action::Check(trial) => self.trials.push(*trial),
-                Action::Tell(update) => {
+                Action::Publish(update) => {
                     let answer = match self.refusals.get(&update.plugin) {
                         Some(reason)
                             if !matches!(
@@ -118,12 +118,13 @@ impl Host {
                         self.updates
                             .push(format!("{} {}", update.plugin, word(&update.state)));
                         if update.state == Runnable::Removed {
-                            self.told.remove(&update.plugin);
+                            self.published.remove(&update.plugin);
                         } else {
-                            self.told.insert(update.plugin.clone(), (*update).clone());
+                            self.published
+                                .insert(update.plugin.clone(), (*update).clone());
                         }
                     }
-                    let after = self.catalog.told(*update, answer);
+                    let after = self.catalog.published(*update, answer);
                     self.perform(after);
                 }
                 Action::Remember(plugin, record) => {
@@ -175,7 +176,7 @@ impl Host {
     /// `quarantined TEXT` (TEXT serves), `compiling`, `missing`, `none`.
     fn check(&self, plugin: &str, wanted: &str) {
         let got = self
-            .told
+            .published
             .get(&name(plugin))
             .map_or("none".to_owned(), |update| {
                 let word = word(&update.state);
@@ -192,12 +193,16 @@ impl Host {
             got,
             wanted,
             "plugin {plugin}: {:#?}",
-            self.told.get(&name(plugin))
+            self.published.get(&name(plugin))
         );
     }
 
     fn reason(&self, plugin: &str) -> &str {
-        match self.told.get(&name(plugin)).map(|update| &update.state) {
+        match self
+            .published
+            .get(&name(plugin))
+            .map(|update| &update.state)
+        {
             Some(Runnable::Quarantined { reason, .. }) => reason,
             other => panic!("{plugin} is not quarantined but {other:?}"),
         }
@@ -205,7 +210,7 @@ impl Host {
 
     /// The queues that the manager has bound to a plugin by its last update.
     fn queues(&self, plugin: &str) -> Vec<String> {
-        let update = self.told.get(&name(plugin)).expect("told of");
+        let update = self.published.get(&name(plugin)).expect("told of");
         let definitions = update.definitions.as_ref().expect("definitions");
         definitions
             .queues

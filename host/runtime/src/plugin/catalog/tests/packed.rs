@@ -9,7 +9,7 @@ fn check(host: &mut Host, files: &[(&str, &str)], state: &str, queues: &[&str], 
     host.work(&[]);
     host.check("orders", state);
     assert_eq!(host.queues("orders"), queues, "{files:?}");
-    let facts = &host.told[&name("orders")].facts;
+    let facts = &host.published[&name("orders")].facts;
     let facts: Vec<&str> = facts
         .iter()
         .filter(|(fact, _)| fact == "manifest")

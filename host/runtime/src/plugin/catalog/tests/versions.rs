@@ -13,7 +13,7 @@ fn with_versions(texts: &[&str]) -> Host {
 }
 
 fn previous(host: &Host) -> Vec<Digest> {
-    host.told[&name("orders")].previous.clone()
+    host.published[&name("orders")].previous.clone()
 }
 
 fn digests(texts: &[&str]) -> Vec<Digest> {
@@ -45,8 +45,12 @@ fn the_last_three_good_versions_are_kept() {
 
 /// The names of the facts that were told of the plugin last.
 fn facts(host: &Host) -> Vec<&str> {
-    let told = &host.told[&name("orders")];
-    told.facts.iter().map(|(name, _)| name.as_str()).collect()
+    let published = &host.published[&name("orders")];
+    published
+        .facts
+        .iter()
+        .map(|(name, _)| name.as_str())
+        .collect()
 }
 
 #[test]
@@ -174,14 +178,14 @@ fn a_rollback_that_cannot_be_served_is_refused_and_changes_nothing() {
 fn over_a_bad_file_it_is_told_too_that_the_next_is_found_out() {
     let mut host = with_versions(&["one"]);
     for (bad, next) in [("bad", "two"), ("bad again", "three")] {
-        let serving = host.told[&name("orders")].state.serving().cloned();
+        let serving = host.published[&name("orders")].state.serving().cloned();
         host.files(&[("orders.wasm", bad)]);
         host.work(&[bad]);
         assert!(host.reason("orders").contains(bad));
         assert!(facts(&host).is_empty());
         host.files(&[("orders.wasm", next)]);
         assert_eq!(facts(&host), [NEXT_VERSION]);
-        let still = host.told[&name("orders")].state.serving().cloned();
+        let still = host.published[&name("orders")].state.serving().cloned();
         assert_eq!(still, serving);
         host.work(&[]);
         host.check("orders", &format!("ready {next}"));

@@ -1,7 +1,7 @@
 //! One queue as everybody sees it: its attributes, its gets that wait, and the changes of its
 //! counts that the loop has not taken yet.
 //!
-//! Nothing here decides. When a cell is put on the ready ring, [`super::ManagerState`] says.
+//! Nothing here decides. When a queue is put on the dirty list, [`super::ManagerState`] says.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
@@ -20,7 +20,7 @@ use super::wake::Wakeups;
 
 /// One queue as everybody sees it.
 #[derive(Debug)]
-pub struct QueueCell {
+pub struct QueueState {
     /// Its name.
     pub name: QueueName,
     /// Its attributes now.
@@ -38,11 +38,11 @@ pub struct QueueCell {
     /// State conflicts in a row of this queue's trigger-style units.
     pub conflicts: AtomicU32,
     pub(super) moving: Box<Moving>,
-    /// The queue was deleted. One that is defined again under its name has another cell.
+    /// The queue was deleted. One that is defined again under its name has another state.
     pub(super) gone: AtomicBool,
     /// The loop has found it idle, and nothing has been heard of it since: a sweep passes over it.
     /// Only the loop writes it.
-    quiet: AtomicBool,
+    idle: AtomicBool,
     /// A put was refused for want of room, and the loop has not seen it yet.
     pub(super) refused: AtomicBool,
 }
@@ -73,8 +73,8 @@ pub(crate) struct Moment {
     pub(crate) micros: u64,
 }
 
-impl QueueCell {
-    /// A cell for a queue with these messages on it.
+impl QueueState {
+    /// The state of a queue with these messages on it.
     #[must_use]
     pub fn new(name: QueueName, attributes: Arc<QueueAttributes>, counts: &Counts) -> Arc<Self> {
         Arc::new(Self {
@@ -96,7 +96,7 @@ impl QueueCell {
                 marked_micros: AtomicU64::new(0),
             }),
             gone: AtomicBool::new(false),
-            quiet: AtomicBool::new(false),
+            idle: AtomicBool::new(false),
             refused: AtomicBool::new(false),
         })
     }
@@ -119,10 +119,10 @@ impl QueueCell {
     }
 
     /// Takes the change that has gathered. The dirty bit falls first, so a change that comes
-    /// meanwhile puts the queue on the ring again.
+    /// meanwhile puts the queue on the dirty list again.
     pub fn take_delta(&self) -> Counts {
         self.wakeups().clean();
-        self.quiet.store(false, Ordering::Relaxed);
+        self.idle.store(false, Ordering::Relaxed);
         self.moving.delta.lock().take()
     }
 
@@ -130,13 +130,13 @@ impl QueueCell {
     /// the memory that changes took is given back.
     pub(crate) fn rest(&self) {
         self.moving.delta.lock().trim();
-        self.quiet.store(true, Ordering::Relaxed);
+        self.idle.store(true, Ordering::Relaxed);
     }
 
     /// Nothing has been heard of the queue since it was found idle. The dirty bit is set with every
     /// change, so a change whose event was lost shows here all the same.
-    pub(crate) fn is_quiet(&self) -> bool {
-        self.quiet.load(Ordering::Relaxed) && self.wakeups().is_clean()
+    pub(crate) fn is_idle(&self) -> bool {
+        self.idle.load(Ordering::Relaxed) && self.wakeups().is_clean()
     }
 
     /// The queue was deleted.
@@ -144,7 +144,7 @@ impl QueueCell {
         self.gone.load(Ordering::SeqCst)
     }
 
-    /// When the change came that [`QueueCell::take_delta`] has just taken; once.
+    /// When the change came that [`QueueState::take_delta`] has just taken; once.
     pub(crate) fn take_marked(&self) -> Option<Moment> {
         let micros = self.moving.marked_micros.load(Ordering::Relaxed);
         let marked = self.moving.marked.swap(0, Ordering::Relaxed);
@@ -161,7 +161,7 @@ impl QueueCell {
         self.moving.removals.load(Ordering::Relaxed)
     }
 
-    /// A put was refused for want of room since [`QueueCell::take_refused`].
+    /// A put was refused for want of room since [`QueueState::take_refused`].
     pub(crate) fn is_refused(&self) -> bool {
         self.refused.load(Ordering::Relaxed)
     }

@@ -35,7 +35,7 @@ const MANY: usize = 100;
 struct Case {
     rig: Rig,
     store: Arc<Faulty>,
-    /// Ends the patience of a task that waits for its next message.
+    /// Ends the idle wait of a task that waits for its next message.
     over: Arc<Notify>,
 }
 
@@ -146,7 +146,7 @@ fn nothing_is_left_beside_a_task_that_may_keep_the_workers() {
     assert!(!case.put("b"), "the task that waits is met");
     assert!(case.put("c"), "a turn is wanted");
     let mut other = Run::patient(&mut case.rig, quietly, Arc::clone(&case.over));
-    assert!(!other.go(&mut case.rig), "it waits, at hand as well");
+    assert!(!other.go(&mut case.rig), "it waits, about to poll as well");
     assert!(!case.wakes(&mut run));
     for body in ["d", "e"] {
         assert!(!case.put(body), "{body}: no turn is wanted");
@@ -201,7 +201,10 @@ fn a_wait_in_a_call_wakes_the_loop_for_what_was_left() {
     opens.notify_one();
     run.go(&mut case.rig);
     assert_eq!(run.calls(), ["a", "b"]);
-    assert!(!case.put("e") && !case.put("f"), "it is at hand again");
+    assert!(
+        !case.put("e") && !case.put("f"),
+        "it is about to poll again"
+    );
 }
 
 #[test]
@@ -256,12 +259,12 @@ fn wakes_in_a_call_that_gives_way_after(time: Duration, begins_in: Duration) -> 
 }
 
 #[test]
-fn a_task_whose_call_has_just_begun_stays_at_hand_when_a_tick_comes() {
+fn a_task_whose_call_has_just_begun_stays_about_to_poll_when_a_tick_comes() {
     assert!(!wakes_in_a_call_that_gives_way_after(Duration::ZERO, LONG));
 }
 
 #[test]
-fn a_task_whose_call_lasts_longer_is_at_hand_no_more_when_a_tick_comes() {
+fn a_task_whose_call_lasts_longer_is_not_about_to_poll_when_a_tick_comes() {
     assert!(wakes_in_a_call_that_gives_way_after(2 * CALL, CALL));
 }
 
@@ -331,7 +334,7 @@ fn a_handler_that_turns_slow_gets_as_many_tasks_as_its_queue_may_have() {
 }
 
 #[test]
-fn an_operators_word_holds_for_a_task_at_hand_too() {
+fn an_operators_word_holds_for_a_task_about_to_poll_too() {
     let mut case = Case::quick();
     let mut run = case.waits(quietly);
     case.rig.trigger("in", false);
@@ -392,8 +395,8 @@ fn what_is_left_when_the_task_ends_is_another_ones_and_so_is_what_comes_then() {
     assert_eq!(run.calls(), ["a"]);
     assert_eq!(next.calls(), ["b", "c"]);
     case.over.notify_one();
-    assert!(next.go(&mut case.rig), "its patience is over");
-    assert!(case.put("d"), "nobody is at hand: a turn is wanted");
+    assert!(next.go(&mut case.rig), "its idle wait is over");
+    assert!(case.put("d"), "nobody is about to poll: a turn is wanted");
 }
 
 #[test]
@@ -414,7 +417,7 @@ fn a_task_that_is_dropped_wakes_the_loop_for_what_was_left() {
     assert_eq!(case.rig.run(|_| CallEnd::Ok), ["b", "c"]);
     drop(kept.lock().take());
     case.rig.settle();
-    assert!(case.put("d"), "nobody is at hand: a turn is wanted");
+    assert!(case.put("d"), "nobody is about to poll: a turn is wanted");
 }
 
 #[test]
@@ -430,7 +433,7 @@ fn a_panic_in_the_host_counts_the_task_off() {
     case.rig.settle();
     case.rig.advance(60_000);
     assert_eq!(case.rig.run(|_| CallEnd::Ok), ["b", "c"]);
-    assert!(case.put("d"), "nobody is at hand: a turn is wanted");
+    assert!(case.put("d"), "nobody is about to poll: a turn is wanted");
 }
 
 #[test]

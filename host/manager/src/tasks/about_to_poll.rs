@@ -1,10 +1,10 @@
 //! Messages that come while a task of their queue is about to look for the next one anyway.
 //!
 //! To wake the loop for each of them costs more than a short handler: a thread wakes, asks the rule
-//! and finds the message taken. So a message is left to a task that is *at hand*; the task wakes
-//! the loop when more is left than it works off soon, and when it is at hand no longer. Soon is
-//! before another task, started for it, would begin ([`super::TaskHost::begins_in`]). The rules are
-//! in `host/docs/design/wake-ups.md`.
+//! and finds the message taken. So a message is left to a task that is *about to poll*; the task
+//! wakes the loop when more is left than it works off soon, and when it is not about to poll any
+//! more. Soon is before another task, started for it, would begin ([`super::TaskHost::begins_in`]).
+//! The rules are in `host/docs/design/wake-ups.md`.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -19,8 +19,8 @@ use super::session::TaskSession;
 
 /// What a session knows of it. Changed by the one task only.
 #[derive(Debug, Default)]
-pub(crate) struct AtHand {
-    /// It is one of its queue's tasks at hand.
+pub(crate) struct AboutToPoll {
+    /// It is counted on its queue as about to poll.
     is: AtomicBool,
     /// It waits for its turn, or for a message: it looks for one as soon as it goes on.
     stands_by: AtomicBool,
@@ -31,9 +31,12 @@ pub(crate) struct AtHand {
 }
 
 impl TaskSession {
-    /// Runs `drain`, which stays where it is, so that the task's future has it once. The task is at
-    /// hand only while it is on a worker, or stands by.
-    pub(crate) async fn at_hand_in<T>(&self, mut drain: Pin<&mut impl Future<Output = T>>) -> T {
+    /// Runs `drain`, which stays where it is, so that the task's future has it once. The task is
+    /// about to poll only while it is on a worker, or stands by.
+    pub(crate) async fn about_to_poll_in<T>(
+        &self,
+        mut drain: Pin<&mut impl Future<Output = T>>,
+    ) -> T {
         /// The drain is over, or was dropped.
         struct Over<'a>(&'a TaskSession);
         impl Drop for Over<'_> {
@@ -44,7 +47,7 @@ impl TaskSession {
         let _over = Over(self);
         poll_fn(|context| {
             let polled = drain.as_mut().poll(context);
-            if polled.is_pending() && !self.at_hand.stands_by.swap(false, Ordering::Relaxed) {
+            if polled.is_pending() && !self.about_to_poll.stands_by.swap(false, Ordering::Relaxed) {
                 self.leaves();
             }
             polled
@@ -52,12 +55,15 @@ impl TaskSession {
         .await
     }
 
-    /// Awaits what ends with the task's turn, or when messages became ready: it stays at hand.
+    /// Awaits what ends with the task's turn, or when messages became ready: it stays about to
+    /// poll.
     pub(crate) async fn stand_by<T>(&self, mut wait: Pin<&mut impl Future<Output = T>>) -> T {
         poll_fn(|context| {
             let polled = wait.as_mut().poll(context);
             let stands_by = polled.is_pending();
-            self.at_hand.stands_by.store(stands_by, Ordering::Relaxed);
+            self.about_to_poll
+                .stands_by
+                .store(stands_by, Ordering::Relaxed);
             polled
         })
         .await
@@ -66,17 +72,19 @@ impl TaskSession {
     /// A call begins now.
     pub(crate) fn call_begins(&self, now: Instant) {
         let micros = self.shared.metrics.micros_at(now);
-        self.at_hand.call_began.store(micros, Ordering::Relaxed);
+        self.about_to_poll
+            .call_began
+            .store(micros, Ordering::Relaxed);
     }
 
     /// The guest gives way to others, and goes on with the task's next turn: a tick has come. The
-    /// task stays at hand unless the call has lasted longer than another task would need to begin;
-    /// most calls that a tick meets have just begun.
+    /// task stays about to poll unless the call has lasted longer than another task would need to
+    /// begin; most calls that a tick meets have just begun.
     pub fn gives_way(&self) {
-        let began = self.at_hand.call_began.load(Ordering::Relaxed);
+        let began = self.about_to_poll.call_began.load(Ordering::Relaxed);
         let lasts = self.shared.metrics.micros().saturating_sub(began);
         if u128::from(lasts) < self.shared.begins_in.as_micros() {
-            self.at_hand.stands_by.store(true, Ordering::Relaxed);
+            self.about_to_poll.stands_by.store(true, Ordering::Relaxed);
         }
     }
 
@@ -84,22 +92,24 @@ impl TaskSession {
     /// started for one message is left any.
     pub(crate) fn call_took(&self, time: Duration) {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-        self.at_hand.call_nanos.store(nanos, Ordering::Relaxed);
+        self.about_to_poll
+            .call_nanos
+            .store(nanos, Ordering::Relaxed);
         if time >= self.shared.begins_in || self.spec.queue_attributes.trigger != TriggerType::First
         {
             self.leaves();
-        } else if !self.at_hand.is.swap(true, Ordering::Relaxed) {
-            self.shared.at_hand.fetch_add(1, Ordering::SeqCst);
-            self.cell.wakeups().start_polling();
+        } else if !self.about_to_poll.is.swap(true, Ordering::Relaxed) {
+            self.shared.about_to_poll.fetch_add(1, Ordering::SeqCst);
+            self.queue_state.wakeups().start_polling();
         }
     }
 
-    /// The task is at hand no longer; the loop is woken for what was left to it.
+    /// The task is not about to poll any more; the loop is woken for what was left to it.
     fn leaves(&self) {
-        if self.at_hand.is.swap(false, Ordering::Relaxed) {
-            self.shared.at_hand.fetch_sub(1, Ordering::SeqCst);
-            if self.cell.wakeups().stop_polling() {
-                self.shared.mark(&self.cell);
+        if self.about_to_poll.is.swap(false, Ordering::Relaxed) {
+            self.shared.about_to_poll.fetch_sub(1, Ordering::SeqCst);
+            if self.queue_state.wakeups().stop_polling() {
+                self.shared.mark(&self.queue_state);
             }
         }
     }
@@ -109,18 +119,18 @@ impl TaskSession {
     /// after each message that it was given; where what is ready cannot be taken it waits, and the
     /// loop is woken for what was left.
     pub(crate) fn looks_again(&self, looked_again: &mut bool) -> bool {
-        if self.cell.wakeups().ready() <= 0 {
+        if self.queue_state.wakeups().ready() <= 0 {
             return false;
         }
         let again = !std::mem::replace(looked_again, true);
-        if !again && self.cell.wakeups().take_left() {
-            self.shared.mark(&self.cell);
+        if !again && self.queue_state.wakeups().take_left() {
+            self.shared.mark(&self.queue_state);
         }
         again
     }
 
-    /// Takes messages by `take`, and wakes the loop when too much of what was left to tasks at hand
-    /// is still there.
+    /// Takes messages by `take`, and wakes the loop when too much of what was left to tasks that
+    /// are about to poll is still there.
     pub(crate) fn take_of_what_is_left<E>(
         &self,
         take: impl FnOnce() -> Result<Vec<Message>, E>,
@@ -137,30 +147,34 @@ impl TaskSession {
     }
 
     /// Whether something was left. The note falls first: what comes from now on sets it again. One
-    /// that is not at hand leaves it to those that are.
+    /// that is not about to poll leaves it to those that are.
     fn takes_note(&self) -> bool {
-        self.at_hand.is.load(Ordering::Relaxed)
-            && self.cell.wakeups().is_left()
-            && self.cell.wakeups().take_left()
+        self.about_to_poll.is.load(Ordering::Relaxed)
+            && self.queue_state.wakeups().is_left()
+            && self.queue_state.wakeups().take_left()
     }
 
     fn leave_the_rest(&self, was_left: bool, taken: usize) {
-        let stays = |at_hand| self.is_worked_off_soon(at_hand, taken);
-        if was_left && self.cell.wakeups().ready() > 0 && !self.cell.wakeups().leave(stays) {
-            self.shared.mark(&self.cell);
+        let stays = |about_to_poll| self.is_worked_off_soon(about_to_poll, taken);
+        if was_left
+            && self.queue_state.wakeups().ready() > 0
+            && !self.queue_state.wakeups().leave(stays)
+        {
+            self.shared.mark(&self.queue_state);
         }
     }
 
-    /// Whether another task would come too late for what is there: so many tasks at hand work it
-    /// off soon, this one after what it has `taken`, or they keep all workers busy. The message
-    /// whose turn it is does not count: another task would not call its handler before.
-    fn is_worked_off_soon(&self, at_hand: u32, taken: usize) -> bool {
-        let ready = u128::try_from(self.cell.wakeups().ready()).unwrap_or(0);
+    /// Whether another task would come too late for what is there: so many tasks that are about to
+    /// poll work it off soon, this one after what it has `taken`, or they keep all workers busy.
+    /// The message whose turn it is does not count: another task would not call its handler before.
+    fn is_worked_off_soon(&self, about_to_poll: u32, taken: usize) -> bool {
+        let ready = u128::try_from(self.queue_state.wakeups().ready()).unwrap_or(0);
         let before = taken.saturating_sub(1) as u128;
-        let nanos = (ready + before) * u128::from(self.at_hand.call_nanos.load(Ordering::Relaxed));
-        at_hand > 0
-            && (nanos <= self.shared.begins_in.as_nanos() * u128::from(at_hand)
-                || usize::try_from(at_hand).is_ok_and(|tasks| tasks >= self.shared.workers))
+        let nanos =
+            (ready + before) * u128::from(self.about_to_poll.call_nanos.load(Ordering::Relaxed));
+        about_to_poll > 0
+            && (nanos <= self.shared.begins_in.as_nanos() * u128::from(about_to_poll)
+                || usize::try_from(about_to_poll).is_ok_and(|tasks| tasks >= self.shared.workers))
     }
 }
 

@@ -1,4 +1,4 @@
-//! A task that has emptied its queue waits for the next message, as long as its host has patience.
+//! A task that has emptied its queue waits for the next message, as long as its host allows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::rig::{Rig, ScriptedHost};
 use crate::values::{Pairs, plain};
 
 /// A queue `in` of those attributes, whose handler puts to `out`, with one task that has handled
-/// the message `a`. It waits until it is told that its patience is over.
+/// the message `a`. It waits until it is told that its idle wait is over.
 fn after_one(queue: Pairs<'_>) -> (Rig, Run, Arc<Notify>) {
     after_one_in(Rig::new(), queue)
 }
@@ -54,7 +54,7 @@ fn the_next_message_is_handled_by_the_task_that_waits_and_the_loop_sleeps_on() {
     }
     assert_eq!(run.calls(), ["a", "b", "c"]);
     over.notify_one();
-    assert!(run.go(&mut rig), "its patience is over");
+    assert!(run.go(&mut rig), "its idle wait is over");
     assert_eq!(ended(&mut rig).committed, 3);
     assert_eq!((rig.depth("in"), rig.waiting()), (0, 0));
     rig.assert_ledger_empty();
@@ -64,7 +64,7 @@ fn the_next_message_is_handled_by_the_task_that_waits_and_the_loop_sleeps_on() {
 }
 
 #[test]
-fn a_message_that_comes_as_patience_ends_is_not_lost() {
+fn a_message_that_comes_as_the_idle_wait_ends_is_not_lost() {
     let (mut rig, mut run, over) = after_one(&[]);
     assert!(!run.go(&mut rig));
     assert!(!put_quietly(&mut rig, &["b"]));
