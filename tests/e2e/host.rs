@@ -164,7 +164,6 @@ fn whole(log: &Arc<Mutex<String>>) -> String {
     log.lock().expect("log").clone()
 }
 
-/// An answer.
 #[derive(Debug)]
 pub struct Answer {
     pub status: u16,

@@ -30,7 +30,6 @@ const KNOWN: &[&str] = &["name", "build", "component", "manifest", "cases", "wat
 /// A handler's project.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Project {
-    /// Its folder.
     pub folder: PathBuf,
     /// What it is called.
     pub name: String,

@@ -44,7 +44,6 @@ use args::{Cli, Command};
 /// A sample plugin that the demo runs.
 #[derive(Clone, Debug)]
 pub struct Sample {
-    /// Its component.
     pub component: PathBuf,
     /// Its manifest, if it has one.
     pub manifest: Option<PathBuf>,

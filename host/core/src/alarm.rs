@@ -143,7 +143,6 @@ pub enum News {
 /// One alarm's news.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// Which alarm.
     pub alarm: Alarm,
     /// What became of it.
     pub news: News,
@@ -177,7 +176,6 @@ pub struct Watch {
 /// What the rule looks at, beside the watch.
 #[derive(Clone, Copy, Debug)]
 pub struct AlarmInput<'a> {
-    /// The queue.
     pub queue: &'a QueueName,
     /// What the trigger rule sees of it.
     pub facts: Facts<'a>,

@@ -84,7 +84,6 @@ pub struct Culprit {
     pub process: Option<ProcessName>,
     /// Digest of the component version.
     pub digest: Option<String>,
-    /// The task.
     pub task: Option<TaskId>,
     /// The end of the task's standard error.
     pub log_tail: Option<String>,

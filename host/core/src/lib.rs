@@ -4,7 +4,6 @@
 //! argument. Start at [`trigger`] for the rule and the steps, at [`unit_of_work`] for what a commit
 //! is, at [`definition`] for what operators set.
 
-#![warn(missing_docs)]
 #![forbid(unsafe_code)]
 
 pub mod admission;

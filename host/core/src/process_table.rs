@@ -44,7 +44,6 @@ pub struct ProcessEntry {
     pub definition: ProcessDefinition,
     /// The values that hold.
     pub attributes: Arc<ProcessAttributes>,
-    /// Its component.
     pub component: ComponentState,
     /// An operator paused it.
     pub paused: bool,

@@ -17,10 +17,8 @@ use crate::trigger::hold::PausedBy;
 use crate::trigger::process::HostState;
 use crate::trigger::rule::{Facts, unsigned};
 
-/// One queue.
 #[derive(Clone, Debug)]
 pub struct QueueEntry {
-    /// Its name.
     pub name: QueueName,
     /// The definition in its layers.
     pub definition: QueueDefinition,

@@ -47,7 +47,6 @@ impl fmt::Display for SpanId {
 /// A place in a trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct TraceContext {
-    /// Which trace.
     pub trace: TraceId,
     /// The step that this comes from.
     pub span: SpanId,

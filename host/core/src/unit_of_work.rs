@@ -90,7 +90,6 @@ impl Chain {
 pub struct Settle {
     /// The queue it was taken from.
     pub queue: QueueName,
-    /// Which message.
     pub sequence: Sequence,
     /// What becomes of it.
     pub disposition: Disposition,
@@ -159,11 +158,9 @@ pub struct LeaseToken(pub u128);
 /// A new message.
 #[derive(Clone, Debug)]
 pub struct Put {
-    /// Where to.
     pub queue: QueueName,
     /// Its header; the id comes from `Store::next_id`.
     pub header: Header,
-    /// Its body.
     pub body: Bytes,
     /// Not to be taken before this.
     pub due: Option<Timestamp>,
@@ -193,7 +190,6 @@ pub struct IdempotencyKey {
 pub struct StateRead {
     /// Whose state: the plugin's name.
     pub namespace: String,
-    /// Which key.
     pub key: String,
     /// What was there: `None` when the key was absent.
     pub revision: Option<Revision>,
@@ -204,7 +200,6 @@ pub struct StateRead {
 pub struct StateWrite {
     /// Whose state: the plugin's name.
     pub namespace: String,
-    /// Which key.
     pub key: String,
     /// The new value; `None` deletes.
     pub value: Option<Bytes>,

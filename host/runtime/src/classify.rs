@@ -37,12 +37,7 @@ const ENTER: &str = "cannot enter component instance";
 pub(crate) enum Stop {
     /// The guest is to blame.
     #[error("{detail}")]
-    Limit {
-        /// Which limit.
-        outcome: Outcome,
-        /// The sentence.
-        detail: String,
-    },
+    Limit { outcome: Outcome, detail: String },
     /// The host is to blame: nothing is charged.
     #[error("{0}")]
     Host(String),

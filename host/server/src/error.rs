@@ -91,7 +91,6 @@ impl Problem {
         matches!(self.code.class(), Class::Internal | Class::Corrupt)
     }
 
-    /// The sentence.
     pub(crate) fn detail(&self) -> &str {
         &self.detail
     }

@@ -28,9 +28,7 @@ pub enum TlsError {
     Io {
         /// `certificate` or `key`.
         what: &'static str,
-        /// Which file.
         path: PathBuf,
-        /// Why.
         source: io::Error,
     },
     /// A file is no PEM of its kind.
@@ -38,7 +36,6 @@ pub enum TlsError {
     Malformed {
         /// `certificate` or `key`.
         what: &'static str,
-        /// Which file.
         path: PathBuf,
         /// What is wrong.
         fact: String,
@@ -53,7 +50,6 @@ pub enum TlsError {
         certificate: PathBuf,
         /// The key's file.
         key: PathBuf,
-        /// Why.
         source: rustls::Error,
     },
 }

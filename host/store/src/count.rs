@@ -35,7 +35,6 @@ pub(crate) struct Apart<T>(pub(crate) T);
 pub struct Count([Apart<AtomicU64>; PLACES]);
 
 impl Count {
-    /// Adds.
     pub fn add(&self, more: u64) {
         if more > 0
             && let Some(Apart(mine)) = self.0.get(place())

@@ -9,7 +9,6 @@
 //! Refuses to do: answer the console's questions. Listing and paging of queues go through the
 //! manager's snapshots.
 
-#![warn(missing_docs)]
 #![forbid(unsafe_code)]
 
 mod adaptive;
@@ -220,9 +219,7 @@ pub trait ChangeSink: Send + Sync + 'static {
 pub struct Take {
     /// From which queue.
     pub queue: QueueName,
-    /// For whom.
     pub owner: OwnerId,
-    /// Which.
     pub select: Select,
     /// At most so many.
     pub max: usize,
@@ -239,7 +236,6 @@ pub struct Take {
 pub enum Select {
     /// The next ones.
     Next,
-    /// That one.
     Id(MessageId),
     /// The next ones with this correlation id.
     Correlation(String),
@@ -250,7 +246,6 @@ pub enum Select {
 pub struct Due {
     /// Where it is.
     pub queue: QueueName,
-    /// The message.
     pub message: Message,
     /// What is over.
     pub what: DueWhat,
@@ -261,7 +256,6 @@ pub struct Due {
 pub enum DueWhat {
     /// Its wait; it may be taken now.
     Wait(Wait),
-    /// Its lease.
     Lease,
     /// Its life.
     Expiry,
@@ -270,7 +264,6 @@ pub enum DueWhat {
 /// What to browse.
 #[derive(Clone, Debug)]
 pub struct Browse {
-    /// Which queue.
     pub queue: QueueName,
     /// Where the last page ended.
     pub cursor: Option<String>,
@@ -285,7 +278,6 @@ pub struct Browse {
 /// One page of a browse.
 #[derive(Clone, Debug, Default)]
 pub struct Page {
-    /// The messages.
     pub messages: Vec<Browsed>,
     /// Where the next page starts; `None` at the end.
     pub next: Option<String>,
@@ -294,7 +286,6 @@ pub struct Page {
 /// A message looked at, not taken.
 #[derive(Clone, Debug)]
 pub struct Browsed {
-    /// The message.
     pub message: Message,
     /// Why it can or cannot be taken now.
     pub state: MessageState,
@@ -415,7 +406,6 @@ pub enum CommitError {
          [queue-full]"
     )]
     QueueFull {
-        /// Which.
         queue: QueueName,
         /// Messages in it.
         depth: u64,
@@ -430,7 +420,6 @@ pub enum CommitError {
     KeyReused {
         /// In which queue.
         queue: QueueName,
-        /// The key.
         key: String,
     },
     /// A state key, or for a handler an idempotency key, was changed by an earlier commit.
@@ -458,7 +447,6 @@ pub enum CommitError {
         units: usize,
         /// The most that may.
         units_max: usize,
-        /// Their bytes.
         bytes: u64,
         /// The most that may wait.
         bytes_max: u64,

@@ -27,7 +27,6 @@ pub(crate) fn request(method: &str, path: &str, content_type: &str, body: &[u8])
     bytes
 }
 
-/// One connection.
 pub(crate) struct Client {
     stream: TcpStream,
     /// What came in: an answer, whole.

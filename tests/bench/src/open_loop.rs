@@ -71,7 +71,6 @@ impl Arrivals {
         })
     }
 
-    /// How many.
     pub(crate) fn len(&self) -> u64 {
         self.due.len() as u64
     }

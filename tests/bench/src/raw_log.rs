@@ -62,7 +62,6 @@ impl RawLog {
 struct Stages {
     /// Their first record.
     to_put: usize,
-    /// Their call.
     to_call: usize,
     /// Their second record.
     to_settle: usize,

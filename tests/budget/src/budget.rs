@@ -43,7 +43,6 @@ impl Line {
 /// How a measurement compares with its line.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Verdict {
-    /// Within it.
     Within,
     /// Above it: a regression, or a price that somebody decides to pay.
     Above(Line),

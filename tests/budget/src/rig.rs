@@ -65,11 +65,9 @@ fn request(queue: QueueName, body: Bytes) -> PutRequest {
 
 /// The manager, and what stands around it.
 pub struct Rig {
-    /// It.
     pub manager: Manager,
     /// To talk to it.
     pub handle: Handle,
-    /// Its time.
     pub clock: Arc<ManualClock>,
     tasks: Arc<Started>,
     pub(crate) runtime: tokio::runtime::Runtime,

@@ -43,9 +43,7 @@ pub struct Project {
     pub name: String,
     /// The copy that it was built in.
     pub folder: PathBuf,
-    /// The component.
     pub component: PathBuf,
-    /// Its manifest.
     pub manifest: PathBuf,
 }
 

@@ -73,7 +73,6 @@ fn is_null(raw: &Raw) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", default)]
 pub(super) struct GivenMessage {
-    /// The body.
     #[serde(flatten)]
     pub(super) body: Given,
     /// Another queue than the case's, for handlers that get from several.
@@ -90,13 +89,11 @@ pub(super) struct GivenMessage {
 pub(super) struct Reply {
     /// The queue that was asked.
     pub(super) queue: QueueName,
-    /// The body.
     #[serde(flatten)]
     pub(super) body: Given,
     /// Its media type.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) content_type: Option<String>,
-    /// Its properties.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub(super) properties: Map<String, Value>,
 }
@@ -158,9 +155,7 @@ pub(super) struct WantedMessage {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct WantedPut {
-    /// Where to.
     pub(super) queue: String,
-    /// The body.
     #[serde(flatten)]
     pub(super) body: Wanted,
     /// Everything else.
@@ -189,12 +184,10 @@ impl Expected {
     }
 }
 
-/// A case.
 #[derive(Clone, Debug)]
 pub(super) struct Case {
     /// For people: its folder's name, below the folder that was named.
     pub(super) name: String,
-    /// Its folder.
     pub(super) folder: PathBuf,
     /// What is given.
     pub(super) input: Input,

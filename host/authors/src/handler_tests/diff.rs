@@ -10,7 +10,6 @@ pub(super) const MAX_TOLD: usize = 20;
 /// What is shown of a value, in characters.
 const MAX_SHOWN: usize = 400;
 
-/// One difference.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Difference {
     /// `puts[0].text`, `state.total`, ...

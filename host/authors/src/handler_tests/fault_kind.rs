@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultKind {
@@ -20,7 +19,6 @@ impl FaultKind {
     /// Every fault, in the order in which they are tried.
     pub const ALL: [Self; 4] = [Self::Redelivery, Self::RefusedPut, Self::CutOff, Self::Fuel];
 
-    /// Its word.
     pub fn word(self) -> &'static str {
         match self {
             Self::Redelivery => "redelivery",

@@ -30,7 +30,6 @@ const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// Before the name of a property in a header.
 const PROPERTY_PREFIX: &str = "oncue-property-";
 
-/// Puts.
 pub(super) fn run(context: &Context, args: &PutArgs) -> Result<(), Failure> {
     let fields = Fields::new(&args.fields);
     let mut putter = Putter {

@@ -16,7 +16,6 @@ use crate::client::Request;
 /// Longest detail in a list, in characters.
 const DETAIL_LENGTH: usize = 60;
 
-/// Lists tasks.
 pub(super) fn list(context: &Context, args: &TasksArgs) -> Result<(), Failure> {
     let request = Request::get(&["tasks"])
         .query("queue", args.queue.as_ref())

@@ -73,7 +73,6 @@ impl std::fmt::Display for Origin {
 /// One setting with its value and origin.
 #[derive(Clone, Debug)]
 pub(crate) struct Resolved {
-    /// Which setting.
     pub(crate) setting: &'static Setting,
     /// The value as it was written.
     pub(crate) text: String,
@@ -253,7 +252,6 @@ impl Config {
         }
     }
 
-    /// A time.
     pub(crate) fn duration(&self, name: &str) -> std::time::Duration {
         std::time::Duration::from_millis(self.number(name).unwrap_or_default())
     }
@@ -263,7 +261,6 @@ impl Config {
         Some(self.text(name)).filter(|text| !text.is_empty())
     }
 
-    /// A switch.
     pub(crate) fn is_on(&self, name: &str) -> bool {
         matches!(self.value(name), Value::Switch(true))
     }

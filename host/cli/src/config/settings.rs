@@ -28,7 +28,6 @@ pub(crate) enum SettingKind {
     Switch,
 }
 
-/// One setting.
 #[derive(Debug)]
 pub(crate) struct Setting {
     /// The name in the file; the flag is `--NAME`, the variable `ONCUE_NAME` with underscores.

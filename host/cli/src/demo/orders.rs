@@ -12,7 +12,6 @@ pub(super) const KINDS: [(&str, &str); 3] = [
 /// Every so many orders, one is broken.
 const BROKEN_EVERY: u64 = 25;
 
-/// One order.
 pub(super) struct Order {
     /// What is put.
     pub(super) body: String,

@@ -44,7 +44,6 @@ impl Print {
     }
 }
 
-/// One look.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TreeSnapshot {
     files: BTreeMap<PathBuf, Print>,

@@ -25,9 +25,7 @@ pub enum Raw {
     Integer(i64),
     /// A number with a fraction, or a whole number past the range of [`Raw::Integer`].
     Float(f64),
-    /// Text.
     Text(String),
-    /// A list.
     List(Vec<Raw>),
     /// Named values in the order given. A name may stand twice; the reader refuses it.
     Table(Vec<(String, Raw)>),

@@ -30,16 +30,13 @@ pub enum RefusedUnit {
     KeyReused {
         /// In which queue.
         queue: QueueName,
-        /// The key.
         key: String,
     },
     /// A put met its bound of depth.
     QueueFull {
-        /// Which queue.
         queue: QueueName,
         /// Messages in it, with those that the unit has put before.
         depth: u64,
-        /// The bound.
         max: u64,
     },
     /// The bodies would take more memory than there may be.

@@ -116,7 +116,6 @@ pub struct Model {
 pub enum Selection<'a> {
     /// The next ones.
     Next,
-    /// That one.
     Id(MessageId),
     /// The next ones with this correlation id.
     Correlation(&'a str),
@@ -127,9 +126,7 @@ pub enum Selection<'a> {
 pub struct Want<'a> {
     /// From which queue.
     pub queue: &'a QueueName,
-    /// For whom.
     pub owner: OwnerId,
-    /// Which.
     pub selection: Selection<'a>,
     /// At most so many.
     pub max: usize,
@@ -161,9 +158,7 @@ pub enum State {
 /// What is over for a claimed message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Over {
-    /// Its wait.
     Wait(Wait),
-    /// Its lease.
     Lease,
     /// Its life.
     Expiry,

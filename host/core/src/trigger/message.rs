@@ -52,7 +52,6 @@ pub struct TriggerMessage {
 pub struct Application<'a> {
     /// Name of the process definition.
     pub process: &'a ProcessName,
-    /// Its attributes.
     pub attributes: &'a ProcessAttributes,
     /// Digest of the component version to be started.
     pub digest: &'a str,

@@ -35,7 +35,6 @@ pub struct HostState {
 /// One question for one queue.
 #[derive(Clone, Copy, Debug)]
 pub struct Ask<'a> {
-    /// The host.
     pub host: &'a HostState,
     /// The process table.
     pub processes: &'a ProcessTable,
@@ -63,7 +62,6 @@ pub struct Start<'a> {
 pub enum End {
     /// Nothing is to be started (16).
     NextQueue {
-        /// Why.
         reason: HoldReason,
         /// When time alone can change that.
         until: Option<Timestamp>,
@@ -74,16 +72,13 @@ pub enum End {
     AlreadyInProcess,
     /// The start was held at 60 or 62, or failed at 64.
     Held {
-        /// Where.
         step: Step,
-        /// Why.
         reason: HoldReason,
         /// When it is tried again without any event.
         retry_at: Timestamp,
     },
     /// The task is started. The grant goes back at [`finish`].
     Started {
-        /// Which task.
         task: TaskId,
         /// What it holds of the ledger.
         grant: Grant,

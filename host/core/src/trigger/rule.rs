@@ -84,7 +84,6 @@ pub enum Verdict {
     Fire(Cause),
     /// Nothing more.
     Hold {
-        /// Why.
         reason: HoldReason,
         /// When time alone can change the answer; `None` when only an event can.
         until: Option<Timestamp>,

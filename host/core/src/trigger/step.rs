@@ -152,7 +152,6 @@ impl Trace {
         }
     }
 
-    /// The steps.
     #[must_use]
     pub fn steps(&self) -> &[Step] {
         self.steps.get(..self.length).unwrap_or_default()

@@ -63,7 +63,6 @@ pub struct Handle {
 /// What came to a queue, and what is there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueFlow {
-    /// Which queue.
     pub queue: QueueName,
     /// Messages that applications and handlers put since the host started.
     pub puts: u64,

@@ -65,7 +65,6 @@ pub enum Command {
     TokensFault(Option<String>, Answer<()>),
     /// Some of the queues.
     Queues(QueueFilter, Answer<QueuePage>),
-    /// One queue.
     Queue(QueueName, Answer<Result<QueueView, ApiError>>),
     /// Process definitions by name: those after a name, at most so many.
     Processes(Option<ProcessName>, usize, Answer<Vec<ProcessView>>),
@@ -79,7 +78,6 @@ pub enum Command {
     ),
     /// Plugins by name: those after a name, at most so many.
     Plugins(Option<PluginName>, usize, Answer<Vec<PluginView>>),
-    /// One plugin.
     PluginOne(PluginName, Answer<Result<PluginView, ApiError>>),
     /// Who would handle messages of these queues; of any queue, if none are named.
     Handlers(Option<BTreeSet<QueueName>>, Answer<Handlers>),
@@ -87,7 +85,6 @@ pub enum Command {
     Running(Answer<Vec<TaskRecord>>),
     /// The host in numbers.
     Status(Answer<StatusView>),
-    /// The ledger.
     Ledger(Answer<LedgerView>),
     /// What a monitoring system wants to know of all together.
     Metrics(Answer<LoopView>),
@@ -102,7 +99,6 @@ pub enum Command {
 /// What to pause.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PauseTarget {
-    /// One queue.
     Queue(QueueName),
     /// Every queue bound to a process definition.
     Process(ProcessName),

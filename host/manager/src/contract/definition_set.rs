@@ -22,7 +22,6 @@ pub struct DefinitionSet {
 pub enum Defined {
     /// A process definition.
     Process,
-    /// A queue.
     Queue,
 }
 
@@ -43,9 +42,7 @@ impl Defined {
 pub struct DefinitionChange {
     /// `+` set, `~` set to another value, `-` taken away.
     pub change: &'static str,
-    /// Of what.
     pub what: Defined,
-    /// Of which.
     pub name: String,
     /// Which attribute; none when the definition itself is new.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -79,7 +79,6 @@ pub struct QueuesView {
 /// A queue in numbers.
 #[derive(Clone, Debug)]
 pub struct QueueNumbers {
-    /// Its name.
     pub name: QueueName,
     /// The process definition that it is bound to.
     pub process: Option<String>,

@@ -130,7 +130,6 @@ pub struct PluginRefusal(pub String);
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct PluginView {
-    /// Its name.
     pub name: PluginName,
     /// The component's file.
     pub file: String,
@@ -201,7 +200,6 @@ pub type Loading = BTreeMap<PluginName, LoadStage>;
 /// Who would handle a message put on some queues now.
 #[derive(Debug, Default)]
 pub struct Handlers {
-    /// Their plugins.
     pub plugins: BTreeMap<PluginName, PluginView>,
     /// A task of a replaced version that may still take one.
     pub outdated: Option<TaskId>,

@@ -40,9 +40,7 @@ pub enum Got {
 /// A message to put.
 #[derive(Clone, Debug)]
 pub struct PutRequest {
-    /// Where to.
     pub queue: QueueName,
-    /// The body.
     pub body: Bytes,
     /// Everything else.
     pub options: PutOptions,

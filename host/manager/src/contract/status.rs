@@ -15,11 +15,9 @@ use serde::Serialize;
 
 use super::task::TaskId;
 
-/// A queue.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct QueueView {
-    /// Its name.
     pub name: QueueName,
     /// All committed messages.
     pub depth: u64,
@@ -93,7 +91,6 @@ impl fmt::Debug for VisibleQueues {
 pub struct QueuePlace {
     /// The value that is sorted by; 0 in a list by name.
     pub key: u64,
-    /// The queue.
     pub name: QueueName,
 }
 
@@ -153,7 +150,6 @@ impl QueueSort {
 /// A part of the queues.
 #[derive(Clone, Debug)]
 pub struct QueuePage {
-    /// The part.
     pub queues: Vec<QueueView>,
     /// The place of the last one, when more come after it.
     pub next: Option<QueuePlace>,
@@ -167,7 +163,6 @@ pub struct QueuePage {
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ProcessView {
-    /// Its name.
     pub name: ProcessName,
     /// `ready`, `compiling`, `quarantined`, `missing`.
     pub component: &'static str,
@@ -193,7 +188,6 @@ pub struct ProcessView {
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Explanation {
-    /// Which queue.
     pub queue: QueueName,
     /// `fire` or `hold`.
     pub verdict: &'static str,
@@ -261,7 +255,6 @@ pub struct DeadLetterGroup {
     pub queue: QueueName,
     /// The process definition that failed on them.
     pub process: Option<String>,
-    /// How many.
     pub count: u64,
     /// When the oldest was put.
     pub oldest: Timestamp,
@@ -269,7 +262,6 @@ pub struct DeadLetterGroup {
     pub newest: Timestamp,
     /// When the last one was moved here.
     pub last: Timestamp,
-    /// That one.
     pub message: MessageId,
     /// Its detail, the start of it.
     pub detail: String,
@@ -301,7 +293,6 @@ pub struct RefusalsView {
     pub slots: u64,
     /// Memory in the ledger.
     pub memory: u64,
-    /// Fuel.
     pub fuel: u64,
     /// Free memory of the machine, whatever the ledger says.
     pub headroom: u64,
@@ -417,7 +408,6 @@ pub struct AlarmsView {
 pub enum HostEvent {
     /// A task was started.
     TaskStarted {
-        /// Which task.
         task: TaskId,
         /// For which queue.
         queue: QueueName,
@@ -425,45 +415,36 @@ pub enum HostEvent {
         process: ProcessName,
         /// The steps passed.
         steps: Vec<u8>,
-        /// When.
         time: Timestamp,
     },
     /// A task ended.
     TaskEnded {
-        /// Which task.
         task: TaskId,
         /// For which queue.
         queue: QueueName,
-        /// How.
         outcome: Outcome,
         /// Messages settled well.
         committed: u64,
         /// Messages that failed.
         failed: u64,
-        /// When.
         time: Timestamp,
     },
     /// A queue is held for another reason than before, or no longer.
     Held {
-        /// Which queue.
         queue: QueueName,
         /// The code of the reason; `None` when it fires.
         reason: Option<&'static str>,
-        /// When.
         time: Timestamp,
     },
     /// A message was parked: an operator must act.
     Parked {
         /// On which queue.
         queue: QueueName,
-        /// Which message.
         message: MessageId,
-        /// When.
         time: Timestamp,
     },
     /// A plugin changed.
     Plugin {
-        /// Which.
         name: String,
         /// Its state; `compiling` also while the next version is compiled and one serves.
         state: &'static str,
@@ -471,16 +452,13 @@ pub enum HostEvent {
         digest: Option<String>,
         /// Why, when quarantined.
         reason: Option<String>,
-        /// When.
         time: Timestamp,
     },
     /// A definition changed.
     Defined {
         /// `queue` or `process`.
         what: &'static str,
-        /// Its name.
         name: String,
-        /// When.
         time: Timestamp,
     },
     /// An alarm was raised or cleared.
@@ -497,14 +475,12 @@ pub enum HostEvent {
         detail: String,
         /// It is over.
         cleared: bool,
-        /// When.
         time: Timestamp,
     },
     /// The store stopped writing, or writes again.
     Store {
         /// `ok`, `full`, `sync-failed`, `closed`.
         state: &'static str,
-        /// When.
         time: Timestamp,
     },
 }
@@ -527,6 +503,5 @@ pub struct Leased {
     pub token: LeaseToken,
     /// When the lease ends.
     pub until: Timestamp,
-    /// The message.
     pub message: Message,
 }

@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 /// Everything settled at step 62 about a task that is about to start.
 #[derive(Clone, Debug)]
 pub struct TaskSpec {
-    /// Its identity.
     pub id: TaskId,
     /// The triggered queue.
     pub queue: QueueName,
@@ -92,6 +91,5 @@ pub struct TaskCost {
 pub struct Refusal {
     /// `put orders`, `connect 10.0.0.1:80`, ...
     pub what: String,
-    /// How often.
     pub times: u64,
 }

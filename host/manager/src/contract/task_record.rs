@@ -12,7 +12,6 @@ use super::task::{TaskCost, TaskId};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct MessageOutcome {
-    /// Which message.
     pub id: MessageId,
     /// How it ended.
     pub outcome: Outcome,
@@ -24,7 +23,6 @@ pub struct MessageOutcome {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct PutCount {
-    /// Which queue.
     pub queue: QueueName,
     /// Messages that are committed there.
     pub messages: u64,
@@ -34,7 +32,6 @@ pub struct PutCount {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct TaskRecord {
-    /// Which task.
     pub id: TaskId,
     /// The triggered queue.
     pub queue: QueueName,

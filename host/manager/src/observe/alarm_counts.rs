@@ -14,7 +14,6 @@ pub struct AlarmCounts {
 /// One alarm in numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AlarmCount {
-    /// Which alarm.
     pub alarm: Alarm,
     /// Queues, plugins or hosts for which it is raised now.
     pub active: u64,

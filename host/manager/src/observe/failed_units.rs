@@ -51,27 +51,22 @@ pub struct KeptMessage {
     pub header: Header,
     /// What had happened to it before.
     pub attempts: Attempts,
-    /// Its body.
     pub body: KeptBody,
 }
 
 /// A put that was undone.
 #[derive(Clone, Debug)]
 pub struct KeptPut {
-    /// Where to.
     pub queue: QueueName,
     /// What was said of it.
     pub header: Header,
-    /// Its body.
     pub body: KeptBody,
 }
 
 /// A state key as the failed unit read it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeptState {
-    /// Which bucket.
     pub bucket: String,
-    /// Which key.
     pub key: String,
     /// What was there; `None` when nothing was.
     pub value: Option<KeptBody>,
@@ -96,7 +91,6 @@ pub struct FailedUnit {
     pub outcome: Outcome,
     /// Why, in a sentence.
     pub detail: String,
-    /// When.
     pub time: Timestamp,
     /// Messages in flight, in the order in which they were got. In message style the first is the
     /// one that the handler was called for.

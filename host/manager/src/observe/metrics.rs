@@ -51,7 +51,6 @@ pub struct Messages {
     pub committed: Count,
     /// Attempts charged.
     pub backed_out: Count,
-    /// Deferred.
     pub deferred: Count,
 }
 

@@ -30,7 +30,6 @@ pub struct MetricsView {
     pub start_times: Distribution,
     /// Age of the oldest ready message of all queues; see [`crate::api::Handle::oldest_ages`].
     pub oldest_age: Option<Millis>,
-    /// The store.
     pub store: StoreStatus,
     /// Spans by what became of them.
     pub spans: SpanCounts,
@@ -49,7 +48,6 @@ pub struct SpanCounts {
 
 /// [`Messages`] as they were read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[expect(missing_docs, reason = "as in Messages, field by field")]
 pub struct MessageCounts {
     pub put: u64,
     pub repeated: u64,

@@ -210,9 +210,7 @@ impl Wake for LoopWaker {
 /// A queue to look at again at a point in time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Timer {
-    /// When.
     pub at: Timestamp,
-    /// Which queue.
     pub queue: QueueName,
 }
 

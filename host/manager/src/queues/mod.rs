@@ -126,7 +126,6 @@ fn moves_time(delta: &Counts) -> bool {
 /// What the host is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Its work.
     Running,
     /// Ending: no new task, running ones end at their next boundary.
     Draining,

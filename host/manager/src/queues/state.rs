@@ -21,7 +21,6 @@ use super::wake::Wakeups;
 /// One queue as everybody sees it.
 #[derive(Debug)]
 pub struct QueueState {
-    /// Its name.
     pub name: QueueName,
     /// Its attributes now.
     pub attributes: ArcSwap<QueueAttributes>,

@@ -22,7 +22,6 @@ use crate::observe::traces::call::CallTrace;
 /// A taken message, and what was decided about it.
 #[derive(Clone, Debug)]
 pub struct TakenMessage {
-    /// The message.
     pub delivered: Arc<Delivered>,
     /// What becomes of it; `None` while undecided.
     pub disposition: Option<Disposition>,

@@ -24,7 +24,6 @@ use crate::queues::QueueState;
 /// Where an output goes, and how much of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutputRoom {
-    /// The queue.
     pub queue: QueueName,
     /// The longest body that it takes, in bytes.
     pub most: u64,

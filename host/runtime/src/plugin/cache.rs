@@ -72,7 +72,6 @@ pub(crate) struct Compiled {
 }
 
 impl Compiled {
-    /// The file.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }

@@ -44,7 +44,6 @@ const OWN_EXECUTABLE: &str = "/proc/self/exe";
 /// How to start the child.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompileCommand {
-    /// The program.
     pub program: PathBuf,
     /// What comes before the arguments of the protocol.
     pub arguments: Vec<OsString>,

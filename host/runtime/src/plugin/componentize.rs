@@ -32,7 +32,6 @@ pub struct World<'a> {
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Made {
-    /// Its bytes.
     #[serde(skip)]
     pub bytes: Vec<u8>,
     /// How a host would call it; none: it would not.

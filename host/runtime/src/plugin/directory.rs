@@ -85,7 +85,6 @@ pub(crate) enum Event {
     Hint,
     /// A worker has done a trial.
     Done(Box<Trial>, Result<Passed, NotPassed>),
-    /// The end.
     Stop,
 }
 

@@ -40,7 +40,6 @@ const GRANTS: &str = "grants.";
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Inspection {
-    /// The file.
     pub file: PathBuf,
     /// SHA-256 of the file.
     pub digest: String,

@@ -23,7 +23,6 @@ use super::storage::{make_private, remove, replace, sweep};
 /// One version of a plugin that was good.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeptVersion {
-    /// The component.
     pub(crate) component: Digest,
     /// The component's file name at that time.
     pub(crate) file: String,

@@ -28,7 +28,6 @@ pub(crate) fn precompile(component: &[u8]) -> Result<Vec<u8>, String> {
 pub(crate) enum LoadFault {
     /// The file is not what this engine compiled: compile again.
     Stale(String),
-    /// The component.
     NotPassed(NotPassed),
 }
 

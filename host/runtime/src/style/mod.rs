@@ -50,7 +50,6 @@ pub(crate) const STYLES: &[&StyleDef] = &[
 
 /// Everything that the host knows of a style.
 pub(crate) struct StyleDef {
-    /// Its word.
     pub(crate) style: Style,
     /// The world that its authors know, for sentences.
     pub(crate) world: &'static str,

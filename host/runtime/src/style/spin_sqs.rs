@@ -21,7 +21,6 @@ use crate::interfaces::types::MAX_REASON;
 use crate::plugin::contract;
 use crate::sink::cut;
 
-/// The function.
 const HANDLE: &str = "handle-queue-message";
 /// The data type of a text, as SQS calls it.
 const TEXT: &str = "String";

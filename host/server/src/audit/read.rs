@@ -32,7 +32,6 @@ pub(crate) struct AuditQuery {
     pub(crate) before: Option<Cursor>,
     /// Only what is not older, in milliseconds since the Unix epoch.
     pub(crate) since: Option<u64>,
-    /// Which entries.
     pub(crate) wanted: AuditFilter,
     /// At most so many.
     pub(crate) max: usize,
@@ -109,7 +108,6 @@ impl std::str::FromStr for Cursor {
 /// Entries, the oldest first.
 #[derive(Debug)]
 pub(crate) struct AuditEntries {
-    /// They.
     pub(crate) entries: Vec<Value>,
     /// Where to go on.
     pub(crate) next: Cursor,

@@ -58,7 +58,6 @@ pub enum Mode {
 /// Why a host's tokens cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum AccessError {
-    /// The file.
     #[error("{0} [invalid-configuration]")]
     Tokens(#[from] TokensError),
     /// There are none.
@@ -118,7 +117,6 @@ impl Default for Access {
 /// Whoever was named by a request.
 #[derive(Clone, Debug)]
 pub(crate) struct Caller {
-    /// Who.
     pub(crate) identity: Arc<Identity>,
     /// What changes from the browser must bear, when a cookie named it.
     pub(crate) csrf: Option<Csrf>,

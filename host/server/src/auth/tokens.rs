@@ -52,11 +52,9 @@ pub enum TokensError {
     /// It cannot be read or written.
     #[error("tokens file \"{path}\" cannot be {what}: {source}")]
     Io {
-        /// Which file.
         path: PathBuf,
         /// `read` or `written`.
         what: &'static str,
-        /// Why.
         source: io::Error,
     },
     /// This user may not read or write it.
@@ -65,7 +63,6 @@ pub enum TokensError {
          user, {user} (chown {user}, chmod 600); \"oncue token\" runs as that user or as root"
     )]
     Denied {
-        /// Which file.
         path: PathBuf,
         /// `read` or `written`.
         what: &'static str,

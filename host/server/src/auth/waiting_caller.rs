@@ -25,7 +25,6 @@ pub(crate) enum Proof {
     /// Nothing: the host asked nobody.
     #[default]
     None,
-    /// A token.
     Token(Hash),
     /// A session, and the token that began it.
     Session {

@@ -22,7 +22,6 @@ const PATH: &str = "/audit";
 /// Entries of one page.
 const ROWS: usize = 100;
 
-/// An entry.
 #[derive(Debug)]
 struct AuditRow {
     time: String,

@@ -46,7 +46,6 @@ const WAITING_LINES: usize = 16;
 /// Characters of a sentence in a list.
 const BRIEF: usize = 200;
 
-/// A group.
 #[derive(Debug)]
 struct GroupRow {
     reason: &'static str,

@@ -8,7 +8,6 @@ const BOX: (i32, i32) = (112, 58);
 /// Between two boxes.
 const GAP: i32 = 32;
 
-/// The drawing.
 #[derive(Debug)]
 pub(super) struct Flow {
     pub(super) nodes: Vec<Node>,
@@ -19,7 +18,6 @@ pub(super) struct Flow {
     pub(super) height: i32,
 }
 
-/// A step.
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) step: u8,

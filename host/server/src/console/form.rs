@@ -30,7 +30,6 @@ const MULTIPART: &str = "multipart/form-data";
 pub(super) struct File {
     /// What the browser takes it for; nothing where it does not know.
     pub(super) content_type: Option<String>,
-    /// The file.
     pub(super) bytes: Bytes,
 }
 

@@ -22,7 +22,6 @@ const TASKS: usize = 1_000;
 /// Queues that wait which are named.
 const MAX_WAITING: usize = 50;
 
-/// A resource.
 #[derive(Debug)]
 struct Resource {
     name: &'static str,
@@ -66,7 +65,6 @@ struct LedgerPage {
     more_waiting: usize,
 }
 
-/// The ledger.
 pub(super) async fn show(State(app): State<App>, viewer: Viewer, params: Params) -> PageResult {
     let ledger = app.handle.ledger().await?;
     let filter = TaskFilter {

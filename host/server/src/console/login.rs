@@ -24,7 +24,6 @@ struct Login {
     fault: Option<&'static str>,
 }
 
-/// The page.
 pub(super) async fn show(
     State(app): State<App>,
     headers: HeaderMap,

@@ -136,7 +136,6 @@ struct MessagePage {
     body: Body,
 }
 
-/// One message.
 pub(super) async fn show(
     State(app): State<App>,
     queue: Result<QueuePath, Problem>,

@@ -80,7 +80,6 @@ pub(crate) struct Console {
     pub(crate) notes: Notes,
 }
 
-/// The pages.
 pub(crate) fn routes() -> Router<App> {
     Router::new()
         .route("/", get(overview::show))

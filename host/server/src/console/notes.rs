@@ -7,7 +7,6 @@ use parking_lot::Mutex;
 /// Notices that wait for their page; older ones are dropped.
 const MAX_NOTES: usize = 64;
 
-/// A notice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Note {
     /// The action was done.

@@ -40,7 +40,6 @@ impl PageError {
         self.0.status()
     }
 
-    /// The sentence.
     pub(super) fn text(&self) -> &str {
         self.0.detail()
     }

@@ -149,7 +149,6 @@ struct QueuePage {
     tasks: Vec<TaskRow>,
 }
 
-/// One queue.
 pub(super) async fn show(
     State(app): State<App>,
     queue: Result<QueuePath, Problem>,

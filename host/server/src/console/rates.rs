@@ -65,7 +65,6 @@ struct RateHistory {
     all: Ring,
 }
 
-/// The samples.
 #[derive(Debug, Default)]
 pub(crate) struct Rates(Mutex<RateHistory>);
 

@@ -204,7 +204,6 @@ struct TaskPage {
     flow: Flow,
 }
 
-/// One task.
 pub(super) async fn show(
     State(app): State<App>,
     task: Result<TaskPath, Problem>,

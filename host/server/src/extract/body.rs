@@ -30,7 +30,6 @@ const SHORT_BODY: usize = 8 << 10;
 /// A whole body, and its share of the memory for bodies until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Payload {
-    /// The bytes.
     pub(crate) bytes: Bytes,
     share: Share,
 }

@@ -21,7 +21,6 @@ use crate::wire::fields::{boolean, integer, text};
 /// Entries of one answer when nothing else is asked for.
 const DEFAULT_MAX: usize = 100;
 
-/// The parameters.
 const PARAMETERS: [&str; 8] = [
     "cursor", "before", "since", "identity", "action", "object", "refused", "max",
 ];

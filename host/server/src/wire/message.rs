@@ -23,7 +23,6 @@ pub(crate) const NO_END: Timestamp = Timestamp(u64::MAX);
 /// What stands around a message: where it is, and what is known of it there.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MessageContext<'a> {
-    /// Its queue.
     pub(crate) queue: &'a QueueName,
     /// Whether it may be taken. Not said of a message that was just got.
     pub(crate) state: Option<MessageState>,

@@ -100,7 +100,6 @@ const PAGES: [&str; 7] = [
     "/ledger",
 ];
 
-/// Every action.
 const ACTIONS: [&str; 12] = [
     "/queues/q/trigger",
     "/queues/q/pause",

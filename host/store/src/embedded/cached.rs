@@ -27,7 +27,6 @@ const SLACK: usize = 1024;
 /// A message as it was put. Its body is the end of its row.
 pub(super) type CachedMessage = Box<(Header, Row)>;
 
-/// The messages.
 #[derive(Debug, Default)]
 pub(super) struct MessageCache {
     messages: QuickMap<u64, CachedMessage>,

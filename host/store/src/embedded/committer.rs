@@ -123,7 +123,6 @@ pub(super) fn weight(unit: &Unit) -> u64 {
     UNIT_BYTES + puts + values + settles.saturating_mul(UNIT_BYTES)
 }
 
-/// The committer.
 pub(super) struct Committer {
     shared: Arc<StoreState>,
     progress: Progress,

@@ -137,7 +137,6 @@ impl Engine {
             .expect("one keyspace was opened for each space")
     }
 
-    /// One row.
     pub(super) fn get(
         &self,
         view: &Snapshot,

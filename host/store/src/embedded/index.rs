@@ -84,7 +84,6 @@ impl Lane {
     }
 }
 
-/// A queue.
 #[derive(Debug)]
 pub(super) struct Queue {
     pub(super) name: QueueName,

@@ -56,7 +56,6 @@ pub enum OpenError {
         path.display()
     )]
     InUse {
-        /// The directory.
         path: PathBuf,
         /// Its process id, when it is known.
         process: String,
@@ -68,7 +67,6 @@ pub enum OpenError {
         path.display()
     )]
     Foreign {
-        /// The directory.
         path: PathBuf,
         /// What stands in it.
         found: String,
@@ -80,9 +78,7 @@ pub enum OpenError {
         path.display()
     )]
     Version {
-        /// The directory.
         path: PathBuf,
-        /// Its format.
         found: String,
         /// The newest known format.
         known: u32,
@@ -94,7 +90,6 @@ pub enum OpenError {
         path.display()
     )]
     Lost {
-        /// The directory.
         path: PathBuf,
         /// What is missing.
         what: String,
@@ -106,7 +101,6 @@ pub enum OpenError {
         path.display()
     )]
     Damaged {
-        /// The directory.
         path: PathBuf,
         /// What is wrong.
         what: String,
@@ -120,7 +114,6 @@ pub enum OpenError {
     Disk {
         /// The directory or file.
         path: PathBuf,
-        /// Why.
         error: std::io::Error,
     },
 }

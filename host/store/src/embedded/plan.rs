@@ -125,7 +125,6 @@ pub(super) struct Progress {
     pub(super) dedup_low: u64,
 }
 
-/// A batch.
 pub(super) struct Batch {
     /// Rows that a later unit of the same batch may change again: one per key.
     pub(super) rows: BTreeMap<(Space, Key), Planned>,

@@ -169,7 +169,6 @@ impl Rig {
         self.check();
     }
 
-    /// The store.
     pub fn store(&self) -> &dyn Store {
         self.store.as_deref().expect("the rig has a store")
     }
@@ -311,7 +310,6 @@ impl Rig {
         }
     }
 
-    /// One page.
     pub fn browse(
         &self,
         queue: &QueueName,
@@ -481,7 +479,6 @@ pub fn requeue() -> Disposition {
     Disposition::Requeue(Attempts::default())
 }
 
-/// Their ids.
 pub fn ids(messages: &[Message]) -> Vec<MessageId> {
     messages.iter().map(|message| message.header.id).collect()
 }

@@ -62,7 +62,6 @@ impl Shape {
         }
     }
 
-    /// Its queues.
     pub(crate) fn queues(self) -> Vec<QueueName> {
         /// Queues of [`Shape::Many`].
         const MANY: usize = 256;

@@ -46,7 +46,6 @@ const SATURATING: u64 = 256;
 
 const KINDS: [(&str, Storage); 2] = [("memory", Storage::Memory), ("durable", Storage::Durable)];
 
-/// One measurement.
 struct Point {
     name: &'static str,
     kept: Storage,

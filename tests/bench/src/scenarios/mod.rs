@@ -18,7 +18,6 @@ mod waiting;
 
 use crate::run::Run;
 
-/// One scenario.
 pub(crate) struct Scenario {
     /// Its name on the command line, and before the dot of its figures.
     pub(crate) name: &'static str,

@@ -63,7 +63,6 @@ pub(crate) static ALONE: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
 pub(crate) struct Counts {
     /// Allocations, growth among them.
     pub(crate) allocations: u64,
-    /// Their bytes.
     pub(crate) bytes: u64,
     /// Those that can hold a whole body.
     pub(crate) large: u64,

@@ -20,7 +20,6 @@ pub(super) struct Switch {
     pub(super) usual: &'static str,
 }
 
-/// Every switch.
 pub(super) const SWITCHES: &[Switch] = &[
     Switch {
         keyword: "QDPHIEV",

@@ -84,7 +84,6 @@ impl Parameter {
     }
 }
 
-/// A command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct MqscCommand {
     pub(super) verb: Verb,

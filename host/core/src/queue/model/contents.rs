@@ -54,7 +54,6 @@ impl Bearers {
     }
 }
 
-/// A queue.
 #[derive(Debug, Default)]
 pub(super) struct Contents {
     /// In boxes of their own: a map of a million that grows moves no messages.

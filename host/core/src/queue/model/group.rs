@@ -18,7 +18,6 @@ pub(super) enum MemberState {
     SetBack,
 }
 
-/// Whose hand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Holder {
     Owner(OwnerId),
@@ -26,7 +25,6 @@ pub(super) enum Holder {
     Lease,
 }
 
-/// A group.
 #[derive(Debug, Default)]
 pub(super) struct ModelGroup {
     free: [BTreeSet<Sequence>; PRIORITIES],

@@ -11,7 +11,6 @@ use crate::trigger::step::Step;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Control {
-    /// On.
     #[default]
     On,
     /// Off until an operator turns it on.
@@ -54,7 +53,6 @@ pub struct BackOffState {
 /// Where the last start was held, until the hold is cleared or the start is tried again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldStart {
-    /// Why.
     pub reason: HoldReason,
     /// At which step: 52, 60, 62 or 64.
     pub step: Step,
@@ -67,7 +65,6 @@ pub struct HeldStart {
 /// One task in process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InProcess {
-    /// Which task.
     pub task: TaskId,
     /// Its first get has not been answered yet: its start is under way.
     pub starting: bool,

@@ -55,7 +55,6 @@ impl ConsumerAction {
 pub struct Consumed {
     /// From which queue.
     pub queue: QueueName,
-    /// Which message.
     pub message: MessageId,
     /// Bytes of the body.
     pub size: u64,

@@ -54,7 +54,6 @@ pub struct TraceConfig {
 /// What becomes of spans.
 #[derive(Debug, Default)]
 pub struct TraceCounts {
-    /// Made.
     pub made: Count,
     /// Lost because too many waited for the exporter.
     pub full: Count,
@@ -88,7 +87,6 @@ pub struct Span {
 /// What a span is about.
 #[derive(Clone, Debug)]
 pub enum What {
-    /// A put.
     Send {
         /// To which queue.
         queue: QueueName,
@@ -116,7 +114,6 @@ pub struct Fired {
     pub queue: QueueName,
     /// What was started.
     pub process: ProcessName,
-    /// The task.
     pub task: TaskId,
     /// `first`, `every`, `depth`.
     pub kind: &'static str,
@@ -133,11 +130,9 @@ pub struct HandlerWork {
     pub queue: QueueName,
     /// The process definition.
     pub process: ProcessName,
-    /// The plugin.
     pub plugin: String,
     /// Digest of the component.
     pub digest: String,
-    /// The task.
     pub task: TaskId,
     /// The message, or the first of them.
     pub message: MessageId,
