@@ -119,6 +119,19 @@ impl Manager {
         clock: Arc<dyn Clock>,
         task_host: Arc<dyn TaskHost>,
     ) -> Result<(Self, Handle, mpsc::Receiver<PluginCommand>), ApiError> {
+        pollster::block_on(Self::opening(config, store, clock, task_host))
+    }
+
+    /// [`Self::open`] for a caller whose own thread steps the store.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub async fn opening(
+        config: ManagerConfig,
+        store: Arc<dyn Store>,
+        clock: Arc<dyn Clock>,
+        task_host: Arc<dyn TaskHost>,
+    ) -> Result<(Self, Handle, mpsc::Receiver<PluginCommand>), ApiError> {
         let recovered = store.take_recovered();
         let checkpoint = Checkpoint::of(&recovered, config.in_flight.as_deref())?;
         let (in_flight, suspects) = open_in_flight(config.in_flight.as_deref())?;
@@ -161,7 +174,7 @@ impl Manager {
             next_checkpoint: now,
             retention: config.retention,
             records_looked: now,
-            gathered: Vec::new(),
+            orders: crate::scheduler::orders::Orders::default(),
             random: config
                 .seed
                 .map_or_else(fastrand::Rng::new, fastrand::Rng::with_seed),
@@ -175,7 +188,7 @@ impl Manager {
             idle_waiters: Vec::new(),
             headroom: config.headroom,
         };
-        manager.take_over(&recovered, &suspects)?;
+        manager.take_over(&recovered, &suspects).await?;
         Ok((manager, handle, plugin_commands))
     }
 }

@@ -96,6 +96,27 @@ pub enum Command {
     UntilIdle(Answer<()>),
 }
 
+impl Command {
+    /// Whether it changes something, and so keeps its place among the others that do.
+    pub(crate) fn is_order(&self) -> bool {
+        matches!(
+            self,
+            Self::DefineQueue(..)
+                | Self::AlterQueue(..)
+                | Self::DeleteQueue(..)
+                | Self::DefineProcess(..)
+                | Self::AlterProcess(..)
+                | Self::DeleteProcess(..)
+                | Self::Apply(..)
+                | Self::Pause(..)
+                | Self::Trigger(..)
+                | Self::Plugin(..)
+                | Self::PluginsRead(..)
+                | Self::TokensFault(..)
+        )
+    }
+}
+
 /// What to pause.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PauseTarget {

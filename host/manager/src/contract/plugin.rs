@@ -126,6 +126,12 @@ impl PluginState {
 #[error("{0}")]
 pub struct PluginRefusal(pub String);
 
+impl From<super::error::ApiError> for PluginRefusal {
+    fn from(error: super::error::ApiError) -> Self {
+        Self(error.message)
+    }
+}
+
 /// A plugin for people.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]

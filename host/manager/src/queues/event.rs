@@ -61,6 +61,8 @@ pub struct Inbox {
 struct InboxState {
     events: VecDeque<Event>,
     commands: usize,
+    /// Orders that the loop has taken and that wait for a write before them.
+    deferred: usize,
     dirty: VecDeque<Arc<QueueState>>,
     /// A turn is wanted. What waits quietly does not set it.
     wanted: bool,
@@ -98,7 +100,7 @@ impl Inbox {
         if state.closed {
             return Err(InboxRefused::Closed);
         }
-        if state.commands >= MAX_WAITING_COMMANDS {
+        if state.commands + state.deferred >= MAX_WAITING_COMMANDS {
             return Err(InboxRefused::Full);
         }
         state.commands += 1;
@@ -137,7 +139,7 @@ impl Inbox {
         let mut state = self.state.lock();
         state.wanted = false;
         if state.commands > 0 {
-            self.heard.fetch_add(1, Ordering::SeqCst);
+            self.note_command();
         }
         state.commands = 0;
         let (events, dirty) = std::mem::take(&mut state.spare);
@@ -145,6 +147,16 @@ impl Inbox {
             std::mem::replace(&mut state.events, events),
             std::mem::replace(&mut state.dirty, dirty),
         )
+    }
+
+    /// A command is about to take effect.
+    pub(crate) fn note_command(&self) {
+        self.heard.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// So many commands that were taken still wait.
+    pub(crate) fn set_deferred(&self, commands: usize) {
+        self.state.lock().deferred = commands;
     }
 
     /// Differs from what it was when the loop has heard a command since.

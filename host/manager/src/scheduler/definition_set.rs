@@ -15,6 +15,7 @@ use oncue_core::time::Timestamp;
 
 use super::definitions::circle;
 use super::main_loop::Manager;
+use super::staged::Staged;
 use crate::contract::definition_set::{Defined, DefinitionChange, DefinitionSet};
 use crate::contract::error::ApiError;
 
@@ -32,17 +33,17 @@ impl Manager {
         set: DefinitionSet,
         agreed: Option<Vec<DefinitionChange>>,
         now: Timestamp,
-    ) -> Result<Vec<DefinitionChange>, ApiError> {
+    ) -> Result<Staged<Vec<DefinitionChange>>, ApiError> {
         let plan = self.plan(set);
         self.check_plan(&plan)?;
         match agreed {
-            None => Ok(plan.changes),
+            None => Ok(Staged::nothing().then(|_, _| Ok(plan.changes))),
             Some(agreed) if agreed != plan.changes => Err(ApiError::new(
                 Code::DefinitionsChanged,
                 "definitions were changed by others meanwhile, and nothing was done; look at the \
                  changes again",
             )),
-            Some(_) => self.carry_out(plan, now),
+            Some(_) => Ok(self.stage_plan(plan, now)),
         }
     }
 
@@ -127,39 +128,26 @@ impl Manager {
         Err(ApiError::with_faults(Code::InvalidDefinition, what, faults))
     }
 
-    /// One durable write; then all of it is in force, processes first: queues name them.
-    fn carry_out(&mut self, plan: Plan, now: Timestamp) -> Result<Vec<DefinitionChange>, ApiError> {
+    fn stage_plan(&mut self, plan: Plan, now: Timestamp) -> Staged<Vec<DefinitionChange>> {
         if plan.changes.is_empty() {
-            return Ok(plan.changes);
+            return Staged::nothing().then(|_, _| Ok(Vec::new()));
         }
-        let is_there = |(name, _): &(QueueName, QueueDefinition)| self.queues.get(name).is_some();
-        let (altered, new): (Vec<_>, Vec<_>) = plan.queues.into_iter().partition(is_there);
-        let mut rows = Vec::new();
-        for (name, definition) in &plan.processes {
-            rows.push(self.process_row(name, definition));
-        }
-        for (name, definition) in &altered {
-            rows.extend(self.queue_rows(name, definition, now));
-        }
-        let names: Vec<QueueName> = new.iter().map(|(name, _)| name.clone()).collect();
-        let made = self.prepare_queues(new, &mut rows, now);
-        if let Err(error) = self.write_rows(rows) {
-            self.give_up_queues(&made);
-            return Err(error);
-        }
-        for (name, definition) in plan.processes {
-            self.process_in_force(&name, definition);
-            self.defined(Defined::Process.as_str(), name.as_str(), now);
-        }
-        self.queues_in_force(made, now);
-        for (name, definition) in altered {
-            self.queue_in_force(&name, definition, now);
-            self.defined(Defined::Queue.as_str(), name.as_str(), now);
-        }
-        for name in names {
-            self.defined(Defined::Queue.as_str(), name.as_str(), now);
-        }
-        Ok(plan.changes)
+        let processes: Vec<_> = plan
+            .processes
+            .iter()
+            .map(|(name, _)| name.clone())
+            .collect();
+        let queues: Vec<_> = plan.queues.iter().map(|(name, _)| name.clone()).collect();
+        let staged = self.stage_definitions(plan.processes, plan.queues, now);
+        staged.then(|manager, now| {
+            for name in processes {
+                manager.defined(Defined::Process.as_str(), name.as_str(), now);
+            }
+            for name in queues {
+                manager.defined(Defined::Queue.as_str(), name.as_str(), now);
+            }
+            Ok(plan.changes)
+        })
     }
 }
 

@@ -1,7 +1,7 @@
 //! The loop: one turn takes all that has happened, asks the rule for every queue that it may
 //! concern, and says when it wants the next turn.
 //!
-//! A turn never waits for the disk, save for a change of definitions. A test calls
+//! A turn never waits for the disk. A test calls
 //! [`Manager::turn`] by hand with a manual clock; [`crate::queue_manager`] calls it on a thread of
 //! its own.
 
@@ -20,7 +20,7 @@ use oncue_core::trigger::process::HostState;
 use oncue_core::trigger::{TaskId, Trace};
 
 use super::alarms::Alarms;
-use super::definitions::Definition;
+use super::orders::Orders;
 use super::retention::Retention;
 use super::schedules::Schedules;
 use super::sweep::Sweep;
@@ -102,8 +102,7 @@ pub struct Manager {
     pub(crate) retention: Retention,
     /// When old task records are looked for.
     pub(crate) records_looked: Timestamp,
-    /// Queues to be made together, in one durable write.
-    pub(crate) gathered: Vec<Definition>,
+    pub(crate) orders: Orders,
     pub(crate) random: fastrand::Rng,
     /// What the program was built from.
     pub(crate) build: crate::contract::status::BuildView,
@@ -144,7 +143,7 @@ impl Manager {
         for event in events.drain(..) {
             self.handle(event, now, &mut begun);
         }
-        self.make_gathered(now);
+        self.advance_orders(now);
         // After the events: queues that wait for capacity which a task's end has freed stand in
         // line before a queue that has just been served.
         for queue_state in dirty.drain(..) {
@@ -173,7 +172,7 @@ impl Manager {
         if self.host.draining {
             self.end_requests();
         }
-        if self.running.is_empty() {
+        if self.running.is_empty() && self.orders.is_idle() {
             for answer in self.idle_waiters.drain(..) {
                 // Whoever asked may have gone.
                 let _ = answer.send(());
@@ -201,7 +200,6 @@ impl Manager {
 
     /// Takes the change that has gathered in a queue's state. The caller has the queue asked.
     pub(crate) fn absorb(&mut self, queue_state: &Arc<QueueState>, now: Timestamp) {
-        let delta = queue_state.take_delta();
         // What happened to a queue that was deleted since is nothing to another one of its name.
         if queue_state.is_gone() {
             return;
@@ -209,6 +207,8 @@ impl Manager {
         let Some(entry) = self.queues.get_mut(&queue_state.name) else {
             return;
         };
+        // Not before: the changes of a queue that is still being defined wait for its entry.
+        let delta = queue_state.take_delta();
         let removals = queue_state.removals();
         entry
             .watch
@@ -361,6 +361,6 @@ impl Manager {
     /// True when nothing of the manager's own is under way: for tests, which step it by hand.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.pending.is_empty() && self.running.is_empty()
+        self.pending.is_empty() && self.orders.is_idle() && self.running.is_empty()
     }
 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use oncue_core::definition::{Change, ProcessDefinition, QueueDefinition, QueuePatch, Raw};
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{RecordChange, RecordKind};
 
 use super::main_loop::{ActiveTask, Manager};
+use super::staged::Staged;
 use crate::contract::plugin::{
     Handlers, PluginDefinitions, PluginRefusal, PluginState, PluginUpdate,
 };
@@ -20,19 +20,27 @@ impl Manager {
         &mut self,
         mut update: PluginUpdate,
         now: Timestamp,
-    ) -> Result<(), PluginRefusal> {
+    ) -> Result<Staged<()>, PluginRefusal> {
         let process = ProcessName::from(&update.name);
         if update.state == PluginState::Removed {
-            return self.plugin_removed(&update, &process, now);
+            return Ok(self.plugin_removed(update, process, now));
         }
-        match &update.definitions {
-            Some(definitions) => self.apply_definitions(&update, &process, definitions)?,
+        let staged = match &update.definitions {
+            Some(definitions) => self.stage_manifest(&update, &process, definitions, now)?,
             // A bad drop over a good version: what was defined stays.
             None => {
                 let known = self.plugins.get(&update.name);
                 update.definitions = known.and_then(|known| known.definitions.clone());
+                Staged::nothing()
             }
-        }
+        };
+        Ok(staged.then(|manager, now| {
+            manager.plugin_in_force(update, now);
+            Ok(())
+        }))
+    }
+
+    fn plugin_in_force(&mut self, update: PluginUpdate, now: Timestamp) {
         let was_compiling = self
             .plugins
             .get(&update.name)
@@ -45,46 +53,39 @@ impl Manager {
         self.check_plugin_alarm(&name, now);
         self.refresh_components();
         self.stop_tasks(|running| self.is_outdated(running));
-        Ok(())
     }
 
+    /// Its process goes, with what an operator laid over it kept for the next drop; its queues
+    /// stay.
     fn plugin_removed(
         &mut self,
-        update: &PluginUpdate,
-        process: &ProcessName,
+        update: PluginUpdate,
+        process: ProcessName,
         now: Timestamp,
-    ) -> Result<(), PluginRefusal> {
-        // Its process goes, with what an operator laid over it kept for the next drop; its queues
-        // stay.
-        let known = self.processes.get(process);
+    ) -> Staged<()> {
+        let known = self.processes.get(&process);
         let overlay = known.map(|entry| entry.definition.overlay.clone());
-        if self.plugins.remove(&update.name).is_none() && overlay.is_none() {
-            return Ok(());
+        if !self.plugins.contains_key(&update.name) && overlay.is_none() {
+            return Staged::nothing();
         }
         let left = ProcessDefinition {
             overlay: overlay.unwrap_or_default(),
             ..ProcessDefinition::default()
         };
-        let refused = |error: crate::contract::error::ApiError| PluginRefusal(error.message);
-        if left == ProcessDefinition::default() {
-            let name = process.to_string();
-            let record = RecordChange {
-                kind: RecordKind::Process,
-                name,
-                value: None,
-            };
-            self.write_rows(vec![record]).map_err(refused)?;
-            self.processes.remove(process);
-            self.clear_holds_of(process);
+        let staged = if left == ProcessDefinition::default() {
+            Self::stage_process_removal(process.clone())
         } else {
-            self.redefine_process(process, left).map_err(refused)?;
-        }
-        self.stop_tasks(|running| running.process == *process);
-        self.emit_plugin_event(update, now);
-        self.check_plugin_alarm(&update.name, now);
-        self.refresh_components();
-        self.stop_tasks(|running| self.is_outdated(running));
-        Ok(())
+            self.stage_definitions(vec![(process.clone(), left)], Vec::new(), now)
+        };
+        // The files are gone, whatever the store says.
+        staged.finally(move |manager, written, now| {
+            manager.plugins.remove(&update.name);
+            manager.emit_plugin_event(&update, now);
+            manager.check_plugin_alarm(&update.name, now);
+            manager.refresh_components();
+            manager.stop_tasks(|task| task.process == process || manager.is_outdated(task));
+            written
+        })
     }
 
     /// Whether a task runs another version than its process would start now.
@@ -160,14 +161,15 @@ impl Manager {
         }
     }
 
-    fn apply_definitions(
+    /// All that a manifest changes, in one write.
+    fn stage_manifest(
         &mut self,
         update: &PluginUpdate,
         process: &ProcessName,
         definitions: &PluginDefinitions,
-    ) -> Result<(), PluginRefusal> {
+        now: Timestamp,
+    ) -> Result<Staged<()>, PluginRefusal> {
         self.check_claims(update, process, definitions)?;
-        let refused = |error: crate::contract::error::ApiError| PluginRefusal(error.message);
         let known = self.processes.get(process);
         let overlay = known
             .map(|entry| entry.definition.overlay.clone())
@@ -184,62 +186,44 @@ impl Manager {
                 listed.join("; ")
             )));
         }
+        let mut processes = Vec::new();
         if known.is_none_or(|entry| entry.definition != definition) {
-            self.redefine_process(process, definition)
-                .map_err(refused)?;
+            self.check_capacity(process, &definition)?;
+            processes.push((process.clone(), definition));
         }
-        let mut new = Vec::new();
+        let mut queues = self.left_out(process, definitions);
         for (queue, patch) in &definitions.queues {
-            let base = Arc::new(bound(patch, process));
-            match self.queues.get(queue) {
-                Some(entry) => {
-                    let overlay = entry.definition.overlay.clone();
-                    let definition = QueueDefinition { base, overlay };
-                    self.redefine_queue(queue, definition).map_err(refused)?;
-                }
-                None => {
-                    let definition = QueueDefinition {
-                        base,
-                        ..QueueDefinition::default()
-                    };
-                    new.push((queue.clone(), definition));
-                }
-            }
+            let known = self.queues.get(queue);
+            let overlay = known.map(|entry| entry.definition.overlay.clone());
+            let definition = QueueDefinition {
+                base: Arc::new(bound(patch, process)),
+                overlay: overlay.unwrap_or_default(),
+            };
+            queues.push((queue.clone(), definition));
         }
-        if !new.is_empty() {
-            self.make_queues(new).map_err(refused)?;
-        }
-        self.unbind_left_out(process, definitions).map_err(refused)
+        Ok(self.stage_definitions(processes, queues, now))
     }
 
-    /// A queue that the manifest no longer names stays, unbound.
-    fn unbind_left_out(
-        &mut self,
+    /// The queues that an earlier manifest bound and this one does not name. They stay, unbound.
+    fn left_out(
+        &self,
         process: &ProcessName,
         definitions: &PluginDefinitions,
-    ) -> Result<(), crate::contract::error::ApiError> {
-        let left: Vec<QueueName> = self
-            .queues
-            .iter()
-            .filter(|entry| {
-                let base = &entry.definition.base;
-                matches!(&base.process, Some(Change::Set(Some(bound))) if bound == process)
-                    && !definitions
-                        .queues
-                        .iter()
-                        .any(|(name, _)| *name == entry.name)
-            })
-            .map(|entry| entry.name.clone())
-            .collect();
-        for name in left {
-            let overlay = self.queues.get(&name).map(|e| e.definition.overlay.clone());
+    ) -> Vec<(QueueName, QueueDefinition)> {
+        let is_named = |queue| definitions.queues.iter().any(|(name, _)| name == queue);
+        let left = self.queues.iter().filter(|entry| {
+            let base = &entry.definition.base;
+            matches!(&base.process, Some(Change::Set(Some(bound))) if bound == process)
+                && !is_named(&entry.name)
+        });
+        left.map(|entry| {
             let definition = QueueDefinition {
-                overlay: overlay.unwrap_or_default(),
+                overlay: entry.definition.overlay.clone(),
                 ..Default::default()
             };
-            self.redefine_queue(&name, definition)?;
-        }
-        Ok(())
+            (entry.name.clone(), definition)
+        })
+        .collect()
     }
 
     /// Two plugins that claim one queue: the one that is bound goes on, the other is refused.

@@ -26,7 +26,7 @@ const MAX_KNOWN_ROWS: usize = 1000;
 
 impl Manager {
     /// Everything between the opening of the store and the first turn.
-    pub(crate) fn take_over(
+    pub(crate) async fn take_over(
         &mut self,
         recovered: &Recovered,
         in_flight: &[(QueueName, MessageId)],
@@ -34,9 +34,9 @@ impl Manager {
         self.recover(recovered)?;
         self.refresh_components();
         attach(self);
-        self.suspect(in_flight)?;
+        self.suspect(in_flight).await?;
         self.follow_wall_clock();
-        self.prepare(recovered)
+        self.prepare(recovered).await
     }
 
     /// Takes over what stood in the store. The caller has not attached the sink yet.
@@ -140,12 +140,11 @@ impl Manager {
     }
 
     /// What must be there from the first start on, and the number of this start.
-    pub(crate) fn prepare(&mut self, recovered: &Recovered) -> Result<(), ApiError> {
-        for name in [QueueName::dead_letter(), QueueName::replies()] {
-            if self.queues.get(&name).is_none() {
-                self.make_queues(vec![(name, own_definition())])?;
-            }
-        }
+    pub(crate) async fn prepare(&mut self, recovered: &Recovered) -> Result<(), ApiError> {
+        let own = [QueueName::dead_letter(), QueueName::replies()].into_iter();
+        let missing = own.filter(|name| self.queues.get(name).is_none());
+        let missing = missing.map(|name| (name, own_definition())).collect();
+        let mut staged = self.stage_definitions(Vec::new(), missing, self.shared.now());
         let mut host: HostRow = find(recovered, RecordKind::Host, HOST_ROW)
             .and_then(|bytes| serde_json::from_slice(bytes).ok())
             .unwrap_or_default();
@@ -153,12 +152,18 @@ impl Manager {
         self.host.paused = host.paused;
         self.next_task = TaskId(host.starts * TASKS_PER_START + 1);
         let checkpoint = self.checkpoint_row(self.shared.now());
-        self.write_rows(vec![row(RecordKind::Host, HOST_ROW, &host), checkpoint])
+        staged
+            .rows
+            .extend([row(RecordKind::Host, HOST_ROW, &host), checkpoint]);
+        self.carry_out_now(staged).await
     }
 
     /// Messages that were in flight at an unclean end: each becomes a suspect, and is charged only
     /// when it was the only suspect in flight.
-    pub(crate) fn suspect(&mut self, in_flight: &[(QueueName, MessageId)]) -> Result<(), ApiError> {
+    pub(crate) async fn suspect(
+        &mut self,
+        in_flight: &[(QueueName, MessageId)],
+    ) -> Result<(), ApiError> {
         let owner = self.shared.new_owner();
         let mut taken = Vec::new();
         for (queue, id) in in_flight {
@@ -214,7 +219,7 @@ impl Manager {
                 settles,
                 ..Unit::default()
             })
-            .wait()?;
+            .await?;
         Ok(())
     }
 }

@@ -31,6 +31,9 @@ impl Manager {
         let Some(entry) = self.queues.get_mut(queue) else {
             return;
         };
+        if self.orders.is_frozen(queue) {
+            return;
+        }
         self.asked += 1;
         look_at_times(entry, self.shared.store.as_ref());
         if let Some(headroom) = &self.headroom {

@@ -21,6 +21,7 @@ mod groups;
 mod idle_waits;
 mod logged;
 mod memory;
+mod orders;
 mod pipelines;
 mod plugins;
 mod properties;

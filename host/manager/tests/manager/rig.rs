@@ -206,7 +206,8 @@ impl Rig {
     /// Runs a future while the manager turns beside it.
     pub(crate) fn ask<T>(&mut self, future: impl Future<Output = T>) -> T {
         let mut future = std::pin::pin!(future);
-        for _ in 0..1000 {
+        let begun = std::time::Instant::now();
+        while begun.elapsed() < Duration::from_secs(60) {
             let answer = self.runtime.block_on(async {
                 tokio::select! {
                     biased;
@@ -218,8 +219,9 @@ impl Rig {
                 self.settle();
                 return answer;
             }
-            // Outside the runtime: a store on disk makes the loop wait.
             self.manager.turn();
+            // A store on disk answers from a thread of its own.
+            std::thread::yield_now();
         }
         panic!("the manager does not answer");
     }

@@ -1,173 +1,145 @@
-//! Orders of operators: definitions (`queues`, `processes`), pauses, trigger control. Validated,
-//! made durable, then in force, then answered.
-//!
-//! Only here does the loop wait for the disk: a definition must not be in force before it is
-//! durable, and such orders are rare.
+//! What each order of an operator writes and puts in force: definitions (`queues`, `processes`),
+//! pauses, trigger control. [`super::orders`] carries them out.
 
 use std::sync::Arc;
 
 use oncue_core::code::Code;
-use oncue_core::definition::Fault;
+use oncue_core::definition::{Fault, ProcessDefinition, QueueDefinition};
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
+use oncue_core::unit_of_work::RecordKind;
 
 use super::main_loop::Manager;
 use super::rows::{HOST_ROW, HostRow, ProcessRow, QueueRow, TASKS_PER_START, row};
-use crate::contract::command::{Command, PauseTarget};
+use super::staged::Staged;
+use crate::contract::command::PauseTarget;
 use crate::contract::error::ApiError;
-use crate::contract::status::HostEvent;
+use crate::contract::status::{HostEvent, QueueView};
 
 mod processes;
 mod queues;
 
-pub(crate) use queues::{Definition, circle};
+pub(crate) use queues::circle;
 
 impl Manager {
-    /// Does what is asked. An answer that nobody waits for any more is no error.
-    pub(crate) fn command(&mut self, command: Command, now: Timestamp) {
-        if let Command::DefineQueue(name, patch, answer) = command {
-            self.define_queue(name, &patch, answer, now);
-            return;
+    /// Makes or replaces definitions that are checked, in one write. Processes come into force
+    /// first: queues name them. A queue whose definition is the same is left alone.
+    pub(crate) fn stage_definitions(
+        &mut self,
+        processes: Vec<(ProcessName, ProcessDefinition)>,
+        queues: Vec<(QueueName, QueueDefinition)>,
+        now: Timestamp,
+    ) -> Staged<()> {
+        let mut rows = Vec::new();
+        for (name, definition) in &processes {
+            rows.push(self.process_row(name, definition));
         }
-        // What follows may be about a queue that is to be made.
-        self.make_gathered(now);
-        match command {
-            Command::AlterQueue(name, patch, answer) => {
-                let _ = answer.send(self.alter_queue(&name, &patch, now));
+        let (mut altered, mut new) = (Vec::new(), Vec::new());
+        for (name, definition) in queues {
+            match self.queues.get(&name) {
+                None => new.push((name, definition)),
+                Some(entry) if entry.definition == definition => {}
+                Some(_) => {
+                    rows.extend(self.queue_rows(&name, &definition, now));
+                    altered.push((name, definition));
+                }
             }
-            Command::DeleteQueue(name, answer) => {
-                let _ = answer.send(self.delete_queue(&name, now));
-            }
-            Command::DefineProcess(name, patch, answer) => {
-                let _ = answer.send(self.define_process(name, &patch, now));
-            }
-            Command::AlterProcess(name, patch, answer) => {
-                let result = match self.processes.get(&name) {
-                    Some(_) => self.define_process(name, &patch, now).map(|(view, _)| view),
-                    None => Err(unknown_process(&name)),
-                };
-                let _ = answer.send(result);
-            }
-            Command::DeleteProcess(name, answer) => {
-                let _ = answer.send(self.delete_process(&name, now));
-            }
-            Command::Apply(set, agreed, answer) => {
-                let _ = answer.send(self.apply(set, agreed, now));
-            }
-            Command::Pause(target, paused, answer) => {
-                let _ = answer.send(self.pause(&target, paused));
-            }
-            Command::Trigger(name, on, answer) => {
-                let _ = answer.send(self.set_trigger(&name, on));
-            }
-            Command::Plugin(update, answer) => {
-                let _ = answer.send(self.plugin_changed(*update, now));
-            }
-            Command::PluginsRead(answer) => {
-                self.plugins_read();
-                let _ = answer.send(());
-            }
-            Command::TokensFault(fault, answer) => {
-                self.check_tokens_alarm(fault, now);
-                let _ = answer.send(());
-            }
-            question => self.answer(question, now),
         }
+        let made = self.prepare_queues(new, &mut rows, now);
+        Staged::write(rows).finally(|manager, written, now| {
+            written.inspect_err(|_| manager.give_up_queues(&made))?;
+            for (name, definition) in processes {
+                manager.process_in_force(&name, definition);
+            }
+            manager.queues_in_force(made, now);
+            for (name, definition) in altered {
+                manager.queue_in_force(&name, definition, now);
+            }
+            Ok(())
+        })
     }
 
-    /// Makes records durable. Waits for the disk.
-    pub(crate) fn write_rows(&self, records: Vec<RecordChange>) -> Result<(), ApiError> {
-        self.shared
-            .store
-            .commit(Unit {
-                records,
-                ..Unit::default()
-            })
-            .wait()?;
-        Ok(())
-    }
-
-    fn pause(&mut self, target: &PauseTarget, paused: bool) -> Result<(), ApiError> {
-        match target {
+    pub(super) fn pause(&self, target: PauseTarget, paused: bool) -> Result<Staged<()>, ApiError> {
+        let change = match &target {
             PauseTarget::Host => {
                 let starts = self.next_task.0 / TASKS_PER_START;
-                let row_of = HostRow { paused, starts };
-                self.write_rows(vec![row(RecordKind::Host, HOST_ROW, &row_of)])?;
+                row(RecordKind::Host, HOST_ROW, &HostRow { paused, starts })
+            }
+            PauseTarget::Queue(name) => {
+                let entry = self.queues.get(name);
+                let entry = entry.ok_or_else(|| self.shared.unknown_queue(name))?;
+                let definition = entry.definition.clone();
+                row(
+                    RecordKind::Queue,
+                    name.as_str(),
+                    &QueueRow { definition, paused },
+                )
+            }
+            PauseTarget::Process(name) => {
+                let entry = self.processes.get(name);
+                let entry = entry.ok_or_else(|| unknown_process(name))?;
+                let definition = entry.definition.clone();
+                row(
+                    RecordKind::Process,
+                    name.as_str(),
+                    &ProcessRow { definition, paused },
+                )
+            }
+        };
+        Ok(Staged::write(vec![change]).then(move |manager, _| {
+            manager.pause_in_force(&target, paused);
+            Ok(())
+        }))
+    }
+
+    fn pause_in_force(&mut self, target: &PauseTarget, paused: bool) {
+        match target {
+            PauseTarget::Host => {
                 self.host.paused = paused;
-                if paused {
-                    self.stop_tasks(|_| true);
-                }
+                self.stop_tasks(|_| paused);
                 self.ask_all();
             }
             PauseTarget::Queue(name) => {
-                let entry = self
-                    .queues
-                    .get(name)
-                    .ok_or_else(|| self.shared.unknown_queue(name))?;
-                let row_of = QueueRow {
-                    definition: entry.definition.clone(),
-                    paused,
-                };
-                self.write_rows(vec![row(RecordKind::Queue, name.as_str(), &row_of)])?;
                 if let Some(entry) = self.queues.get_mut(name) {
                     entry.paused = paused;
                     entry.gate.clear_hold();
                 }
-                if paused {
-                    self.stop_tasks(|running| running.queue == *name);
-                }
+                self.stop_tasks(|running| paused && running.queue == *name);
                 self.ready.push(name);
             }
             PauseTarget::Process(name) => {
-                let entry = self
-                    .processes
-                    .get(name)
-                    .ok_or_else(|| unknown_process(name))?;
-                let row_of = ProcessRow {
-                    definition: entry.definition.clone(),
-                    paused,
-                };
-                self.write_rows(vec![row(RecordKind::Process, name.as_str(), &row_of)])?;
                 if let Some(entry) = self.processes.get_mut(name) {
                     entry.paused = paused;
                 }
-                if paused {
-                    self.stop_tasks(|running| running.process == *name);
-                }
+                self.stop_tasks(|running| paused && running.process == *name);
                 self.clear_holds_of(name);
             }
         }
-        Ok(())
     }
 
-    fn set_trigger(
+    /// The gate changes at once, since it makes the row; the queue is frozen until that is durable.
+    pub(super) fn set_trigger(
         &mut self,
-        name: &QueueName,
+        name: QueueName,
         on: bool,
-    ) -> Result<crate::contract::status::QueueView, ApiError> {
-        let entry = self
-            .queues
-            .get_mut(name)
-            .ok_or_else(|| self.shared.unknown_queue(name))?;
+    ) -> Result<Staged<QueueView>, ApiError> {
+        let entry = self.queues.get_mut(&name);
+        let entry = entry.ok_or_else(|| self.shared.unknown_queue(&name))?;
         let before = entry.gate.control_record();
         entry.gate.set_control(on);
-        if let Some(record) = entry.gate.take_control_change() {
-            let change = row(RecordKind::Control, name.as_str(), &record);
-            if let Err(error) = self.write_rows(vec![change]) {
-                if let Some(entry) = self.queues.get_mut(name) {
-                    let attributes = Arc::clone(&entry.attributes);
-                    entry.gate.put_control_back(before, &attributes);
-                }
-                return Err(error);
+        let change = entry.gate.take_control_change();
+        let change = change.map(|record| row(RecordKind::Control, name.as_str(), &record));
+        let staged = Staged::write(change.into_iter().collect()).freezing(&name);
+        Ok(staged.finally(move |manager, written, now| {
+            if let (Err(_), Some(entry)) = (&written, manager.queues.get_mut(&name)) {
+                let attributes = Arc::clone(&entry.attributes);
+                entry.gate.put_control_back(before, &attributes);
             }
-        }
-        if !on {
-            self.stop_tasks(|running| running.queue == *name);
-        }
-        self.ready.push(name);
-        let now = self.shared.now();
-        self.queue_view(name, now)
+            written?;
+            manager.stop_tasks(|running| !on && running.queue == name);
+            manager.ready.push(&name);
+            manager.queue_view(&name, now)
+        }))
     }
 
     pub(crate) fn defined(&self, what: &'static str, name: &str, now: Timestamp) {

@@ -16,14 +16,15 @@ use crate::contract::error::ApiError;
 use crate::contract::status::ProcessView;
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::rows::{ProcessRow, row};
+use crate::scheduler::staged::Staged;
 
 impl Manager {
-    pub(super) fn define_process(
+    pub(crate) fn define_process(
         &mut self,
         name: ProcessName,
         patch: &ProcessPatch,
         now: Timestamp,
-    ) -> Result<(ProcessView, bool), ApiError> {
+    ) -> Result<Staged<(ProcessView, bool)>, ApiError> {
         let known = self
             .processes
             .get(&name)
@@ -35,21 +36,25 @@ impl Manager {
         if !faults.is_empty() {
             return Err(invalid(format!("process \"{name}\" is not valid"), faults));
         }
-        self.redefine_process(&name, definition)?;
-        self.defined("process", name.as_str(), now);
-        Ok((self.process_view(&name)?, made))
+        self.check_capacity(&name, &definition)?;
+        let staged = self.stage_definitions(vec![(name.clone(), definition)], Vec::new(), now);
+        Ok(staged.then(move |manager, now| {
+            manager.defined("process", name.as_str(), now);
+            Ok((manager.process_view(&name)?, made))
+        }))
     }
 
-    /// Makes or replaces a process definition, durably, and has the queues bound to it asked.
-    pub(crate) fn redefine_process(
+    pub(crate) fn alter_process(
         &mut self,
-        name: &ProcessName,
-        definition: ProcessDefinition,
-    ) -> Result<(), ApiError> {
-        self.check_capacity(name, &definition)?;
-        self.write_rows(vec![self.process_row(name, &definition)])?;
-        self.process_in_force(name, definition);
-        Ok(())
+        name: ProcessName,
+        patch: &ProcessPatch,
+        now: Timestamp,
+    ) -> Result<Staged<ProcessView>, ApiError> {
+        if self.processes.get(&name).is_none() {
+            return Err(unknown_process(&name));
+        }
+        let staged = self.define_process(name, patch, now)?;
+        Ok(staged.finally(|_, result, _| result.map(|(view, _)| view)))
     }
 
     /// Refuses a process that could never start.
@@ -107,33 +112,38 @@ impl Manager {
         self.clear_holds_of(name);
     }
 
-    pub(super) fn delete_process(
-        &mut self,
-        name: &ProcessName,
-        now: Timestamp,
-    ) -> Result<(), ApiError> {
-        if self.processes.get(name).is_none() {
-            return Err(unknown_process(name));
+    pub(crate) fn delete_process(&self, name: ProcessName) -> Result<Staged<()>, ApiError> {
+        if self.processes.get(&name).is_none() {
+            return Err(unknown_process(&name));
         }
+        Ok(
+            Self::stage_process_removal(name.clone()).then(move |manager, now| {
+                manager.defined("process", name.as_str(), now);
+                Ok(())
+            }),
+        )
+    }
+
+    pub(crate) fn stage_process_removal(name: ProcessName) -> Staged<()> {
         let record = RecordChange {
             kind: RecordKind::Process,
             name: name.to_string(),
             value: None,
         };
-        self.write_rows(vec![record])?;
-        self.processes.remove(name);
-        self.stop_tasks(|running| running.process == *name);
-        self.clear_holds_of(name);
-        self.defined("process", name.as_str(), now);
-        Ok(())
+        Staged::write(vec![record]).then(move |manager, _| {
+            manager.processes.remove(&name);
+            manager.stop_tasks(|running| running.process == name);
+            manager.clear_holds_of(&name);
+            Ok(())
+        })
     }
 
     /// Something about a process changed: its queues are asked as if it had never held them.
     pub(crate) fn clear_holds_of(&mut self, process: &ProcessName) {
-        self.cure_queues_of(|bound| bound == process);
+        self.clear_holds_where(|bound| bound == process);
     }
 
-    fn cure_queues_of(&mut self, is_meant: impl Fn(&ProcessName) -> bool) {
+    fn clear_holds_where(&mut self, is_meant: impl Fn(&ProcessName) -> bool) {
         for entry in self.queues.iter_mut() {
             if entry.attributes.process.as_ref().is_some_and(&is_meant) {
                 entry.gate.clear_hold();
@@ -170,6 +180,6 @@ impl Manager {
                 changed.insert(name);
             }
         }
-        self.cure_queues_of(|process| changed.contains(process));
+        self.clear_holds_where(|process| changed.contains(process));
     }
 }

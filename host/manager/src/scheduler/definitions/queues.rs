@@ -1,5 +1,6 @@
 //! Queues are made, altered and deleted: checked, made durable, then in force.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use oncue_core::alarm::Alarm;
@@ -13,19 +14,17 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{RecordChange, RecordKind};
 
 use super::invalid;
-use crate::contract::command::Answer;
+use crate::contract::command::{Answer, Command};
 use crate::contract::error::ApiError;
 use crate::contract::status::QueueView;
 use crate::queues::QueueState;
 use crate::scheduler::main_loop::Manager;
+use crate::scheduler::orders::answering;
 use crate::scheduler::rows::{QueueRow, row};
+use crate::scheduler::staged::Staged;
 
-/// A queue to be made, and who waits for it.
-pub(crate) struct Definition {
-    name: QueueName,
-    definition: QueueDefinition,
-    answer: Answer<Result<(QueueView, bool), ApiError>>,
-}
+/// Where the answer to a definition goes: the queue, and whether it is new.
+type DefineAnswer = Answer<Result<(QueueView, bool), ApiError>>;
 
 /// A queue that is to be made, and its state.
 pub(crate) type NewQueue = (QueueEntry, Arc<QueueState>);
@@ -34,78 +33,66 @@ pub(crate) type NewQueue = (QueueEntry, Arc<QueueState>);
 const MAX_BACKOUT_CHAIN: usize = 1000;
 
 impl Manager {
-    /// A new queue is gathered with others that are asked for in the same turn: one durable write
-    /// makes them all, so that a host of many queues is set up in little time.
-    pub(super) fn define_queue(
+    /// Alters the queue if it is there. A new one is made together with the new ones next in line:
+    /// one write makes them all, so that a host of many queues is set up in little time.
+    pub(crate) fn define_queues(
         &mut self,
         name: QueueName,
-        patch: &QueuePatch,
-        answer: Answer<Result<(QueueView, bool), ApiError>>,
+        patch: QueuePatch,
+        answer: DefineAnswer,
         now: Timestamp,
-    ) {
-        let mut definition = self.queue_of_manifest(&name);
-        definition.alter(patch);
-        // Two that are to be made may not depend on each other.
-        if definition.overlay.backout_queue.is_some()
-            || definition.base.backout_queue.is_some()
-            || self.gathered.iter().any(|other| other.name == name)
-        {
-            self.make_gathered(now);
+    ) -> Staged<()> {
+        if self.queues.get(&name).is_some() {
+            let altered = self.alter_queue(name, &patch, now);
+            let not_new =
+                |staged: Staged<QueueView>| staged.finally(|_, view, _| Ok((view?, false)));
+            return answering(altered.map(not_new), answer);
         }
-        let known = self.queues.get(&name).is_some();
-        let refused = if known {
-            let altered = self.alter_queue(&name, patch, now);
-            Some(altered.map(|view| (view, false)))
-        } else if name.is_reserved() {
-            Some(Err(reserved(&name)))
-        } else {
-            self.check_queue(&name, &definition).err().map(Err)
-        };
-        match refused {
-            Some(result) => {
-                let _ = answer.send(result);
+        let (mut new, mut answers) = (Vec::new(), BTreeMap::new());
+        let mut next = Some(Command::DefineQueue(name, patch, answer));
+        while let Some(Command::DefineQueue(name, patch, answer)) = next {
+            let definition = self.new_definition(&name, &patch);
+            let checked = match name.is_reserved() {
+                true => Err(reserved(&name)),
+                false => self.check_queue(&name, &definition),
+            };
+            if let Err(error) = checked {
+                let _ = answer.send(Err(error));
+            } else {
+                new.push((name.clone(), definition));
+                answers.insert(name, answer);
             }
-            None => self.gathered.push(Definition {
-                name,
-                definition,
-                answer,
-            }),
+            next = self.next_new_queue(&answers);
         }
+        let staged = self.stage_definitions(Vec::new(), new, now);
+        staged.finally(|manager, made, now| {
+            for (name, answer) in answers {
+                let _ = answer.send(made.clone().and_then(|()| {
+                    manager.defined("queue", name.as_str(), now);
+                    Ok((manager.queue_view(&name, now)?, true))
+                }));
+            }
+            Ok(())
+        })
     }
 
-    /// Makes the queues that were gathered, durably, and answers for each.
-    pub(crate) fn make_gathered(&mut self, now: Timestamp) {
-        if self.gathered.is_empty() {
-            return;
-        }
-        let (new, answers): (Vec<_>, Vec<_>) = std::mem::take(&mut self.gathered)
-            .into_iter()
-            .map(|one| ((one.name.clone(), one.definition), (one.name, one.answer)))
-            .unzip();
-        let made = self.make_queues(new);
-        for (name, answer) in answers {
-            let result = made.clone().and_then(|()| {
-                self.defined("queue", name.as_str(), now);
-                Ok((self.queue_view(&name, now)?, true))
-            });
-            let _ = answer.send(result);
-        }
+    fn new_definition(&self, name: &QueueName, patch: &QueuePatch) -> QueueDefinition {
+        let mut definition = self.queue_of_manifest(name);
+        definition.alter(patch);
+        definition
     }
 
-    /// Makes queues that are not there yet, all or none, durably.
-    pub(crate) fn make_queues(
-        &mut self,
-        new: Vec<(QueueName, QueueDefinition)>,
-    ) -> Result<(), ApiError> {
-        let now = self.shared.now();
-        let mut rows = Vec::with_capacity(new.len());
-        let made = self.prepare_queues(new, &mut rows, now);
-        if let Err(error) = self.write_rows(rows) {
-            self.give_up_queues(&made);
-            return Err(error);
-        }
-        self.queues_in_force(made, now);
-        Ok(())
+    /// Takes the next order if it makes a queue that cannot depend on those gathered.
+    fn next_new_queue(&mut self, gathered: &BTreeMap<QueueName, DefineAnswer>) -> Option<Command> {
+        let Command::DefineQueue(name, patch, _) = self.orders.waiting.front()? else {
+            return None;
+        };
+        let definition = self.new_definition(name, patch);
+        let joins = self.queues.get(name).is_none()
+            && !gathered.contains_key(name)
+            && definition.overlay.backout_queue.is_none()
+            && definition.base.backout_queue.is_none();
+        self.orders.waiting.pop_front_if(|_| joins)
     }
 
     /// Gets queues ready that are not there yet, and adds the rows that make them durable.
@@ -153,47 +140,32 @@ impl Manager {
             let schedule = entry.attributes.schedule.as_deref();
             self.schedules
                 .define(&entry.name, schedule, self.shared.to_wall(now));
-            self.sweep.add(queue_state);
             self.ready.push(&entry.name);
             self.queues.insert(entry);
+            // Puts may have become durable together with the definition.
+            if !queue_state.wakeups().is_clean() {
+                self.absorb(&queue_state, now);
+            }
+            self.sweep.add(queue_state);
         }
     }
 
-    pub(super) fn alter_queue(
+    pub(crate) fn alter_queue(
         &mut self,
-        name: &QueueName,
+        name: QueueName,
         patch: &QueuePatch,
         now: Timestamp,
-    ) -> Result<QueueView, ApiError> {
-        let entry = self
-            .queues
-            .get(name)
-            .ok_or_else(|| self.shared.unknown_queue(name))?;
+    ) -> Result<Staged<QueueView>, ApiError> {
+        let entry = self.queues.get(&name);
+        let entry = entry.ok_or_else(|| self.shared.unknown_queue(&name))?;
         let mut definition = entry.definition.clone();
         definition.alter(patch);
-        self.check_queue(name, &definition)?;
-        self.redefine_queue(name, definition)?;
-        self.defined("queue", name.as_str(), now);
-        self.queue_view(name, now)
-    }
-
-    /// Replaces the definition of a queue that is there, durably, and has it asked.
-    pub(crate) fn redefine_queue(
-        &mut self,
-        name: &QueueName,
-        definition: QueueDefinition,
-    ) -> Result<(), ApiError> {
-        let entry = self
-            .queues
-            .get(name)
-            .ok_or_else(|| self.shared.unknown_queue(name))?;
-        if entry.definition == definition {
-            return Ok(());
-        }
-        let now = self.shared.now();
-        self.write_rows(self.queue_rows(name, &definition, now))?;
-        self.queue_in_force(name, definition, now);
-        Ok(())
+        self.check_queue(&name, &definition)?;
+        let staged = self.stage_definitions(Vec::new(), vec![(name.clone(), definition)], now);
+        Ok(staged.then(move |manager, now| {
+            manager.defined("queue", name.as_str(), now);
+            manager.queue_view(&name, now)
+        }))
     }
 
     /// The rows that make another definition of a queue durable.
@@ -279,11 +251,12 @@ impl Manager {
         })
     }
 
-    pub(super) fn delete_queue(
-        &mut self,
-        name: &QueueName,
+    pub(crate) fn delete_queue(
+        &self,
+        queue: QueueName,
         now: Timestamp,
-    ) -> Result<(), ApiError> {
+    ) -> Result<Staged<()>, ApiError> {
+        let name = &queue;
         let entry = self
             .queues
             .get(name)
@@ -307,7 +280,15 @@ impl Manager {
         };
         let mut rows = vec![delete(RecordKind::Queue), delete(RecordKind::Control)];
         rows.extend(self.schedules.change(name, None, now));
-        self.write_rows(rows)?;
+        Ok(Staged::write(rows)
+            .freezing(name)
+            .then(move |manager, now| {
+                manager.forget_queue(&queue, now);
+                Ok(())
+            }))
+    }
+
+    fn forget_queue(&mut self, name: &QueueName, now: Timestamp) {
         self.schedules.define(name, None, now);
         let raised = self
             .queues
@@ -319,7 +300,6 @@ impl Manager {
         self.ledger.forget(name);
         self.notes.remove(name);
         self.defined("queue", name.as_str(), now);
-        Ok(())
     }
 }
 

@@ -1,0 +1,155 @@
+//! Commands that change definitions: checked, made durable, put in force, answered.
+//!
+//! One order is written at a time, so each is checked against all before it. The loop does not wait
+//! for the write: meanwhile it starts tasks and answers questions by the definitions in force.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{RecordChange, Unit};
+use oncue_store::Commit;
+
+use super::main_loop::Manager;
+use super::staged::{Finish, Staged};
+use crate::contract::command::{Answer, Command};
+use crate::contract::error::ApiError;
+use crate::queues::event::LoopWaker;
+
+/// The order that is being written, and those behind it.
+#[derive(Default)]
+pub(crate) struct Orders {
+    writing: Option<(Commit, Finish<()>)>,
+    frozen: Option<QueueName>,
+    /// They count against the inbox's bound on commands.
+    pub(super) waiting: VecDeque<Command>,
+}
+
+impl Orders {
+    pub(crate) fn is_idle(&self) -> bool {
+        self.writing.is_none() && self.waiting.is_empty()
+    }
+
+    pub(crate) fn is_frozen(&self, queue: &QueueName) -> bool {
+        self.frozen.as_ref() == Some(queue)
+    }
+}
+
+impl Manager {
+    /// Takes a command: an order joins the line, a question is answered at once.
+    pub(crate) fn command(&mut self, command: Command, now: Timestamp) {
+        if command.is_order() {
+            self.orders.waiting.push_back(command);
+        } else {
+            self.advance_orders(now);
+            self.answer(command, now);
+        }
+    }
+
+    /// Finishes and begins orders until one has to wait for the disk.
+    pub(crate) fn advance_orders(&mut self, now: Timestamp) {
+        if self.orders.is_idle() {
+            return;
+        }
+        while self.finish_write(now)
+            && let Some(order) = self.orders.waiting.pop_front()
+        {
+            self.begin_order(order, now);
+        }
+        self.shared.inbox.set_deferred(self.orders.waiting.len());
+    }
+
+    /// False while the write is not answered; its answer then wakes the loop.
+    fn finish_write(&mut self, now: Timestamp) -> bool {
+        let Some((mut commit, finish)) = self.orders.writing.take() else {
+            return true;
+        };
+        let waker = Waker::from(Arc::new(LoopWaker(Arc::clone(&self.shared.inbox))));
+        let polled = Pin::new(&mut commit).poll(&mut Context::from_waker(&waker));
+        let Poll::Ready(written) = polled else {
+            self.orders.writing = Some((commit, finish));
+            return false;
+        };
+        if let Some(queue) = self.orders.frozen.take() {
+            self.ready.push(&queue);
+        }
+        self.shared.inbox.note_command();
+        // Its last step has answered whoever asked.
+        let _ = finish(self, written.map(drop).map_err(ApiError::from), now);
+        true
+    }
+
+    fn begin_order(&mut self, order: Command, now: Timestamp) {
+        let staged = match order {
+            Command::DefineQueue(name, patch, answer) => {
+                self.define_queues(name, patch, answer, now)
+            }
+            Command::AlterQueue(name, patch, answer) => {
+                answering(self.alter_queue(name, &patch, now), answer)
+            }
+            Command::DeleteQueue(name, answer) => answering(self.delete_queue(name, now), answer),
+            Command::DefineProcess(name, patch, answer) => {
+                answering(self.define_process(name, &patch, now), answer)
+            }
+            Command::AlterProcess(name, patch, answer) => {
+                answering(self.alter_process(name, &patch, now), answer)
+            }
+            Command::DeleteProcess(name, answer) => answering(self.delete_process(name), answer),
+            Command::Apply(set, agreed, answer) => answering(self.apply(set, agreed, now), answer),
+            Command::Pause(target, paused, answer) => answering(self.pause(target, paused), answer),
+            Command::Trigger(name, on, answer) => answering(self.set_trigger(name, on), answer),
+            Command::Plugin(update, answer) => answering(self.plugin_changed(*update, now), answer),
+            Command::PluginsRead(answer) => {
+                self.plugins_read();
+                let _ = answer.send(());
+                return;
+            }
+            Command::TokensFault(fault, answer) => {
+                self.check_tokens_alarm(fault, now);
+                let _ = answer.send(());
+                return;
+            }
+            question => return self.answer(question, now),
+        };
+        if staged.rows.is_empty() {
+            let _ = (staged.finish)(self, Ok(()), now);
+        } else {
+            self.orders.writing = Some((self.commit_rows(staged.rows), staged.finish));
+            self.orders.frozen = staged.frozen;
+        }
+    }
+
+    /// Carries a change out before the first turn.
+    pub(crate) async fn carry_out_now(&mut self, staged: Staged<()>) -> Result<(), ApiError> {
+        let written = self.commit_rows(staged.rows).await;
+        let now = self.shared.now();
+        (staged.finish)(self, written.map(drop).map_err(ApiError::from), now)
+    }
+
+    fn commit_rows(&self, records: Vec<RecordChange>) -> Commit {
+        self.shared.store.commit(Unit {
+            records,
+            ..Unit::default()
+        })
+    }
+}
+
+/// Has the order's result answered, a refusal at once. That nobody waits any more is no error.
+pub(super) fn answering<T: Send + 'static, E: From<ApiError> + Send + 'static>(
+    staged: Result<Staged<T>, E>,
+    answer: Answer<Result<T, E>>,
+) -> Staged<()> {
+    match staged {
+        Ok(staged) => staged.finally(|_, result, _| {
+            let _ = answer.send(result.map_err(E::from));
+            Ok(())
+        }),
+        Err(refusal) => {
+            let _ = answer.send(Err(refusal));
+            Staged::nothing()
+        }
+    }
+}

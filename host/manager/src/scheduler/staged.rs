@@ -1,0 +1,67 @@
+//! An order that is checked and not yet durable: its rows, and what follows their write.
+
+use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::RecordChange;
+
+use super::main_loop::Manager;
+use crate::contract::error::ApiError;
+
+/// Runs on the loop with the store's answer to the write.
+pub(crate) type Finish<T> =
+    Box<dyn FnOnce(&mut Manager, Result<(), ApiError>, Timestamp) -> Result<T, ApiError> + Send>;
+
+#[must_use]
+pub(crate) struct Staged<T> {
+    /// Written as one unit; with none, nothing is written.
+    pub(super) rows: Vec<RecordChange>,
+    /// A queue that starts no task until the write is answered.
+    pub(super) frozen: Option<QueueName>,
+    pub(super) finish: Finish<T>,
+}
+
+impl Staged<()> {
+    pub(crate) fn write(rows: Vec<RecordChange>) -> Self {
+        Self {
+            rows,
+            frozen: None,
+            finish: Box::new(|_, written, _| written),
+        }
+    }
+
+    pub(crate) fn nothing() -> Self {
+        Self::write(Vec::new())
+    }
+
+    pub(crate) fn freezing(mut self, queue: &QueueName) -> Self {
+        self.frozen = Some(queue.clone());
+        self
+    }
+
+    /// Adds what is done once all before it has succeeded.
+    pub(crate) fn then<U>(
+        self,
+        next: impl FnOnce(&mut Manager, Timestamp) -> Result<U, ApiError> + Send + 'static,
+    ) -> Staged<U> {
+        self.finally(|manager, before, now| before.and_then(|()| next(manager, now)))
+    }
+}
+
+impl<T: 'static> Staged<T> {
+    /// Adds what is done with the result so far, be it a failure.
+    pub(crate) fn finally<U, F>(self, next: F) -> Staged<U>
+    where
+        F: FnOnce(&mut Manager, Result<T, ApiError>, Timestamp) -> Result<U, ApiError>,
+        F: Send + 'static,
+    {
+        let before = self.finish;
+        Staged {
+            rows: self.rows,
+            frozen: self.frozen,
+            finish: Box::new(|manager, written, now| {
+                let result = before(manager, written, now);
+                next(manager, result, now)
+            }),
+        }
+    }
+}

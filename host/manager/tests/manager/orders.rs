@@ -1,0 +1,61 @@
+//! While a change of definitions is being written, the loop goes on and the change is not in force.
+
+use oncue_core::definition::QueuePatch;
+use oncue_store::CommitError;
+
+use crate::rig::Rig;
+use crate::values::{name, plain};
+
+#[test]
+fn the_loop_answers_during_a_write_and_orders_keep_their_order() {
+    let (mut rig, store) = Rig::faulty();
+    rig.define("q", &[]);
+    let handle = rig.handle.clone();
+    store.stall();
+    let mut pause = Box::pin(handle.pause_queue(name("q"), true));
+    let mut resume = Box::pin(handle.pause_queue(name("q"), false));
+    assert!(rig.poll(&mut pause).is_none() && rig.poll(&mut resume).is_none());
+    assert!(!rig.queue("q").paused, "not in force before it is durable");
+    assert_eq!(store.stalled(), 1, "one at a time");
+    store.resume_one();
+    assert!(rig.manager.wants_turn(), "the answer wakes the loop");
+    rig.ask(pause).unwrap();
+    assert!(rig.queue("q").paused);
+    store.resume();
+    rig.ask(resume).unwrap();
+    assert!(!rig.queue("q").paused);
+}
+
+#[test]
+fn a_put_that_becomes_durable_with_its_queue_is_counted() {
+    let (mut rig, store) = Rig::faulty();
+    let handle = rig.handle.clone();
+    store.stall();
+    let mut define = Box::pin(handle.define_queue(name("q"), QueuePatch::default()));
+    assert!(rig.poll(&mut define).is_none());
+    rig.settle();
+    let mut put = Box::pin(handle.put(vec![plain("q", "early")], None));
+    assert!(rig.poll(&mut put).is_none());
+    store.resume();
+    let (queue, _) = rig.ask(define).unwrap();
+    assert_eq!(queue.counted, 1);
+}
+
+#[test]
+fn a_trigger_starts_nothing_until_its_switch_is_durable() {
+    let (mut rig, store) = Rig::faulty();
+    rig.plugin("p", &[], &[("q", &[])]);
+    rig.trigger("q", false);
+    rig.put("q", "waits");
+    let handle = rig.handle.clone();
+    store.refuse_commit(CommitError::Full);
+    assert!(rig.ask(handle.trigger(name("q"), true)).is_err());
+    store.stall();
+    let mut on = Box::pin(handle.trigger(name("q"), true));
+    assert!(rig.poll(&mut on).is_none());
+    rig.advance(2_000);
+    assert_eq!(rig.waiting(), 0);
+    store.resume();
+    rig.ask(on).unwrap();
+    assert_eq!(rig.waiting(), 1);
+}
