@@ -11,7 +11,7 @@
 //! | [`tasks`] | one task's unit of work, and the seam to the sandbox |
 //! | [`queues`] | per-queue shared state, wake-ups, the loop's inbox |
 //! | [`observe`] | metrics, traces, records |
-//! | [`contract`] | plain types that cross threads |
+//! | [`contract`] | plain types that cross threads; the seams to time and chance |
 //!
 //! Refuses to do: know wasmtime, HTTP, or files other than the in-flight file.
 

@@ -28,10 +28,11 @@ use crate::contract::clock::Clock;
 use crate::contract::error::ApiError;
 use crate::contract::plugin::PluginCommand;
 use crate::contract::probe::Probe;
+use crate::contract::random::Random;
 use crate::contract::status::BuildView;
 use crate::observe::traces::{TraceConfig, Tracer};
 use crate::queues::in_flight::InFlight;
-use crate::queues::{ManagerState, Phase};
+use crate::queues::{ManagerState, Phase, StateParts};
 use crate::scheduler::checkpoint::Checkpoint;
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::retention::Retention;
@@ -60,7 +61,7 @@ pub struct ManagerConfig {
     pub retention: Retention,
     /// The in-flight file; `None` for a volatile manager.
     pub in_flight: Option<PathBuf>,
-    /// Seed of the sweep's order; drawn when `None`.
+    /// Seed of all chance, lease tokens included: for tests. A host has `None`.
     pub seed: Option<u64>,
     /// Real memory headroom in bytes, if it can be measured.
     pub headroom: Option<Box<dyn Fn() -> Option<u64> + Send>>,
@@ -127,7 +128,7 @@ impl Manager {
     /// # Errors
     /// As [`Self::open`].
     pub async fn opening(
-        config: ManagerConfig,
+        mut config: ManagerConfig,
         store: Arc<dyn Store>,
         clock: Arc<dyn Clock>,
         task_host: Arc<dyn TaskHost>,
@@ -135,22 +136,38 @@ impl Manager {
         let recovered = store.take_recovered();
         let checkpoint = Checkpoint::of(&recovered, config.in_flight.as_deref())?;
         let (in_flight, suspects) = open_in_flight(config.in_flight.as_deref())?;
-        let shared = ManagerState::new(
+        let random = Random::new(config.seed);
+        let shared = ManagerState::new(StateParts {
             store,
             clock,
-            config.name.clone(),
+            random: random.clone(),
+            name: config.name.clone(),
             in_flight,
-            config.retention.memory(),
-            (config.traces.map(Tracer::new), config.probe),
-            (task_host.workers(), task_host.begins_in()),
-        );
+            record_bytes: config.retention.memory(),
+            tracer: config.traces.take().map(|to| Tracer::new(to, random)),
+            probe: config.probe.take(),
+            workers: task_host.workers(),
+            begins_in: task_host.begins_in(),
+        });
         shared.time.resume(checkpoint.time, shared.clock.as_ref());
-        let now = shared.now();
         let (plugins, plugin_commands) = mpsc::channel(PLUGIN_COMMANDS);
         let handle = Handle::new(Arc::clone(&shared), plugins, config.awaits_plugins);
+        let mut manager = Self::new(config, shared, task_host, checkpoint.alarms);
+        manager.take_over(&recovered, &suspects).await?;
+        Ok((manager, handle, plugin_commands))
+    }
+
+    /// A loop that knows nothing of the store yet.
+    fn new(
+        config: ManagerConfig,
+        shared: Arc<ManagerState>,
+        task_host: Arc<dyn TaskHost>,
+        alarms: crate::scheduler::alarms::RaisedTimes,
+    ) -> Self {
+        let (now, random) = (shared.now(), shared.random.fork());
         let ledger = Ledger::new(config.capacity.at_least(config.default_demand))
             .with_instances(task_host.instances());
-        let mut manager = Self {
+        Self {
             shared,
             task_host,
             queues: QueueTable::default(),
@@ -169,15 +186,13 @@ impl Manager {
             pending: Vec::new(),
             next_task: TaskId(1),
             sweep: Sweep::new(config.sweep_period, now),
-            alarms: crate::scheduler::alarms::Alarms::after(checkpoint.alarms),
+            alarms: crate::scheduler::alarms::Alarms::after(alarms),
             schedules: crate::scheduler::schedules::Schedules::default(),
             next_checkpoint: now,
             retention: config.retention,
             records_looked: now,
             orders: crate::scheduler::orders::Orders::default(),
-            random: config
-                .seed
-                .map_or_else(fastrand::Rng::new, fastrand::Rng::with_seed),
+            random,
             build: config.build,
             started: now,
             ran: 1,
@@ -187,9 +202,7 @@ impl Manager {
             counts: crate::observe::metrics::LoopCounts::default(),
             idle_waiters: Vec::new(),
             headroom: config.headroom,
-        };
-        manager.take_over(&recovered, &suspects).await?;
-        Ok((manager, handle, plugin_commands))
+        }
     }
 }
 
@@ -250,17 +263,21 @@ impl QueueManager {
         let shared = Arc::clone(&self.handle.shared);
         shared.enter(Phase::Draining);
         shared.inbox.wake_loop();
-        let drained = tokio::time::timeout(deadline, self.handle.until_idle())
+        let drained = shared
+            .clock
+            .timeout(deadline, self.handle.until_idle())
             .await
-            .is_ok();
+            .is_some();
         if !drained {
             tracing::warn!("tasks still run at the shutdown deadline: they are cut off, uncharged");
         }
         shared.enter(Phase::Cancelling);
         shared.inbox.wake_loop();
-        if tokio::time::timeout(CUT_OFF, self.handle.until_idle())
+        if shared
+            .clock
+            .timeout(CUT_OFF, self.handle.until_idle())
             .await
-            .is_err()
+            .is_none()
         {
             tracing::error!("a task did not end when it was cut off");
         }

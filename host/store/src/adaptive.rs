@@ -35,6 +35,7 @@ impl<T> AdaptiveMutex<T> {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "real threads")]
 mod tests {
     use super::*;
 

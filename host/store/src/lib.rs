@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 mod adaptive;
+pub mod clock;
 pub mod count;
 pub mod embedded;
 mod fail_point;

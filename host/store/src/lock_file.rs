@@ -2,10 +2,10 @@
 
 use std::fs::{File, TryLockError};
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// How long a lock that another has is tried for.
-const WAIT_MAX: Duration = Duration::from_millis(200);
+/// How often a lock that another has is tried again.
+const RETRIES: u32 = 40;
 
 /// Between two tries.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -16,17 +16,22 @@ const PAUSE: Duration = Duration::from_millis(5);
 ///
 /// # Errors
 /// [`TryLockError::WouldBlock`] when another has the lock, else the system's.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "it waits for another process, before the store is open"
+)]
 pub fn lock(file: &File) -> Result<(), TryLockError> {
-    let begun = Instant::now();
-    loop {
+    for _ in 0..RETRIES {
         match file.try_lock() {
-            Err(TryLockError::WouldBlock) if begun.elapsed() < WAIT_MAX => sleep(PAUSE),
+            Err(TryLockError::WouldBlock) => sleep(PAUSE),
             done => return done,
         }
     }
+    file.try_lock()
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "real threads")]
 mod tests {
     use super::*;
 

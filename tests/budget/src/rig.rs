@@ -79,7 +79,7 @@ impl Rig {
     #[must_use]
     pub fn new(idle: usize) -> Self {
         let store = Arc::new(MemoryStore::new(1, MEMORY_STORE_MAX_BYTES));
-        let clock = Arc::new(ManualClock::new(NOW));
+        let clock = Arc::new(ManualClock::with_real_timers(NOW));
         let tasks = Arc::new(Started::default());
         let config = ManagerConfig {
             seed: Some(7),

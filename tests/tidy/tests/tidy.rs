@@ -156,6 +156,19 @@ fn the_folders_of_the_manager_import_in_one_direction() {
 }
 
 #[test]
+fn manager_and_store_select_without_chance() {
+    let by_chance = rust().into_iter().filter(|source| {
+        let mut selects = source.text.split("select! {").skip(1);
+        (source.is_in("host/manager/src") || source.is_in("host/store/src"))
+            && selects.any(|arms| !arms.trim_start().starts_with("biased;"))
+    });
+    none(
+        "selects that are not biased",
+        by_chance.map(|source| source.path).collect(),
+    );
+}
+
+#[test]
 fn core_does_no_io_and_knows_no_time() {
     let banned = [
         "std::fs",

@@ -115,7 +115,7 @@ impl<'a> ActiveRun<'a> {
         seed(&memory, bench.plugin.version.plugin.as_str(), job)?;
         let store = Arc::new(LedgerStore::new(memory, order));
         let watch = Arc::new(Watch::new(order));
-        let clock = Arc::new(ManualClock::new(job.time));
+        let clock = Arc::new(ManualClock::with_real_timers(job.time));
         let config = ManagerConfig {
             name: "workshop".to_owned(),
             capacity: Resources {

@@ -17,6 +17,7 @@ use super::messages::ClaimedMessages;
 use crate::contract::error::ApiError;
 use crate::contract::port::MAX_WAIT;
 use crate::contract::put::MAX_DELAY;
+use crate::contract::random::Random;
 use crate::contract::status::Leased;
 use crate::observe::metrics::By;
 use crate::observe::traces::consumer::ConsumerAction;
@@ -99,7 +100,9 @@ impl Handle {
         let taken = if request.wait == 0 {
             self.try_take(&queue_state, &request)?
         } else {
-            tokio::time::timeout(wait, self.take_waiting(&queue_state, &request))
+            self.shared
+                .clock
+                .timeout(wait, self.take_waiting(&queue_state, &request))
                 .await
                 .unwrap_or(Ok(None))?
         };
@@ -129,6 +132,7 @@ impl Handle {
                 return Ok(None);
             }
             tokio::select! {
+                biased;
                 () = arrival => {}
                 () = stop => {}
             }
@@ -194,7 +198,7 @@ impl Handle {
         let leased: Vec<Leased> = messages
             .into_iter()
             .map(|message| Leased {
-                token: new_token(selective),
+                token: new_token(&self.shared.random, selective),
                 until,
                 message,
             })
@@ -371,12 +375,10 @@ impl Drop for Unanswered<'_> {
     }
 }
 
-/// A token that cannot be guessed: 127 bits of the operating system's randomness. The lowest bit
+/// A token that cannot be guessed: 127 random bits. The lowest bit
 /// tells whether the get was selective, so that the lease is still so when it is prolonged.
-fn new_token(selective: bool) -> LeaseToken {
-    let mut bytes = [0_u8; 16];
-    getrandom::fill(&mut bytes).expect("the operating system gives random bytes");
-    LeaseToken(u128::from_le_bytes(bytes) & !1 | u128::from(selective))
+fn new_token(random: &Random, selective: bool) -> LeaseToken {
+    LeaseToken(random.secret() & !1 | u128::from(selective))
 }
 
 fn is_selective(token: LeaseToken) -> bool {

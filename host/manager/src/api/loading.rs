@@ -8,7 +8,6 @@ use oncue_core::code::Code;
 use oncue_core::names::{PluginName, QueueName};
 use oncue_core::time::Millis;
 use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{Handle, stopping};
 use crate::contract::command::Command;
@@ -42,7 +41,7 @@ impl Handle {
         plugin: Option<&PluginName>,
         wait: Millis,
     ) -> Result<(), ApiError> {
-        let end = Instant::now() + Duration::from_millis(wait.min(MAX_LOAD_WAIT));
+        let end = self.shared.clock.stopwatch() + Duration::from_millis(wait.min(MAX_LOAD_WAIT));
         let is_meant = |name: &PluginName| plugin.is_none_or(|plugin| plugin == name);
         let mut loading = self.look_at_plugins().await?;
         self.until_loaded(&mut loading, is_meant, end).await
@@ -59,7 +58,7 @@ impl Handle {
         if all_loaded && self.handlers(None).await?.outdated.is_none() {
             return Ok(());
         }
-        let (queues, end) = (queues.await?, Instant::now() + REDRIVE_WAIT);
+        let (queues, end) = (queues.await?, self.shared.clock.stopwatch() + REDRIVE_WAIT);
         let plugins = self.handlers(Some(queues.clone())).await?.plugins;
         for plugin in loading
             .borrow()
@@ -71,11 +70,11 @@ impl Handle {
         self.until_loaded(&mut loading, |name| plugins.contains_key(name), end)
             .await?;
         while let Some(task) = self.handlers(Some(queues.clone())).await?.outdated {
-            if Instant::now() >= end {
+            if self.shared.clock.stopwatch() >= end {
                 let fact = format!("task {task} still runs the version before");
                 return Err(not_yet(&fact, "it has ended"));
             }
-            sleep(TASK_LOOK).await;
+            self.shared.clock.sleep(TASK_LOOK).await;
         }
         Ok(())
     }
@@ -92,31 +91,33 @@ impl Handle {
             return Ok(watch::channel(Loading::new()).1);
         }
         let (answer, wait) = oneshot::channel();
-        let looked = timeout(LOOK_WAIT, async {
+        let looked = self.shared.clock.timeout(LOOK_WAIT, async {
             self.plugins.send(PluginCommand::Look(answer)).await.ok()?;
             wait.await.ok()
         });
-        let hangs = |_| not_yet("the plugins directory does not answer", "it can be read");
-        looked.await.map_err(hangs)?.ok_or_else(stopping)
+        let hangs = || not_yet("the plugins directory does not answer", "it can be read");
+        looked.await.ok_or_else(hangs)?.ok_or_else(stopping)
     }
 
     async fn until_loaded(
         &self,
         loading: &mut watch::Receiver<Loading>,
         is_meant: impl Fn(&PluginName) -> bool,
-        end: Instant,
+        end: Duration,
     ) -> Result<(), ApiError> {
         loop {
             let all = loading.borrow_and_update().clone();
             let Some((plugin, stage)) = all.into_iter().find(|(name, _)| is_meant(name)) else {
                 return Ok(());
             };
+            let left = end.saturating_sub(self.shared.clock.stopwatch());
             let changed = tokio::select! {
-                changed = timeout_at(end, loading.changed()) => changed,
+                biased;
+                changed = self.shared.clock.timeout(left, loading.changed()) => changed,
                 () = self.shared.reached(Phase::Draining) => return Err(stopping()),
             };
             changed
-                .map_err(|_| still_loading(&plugin, stage))?
+                .ok_or_else(|| still_loading(&plugin, stage))?
                 .map_err(|_| stopping())?;
         }
     }

@@ -2,7 +2,6 @@
 //!
 //! The lowest folder: it imports no other.
 
-pub mod clock;
 pub mod command;
 pub mod definition_set;
 pub mod error;
@@ -12,8 +11,11 @@ pub mod plugin;
 pub mod port;
 pub mod probe;
 pub mod put;
+pub mod random;
 pub mod status;
 pub mod task;
 pub mod task_record;
 pub mod time;
 pub(crate) mod trace_headers;
+
+pub use oncue_store::clock;

@@ -7,7 +7,7 @@
 //! counted when it is submitted, and a get is counted when it is made.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use oncue_core::message::DeadLetterReason;
 use oncue_core::names::ProcessName;
@@ -60,7 +60,7 @@ pub const DEAD_LETTER_REASONS: [&str; 5] =
     ["backout", "rejected", "consumer", "deferred", "hop-limit"];
 
 /// All of it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Metrics {
     /// By handlers.
     pub handlers: Messages,
@@ -76,36 +76,9 @@ pub struct Metrics {
     pub call_times: Histogram,
     /// From the change that made a queue trigger until its guest was entered.
     pub start_times: Histogram,
-    begun: Instant,
-}
-
-impl Default for Metrics {
-    fn default() -> Self {
-        Self {
-            handlers: Messages::default(),
-            applications: Messages::default(),
-            expired: Count::default(),
-            dead_lettered: Default::default(),
-            calls: Default::default(),
-            call_times: Histogram::default(),
-            start_times: Histogram::default(),
-            begun: Instant::now(),
-        }
-    }
 }
 
 impl Metrics {
-    /// Microseconds since the host began; never 0.
-    pub(crate) fn micros(&self) -> u64 {
-        self.micros_at(Instant::now())
-    }
-
-    /// The same at that moment.
-    pub(crate) fn micros_at(&self, moment: Instant) -> u64 {
-        let micros = moment.saturating_duration_since(self.begun).as_micros();
-        u64::try_from(micros).unwrap_or(u64::MAX).max(1)
-    }
-
     /// Those of one side.
     #[must_use]
     pub fn of(&self, by: By) -> &Messages {

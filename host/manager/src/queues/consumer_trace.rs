@@ -37,7 +37,7 @@ impl Stepping<'_> {
             _ => None,
         };
         Some(Span {
-            context: context.at(new_span()),
+            context: context.at(new_span(&shared.random)),
             parent: Some(context.span),
             state: state_of(&header.properties).map(Into::into),
             began: self.began,

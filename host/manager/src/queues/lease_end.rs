@@ -27,7 +27,7 @@ pub(crate) fn consumer_failed(
         culprit: &Culprit::default(),
         room: super::dead_letters::room(shared, &attributes),
         now,
-        random: fastrand::u64(..),
+        random: shared.random.fork().u64(..),
     };
     let decision = backout::after_failure(&case, trouble);
     if decision.is_parked() {

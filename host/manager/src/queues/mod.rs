@@ -34,6 +34,7 @@ use tokio::sync::{Notify, broadcast};
 use crate::contract::clock::Clock;
 use crate::contract::error::ApiError;
 use crate::contract::probe::Probe;
+use crate::contract::random::Random;
 use crate::contract::status::HostEvent;
 use crate::contract::time::{SteadyTime, ToWall};
 use crate::observe::alarm_counts::AlarmCounts;
@@ -60,6 +61,7 @@ pub struct ManagerState {
     pub store: Arc<dyn Store>,
     /// The machine's clocks.
     pub clock: Arc<dyn Clock>,
+    pub(crate) random: Random,
     /// The host's own time, made of them.
     pub(crate) time: SteadyTime,
     /// The queue manager's name, in trigger messages.
@@ -133,18 +135,43 @@ pub enum Phase {
     Cancelling,
 }
 
+/// What a [`ManagerState`] is made of; see its fields.
+pub(crate) struct StateParts {
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) random: Random,
+    pub(crate) name: String,
+    pub(crate) in_flight: InFlight,
+    pub(crate) record_bytes: usize,
+    pub(crate) tracer: Option<Tracer>,
+    pub(crate) probe: Option<Arc<dyn Probe>>,
+    pub(crate) workers: usize,
+    pub(crate) begins_in: Duration,
+}
+
+/// A reading of the stopwatch in microseconds; never 0.
+pub(crate) fn micros_of(reading: Duration) -> u64 {
+    u64::try_from(reading.as_micros())
+        .unwrap_or(u64::MAX)
+        .max(1)
+}
+
 impl ManagerState {
     /// Everything, around a store. The caller attaches it as the store's sink.
     #[must_use]
-    pub fn new(
-        store: Arc<dyn Store>,
-        clock: Arc<dyn Clock>,
-        name: String,
-        in_flight: InFlight,
-        record_bytes: usize,
-        (tracer, probe): (Option<Tracer>, Option<Arc<dyn Probe>>),
-        (workers, begins_in): (usize, Duration),
-    ) -> Arc<Self> {
+    pub(crate) fn new(parts: StateParts) -> Arc<Self> {
+        let StateParts {
+            store,
+            clock,
+            random,
+            name,
+            in_flight,
+            record_bytes,
+            tracer,
+            probe,
+            workers,
+            begins_in,
+        } = parts;
         Arc::new(Self {
             store,
             clock,
@@ -168,7 +195,8 @@ impl ManagerState {
             number: recent::number(),
             queues: RwLock::default(),
             // Two managers over one store must never name the same owner.
-            owners: AtomicU64::new(u64::from(fastrand::u32(..)) << 32 | 1),
+            owners: AtomicU64::new(u64::from(random.fork().u32(..)) << 32 | 1),
+            random,
             alone: Mutex::new(HashMap::new()),
             tracer,
             probe,
@@ -384,9 +412,14 @@ impl ManagerState {
         self.alone.lock().get(namespace).cloned()
     }
 
+    /// The stopwatch in microseconds; never 0.
+    pub(crate) fn micros(&self) -> u64 {
+        micros_of(self.clock.stopwatch())
+    }
+
     /// Now by the clock of spans, in microseconds since the Unix epoch; 0 when nobody traces.
     pub(crate) fn trace_time(&self) -> u64 {
-        let time = |tracer: &Tracer| tracer.time(self.metrics.micros(), self.wall());
+        let time = |tracer: &Tracer| tracer.time(self.micros(), self.wall());
         self.tracer.as_ref().map_or(0, time)
     }
 
@@ -425,7 +458,7 @@ impl WakeTarget for ToLoop<'_> {
         let Self(shared, queue_state) = self;
         if queue_state.moving.marked.load(Ordering::Relaxed) == 0 {
             // First the one that is read first: a mark that is seen is whole.
-            let micros = shared.metrics.micros();
+            let micros = shared.micros();
             queue_state
                 .moving
                 .marked_micros

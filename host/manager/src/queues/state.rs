@@ -59,7 +59,7 @@ pub(super) struct Moving {
     puts: AtomicU64,
     /// When the change came that is not yet taken, in milliseconds since the epoch; 0 for none.
     pub(super) marked: AtomicU64,
-    /// The same by [`crate::observe::metrics::Metrics::micros`], which no one sets.
+    /// The same by the stopwatch, which no one sets.
     pub(super) marked_micros: AtomicU64,
 }
 
@@ -68,7 +68,7 @@ pub(super) struct Moving {
 pub(crate) struct Moment {
     /// By the manager's, which people set and tests move.
     pub(crate) time: Timestamp,
-    /// By [`crate::observe::metrics::Metrics::micros`], for what is measured.
+    /// By the stopwatch, for what is measured.
     pub(crate) micros: u64,
 }
 

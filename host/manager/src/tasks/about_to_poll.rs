@@ -10,7 +10,7 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use oncue_core::definition::TriggerType;
 use oncue_core::message::Message;
@@ -24,7 +24,7 @@ pub(crate) struct AboutToPoll {
     is: AtomicBool,
     /// It waits for its turn, or for a message: it looks for one as soon as it goes on.
     stands_by: AtomicBool,
-    /// When its last call began, by [`crate::observe::metrics::Metrics::micros`].
+    /// When its last call began, by the stopwatch.
     call_began: AtomicU64,
     /// What its last call took, in nanoseconds.
     call_nanos: AtomicU64,
@@ -70,8 +70,8 @@ impl TaskSession {
     }
 
     /// A call begins now.
-    pub(crate) fn call_begins(&self, now: Instant) {
-        let micros = self.shared.metrics.micros_at(now);
+    pub(crate) fn call_begins(&self, now: Duration) {
+        let micros = crate::queues::micros_of(now);
         self.about_to_poll
             .call_began
             .store(micros, Ordering::Relaxed);
@@ -82,7 +82,7 @@ impl TaskSession {
     /// begin; most calls that a tick meets have just begun.
     pub fn gives_way(&self) {
         let began = self.about_to_poll.call_began.load(Ordering::Relaxed);
-        let lasts = self.shared.metrics.micros().saturating_sub(began);
+        let lasts = self.shared.micros().saturating_sub(began);
         if u128::from(lasts) < self.shared.begins_in.as_micros() {
             self.about_to_poll.stands_by.store(true, Ordering::Relaxed);
         }

@@ -8,7 +8,6 @@
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use oncue_core::definition::TriggerType;
 use oncue_core::message::Message;
@@ -370,10 +369,10 @@ impl<H: Handler> Drain<'_, H> {
         let Some((delivered, savepoint)) = mark_in_flight(session, index) else {
             return Ok(Settled::NotTried);
         };
-        let begun = Instant::now();
+        let begun = session.shared.clock.stopwatch();
         session.call_begins(begun);
         let report = self.handler.call(&delivered).await;
-        let took = begun.elapsed();
+        let took = session.shared.clock.stopwatch().saturating_sub(begun);
         session.call_took(took);
         session.called(&report, took);
         session.fuel.fetch_add(report.fuel, Ordering::Relaxed);

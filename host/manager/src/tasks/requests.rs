@@ -46,6 +46,7 @@ impl<'a> LentSlot<'a> {
         let event = Event::TaskResumes(session.spec.id, Some(answer));
         session.shared.inbox.push(event);
         tokio::select! {
+            biased;
             answer = wait => answer.map_err(|_| PortError::Stopping),
             () = session.stopped() => Err(PortError::Stopping),
         }
@@ -118,18 +119,21 @@ impl TaskSession {
         *self.alone.lock() = None;
         let lent = LentSlot::new(self, &queue_state.name);
         let limit = std::time::Duration::from_millis(wait.min(MAX_WAIT));
-        match tokio::time::timeout(
-            limit,
-            self.wait_for_reply(&reply_state, &queue_state.name, &asked),
-        )
-        .await
+        match self
+            .shared
+            .clock
+            .timeout(
+                limit,
+                self.wait_for_reply(&reply_state, &queue_state.name, &asked),
+            )
+            .await
         {
-            Ok(Err(fatal)) => Err(fatal),
-            Ok(Ok(found)) => {
+            Some(Err(fatal)) => Err(fatal),
+            Some(Ok(found)) => {
                 lent.back().await?;
                 Ok(found)
             }
-            Err(_) => {
+            None => {
                 lent.back().await?;
                 Err(PortError::NoReply(format!(
                     "no reply to request {id} came within {wait} ms; raise the wait, or retry \
@@ -223,6 +227,7 @@ impl TaskSession {
                 ));
             }
             tokio::select! {
+                biased;
                 () = arrival => {}
                 () = way => {}
                 () = stop => {}

@@ -52,7 +52,7 @@ pub struct TaskSession {
     pub(crate) progress: Mutex<Progress>,
     pub(crate) started: Timestamp,
     /// When the change came that triggered, by
-    /// [`Metrics::micros`](crate::observe::metrics::Metrics); 0 once the guest was entered, or for
+    /// the stopwatch; 0 once the guest was entered, or for
     /// none.
     event_micros: AtomicU64,
     /// The same, kept for its trace.
@@ -158,9 +158,8 @@ impl TaskSession {
         let event = self.event_micros.load(Ordering::Relaxed);
         if event > 0 {
             self.event_micros.store(0, Ordering::Relaxed);
-            let metrics = &self.shared.metrics;
-            let waited = metrics.micros().saturating_sub(event);
-            metrics.start_times.record_micros(waited);
+            let waited = self.shared.micros().saturating_sub(event);
+            self.shared.metrics.start_times.record_micros(waited);
         }
     }
 
@@ -301,7 +300,9 @@ impl TaskSession {
         let answer = if wait == 0 {
             self.try_get(&queue_state, &options)
         } else {
-            tokio::time::timeout(limit, self.get_waiting(&queue_state, &options))
+            self.shared
+                .clock
+                .timeout(limit, self.get_waiting(&queue_state, &options))
                 .await
                 .unwrap_or(Ok(Got::Empty))
         };
@@ -326,6 +327,7 @@ impl TaskSession {
                 answer => return Ok(answer),
             }
             tokio::select! {
+                biased;
                 () = arrival => {}
                 () = boundary => {}
                 () = stop => {}

@@ -104,7 +104,7 @@ impl TaskSession {
             culprit: &culprit,
             room: crate::queues::dead_letters::room(&self.shared, &attributes),
             now: self.shared.now(),
-            random: fastrand::u64(..),
+            random: self.shared.random.fork().u64(..),
         };
         let attempts: Vec<_> = members
             .iter()

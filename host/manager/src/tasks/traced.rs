@@ -29,7 +29,7 @@ impl TaskSession {
     }
 
     fn begin_trace(&self, tracer: &Tracer, delivered: &Delivered, input: TraceContext) -> Begin {
-        let micros = self.shared.metrics.micros();
+        let micros = self.shared.micros();
         let now = tracer.time(micros, self.shared.wall());
         let mut first = false;
         let mut traced = self.traced.lock();
@@ -37,7 +37,7 @@ impl TaskSession {
             first = true;
             let event = self.event_began.load(Ordering::Relaxed);
             TriggerTrace {
-                context: input.at(new_span()),
+                context: input.at(new_span(&self.shared.random)),
                 parent: input.span,
                 state: state_of(&delivered.message.header.properties).map(Arc::from),
                 began: if event == 0 { now } else { tracer.past(event) },
@@ -45,6 +45,7 @@ impl TaskSession {
             }
         });
         Begin {
+            random: self.shared.random.clone(),
             now,
             cold: first || self.spec.attributes.reuse <= 1,
             trigger: trigger.context,

@@ -62,7 +62,7 @@ fn a_clear_that_is_cut_short_says_how_far_it_came() {
 #[test]
 fn a_clear_reads_two_rows_a_ready_message_and_misses_no_member_of_a_group() {
     let (_home, store) = on_disk();
-    let clock = Arc::new(ManualClock::new(Timestamp(1_000_000)));
+    let clock = Arc::new(ManualClock::with_real_timers(Timestamp(1_000_000)));
     let unused = Arc::new(MemoryStore::new(1, 0));
     let mut rig = Rig::over(ManagerConfig::default(), store.clone(), unused, clock);
     rig.define("q", &[]);

@@ -1,6 +1,10 @@
 //! The manager over the memory store, a manual clock and scripted tasks: triggering, units of work,
 //! steps. Each test is named for the acceptance number that it shows.
 
+#![allow(
+    clippy::disallowed_methods,
+    reason = "tests of real threads bound their waits"
+)]
 #![expect(clippy::unwrap_used, reason = "a test may")]
 
 mod about_to_poll;
@@ -21,6 +25,7 @@ mod groups;
 mod idle_waits;
 mod logged;
 mod memory;
+mod one_thread;
 mod orders;
 mod pipelines;
 mod plugins;

@@ -36,7 +36,7 @@ pub(crate) struct ScriptedHost {
     begins_in: Duration,
     /// Where they go instead.
     starts: Option<SyncSender<Arc<TaskSession>>>,
-    started: Mutex<VecDeque<Arc<TaskSession>>>,
+    pub(crate) started: Mutex<VecDeque<Arc<TaskSession>>>,
     /// The tasks that it says need no processor.
     pub(crate) asleep: Mutex<BTreeSet<TaskId>>,
     refusal: Mutex<Option<String>>,
@@ -105,7 +105,7 @@ impl Rig {
 
     pub(crate) fn with(config: ManagerConfig) -> Self {
         let memory = Arc::new(MemoryStore::new(1, 1 << 30));
-        let clock = Arc::new(ManualClock::new(Timestamp(1_000_000)));
+        let clock = Arc::new(ManualClock::with_real_timers(Timestamp(1_000_000)));
         Self::over(config, memory.clone(), memory, clock)
     }
 
@@ -136,7 +136,7 @@ impl Rig {
     pub(crate) fn hosted(host: ScriptedHost) -> (Self, Arc<Faulty>) {
         let memory = Arc::new(MemoryStore::new(1, 1 << 30));
         let faulty = Arc::new(Faulty::new(memory.clone()));
-        let clock = Arc::new(ManualClock::new(Timestamp(1_000_000)));
+        let clock = Arc::new(ManualClock::with_real_timers(Timestamp(1_000_000)));
         let config = ManagerConfig::default();
         let rig = Self::of_host(host, config, faulty.clone(), memory, clock);
         (rig, faulty)
@@ -151,7 +151,8 @@ impl Rig {
     ) -> Self {
         let tasks = Arc::new(host);
         let config = ManagerConfig {
-            seed: Some(7),
+            // Another manager of the same store must not draw the same owners and tokens.
+            seed: Some(7 + store.status().commits),
             ..config
         };
         let (manager, handle, _) =

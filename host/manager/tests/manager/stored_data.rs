@@ -45,7 +45,7 @@ fn start(home: &TempDir, accept_loss: bool) -> (Rig, Arc<EmbeddedStore>) {
         ..EmbeddedOptions::default()
     };
     let store = Arc::new(EmbeddedStore::open(&home.path().join("data/store"), options).unwrap());
-    let clock = Arc::new(ManualClock::new(Timestamp(
+    let clock = Arc::new(ManualClock::with_real_timers(Timestamp(
         read(home, "made-at").as_u64().unwrap(),
     )));
     let unused = Arc::new(MemoryStore::new(1, 0));

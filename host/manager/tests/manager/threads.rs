@@ -181,7 +181,7 @@ fn all_is_handled(
 ) {
     let (starts, tasks) = sync_channel(WORKERS);
     let host = ScriptedHost::of(WORKERS, begins_in).on(starts);
-    let clock = Arc::new(ManualClock::new(Timestamp(1_000_000)));
+    let clock = Arc::new(ManualClock::with_real_timers(Timestamp(1_000_000)));
     let unused = Arc::new(MemoryStore::new(1, 1 << 30));
     let config = ManagerConfig {
         sweep_period: 1 << 40,

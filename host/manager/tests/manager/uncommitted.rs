@@ -33,7 +33,7 @@ struct Case {
 impl Case {
     fn new(process: Pairs<'_>, queue: Pairs<'_>) -> Self {
         let (home, store) = on_disk();
-        let clock = Arc::new(ManualClock::new(Timestamp(1_000_000)));
+        let clock = Arc::new(ManualClock::with_real_timers(Timestamp(1_000_000)));
         let unused = Arc::new(MemoryStore::new(1, 1 << 30));
         let rig = Rig::over(ManagerConfig::default(), store.clone(), unused, clock);
         let mut case = Self {

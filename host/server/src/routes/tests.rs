@@ -24,7 +24,7 @@ impl TaskHost for NoTasks {
 }
 
 pub(crate) fn app(options: ServerOptions) -> (App, QueueManager) {
-    let clock = Arc::new(ManualClock::new(Timestamp(1_000)));
+    let clock = Arc::new(ManualClock::with_real_timers(Timestamp(1_000)));
     let store = Arc::new(MemoryStore::new(1, 1 << 20));
     let config = ManagerConfig::default();
     let manager = QueueManager::start(config, store, clock, Arc::new(NoTasks)).expect("a manager");

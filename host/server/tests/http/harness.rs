@@ -137,7 +137,7 @@ impl Server {
 
     /// A server over another store.
     pub(crate) async fn over(store: Arc<dyn Store>, options: ServerOptions) -> Self {
-        let clock = Arc::new(ManualClock::new(START));
+        let clock = Arc::new(ManualClock::with_real_timers(START));
         let host = Arc::new(ScriptedHost(tokio::runtime::Handle::current()));
         let config = ManagerConfig {
             seed: Some(66),

@@ -64,6 +64,10 @@ pub(super) struct Inbox {
 }
 
 impl Inbox {
+    fn has_work(&self) -> bool {
+        self.poked || (!self.units.is_empty() && (!self.paused || self.closing))
+    }
+
     /// A unit of the store's own, which nobody waits for.
     pub(super) fn push(&mut self, unit: Unit, noted: Vec<Noted>) {
         let (answer, _) = Commit::pending(&unit);
@@ -130,6 +134,8 @@ pub(super) struct Committer {
     in_doubt: Option<Prepared>,
     /// The last batch, of which the next one is made.
     last: Option<Prepared>,
+    /// Changes places with what has gathered, so that neither grows anew for each batch.
+    spare: VecDeque<QueuedUnit>,
 }
 
 impl Committer {
@@ -139,37 +145,50 @@ impl Committer {
             progress,
             in_doubt: None,
             last: None,
+            spare: VecDeque::new(),
         }
     }
 
     /// Works until the store closes. Gives back what a clean end has to write.
     pub(super) fn run(mut self) -> Progress {
-        // Changes places with what has gathered, so that neither grows anew for each batch.
-        let mut units = VecDeque::new();
-        while self.gather(&mut units) {
-            self.process(&mut units);
-            if units.capacity() > BATCH_UNITS_MAX {
-                units = VecDeque::new();
+        loop {
+            // Who was just answered, and workers with a message in flight, may wait for this core:
+            // what they bring at once shares the next sync.
+            std::thread::yield_now();
+            if self.step() {
+                continue;
             }
+            let mut inbox = self.shared.inbox.lock();
+            while !inbox.has_work() {
+                if inbox.closing {
+                    return self.progress;
+                }
+                self.shared.arrived.wait(&mut inbox);
+            }
+            drop(inbox);
+            self.step();
         }
-        self.progress
     }
 
-    /// Waits for units, and takes what fits into one batch; false when there are none any more.
+    /// Writes one batch and answers its units; false when none waited.
+    pub(super) fn step(&mut self) -> bool {
+        let mut units = std::mem::take(&mut self.spare);
+        let has_work = self.gather(&mut units);
+        if has_work {
+            self.process(&mut units);
+        }
+        if units.capacity() <= BATCH_UNITS_MAX {
+            self.spare = units;
+        }
+        has_work
+    }
+
+    /// Takes what fits into one batch; false when there is nothing to do.
     fn gather(&self, units: &mut VecDeque<QueuedUnit>) -> bool {
-        // Who was just answered, and workers with a message in flight, may wait for this core: what
-        // they bring at once shares the next sync.
-        std::thread::yield_now();
         let mut inbox = self.shared.inbox.lock();
         inbox.under_way = false;
-        while (inbox.units.is_empty() || inbox.paused) && !inbox.poked {
-            if inbox.closing {
-                if inbox.units.is_empty() {
-                    return false;
-                }
-                break;
-            }
-            self.shared.arrived.wait(&mut inbox);
+        if !inbox.has_work() {
+            return false;
         }
         inbox.poked = false;
         inbox.under_way = true;
@@ -215,7 +234,9 @@ impl Committer {
             return;
         };
         if prepared.batch.is_durable() {
-            match open.write(prepared.batch.changes()) {
+            match open.write_timed(prepared.batch.changes(), || {
+                shared.options.clock.stopwatch()
+            }) {
                 Ok(took) => self.shared.sync_times.record(took),
                 Err(fault) => {
                     // The engine also refuses to write after a sync of its own has failed.

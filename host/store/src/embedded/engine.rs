@@ -7,7 +7,7 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fjall::{
     Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, OwnedWriteBatch as WriteBatch,
@@ -186,10 +186,16 @@ impl Engine {
         })
     }
 
-    /// Writes rows, all or none, and syncs them. One row per key. Answers how long the sync took.
-    pub(super) fn write(
+    /// Writes rows, all or none, and syncs them. One row per key.
+    pub(super) fn write(&self, rows: impl IntoIterator<Item = Change>) -> Result<(), WriteFault> {
+        self.write_timed(rows, Duration::default).map(drop)
+    }
+
+    /// [`Self::write`]; answers how long the sync took.
+    pub(super) fn write_timed(
         &self,
         rows: impl IntoIterator<Item = Change>,
+        stopwatch: impl Fn() -> Duration,
     ) -> Result<Duration, WriteFault> {
         if fail_point::hit(fail_point::WRITE_ENOSPC) {
             let full = std::io::Error::from(std::io::ErrorKind::StorageFull);
@@ -214,11 +220,11 @@ impl Engine {
         if fail_point::hit(fail_point::SYNC_FAIL) {
             return Err(WriteFault::sync("the fail point says so"));
         }
-        let begun = Instant::now();
+        let begun = stopwatch();
         self.database
             .persist(PersistMode::SyncData)
             .map_err(WriteFault::Sync)?;
-        let took = begun.elapsed();
+        let took = stopwatch().saturating_sub(begun);
         self.check_syncs()?;
         fail_point::abort_at(fail_point::AFTER_SYNC_ABORT);
         Ok(took)

@@ -29,6 +29,7 @@ mod cached;
 mod check;
 mod codec;
 mod committer;
+mod disk_guard;
 mod due;
 mod encoded;
 mod engine;
@@ -72,6 +73,7 @@ use parking_lot::Mutex;
 pub use self::options::{EmbeddedOptions, OpenError};
 
 use self::committer::Committer;
+use self::disk_guard::DiskGuard;
 use self::engine::{Engine, WriteFault};
 use self::facts::Facts;
 use self::index::Index;
@@ -89,12 +91,13 @@ pub struct EmbeddedStore {
     shared: Arc<StoreState>,
     recovered: Mutex<Recovered>,
     opening: u32,
-    threads: Mutex<Option<Threads>>,
+    drivers: Mutex<Option<Drivers>>,
 }
 
-struct Threads {
-    committer: JoinHandle<Progress>,
-    guard: JoinHandle<()>,
+/// Who steps the committer and the disk guard.
+enum Drivers {
+    Threads(JoinHandle<Progress>, JoinHandle<()>),
+    Caller(Box<Committer>, DiskGuard),
 }
 
 impl EmbeddedStore {
@@ -125,23 +128,37 @@ impl EmbeddedStore {
             error,
         };
         let committer = Committer::new(shared.clone(), opened.progress);
-        let committer = std::thread::Builder::new()
-            .name("oncue-committer".to_owned())
-            .spawn(move || committer.run())
-            .map_err(thread)?;
-        let guarded = shared.clone();
+        let guard = DiskGuard::new(shared.clone(), known);
         shared.look_at_disk();
-        let guard = std::thread::Builder::new()
-            .name("oncue-disk-guard".to_owned())
-            .spawn(move || guarded.guard(known))
-            .map_err(thread)?;
-        let threads = Mutex::new(Some(Threads { committer, guard }));
+        let drivers = if shared.options.stepped {
+            Drivers::Caller(Box::new(committer), guard)
+        } else {
+            let named = |name: &str| std::thread::Builder::new().name(name.to_owned());
+            let committer = named("oncue-committer").spawn(move || committer.run());
+            let guard = named("oncue-disk-guard").spawn(move || guard.run());
+            Drivers::Threads(committer.map_err(thread)?, guard.map_err(thread)?)
+        };
         Ok(Self {
             shared,
             recovered: Mutex::new(opened.recovered),
             opening,
-            threads,
+            drivers: Mutex::new(Some(drivers)),
         })
+    }
+
+    /// Writes one batch of a [stepped](EmbeddedOptions::stepped) store; false when no unit waited.
+    pub fn step_committer(&self) -> bool {
+        match &mut *self.drivers.lock() {
+            Some(Drivers::Caller(committer, _)) => committer.step(),
+            _ => false,
+        }
+    }
+
+    /// Has a [stepped](EmbeddedOptions::stepped) store look at its disk once.
+    pub fn step_disk_guard(&self) {
+        if let Some(Drivers::Caller(_, guard)) = &mut *self.drivers.lock() {
+            guard.step();
+        }
     }
 
     /// Rows read from disk since the store was opened. A measure of work that no clock distorts.
@@ -172,12 +189,16 @@ impl EmbeddedStore {
 
     /// Ends the threads. `None` when they have ended before.
     fn end_threads(&self) -> Option<Progress> {
-        let threads = self.threads.lock().take()?;
+        let drivers = self.drivers.lock().take()?;
         self.shared.inbox.lock().closing = true;
         self.shared.arrived.notify_all();
         self.shared.ending.notify_all();
-        let progress = threads.committer.join().ok();
-        if threads.guard.join().is_err() {
+        let (committer, guard) = match drivers {
+            Drivers::Threads(committer, guard) => (committer, guard),
+            Drivers::Caller(committer, _) => return Some(committer.run()),
+        };
+        let progress = committer.join().ok();
+        if guard.join().is_err() {
             tracing::error!("the disk guard has ended with a panic");
         }
         progress

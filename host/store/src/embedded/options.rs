@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use crate::clock::{Clock, SystemClock};
+
 /// Settings of an embedded store.
 #[derive(Clone, Debug)]
 pub struct EmbeddedOptions {
@@ -27,6 +29,10 @@ pub struct EmbeddedOptions {
     pub guard_interval: Duration,
     /// Stands for the free bytes of the disk, for tests.
     pub free_bytes: Option<Arc<AtomicU64>>,
+    /// Times the syncs.
+    pub clock: Arc<dyn Clock>,
+    /// The store makes no threads: the caller steps its committer and its disk guard.
+    pub stepped: bool,
 }
 
 impl Default for EmbeddedOptions {
@@ -41,6 +47,8 @@ impl Default for EmbeddedOptions {
             window_rows: 4096,
             guard_interval: Duration::from_secs(1),
             free_bytes: None,
+            clock: Arc::new(SystemClock),
+            stepped: false,
         }
     }
 }

@@ -141,7 +141,7 @@ pub(super) struct Batch {
     /// Change of the durable counts.
     pub(super) queues: BTreeMap<QueueNo, Counts>,
     /// Queues made and deleted.
-    pub(super) names: HashMap<QueueName, Option<QueueNo>>,
+    pub(super) names: BTreeMap<QueueName, Option<QueueNo>>,
     /// Messages put less messages gone, of any persistence.
     pub(super) depths: QuickMap<QueueNo, i64>,
     pub(super) states: HashMap<Key, Option<Revision>>,
@@ -162,7 +162,7 @@ impl Batch {
             effects: Vec::new(),
             groups: BTreeMap::new(),
             queues: BTreeMap::new(),
-            names: HashMap::new(),
+            names: BTreeMap::new(),
             depths: QuickMap::default(),
             states: HashMap::new(),
             keys: HashMap::new(),

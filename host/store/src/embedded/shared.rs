@@ -15,8 +15,7 @@ use parking_lot::{Condvar, Mutex, RwLock};
 use super::committer::Inbox;
 use super::encoded::Numbers;
 use super::engine::{Engine, WriteFault};
-use super::engine_log::is_shortage;
-use super::guard::{DataDir, HighWater};
+use super::guard::DataDir;
 use super::index::Index;
 use super::options::EmbeddedOptions;
 use super::plan::{Batch, Effect, Progress};
@@ -197,54 +196,6 @@ impl StoreState {
                 self.dir.make_ballast();
             }
             _ => {}
-        }
-    }
-
-    /// Watches the disk and keeps the high-water file, until the store closes.
-    ///
-    /// `known` is what the file says when the store is opened: commits may be durable before this
-    /// thread first runs, and they are to be written like those after.
-    pub(super) fn guard(&self, known: HighWater) {
-        let HighWater {
-            commit: mut written,
-            opening,
-        } = known;
-        let mut trouble = false;
-        let mut inbox = self.inbox.lock();
-        while !inbox.closing {
-            self.ending
-                .wait_for(&mut inbox, self.options.guard_interval);
-            if inbox.closing {
-                break;
-            }
-            drop(inbox);
-            let synced = self.engine.read().as_ref().map(Engine::check_syncs);
-            if let Some(Err(fault)) = synced {
-                self.stop_for_good(&fault);
-            }
-            self.look_at_disk();
-            let commit = self.durable_commit.load(Ordering::Acquire);
-            if commit > written {
-                match self.dir.write_high_water(HighWater { commit, opening }) {
-                    Ok(()) => {
-                        written = commit;
-                        trouble = false;
-                    }
-                    Err(error) if !is_shortage(&error) => self.stop_for_good(&error),
-                    Err(error) if !trouble => {
-                        trouble = true;
-                        tracing::warn!(%error, "the high-water file cannot be written");
-                    }
-                    Err(_) => {}
-                }
-            }
-            let is_closed = self.engine.read().is_none();
-            inbox = self.inbox.lock();
-            if is_closed {
-                // The committer tries to open the engine again.
-                inbox.poked = true;
-                self.arrived.notify_one();
-            }
         }
     }
 

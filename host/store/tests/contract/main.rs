@@ -9,6 +9,10 @@
 //! What the trait's prose leaves open and the cases settle stands at the head of
 //! `oncue_core::queue::model`.
 
+#![allow(
+    clippy::disallowed_methods,
+    reason = "tests of real threads bound their waits"
+)]
 #![expect(unreachable_pub, reason = "cases are named by macros in their modules")]
 #![expect(clippy::unwrap_used, reason = "a case fails where it unwraps")]
 

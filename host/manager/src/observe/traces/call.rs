@@ -9,6 +9,7 @@ use oncue_core::trace::{PARENT, STATE, SpanId, TraceContext, state_of};
 use oncue_core::unit_of_work::Put;
 
 use super::{HandlerWork, MAX_LINKS, Sending, Span, What, new_span, set};
+use crate::contract::random::Random;
 use crate::contract::task::TaskSpec;
 
 /// Puts of one call that have spans of their own; further ones are only counted.
@@ -28,6 +29,7 @@ pub struct CallTrace {
 /// What will be told.
 #[derive(Clone, Debug)]
 struct Recorded {
+    random: Random,
     parent: SpanId,
     began: u64,
     ended: u64,
@@ -71,6 +73,7 @@ pub struct TriggerTrace {
 
 /// How a call is to be recorded.
 pub(crate) struct Begin {
+    pub(crate) random: Random,
     /// Now, in microseconds since the Unix epoch.
     pub(crate) now: u64,
     /// The instance is made for it.
@@ -105,6 +108,7 @@ impl CallTrace {
             (input.span, vec![begin.trigger])
         };
         let recorded = Recorded {
+            random: begin.random.clone(),
             parent,
             began: begin.now,
             ended: begin.now,
@@ -121,7 +125,7 @@ impl CallTrace {
             more_links: 0,
         };
         Self {
-            context: input.at(new_span()),
+            context: input.at(new_span(&begin.random)),
             recorded: Some(Box::new(recorded)),
             ..Self::pass_on(header, input)
         }
@@ -147,12 +151,8 @@ impl CallTrace {
     pub(crate) fn mark(&self, properties: &mut Vec<(String, String)>) -> Option<Sending> {
         let given = TraceContext::of(properties).filter(|given| *given != self.input);
         let base = given.unwrap_or(self.context);
-        let is_recorded = self.recorded.is_some() && base.sampled;
-        let context = if is_recorded {
-            base.at(new_span())
-        } else {
-            base
-        };
+        let recorded = self.recorded.as_ref().filter(|_| base.sampled);
+        let context = recorded.map_or(base, |recorded| base.at(new_span(&recorded.random)));
         if given.is_none() {
             properties.retain(|(name, _)| name != PARENT && name != STATE);
             if let Some(state) = &self.state {
@@ -160,7 +160,7 @@ impl CallTrace {
             }
         }
         set(properties, &context);
-        is_recorded.then(|| Sending {
+        recorded.map(|_| Sending {
             context,
             parent: Some(base.span),
             state: self.state.clone(),
@@ -297,6 +297,7 @@ mod tests {
 
     fn recorded(first: bool) -> CallTrace {
         let begin = Begin {
+            random: Random::default(),
             now: 10,
             cold: true,
             trigger: context(WRITTEN).at(SpanId(7)),

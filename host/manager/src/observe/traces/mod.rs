@@ -24,6 +24,7 @@ use tokio::sync::mpsc;
 
 use super::metrics::Count;
 use super::traces::consumer::Consumed;
+use crate::contract::random::Random;
 use crate::contract::task::TaskId;
 
 pub mod call;
@@ -160,17 +161,19 @@ pub struct Tracer {
     counts: Arc<TraceCounts>,
     /// What to add to a running clock to have the Unix time, in microseconds.
     offset: AtomicU64,
+    random: Random,
 }
 
 impl Tracer {
     /// A tracer of that kind.
     #[must_use]
-    pub fn new(config: TraceConfig) -> Self {
+    pub fn new(config: TraceConfig, random: Random) -> Self {
         Self {
             spans: config.spans,
             ratio: config.ratio,
             counts: config.counts,
             offset: AtomicU64::new(0),
+            random,
         }
     }
 
@@ -208,12 +211,13 @@ impl Tracer {
 
     /// A new trace, if this one is to be recorded.
     fn begin(&self) -> Option<TraceContext> {
+        let mut random = self.random.fork();
         // Not zero, which is no trace.
-        let trace = fastrand::u128(1..);
-        let recorded = self.ratio >= 1.0 || fastrand::f64() < self.ratio;
+        let trace = random.u128(1..);
+        let recorded = self.ratio >= 1.0 || random.f64() < self.ratio;
         recorded.then(|| TraceContext {
             trace: TraceId(trace),
-            span: new_span(),
+            span: new_span(&self.random),
             sampled: true,
         })
     }
@@ -222,7 +226,7 @@ impl Tracer {
     pub(crate) fn sending(&self, properties: &mut Vec<(String, String)>) -> Option<Sending> {
         let parent = TraceContext::of(properties);
         let context = match parent {
-            Some(parent) => parent.sampled.then(|| parent.at(new_span()))?,
+            Some(parent) => parent.sampled.then(|| parent.at(new_span(&self.random)))?,
             None => self.begin()?,
         };
         set(properties, &context);
@@ -243,8 +247,8 @@ pub(crate) struct Sending {
 }
 
 /// A new step; never zero, which is none.
-pub(crate) fn new_span() -> SpanId {
-    SpanId(fastrand::u64(1..))
+pub(crate) fn new_span(random: &Random) -> SpanId {
+    SpanId(random.fork().u64(1..))
 }
 
 /// Has properties carry a context.
@@ -272,7 +276,7 @@ mod tests {
             ratio,
             counts,
         };
-        (Tracer::new(config), taken)
+        (Tracer::new(config, Random::default()), taken)
     }
 
     fn pairs(pairs: &[(&str, &str)]) -> Vec<(String, String)> {

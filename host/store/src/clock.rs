@@ -1,14 +1,24 @@
 //! The seam to time: the system's clock, and one that a test moves by hand.
 
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the one place that asks the system"
+)]
+
+use std::pin::Pin;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use oncue_core::time::{Millis, Timestamp};
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
-/// The machine's clocks. The manager makes its own time of them: [`super::time`].
-pub trait Clock: Send + Sync + 'static {
+/// A timer: ends when its time has gone by.
+pub type Sleep<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
+
+/// Every clock and timer of the store and the manager.
+pub trait Clock: std::fmt::Debug + Send + Sync + 'static {
     /// The wall clock, which may be set at any moment: milliseconds since the Unix epoch.
     fn now(&self) -> Timestamp;
 
@@ -16,9 +26,27 @@ pub trait Clock: Send + Sync + 'static {
     /// what lengths of time go by; it stands still while the machine sleeps.
     fn ran(&self) -> Millis;
 
+    /// A fine clock for measuring, from any beginning.
+    fn stopwatch(&self) -> Duration;
+
+    /// Ends when the stopwatch is so much further. The system's needs a tokio runtime.
+    fn sleep(&self, time: Duration) -> Sleep<'_>;
+
     /// How long the machine has been up, where the system tells.
     fn uptime(&self) -> Option<Uptime> {
         None
+    }
+}
+
+impl dyn Clock {
+    /// The result of `work`, or `None` when `limit` is over first.
+    pub async fn timeout<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            // No timer is made for work that is done at once.
+            () = async { self.sleep(limit).await } => None,
+        }
     }
 }
 
@@ -33,7 +61,8 @@ pub struct Uptime {
 
 impl Uptime {
     /// Milliseconds since an earlier reading of the same boot.
-    pub(crate) fn since(&self, earlier: &Self) -> Option<Millis> {
+    #[must_use]
+    pub fn since(&self, earlier: &Self) -> Option<Millis> {
         let passed = self.millis.checked_sub(earlier.millis);
         passed.filter(|_| self.boot == earlier.boot)
     }
@@ -48,10 +77,6 @@ pub struct SystemClock;
 
 impl Clock for SystemClock {
     fn now(&self) -> Timestamp {
-        #[expect(
-            clippy::disallowed_methods,
-            reason = "the one place that looks at the system's clock"
-        )]
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
         // A clock before 1970 is a broken machine; time zero keeps the manager running on it.
         Timestamp(since.map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX)))
@@ -62,13 +87,21 @@ impl Clock for SystemClock {
         u64::try_from(ran).unwrap_or(u64::MAX).saturating_add(1)
     }
 
+    fn stopwatch(&self) -> Duration {
+        BEGUN.elapsed()
+    }
+
+    fn sleep(&self, time: Duration) -> Sleep<'_> {
+        Box::pin(tokio::time::sleep(time))
+    }
+
     #[cfg(target_os = "linux")]
     fn uptime(&self) -> Option<Uptime> {
         static BOOT: LazyLock<Option<String>> =
             LazyLock::new(|| std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok());
         let boot = BOOT.as_ref()?.trim().to_owned();
         let up = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
-        let up = std::time::Duration::try_from(up).ok()?;
+        let up = Duration::try_from(up).ok()?;
         let millis = u64::try_from(up.as_millis()).ok()?;
         Some(Uptime { boot, millis })
     }
@@ -82,6 +115,8 @@ pub struct ManualClock {
     ran: AtomicU64,
     slept: AtomicU64,
     boots: AtomicU64,
+    advanced: Notify,
+    has_real_timers: bool,
 }
 
 impl ManualClock {
@@ -93,6 +128,18 @@ impl ManualClock {
             ran: AtomicU64::new(1),
             slept: AtomicU64::new(0),
             boots: AtomicU64::new(0),
+            advanced: Notify::new(),
+            has_real_timers: false,
+        }
+    }
+
+    /// The same with the system's stopwatch and timers: for real guests and clients, whose waits
+    /// must end although the date stands still.
+    #[must_use]
+    pub fn with_real_timers(start: Timestamp) -> Self {
+        Self {
+            has_real_timers: true,
+            ..Self::new(start)
         }
     }
 
@@ -105,6 +152,7 @@ impl ManualClock {
     /// Moves time forward.
     pub fn advance(&self, millis: Millis) {
         self.ran.fetch_add(millis, Ordering::SeqCst);
+        self.advanced.notify_waiters();
     }
 
     /// Time goes by with the machine suspended.
@@ -126,6 +174,30 @@ impl Clock for ManualClock {
 
     fn ran(&self) -> Millis {
         self.ran.load(Ordering::SeqCst)
+    }
+
+    fn stopwatch(&self) -> Duration {
+        match self.has_real_timers {
+            true => SystemClock.stopwatch(),
+            false => Duration::from_millis(self.ran()),
+        }
+    }
+
+    fn sleep(&self, time: Duration) -> Sleep<'_> {
+        if self.has_real_timers {
+            return SystemClock.sleep(time);
+        }
+        let end = self.stopwatch().saturating_add(time);
+        Box::pin(async move {
+            loop {
+                // Made before the look, so an advance in between is not missed.
+                let advanced = self.advanced.notified();
+                if self.stopwatch() >= end {
+                    return;
+                }
+                advanced.await;
+            }
+        })
     }
 
     fn uptime(&self) -> Option<Uptime> {
