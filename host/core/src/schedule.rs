@@ -31,6 +31,9 @@ pub const IN_TIME: Millis = 60_000;
 /// Fields of an expression with seconds.
 const MAX_FIELDS: usize = 6;
 
+/// Fields at its end that name the date.
+const DATE_FIELDS: usize = 3;
+
 /// Years in which an expression must name a day: every calendar comes round in them.
 const YEARS: &str = "2000-2099";
 
@@ -106,6 +109,9 @@ impl Schedule {
     /// # Errors
     /// As [`Self::parse`].
     pub fn new(cron: &str, zone: Tz) -> Result<Self, String> {
+        // Stored as the word that every version can read.
+        let is_midnight = cron.trim().eq_ignore_ascii_case("@midnight");
+        let cron = if is_midnight { "@daily" } else { cron };
         let schedule = Self {
             cron: cron.split_whitespace().collect::<Vec<_>>().join(" "),
             zone,
@@ -122,10 +128,26 @@ impl Schedule {
     #[must_use]
     pub fn timetable(&self) -> Timetable {
         let cron = parse_cron(&self.cron).expect("a schedule's expression was read before");
+        let mut time_of_day = self.cron.split_whitespace().rev().skip(DATE_FIELDS);
         Timetable {
             cron,
             zone: self.zone,
+            has_fixed_times: !self.cron.eq_ignore_ascii_case("@hourly")
+                && time_of_day.all(|field| !field.starts_with('*')),
         }
+    }
+
+    /// Whether day of month and day of week both leave days out, and a day has to match both.
+    #[must_use]
+    pub fn needs_both_days(&self) -> bool {
+        let fields: Vec<&str> = self.cron.split_whitespace().collect();
+        let [.., of_month, _, of_week] = fields[..] else {
+            return false;
+        };
+        let days = [of_month, of_week];
+        days.iter().all(|field| !matches!(*field, "*" | "?"))
+            && days.iter().any(|field| field.starts_with('*'))
+            && parse_with(&self.cron, Days::Both).is_ok()
     }
 }
 
@@ -207,9 +229,6 @@ fn fault(text: &str) -> String {
 }
 
 fn parse_cron(text: &str) -> Result<Cron, String> {
-    if text.eq_ignore_ascii_case("@midnight") {
-        return parse_with("@daily", Days::Either);
-    }
     let fields: Vec<&str> = text.split_whitespace().collect();
     match fields[..] {
         [.., of_month, _, of_week] if of_month.starts_with('*') || of_week.starts_with('*') => {
@@ -257,6 +276,8 @@ pub struct DueTime {
 pub struct Timetable {
     cron: Cron,
     zone: Tz,
+    /// None of second, minute and hour begins with `*`.
+    has_fixed_times: bool,
 }
 
 impl Timetable {

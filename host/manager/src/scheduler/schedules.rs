@@ -154,6 +154,14 @@ impl Schedules {
             let Some(entry) = self.entries.get_mut(&queue) else {
                 continue;
             };
+            if let Some(first) = entry.position.dropped(&entry.timetable, now, by) {
+                let first = entry.timetable.written(first);
+                tracing::warn!(
+                    %queue,
+                    "the clock was set too far ahead to make up for scheduled puts since {first}; \
+                     put a message by hand if one is owed"
+                );
+            }
             let position = entry.position.resumed(&entry.timetable, now, by);
             if std::mem::replace(&mut entry.position, position) != position {
                 rows.push(row(RecordKind::Host, &row_name(&queue), &position));

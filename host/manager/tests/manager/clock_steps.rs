@@ -307,3 +307,71 @@ fn a_put_that_was_missed_before_a_boot_without_a_clock_is_made_up_for() {
     step(&mut rig, ahead(3 * YEAR + 5 * HOUR));
     assert_eq!(rig.depth("q"), 1);
 }
+
+fn reboot(rig: Rig, by: i64) -> Rig {
+    rig.clock.reboot();
+    set(&rig, by);
+    restart(rig)
+}
+
+#[test]
+fn a_boot_with_the_right_clock_after_boots_with_one_behind_is_no_downtime() {
+    for behind in [HOUR, 30 * DAY, YEAR] {
+        check_lengths(|mut rig| {
+            step(&mut rig, ahead(YEAR));
+            step(&mut rig, back(YEAR));
+            let rig = reboot(reboot(rig, back(behind)), back(behind));
+            reboot(rig, ahead(2 * behind + 10_000))
+        });
+        check_lengths(|rig| {
+            let mut rig = reboot(reboot(rig, back(behind)), ahead(behind - 2 * MINUTE));
+            assert!(rig.alarm("clock-stepped").unwrap().detail.contains("ahead"));
+            rig.advance(10_000);
+            rig
+        });
+    }
+}
+
+#[test]
+fn downtime_counts_in_full_once_a_step_back_is_made_good() {
+    let mut rig = reboot(reboot(at_midnight(), back(HOUR)), ahead(HOUR));
+    rig.settle();
+    let before = rig.manager.now();
+    assert_eq!(reboot(rig, ahead(DAY)).manager.now(), before.after(DAY));
+}
+
+#[test]
+fn a_correction_by_days_of_downtime_makes_up_for_the_missed_put() {
+    let mut rig = reboot(scheduled("0 6 2 * *"), 0);
+    step(&mut rig, ahead(4 * DAY));
+    assert_eq!(rig.depth("q"), 1);
+}
+
+#[test]
+fn a_date_that_was_far_ahead_costs_no_later_put() {
+    let corrected = || {
+        let mut rig = scheduled("0 6 2 * *");
+        step(&mut rig, ahead(YEAR));
+        step(&mut rig, back(YEAR));
+        assert_eq!(rig.depth("q"), 0);
+        rig
+    };
+    let rig = corrected();
+    rig.clock.advance(YEAR + HOUR);
+    let mut rig = restart(rig);
+    rig.settle();
+    assert_eq!(rig.depth("q"), 1);
+
+    let mut rig = reboot(corrected(), back(2 * YEAR));
+    step(&mut rig, ahead(2 * YEAR + 4 * DAY));
+    assert_eq!(rig.depth("q"), 1);
+}
+
+#[test]
+fn fixed_times_of_day_are_not_put_again_after_a_step_back_of_hours() {
+    let mut rig = scheduled("0 2,3 * * *");
+    assert_eq!(puts_within(&mut rig, 120), 1);
+    step(&mut rig, back(90 * MINUTE));
+    assert_eq!(puts_within(&mut rig, 149), 0);
+    assert_eq!(puts_within(&mut rig, 1), 1);
+}

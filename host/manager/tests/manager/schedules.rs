@@ -277,3 +277,10 @@ fn a_schedule_of_every_second_puts_each_of_a_minute() {
     let seconds: std::collections::BTreeSet<_> = found.iter().collect();
     assert_eq!((found.len(), seconds.len()), (60, 60));
 }
+
+#[test]
+fn midnight_is_stored_as_the_first_release_can_read_it() {
+    let patch = crate::values::queue_patch(&[("schedule", "@midnight")]);
+    let stored = serde_json::to_string(&patch.to_raw()).unwrap();
+    assert!(stored.contains("@daily"), "{stored}");
+}

@@ -7,7 +7,7 @@
 //!
 //! A note in the store carries steady time over a restart. Within one boot the machine's uptime
 //! says how long the host was down. After a boot only the wall clock can; it is believed unless it
-//! is behind the note.
+//! is behind the note, or may have been corrected after a step back.
 
 mod wall;
 
@@ -33,6 +33,12 @@ const SIMULTANEOUS: Millis = 2;
 /// How often the clocks are read at most, until the thread was not interrupted in between.
 const READ_ATTEMPTS: usize = 8;
 
+/// The least step back whose correction is looked for after a boot, milliseconds.
+const LEAST_SETBACK: i64 = 60_000;
+
+/// Steps back that are remembered; the first ones, since they reach furthest.
+const MAX_SETBACKS: usize = 16;
+
 /// The wall clock was set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockStep {
@@ -50,6 +56,8 @@ pub(crate) struct TimeNote {
     skew: Skew,
     uptime: Option<Uptime>,
     last_step: Option<ClockStep>,
+    /// The skew before each step back that no step ahead has made good, the greatest first.
+    earlier_skews: Vec<Skew>,
 }
 
 impl TimeNote {
@@ -65,6 +73,31 @@ impl TimeNote {
     fn steady_by_uptime(&self, reading: &Reading) -> Option<Timestamp> {
         let passed = reading.uptime.as_ref()?.since(self.uptime.as_ref()?)?;
         Some(self.steady.after(passed))
+    }
+
+    /// Steady time after a boot. A correction of the clock looks like downtime, so the shortest
+    /// downtime is taken that any known skew gives: at worst messages live longer, once.
+    fn steady_by_wall(&self, wall: Timestamp) -> Timestamp {
+        let is_restored = |earlier: &&Skew| {
+            // A clock that is set by hand, or has drifted, may fall short by a tenth of the step.
+            let slack = earlier.0.abs_diff(self.skew.0) / 10;
+            earlier.to_wall(self.steady).since(wall) <= slack
+        };
+        let skew = self.earlier_skews.iter().find(is_restored);
+        let steady = skew.unwrap_or(&self.skew).to_steady(wall).max(self.steady);
+        if self.uptime.is_some() {
+            let seconds = steady.since(self.steady) / 1_000;
+            tracing::info!(seconds, "the downtime over a boot is taken from the clock");
+        }
+        steady
+    }
+
+    fn set_skew(&mut self, skew: Skew) {
+        self.earlier_skews.push(self.skew);
+        self.earlier_skews
+            .retain(|earlier| earlier.0.saturating_sub(skew.0) >= LEAST_SETBACK);
+        self.earlier_skews.truncate(MAX_SETBACKS);
+        self.skew = skew;
     }
 }
 
@@ -119,11 +152,12 @@ impl SteadyTime {
     pub(crate) fn resume(&self, note: TimeNote, clock: &dyn Clock) {
         let reading = Reading::of(clock);
         let by_wall = note.skew.to_steady(reading.wall);
-        let steady = note
-            .steady_by_uptime(&reading)
+        let steady = match note.steady_by_uptime(&reading) {
+            Some(steady) if steady.0.abs_diff(by_wall.0) > TOLERANCE => steady,
             // While the two agree the wall clock is taken, so that roundings do not add up.
-            .filter(|steady| steady.0.abs_diff(by_wall.0) > TOLERANCE)
-            .unwrap_or_else(|| by_wall.max(note.steady));
+            Some(_) => by_wall.max(note.steady),
+            None => note.steady_by_wall(reading.wall),
+        };
         self.offset
             .store(steady.0.wrapping_sub(reading.ran), Ordering::Relaxed);
         self.skew.store(note.skew.0, Ordering::Relaxed);
@@ -164,7 +198,8 @@ impl SteadyTime {
         if self.agrees(reading.ran, reading.wall) {
             return None;
         }
-        note.skew = Skew::between(note.steady, reading.wall);
+        let skew = Skew::between(note.steady, reading.wall);
+        note.set_skew(skew);
         let before = self.skew.swap(note.skew.0, Ordering::Relaxed);
         let by = note.skew.0.saturating_sub(before);
         let step = (by.unsigned_abs() >= LEAST_STEP).then_some(ClockStep {
