@@ -174,6 +174,7 @@ impl Manager {
             processes: ProcessTable::default(),
             plugins: std::collections::BTreeMap::new(),
             plugins_awaited: config.awaits_plugins,
+            is_upgraded: false,
             ledger,
             host: host_state(config.name, config.default_demand),
             running: std::collections::BTreeMap::new(),

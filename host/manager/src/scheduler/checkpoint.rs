@@ -19,7 +19,7 @@ use crate::contract::error::ApiError;
 use crate::contract::time::TimeNote;
 
 /// Name of its row.
-const ROW: &str = "checkpoint";
+pub(super) const ROW: &str = "checkpoint";
 
 /// Time between two, milliseconds.
 const PERIOD: Millis = 60_000;

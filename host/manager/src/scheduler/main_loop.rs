@@ -81,6 +81,8 @@ pub struct Manager {
     pub(crate) plugins: BTreeMap<PluginName, PluginUpdate>,
     /// The plugins directory has not been read since the start: whatever is missing may be there.
     pub(crate) plugins_awaited: bool,
+    /// The run before this one was of version 0.1.0.
+    pub(crate) is_upgraded: bool,
     pub(crate) ledger: Ledger,
     pub(crate) host: HostState,
     pub(crate) running: BTreeMap<TaskId, ActiveTask>,

@@ -25,4 +25,5 @@ pub mod sweep;
 pub(crate) mod task_ends;
 pub mod trigger_process;
 pub(crate) mod unserved;
+mod upgrade;
 pub mod views;

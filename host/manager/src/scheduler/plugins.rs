@@ -48,6 +48,7 @@ impl Manager {
         if !(was_compiling && update.state == PluginState::Compiling) {
             self.emit_plugin_event(&update, now);
         }
+        self.warn_of_shared_state(&update);
         let name = update.name.clone();
         self.plugins.insert(name.clone(), update);
         self.check_plugin_alarm(&name, now);

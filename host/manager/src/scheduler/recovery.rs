@@ -32,6 +32,7 @@ impl Manager {
         in_flight: &[(QueueName, MessageId)],
     ) -> Result<(), ApiError> {
         self.recover(recovered)?;
+        self.notice_upgrade(recovered);
         self.refresh_components();
         attach(self);
         self.suspect(in_flight).await?;

@@ -3,13 +3,16 @@
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 
+use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
+use oncue_manager::ManagerConfig;
 use oncue_manager::contract::plugin::PluginState;
+use oncue_store::Store;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
 
 use crate::rig::Rig;
-use crate::values::update;
+use crate::values::{ready, update};
 
 /// Keeps the messages of all events, in order.
 #[derive(Clone, Default)]
@@ -83,4 +86,52 @@ fn a_held_start_is_logged_when_its_reason_is_new_and_not_each_time_it_is_tried()
         assert_eq!(held().len(), 2, "{:?}", held());
         assert!(held()[1].contains("quarantined"), "{:?}", held());
     });
+}
+
+/// The lines with `word` that are logged during `act`.
+fn logged(word: &str, act: impl FnOnce()) -> Vec<String> {
+    let lines = Lines::default();
+    let _second = tracing::Dispatch::new(Lines::default());
+    tracing::subscriber::with_default(lines.clone(), act);
+    let mut lines = lines.0.lock().expect("no panic").clone();
+    lines.retain(|line| line.contains(word));
+    lines
+}
+
+#[test]
+fn the_first_run_after_an_upgrade_names_changed_schedules_and_state_that_was_shared() {
+    let lines = logged("0.1.0", || {
+        let mut rig = Rig::new();
+        rig.define("narrowed", &[("schedule", "0 9 1 * */2")]);
+        rig.define("same", &[("schedule", "0 9 */2 * *")]);
+        let without_checkpoint = rig.memory.commit(Unit {
+            records: vec![RecordChange {
+                kind: RecordKind::Host,
+                name: "checkpoint".to_owned(),
+                value: None,
+            }],
+            ..Unit::default()
+        });
+        rig.drive(without_checkpoint).unwrap();
+        for _ in 0..2 {
+            rig = rig.reopen(ManagerConfig::default(), Vec::new());
+            for (plugin, digest) in [("total", "1"), ("other", "2"), ("copy", "1"), ("copy", "1")] {
+                rig.update(update(plugin, ready("bytes", digest), &[], &[]))
+                    .unwrap();
+            }
+        }
+    });
+    assert_eq!(lines.len(), 2, "{lines:?}");
+    assert!(lines[0].contains("narrowed") && lines[1].contains("copy, total"));
+}
+
+#[test]
+fn scheduled_puts_that_a_step_of_years_drops_are_named() {
+    let lines = logged("scheduled puts since 1970-02-01", || {
+        let mut rig = Rig::new();
+        rig.define("q", &[("schedule", "@monthly")]);
+        rig.clock.set(rig.handle.now().after(1_000 * 86_400_000));
+        rig.settle();
+    });
+    assert_eq!(lines.len(), 1);
 }
