@@ -278,7 +278,7 @@ fn redrive_by(context: &Context, queue: &str, filter: &Value) -> Result<(), Fail
     stayed(
         context,
         &answer,
-        "their queue is gone, or somebody has them in hand",
+        "their queue is gone or being cleared, or somebody has them in hand",
     );
     for plugin in items(at(&answer, "compiling")) {
         context.screen.say(&still_compiling(&plain(plugin)));
@@ -318,9 +318,10 @@ fn at_the_limit(answer: &Value, done: &str) -> String {
 fn stayed(context: &Context, answer: &Value, why: &str) {
     let stayed = at(answer, "stayed");
     if stayed.as_u64().unwrap_or_default() > 0 {
+        let stay = if stayed == 1 { "stays" } else { "stay" };
         context
             .screen
-            .say(&format!("{} stay: {why}", messages(stayed)));
+            .say(&format!("{} {stay}: {why}", messages(stayed)));
     }
 }
 

@@ -1,17 +1,21 @@
 //! Work on all messages of a queue. It is done in small units of work, one at a time, so that the
 //! store's lock, its committer and the caller's thread serve everybody else in between.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
 use oncue_core::code::Code;
-use oncue_core::message::Sequence;
+use oncue_core::message::{DeadLetter, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::quantity::number_of;
+use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Disposition, Settle, Unit};
 use oncue_store::{Browsed, MessageState, Select, StoreError, Take};
 
 use super::Handle;
 use super::messages::ClaimedMessages;
 use crate::contract::error::ApiError;
-use crate::queues::Phase;
+use crate::queues::{Phase, QueueState};
 
 /// Messages of one unit.
 pub(super) const BULK_PAGE: usize = 250;
@@ -20,23 +24,31 @@ pub(super) const BULK_PAGE: usize = 250;
 pub(super) const MAX_BULK_PAGES: usize = 40_000;
 
 impl Handle {
-    /// Removes all messages that were put before the call and that nobody holds; answers how
-    /// many.
+    /// Removes all messages that came before the call and that nobody holds; answers how many.
     ///
     /// # Errors
     /// `unknown-queue`, `draining`, or a store that does not write. What was removed until then is
     /// gone, and the error says how much.
     pub async fn clear(&self, queue: &QueueName) -> Result<u64, ApiError> {
-        self.queue_state(queue)?;
+        let _mark = ClearMark::on(self.queue_state(queue)?);
         let mut clear = Clear {
             handle: self,
             queue,
             end: self.shared.store.next_id().sequence,
+            began: self.shared.now(),
             removed: 0,
         };
         match clear.run().await {
             Ok(()) => Ok(clear.removed),
             Err(error) => Err(interrupted(error, queue, clear.removed)),
+        }
+    }
+
+    /// From `began`, a steady time, until now, as the times of browsed messages go.
+    pub(super) fn wall_period_since(&self, began: Timestamp) -> Period {
+        Period {
+            after: self.shared.to_wall(began),
+            until: self.shared.wall(),
         }
     }
 
@@ -84,11 +96,49 @@ pub(super) fn interrupted(mut error: ApiError, queue: &QueueName, done: u64) -> 
     error
 }
 
+/// The time for which some work has run. It has an end, so that a dead letter which a wrong clock
+/// dated ahead is not spared for ever.
+#[derive(Clone, Copy)]
+pub(super) struct Period {
+    after: Timestamp,
+    until: Timestamp,
+}
+
+impl Period {
+    /// Whether a message failed in it. A move keeps the sequence, so only the record can tell.
+    pub(super) fn covers(self, record: Option<&DeadLetter>) -> bool {
+        record.is_some_and(|record| self.after < record.time && record.time <= self.until)
+    }
+}
+
+/// Keeps redrives away from a queue while it is cleared: what they move has an old sequence and no
+/// record, so the clear could not tell it from what it is to remove.
+struct ClearMark(Arc<QueueState>);
+
+impl ClearMark {
+    fn on(queue: Arc<QueueState>) -> Self {
+        queue.clears.fetch_add(1, Ordering::SeqCst);
+        Self(queue)
+    }
+}
+
+impl Drop for ClearMark {
+    fn drop(&mut self) {
+        self.0.clears.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+pub(super) fn is_being_cleared(queue: &QueueState) -> bool {
+    queue.clears.load(Ordering::SeqCst) > 0
+}
+
 struct Clear<'a> {
     handle: &'a Handle,
     queue: &'a QueueName,
     /// Messages from here on were put after the clear was asked for, and stay.
     end: Sequence,
+    /// Messages that failed after this stay too.
+    began: Timestamp,
     removed: u64,
 }
 
@@ -121,10 +171,16 @@ impl Clear<'_> {
             taken => taken?,
         };
         let mut newer = Vec::new();
+        let meanwhile = Period {
+            after: self.began,
+            until: shared.now(),
+        };
         for message in taken {
-            match message.header.id.sequence {
-                sequence if sequence < self.end => unit.settle(sequence, Disposition::Remove),
-                sequence => newer.push((self.queue.clone(), sequence)),
+            let sequence = message.header.id.sequence;
+            if sequence < self.end && !meanwhile.covers(message.dead_letter.as_deref()) {
+                unit.settle(sequence, Disposition::Remove);
+            } else {
+                newer.push((self.queue.clone(), sequence));
             }
         }
         shared.store.release(take.owner, &newer);
@@ -139,8 +195,11 @@ impl Clear<'_> {
         let mut cursor = None;
         for _ in 0..MAX_BULK_PAGES {
             let mut page = self.handle.browse(self.queue, cursor, BULK_PAGE, false)?;
-            page.messages
-                .retain(|browsed| browsed.message.header.id.sequence < end);
+            let meanwhile = self.handle.wall_period_since(self.began);
+            page.messages.retain(|Browsed { message, .. }| {
+                message.header.id.sequence < end
+                    && !meanwhile.covers(message.dead_letter.as_deref())
+            });
             let removals = page
                 .messages
                 .iter()

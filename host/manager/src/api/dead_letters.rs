@@ -8,7 +8,7 @@ use oncue_core::unit_of_work::Disposition;
 use oncue_store::Browsed;
 
 use super::Handle;
-use super::bulk::{BULK_PAGE, MAX_BULK_PAGES, interrupted};
+use super::bulk::{BULK_PAGE, MAX_BULK_PAGES, interrupted, is_being_cleared};
 use super::messages::MAX_PAGE;
 use crate::contract::error::ApiError;
 use crate::contract::status::{DeadLetterGroup, DeadLettersView};
@@ -69,7 +69,7 @@ impl DeadLetterFilter {
 pub struct DeadLettersDone {
     /// Redriven, or discarded.
     pub done: u64,
-    /// Still there: the queue they came from is gone, or somebody holds them.
+    /// Still there: the queue they came from is gone or being cleared, or somebody holds them.
     pub stayed: u64,
     /// Plugins of the queues to which messages went back, of which a next version is being
     /// compiled that came during the redrive: until it is ready, the version before it gets them.
@@ -122,7 +122,7 @@ impl Handle {
     ///
     /// # Errors
     /// `unknown-queue`, `plugin-loading`, or a store that does not write. Those whose queue is gone
-    /// stay.
+    /// or being cleared stay.
     pub async fn redrive(
         &self,
         queue: &QueueName,
@@ -131,7 +131,10 @@ impl Handle {
         self.handlers_current(self.origins(queue, filter)).await?;
         let mut origins = BTreeSet::new();
         let settled = self.settle_dead_letters(queue, filter, |record| {
-            self.queue_state(&record.queue).ok()?;
+            let origin = self.queue_state(&record.queue).ok()?;
+            if is_being_cleared(&origin) {
+                return None;
+            }
             if !origins.contains(&record.queue) {
                 origins.insert(record.queue.clone());
             }
@@ -194,20 +197,25 @@ impl Handle {
             .await
     }
 
-    /// Settles those that are meant, a unit for each page; `None` leaves one where it is.
+    /// Settles those that are meant, a unit for each page; `None` leaves one where it is. Those
+    /// that fail meanwhile are not meant: nobody has seen them.
     async fn settle_dead_letters(
         &self,
         queue: &QueueName,
         filter: &DeadLetterFilter,
         mut decide: impl FnMut(&DeadLetter) -> Option<Disposition> + Send,
     ) -> Result<DeadLettersDone, ApiError> {
+        let began = self.shared.now();
         let mut left = filter.max();
         let mut answer = DeadLettersDone::default();
         let mut cursor = None;
         for _ in 0..MAX_BULK_PAGES {
             let page = self.browse(queue, cursor, BULK_PAGE, false);
             let page = page.map_err(|error| interrupted(error, queue, answer.done))?;
-            let wanted = page.messages.iter().filter(|browsed| filter.wants(browsed));
+            let meanwhile = self.wall_period_since(began);
+            let wanted = page.messages.iter().filter(|browsed| {
+                filter.wants(browsed) && !meanwhile.covers(browsed.message.dead_letter.as_deref())
+            });
             let meant: Vec<_> = wanted.take(left).collect();
             left -= meant.len();
             let settles = meant.iter().filter_map(|browsed| {

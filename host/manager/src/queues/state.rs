@@ -36,6 +36,8 @@ pub struct QueueState {
     limited: AtomicBool,
     /// State conflicts in a row of this queue's trigger-style units.
     pub conflicts: AtomicU32,
+    /// Clears that are under way.
+    pub(crate) clears: AtomicU32,
     pub(super) moving: Box<Moving>,
     /// The queue was deleted. One that is defined again under its name has another state.
     pub(super) gone: AtomicBool,
@@ -85,6 +87,7 @@ impl QueueState {
             unit_limit: Mutex::new(UnitLimit::default()),
             limited: AtomicBool::new(false),
             conflicts: AtomicU32::new(0),
+            clears: AtomicU32::new(0),
             moving: Box::new(Moving {
                 depth: AtomicI64::new(counts.depth()),
                 wakeups: Wakeups::new(counts.ready.iter().sum()),

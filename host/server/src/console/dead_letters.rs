@@ -305,7 +305,8 @@ fn said(done: Done, what: &str) -> String {
     let stayed = match done.stayed {
         0 => String::new(),
         stayed => format!(
-            " {} stayed: the queue they came from is gone, or somebody has them in hand.",
+            " {} stayed: the queue they came from is gone or being cleared, or somebody has them \
+             in hand.",
             format::number(stayed)
         ),
     };
