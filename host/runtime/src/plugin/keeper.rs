@@ -120,16 +120,20 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         self.writers.catch_up();
         let is_writing = |file: &str| self.writers.is_writing(file);
         let round = self.settler.look(&listing.files, now, is_writing);
-        for file in round.slow {
+        for file in &round.slow {
             warn!("\"{file}\" is still being written; it is loaded once its writer has closed it");
         }
         for file in round.recovered {
             info!("\"{file}\" is whole now");
         }
         for (file, look) in round.settled {
+            self.writers.watch_link(&file);
             self.read(&file, look, now);
         }
         self.catalog.set_restless(self.settler.restless());
+        for file in round.held_open.iter().chain(&round.slow) {
+            self.catalog.stalled(file);
+        }
         self.turn().await;
     }
 

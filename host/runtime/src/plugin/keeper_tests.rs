@@ -361,3 +361,36 @@ fn a_component_waits_for_its_first_manifest_and_is_not_taken_for_removed() {
     host.settle();
     host.check("orders", &ready("one"));
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn the_version_before_a_start_serves_while_a_writer_has_its_file_open() {
+    for (file, rolls_back) in [
+        ("orders.toml", false),
+        ("orders.wasm", false),
+        ("orders.wasm", true),
+    ] {
+        let mut before = host();
+        before.write("orders.toml", "");
+        for version in ["one", "two"] {
+            before.write("orders.wasm", version);
+            before.settle();
+        }
+        if rolls_back {
+            let plugin = PluginName::new("orders").expect("a name");
+            wait(before.keeper.roll_back(&plugin, Box::new(drop)));
+            before.settle();
+        }
+        let writer = fs::File::create(before.path(file)).expect("opened");
+        let mut host = host_in(before.folder);
+        host.look();
+        host.look();
+        host.work();
+        host.check("orders", &ready(if rolls_back { "one" } else { "two" }));
+        assert_eq!(host.keeper.loading().len(), 1);
+        host.write("orders.wasm", "three");
+        drop(writer);
+        host.settle();
+        host.check("orders", &ready("three"));
+    }
+}

@@ -42,6 +42,8 @@ pub(crate) struct Round {
     pub(crate) recovered: Vec<String>,
     /// Names that have not settled for long; each is named once until it settles.
     pub(crate) slow: Vec<String>,
+    /// Names that would have settled now but for a writer.
+    pub(crate) held_open: Vec<String>,
 }
 
 impl Settler {
@@ -131,6 +133,7 @@ impl Watched {
             self.since = now;
             self.settled = false;
         } else if has_rested && look.is_some() && is_writing(name) {
+            round.held_open.push(name.to_owned());
             // Asked again after a pause, also where the interval is none.
             self.since = now + DEBOUNCE.saturating_sub(interval);
         } else if has_rested {

@@ -53,7 +53,9 @@ pub(crate) struct Writers {
     /// thread of its own, later than a look may need it. `None` when the system has none to give.
     events: Option<OwnedFd>,
     watch: Option<i32>,
-    /// By file name, at most [`MAX_ENTRIES`].
+    /// The watch on the target of each file that is a symbolic link, at most [`MAX_ENTRIES`].
+    links: BTreeMap<String, i32>,
+    /// By file name or [`target_key`], at most [`MAX_ENTRIES`].
     files: BTreeMap<String, Usage>,
 }
 
@@ -63,6 +65,7 @@ impl Writers {
             directory,
             events: inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK).ok(),
             watch: None,
+            links: BTreeMap::new(),
             files: BTreeMap::new(),
         };
         writers.catch_up();
@@ -75,8 +78,28 @@ impl Writers {
     }
 
     fn by_events(&self, file: &str) -> bool {
-        let usage = self.files.get(file);
-        usage.is_some_and(|usage| usage.is_written && usage.opens > 0)
+        let target = self.links.get(file).copied().map(target_key);
+        let keys = target.as_deref().into_iter().chain([file]);
+        keys.filter_map(|key| self.files.get(key))
+            .any(|usage| usage.is_written && usage.opens > 0)
+    }
+
+    /// Follows the writers of a link's target, of whom the directory's events say nothing. Called
+    /// whenever a file has settled or is gone.
+    pub(crate) fn watch_link(&mut self, file: &str) {
+        let Some(events) = &self.events else { return };
+        let old = self.links.remove(file);
+        let path = self.directory.join(file);
+        if path.is_symlink() && path.is_file() && self.links.len() < MAX_ENTRIES {
+            let wanted = WatchFlags::OPEN | WatchFlags::MODIFY | WatchFlags::CLOSE;
+            let watch = inotify::add_watch(events, &path, wanted).ok();
+            self.links
+                .extend(watch.map(|watch| (file.to_owned(), watch)));
+        }
+        if let Some(old) = old.filter(|old| !self.links.values().any(|watch| watch == old)) {
+            // The watch of a deleted target is gone already. Its last event ends its usage.
+            let _ = inotify::remove_watch(events, old);
+        }
     }
 
     /// Takes in what has happened in the directory, which may have been replaced by another.
@@ -105,7 +128,16 @@ impl Writers {
                 // A close may be lost, and its file would be waited for without end.
                 self.files.clear();
             } else if Some(event.wd()) == watch {
-                follow(&mut self.files, &mut moving, &event);
+                if let Some(name) = event.file_name().and_then(|name| name.to_str().ok()) {
+                    follow(&mut self.files, &mut moving, name, &event);
+                }
+            } else if event.file_name().is_none() {
+                follow(
+                    &mut self.files,
+                    &mut moving,
+                    &target_key(event.wd()),
+                    &event,
+                );
             }
             if count >= MAX_EVENTS && reader.is_buffer_empty() {
                 return;
@@ -114,15 +146,18 @@ impl Writers {
     }
 }
 
+/// Stands for the target of a link; no file has such a name.
+fn target_key(watch: i32) -> String {
+    format!("/{watch}")
+}
+
 /// Applies one event. `moving` carries a file from the first event of a rename to the second.
 fn follow(
     files: &mut BTreeMap<String, Usage>,
     moving: &mut Option<(u32, Usage)>,
+    name: &str,
     event: &inotify::Event<'_>,
 ) {
-    let Some(name) = event.file_name().and_then(|name| name.to_str().ok()) else {
-        return;
-    };
     let mut usage = files.remove(name).unwrap_or_default();
     match event.events() {
         ReadFlags::OPEN => usage.opens = usage.opens.saturating_add(1),
@@ -210,5 +245,23 @@ mod tests {
         assert!(!is_writing("b.toml"), "a reader is no writer");
         fs::hard_link(at("b.toml"), at("c.toml")).expect("linked");
         assert!(!is_writing("c.toml"), "nobody will close a link");
+    }
+
+    #[test]
+    fn events_follow_a_writer_through_a_link() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let target = tempfile::NamedTempFile::new().expect("a file");
+        let link = folder.path().join("p.toml");
+        std::os::unix::fs::symlink(&target, &link).expect("linked");
+        let mut writers = Writers::new(folder.path().to_owned());
+        writers.watch_link("p.toml");
+        let mut is_writing = || {
+            writers.catch_up();
+            writers.by_events("p.toml")
+        };
+        let writer = File::create(&link).expect("truncated");
+        assert!(is_writing());
+        drop(writer);
+        assert!((0..10_000_000).any(|_| !is_writing()), "closed");
     }
 }

@@ -14,5 +14,7 @@ impl Writers {
         false
     }
 
+    pub(crate) fn watch_link(&mut self, _file: &str) {}
+
     pub(crate) fn catch_up(&mut self) {}
 }

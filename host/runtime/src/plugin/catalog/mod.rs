@@ -13,6 +13,7 @@
 mod candidate;
 mod entry;
 mod rollback;
+mod stalled;
 mod target;
 #[cfg(test)]
 mod tests;
