@@ -156,10 +156,19 @@ fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
         let plugin = waited(&["plugins", name])?;
         demand_ready(std::slice::from_ref(&plugin))?;
         let digest = short_digest(&plain(at(&plugin, "digest")));
+        let facts = items(at(&plugin, "facts"));
+        let is_pinned = facts
+            .iter()
+            .any(|fact| fact.get(0).is_some_and(|name| name == "pinned"));
+        let pinned = if is_pinned {
+            ", pinned by a rollback until its file has other bytes"
+        } else {
+            ""
+        };
         return done(
             context,
             &plugin,
-            &format!("plugin \"{name}\" serves version {digest}"),
+            &format!("plugin \"{name}\" serves version {digest}{pinned}"),
         );
     }
     waited(&["plugins"])?;
