@@ -103,3 +103,40 @@ fn a_file_of_unknown_words_is_given_up() {
         assert!(said.contains(&format!("nothing after line {last} was done")));
     }
 }
+
+#[test]
+fn replace_keeps_a_schedule_and_resets_what_a_script_can_set() {
+    let home = Dirs::new();
+    let host = home.start();
+    let define = [
+        "queue",
+        "define",
+        "TICK",
+        "schedule=@yearly",
+        "description=old",
+    ];
+    assert_eq!(oncue(&host, &define).0, 0);
+    let (code, said) = mqsc(&host, "DEF QL(TICK) REPLACE MAXDEPTH(100)");
+    assert!(code == 0 && said.contains("cannot set: schedule"), "{said}");
+    let attributes = &host.queue("TICK")["attributes"];
+    assert!(attributes["schedule"].to_string().contains("@yearly"));
+    assert_ne!(attributes["description"], "old");
+}
+
+#[test]
+fn a_trigger_that_no_process_serves_is_warned_of() {
+    let home = Dirs::new();
+    let (code, said) = mqsc(
+        &home.start(),
+        "DEF QL(A) TRIGGER TRIGTYPE(EVERY) PROCESS(NOPE)",
+    );
+    assert!(code == 0 && said.contains("warning: "), "{said}");
+}
+
+#[test]
+fn a_comment_after_a_semicolon_takes_the_rest_of_its_line() {
+    let home = Dirs::new();
+    let script = "DEF QL(A); * note; DELETE QL(A) +\nDELETE QL(A) PURGE";
+    let (code, said) = mqsc(&home.start(), script);
+    assert!(code == 0 && said.contains("2 commands done"), "{said}");
+}

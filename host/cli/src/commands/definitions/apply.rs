@@ -51,7 +51,7 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
 }
 
 /// Says the warnings of the changed queues. The file is applied, whether or not they can be read.
-fn warn_of_queues(context: &Context, changed: &BTreeSet<(String, String)>) {
+pub(in crate::commands) fn warn_of_queues(context: &Context, changed: &BTreeSet<(String, String)>) {
     let Ok(queues) = context.client.list("queues", &[], None) else {
         return;
     };

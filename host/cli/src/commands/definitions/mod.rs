@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 
 use super::Context;
 
-pub(super) use apply::run as apply;
+pub(super) use apply::{run as apply, warn_of_queues};
 pub(super) use export::run as export;
 
 /// What is defined.

@@ -174,6 +174,15 @@ pub(super) fn meaning(object: Object, parameter: &Parameter) -> Meaning {
     }
 }
 
+/// Whether a script can set this attribute of ours.
+pub(super) fn has_keyword(object: Object, ours: &str) -> bool {
+    let known = match object {
+        Object::Process => PROCESS,
+        Object::Queue | Object::QueueStatus => QUEUE,
+    };
+    ours == "component" || known.iter().any(|(_, name, _)| *name == ours)
+}
+
 /// The numbers that are within MQ's range and outside a host's.
 fn nearest(keyword: &str, text: Option<&str>) -> Option<Meaning> {
     let (name, value, why) = match (keyword, text?.parse::<u64>().ok()?) {

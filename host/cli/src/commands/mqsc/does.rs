@@ -1,6 +1,6 @@
 //! DEFINE, ALTER and DELETE, done by the host's own requests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::definition::{Fault, ProcessPatch, QueuePatch};
 use oncue_terminal::exit::{Exit, Failure};
@@ -12,8 +12,8 @@ use super::events::Switch;
 use super::parse::{MqscCommand, Object, Verb};
 use super::{AttributeReport, Fate, Report, display};
 use crate::client::Request;
-use crate::commands::Context;
-use crate::commands::definitions::{AttributeEntry, Defined, What, nested};
+use crate::commands::definitions::{AttributeEntry, Defined, What, nested, warn_of_queues};
+use crate::commands::{Context, bulk};
 
 /// Does commands, one after the other.
 pub(super) struct Doer<'a> {
@@ -21,6 +21,8 @@ pub(super) struct Doer<'a> {
     dry_run: bool,
     /// In a dry run: what the commands before would have made, and deleted.
     made: BTreeMap<(What, String), bool>,
+    /// What was defined or altered: kind and name.
+    changed: BTreeSet<(String, String)>,
 }
 
 /// A command's attributes, understood.
@@ -73,6 +75,14 @@ impl<'a> Doer<'a> {
             context,
             dry_run,
             made: BTreeMap::new(),
+            changed: BTreeSet::new(),
+        }
+    }
+
+    /// Says the warnings of the changed queues. Called last: a process may follow its queue.
+    pub(super) fn warn(&self) {
+        if !self.changed.is_empty() {
+            warn_of_queues(self.context, &self.changed);
         }
     }
 
@@ -151,9 +161,7 @@ impl<'a> Doer<'a> {
             return Ok(report(sentence, true));
         }
         let replaced = there.flatten().filter(|_| command.verb == Verb::Define);
-        // What the definition before had and this one does not goes.
-        let gone = replaced.iter().flat_map(Defined::overlay);
-        let mut entries: Vec<AttributeEntry> = gone.map(|(name, _)| (name, Value::Null)).collect();
+        let (mut entries, spared) = resets(command.object, replaced.as_ref());
         if let Some(name) = &understood.like {
             match like {
                 None => {
@@ -169,7 +177,8 @@ impl<'a> Doer<'a> {
         lay(&mut entries, layer);
         self.put(what, &command.name, &entries)?;
         let how = how(command.verb, is_there, self.dry_run);
-        Ok(report(format!("{whom} {how}"), false))
+        let keeps = keeps(spared, &entries);
+        Ok(report(format!("{whom} {how}{keeps}"), false))
     }
 
     fn put(&mut self, what: What, name: &str, entries: &[AttributeEntry]) -> Result<(), Failure> {
@@ -179,7 +188,10 @@ impl<'a> Doer<'a> {
         }
         let patch = nested(entries.iter());
         let request = Request::put(&[what.path(), name], &patch);
-        self.context.client.send(request).map(drop)
+        self.context.client.send(request)?;
+        self.changed
+            .insert((what.word().to_owned(), name.to_owned()));
+        Ok(())
     }
 
     fn delete(&mut self, command: &MqscCommand) -> Result<Report, Failure> {
@@ -206,7 +218,11 @@ impl<'a> Doer<'a> {
         }
         let request = Request::delete(&[what.path(), &command.name])
             .query("force", understood.purge.then_some(true));
-        self.context.client.send(request)?;
+        if understood.purge && what == What::Queue {
+            bulk::ask(self.context, request, "deleting", &command.name)?;
+        } else {
+            self.context.client.send(request)?;
+        }
         Ok(report(format!("{whom} is deleted"), false))
     }
 
@@ -223,6 +239,26 @@ impl<'a> Doer<'a> {
             Err(failure) => Err(failure),
         }
     }
+}
+
+/// What REPLACE resets of the definition before, and what it spares: the attributes, such as a
+/// schedule, that no script could set again.
+fn resets(object: Object, replaced: Option<&Defined>) -> (Vec<AttributeEntry>, Vec<&'static str>) {
+    let set = replaced.into_iter().flat_map(Defined::overlay);
+    let (gone, spared): (Vec<_>, Vec<_>) = set
+        .map(|(name, _)| name)
+        .partition(|name| attributes::has_keyword(object, name));
+    let resets = gone.into_iter().map(|name| (name, Value::Null));
+    (resets.collect(), spared)
+}
+
+/// The end of a sentence that names what was spared, and not copied over by LIKE.
+fn keeps(mut spared: Vec<&str>, set: &[AttributeEntry]) -> String {
+    spared.retain(|name| set.iter().all(|(known, _)| known != name));
+    if spared.is_empty() {
+        return String::new();
+    }
+    format!("; it keeps what MQSC cannot set: {}", spared.join(", "))
 }
 
 /// What became of a definition, or would.

@@ -1,6 +1,8 @@
 //! Lines of a script become commands: comments go, continued lines are joined.
 //!
-//! `*` begins a comment line. A line that ends in `+` goes on at the first character of the next
+//! `*` begins a comment, at the start of a line or after `;`.
+//!
+//! A line that ends in `+` goes on at the first character of the next
 //! line that is no blank; one that ends in `-` goes on at the next line's first column. `;` ends a
 //! command, and so does a line that is not continued. Comments and blank lines may stand between
 //! the lines of one command.
@@ -45,13 +47,16 @@ pub(super) fn commands(script: &str, limit: usize) -> Option<Vec<Whole>> {
             line.trim_start()
         };
         keeps_blanks = line.ends_with('-');
-        let continued = line.strip_suffix(['+', '-']);
+        let mut continued = line.strip_suffix(['+', '-']);
         for character in continued.unwrap_or(line).chars() {
             quoted ^= character == '\'';
             if character == ';' && !quoted {
                 end(&mut open)?;
             } else if !open.text.is_empty() {
                 open.text.push(character);
+            } else if character == '*' {
+                continued = None;
+                break;
             } else if !character.is_whitespace() {
                 open.line = index + 1;
                 open.text.push(character);

@@ -122,7 +122,9 @@ pub(super) fn run(context: &Context, args: &MqscArgs) -> Result<(), Failure> {
                 "the script ends within this command, after a + or -; is the file complete?",
             ),
             Ok(Parsed::End) => break,
-            Ok(Parsed::Command(command)) => doer.run(&command)?,
+            Ok(Parsed::Command(command)) => doer
+                .run(&command)
+                .map_err(|failure| stopped_at(whole.line, failure))?,
             Ok(Parsed::Foreign { kind, why }) => Report {
                 foreign: Some(kind),
                 ..Report::refused(why)
@@ -142,6 +144,7 @@ pub(super) fn run(context: &Context, args: &MqscArgs) -> Result<(), Failure> {
             break;
         }
     }
+    doer.warn();
     let (done, refused) = (tally.done, tally.refused);
     if context.screen.is_json() {
         context.screen.json(&json!({
@@ -159,6 +162,13 @@ pub(super) fn run(context: &Context, args: &MqscArgs) -> Result<(), Failure> {
     }
     context.screen.say(&sum);
     Ok(())
+}
+
+fn stopped_at(line: usize, mut failure: Failure) -> Failure {
+    failure.faults.push(format!(
+        "the script stopped at line {line}: that command may have been done, those after it are not"
+    ));
+    failure
 }
 
 /// A queue manager writes its dump in its own character set, which is often Latin-1.
