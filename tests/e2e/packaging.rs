@@ -148,3 +148,20 @@ fn probes_pass_while_applications_are_over_the_rate_limit() {
         host.get(path).expect(200);
     }
 }
+
+#[test]
+fn a_certificate_that_is_not_there_yet_lets_systemd_start_the_host_again() {
+    let home = Dirs::new();
+    let exit = || {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_oncue"));
+        command
+            .args(["serve", "--tls-cert", "late.pem", "--tls-key", "late.pem"])
+            .args(["--listen", "127.0.0.1:0", "--data-dir"])
+            .arg(home.data())
+            .current_dir(home.path());
+        command.output().unwrap().status.code()
+    };
+    assert_eq!(exit(), Some(1));
+    std::fs::write(home.path().join("late.pem"), "no certificate").unwrap();
+    assert_eq!(exit(), Some(2));
+}

@@ -129,7 +129,12 @@ pub(crate) fn listen(address: &str, security: &Security) -> Result<TcpListener, 
                 let cure = "end the host that has it, or name another with --listen";
                 Failure::coded(Code::AddressInUse, format!("{text}; {cure}"))
             }
-            _ => Failure::coded(Code::InvalidConfiguration, text),
+            io::ErrorKind::InvalidInput => Failure::coded(Code::InvalidConfiguration, text),
+            // An address or a name may come later in a boot, so a supervisor should try again.
+            _ => Failure {
+                exit: Exit::Failed,
+                ..Failure::coded(Code::InvalidConfiguration, text)
+            },
         }
     })?;
     let bound = address_of(&listener)?;

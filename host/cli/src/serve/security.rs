@@ -5,7 +5,7 @@ use std::path::Path;
 
 use oncue_core::code::Code;
 use oncue_server::auth::{Access, Mode};
-use oncue_server::{Audit, Security, Tls};
+use oncue_server::{Audit, Security, Tls, TlsError};
 use oncue_terminal::exit::{Exit, Failure};
 
 use crate::config::Config;
@@ -13,7 +13,7 @@ use crate::config::Config;
 /// Reads tokens and certificate.
 ///
 /// # Errors
-/// Usage: what cannot be used.
+/// Usage: what cannot be used. Failed: a certificate or key that cannot be read.
 pub(super) fn of(config: &Config, data: &Path) -> Result<Security, Failure> {
     let mode = match config.text("auth") {
         "required" => Mode::Required,
@@ -74,7 +74,12 @@ fn tls(config: &Config) -> Result<Option<Tls>, Failure> {
         (None, Some(_)) => lonely("tls-key", "tls-cert"),
         (Some(certificate), Some(key)) => {
             let loaded = Tls::load(Path::new(certificate), Path::new(key));
-            let loaded = loaded.map_err(|error| Failure::new(Exit::Usage, error.to_string()))?;
+            let loaded = loaded.map_err(|error| {
+                // An agent may be about to write the file, so a supervisor should try again.
+                let may_pass = matches!(error, TlsError::Io { .. });
+                let exit = if may_pass { Exit::Failed } else { Exit::Usage };
+                Failure::new(exit, error.to_string())
+            })?;
             warn_of_copies([certificate, key]);
             Ok(Some(loaded))
         }
