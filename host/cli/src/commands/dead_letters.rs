@@ -230,6 +230,11 @@ fn filter(ids: &[MessageId], filter: &FilterArgs) -> Value {
 
 /// Nothing is done to all dead letters by leaving something out.
 fn make_sure(all: bool, meant: &MeantArgs) -> Result<(), Failure> {
+    if meant.filter.detail.as_deref() == Some("") {
+        let message = "--detail is empty, which every dead letter matches; give a text, or leave \
+                       it out";
+        return Err(Failure::new(Exit::Usage, message));
+    }
     if all || !meant.id.is_empty() || meant.filter.is_some() {
         return Ok(());
     }

@@ -63,13 +63,15 @@ async fn show_dead_letters(
 #[schema(as = DeadLetterFilter)]
 #[expect(dead_code, reason = "only describes; the reader works on Raw")]
 pub(super) struct FilterSchema {
-    /// Only these messages, up to 10 000.
+    /// Only these messages, 1 to 10 000.
+    #[schema(min_items = 1)]
     ids: Option<Vec<String>>,
     /// Only those that came from this queue.
     from: Option<String>,
     /// Only those with this reason, or whose last attempt ended so: `rejected`, `trapped`.
     reason: Option<String>,
     /// Only those whose detail contains this text.
+    #[schema(min_length = 1)]
     detail: Option<String>,
     /// At most so many, 1 to 100 000.
     #[schema(minimum = 1, maximum = 100_000)]
@@ -170,7 +172,7 @@ async fn filter(fields: &Fields, query: Query) -> RouteResult<DeadLetterFilter> 
                 "ids" => filter.ids = ids(value)?,
                 "from" => filter.from = Some(put::queue_name(value)?),
                 "reason" => filter.reason = Some(reason(value)?),
-                "detail" => filter.detail = Some(text(value)?.to_owned()),
+                "detail" => filter.detail = Some(detail(value)?),
                 _ => filter.max = integer(value, 1, MAX_REDRIVE as u64)?,
             }
             Ok(())
@@ -184,6 +186,9 @@ fn ids(raw: &Raw) -> Result<Vec<MessageId>, String> {
         Raw::List(list) => list.as_slice(),
         one => std::slice::from_ref(one),
     };
+    if list.is_empty() {
+        return Err("is empty; name a message, or leave it out to mean all".to_owned());
+    }
     if list.len() > MAX_IDS {
         return Err(format!("has {} ids of {MAX_IDS}; ask in parts", list.len()));
     }
@@ -192,6 +197,13 @@ fn ids(raw: &Raw) -> Result<Vec<MessageId>, String> {
         id.map_err(|_error| format!("has {}, which is no message's id", shown(raw)))
     };
     list.iter().map(read).collect()
+}
+
+fn detail(raw: &Raw) -> Result<String, String> {
+    match text(raw)? {
+        "" => Err("is empty; give a text, or leave it out to mean all".to_owned()),
+        detail => Ok(detail.to_owned()),
+    }
 }
 
 fn reason(raw: &Raw) -> Result<String, String> {

@@ -102,3 +102,23 @@ async fn dead_letters_are_summed_up_and_discarded() {
     let view = server.get("/v1/dead-letters").await.is(200).json();
     assert_eq!(view["scanned"], 0);
 }
+
+#[tokio::test]
+async fn an_empty_selection_does_not_mean_all() {
+    let server = started().await;
+    let id = dead(&server, "q", "no").await;
+    for action in ["discard", "redrive"] {
+        let path = format!("{DEAD}/{action}");
+        for empty in [
+            json!({"ids": []}),
+            json!({"ids": null}),
+            json!({"detail": ""}),
+        ] {
+            server.json("POST", &path, empty).await.is(400);
+        }
+        for field in ["ids", "from", "reason", "detail", "max"] {
+            server.post(&format!("{path}?{field}=")).await.is(400);
+        }
+    }
+    assert_eq!(server.ids("oncue.dead-letter").await, [id]);
+}
