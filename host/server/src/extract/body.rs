@@ -44,6 +44,16 @@ fn named_length(headers: &HeaderMap) -> Option<u64> {
         .ok()
 }
 
+/// Only chunks are decoded: any other coding would stay in the body unnoticed.
+fn check_transfer_encoding(headers: &HeaderMap) -> Result<(), Problem> {
+    let mut codings = headers.get_all(header::TRANSFER_ENCODING).iter();
+    if codings.all(|coding| coding.as_bytes().eq_ignore_ascii_case(b"chunked")) {
+        return Ok(());
+    }
+    let detail = "transfer-encoding names more than chunked; send the body as it is";
+    Err(Problem::new(Code::UnsupportedMediaType, detail))
+}
+
 impl FromRequest<App> for Payload {
     type Rejection = Problem;
 
@@ -88,6 +98,9 @@ impl Payload {
         let options = &app.options;
         let limit = small.unwrap_or(options.body_limit);
         let named = named_length(&parts.headers);
+        if named.is_none() {
+            check_transfer_encoding(&parts.headers)?;
+        }
         if named.is_some_and(|length| length > limit as u64) {
             return Err(too_large(named, limit, app));
         }

@@ -22,11 +22,13 @@ use super::RouteResult;
 use crate::app::App;
 use crate::auth::{WaitingCaller, Who};
 use crate::content::{self, MAX_JSON_BODIES};
-use crate::extract::{Fields, Query, QueuePath, TokenPath};
+use crate::extract::{Fields, NoBody, Query, QueuePath, TokenPath, refuse_headers};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
 use crate::pool::Holder;
 use crate::wire::fields::{integer, millis, shown, text};
 use crate::wire::message::{MessageContext, MessageJson};
+
+const GET_PARAMETERS: [&str; 5] = ["wait", "max", "lease", "id", "correlation-id"];
 
 pub(super) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::default()
@@ -63,7 +65,7 @@ pub(super) fn routes() -> OpenApiRouter<App> {
             (GotSchema = "application/json")
         )),
         (status = 204, description = "No message came in time"),
-        Common, Absent, Full
+        Common, Absent, Full, WithBody
     )
 )]
 async fn get_messages(
@@ -73,7 +75,13 @@ async fn get_messages(
     waiting_caller: WaitingCaller,
     query: Query,
     headers: HeaderMap,
+    _: NoBody,
 ) -> RouteResult<Response> {
+    refuse_headers(
+        &headers,
+        |field| GET_PARAMETERS.contains(&field) || field == "group",
+        "a get takes wait, max, lease, id and correlation-id in the query",
+    )?;
     let mut request = read_get(queue.clone(), &query)?;
     let is_list = request.max > 1;
     let handle = app.handle.called_from(caller(&headers));
@@ -143,8 +151,7 @@ fn read_get(queue: QueueName, query: &Query) -> RouteResult<GetRequest> {
         correlation_id: None,
     };
     let mut waits_too_long = false;
-    let known = ["wait", "max", "lease", "id", "correlation-id"];
-    let read = query.read(&known, |name, value| {
+    let read = query.read(&GET_PARAMETERS, |name, value| {
         match name {
             "wait" => {
                 request.wait = millis(value)?;

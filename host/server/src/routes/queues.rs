@@ -20,7 +20,7 @@ use crate::app::App;
 use crate::audit::AuditDetail;
 use crate::auth::Who;
 use crate::error::Problem;
-use crate::extract::{Fields, Query, QueuePath};
+use crate::extract::{Fields, NoBody, Query, QueuePath};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
 use crate::wire::fields::{boolean, text, word};
 use crate::wire::page::{Paging, QueuesPage};
@@ -277,12 +277,13 @@ async fn delete_queue(
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/clear", tag = "queues",
     params(("queue" = String, Path, description = "The queue")),
-    responses((status = 200, description = "Done", body = Cleared), Common, Absent)
+    responses((status = 200, description = "Done", body = Cleared), Common, Absent, WithBody)
 )]
 async fn clear_queue(
     State(app): State<App>,
     QueuePath(queue): QueuePath,
     query: Query,
+    _: NoBody,
 ) -> RouteResult<(Extension<AuditDetail>, Json<Cleared>)> {
     query.nothing()?;
     let cleared = app.handle.clear(&queue).await?;

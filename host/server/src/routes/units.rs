@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use oncue_core::code::Code;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -12,7 +12,7 @@ use crate::app::App;
 use crate::auth::Who;
 use crate::auth::identity::Right;
 use crate::error::Problem;
-use crate::extract::{Fields, Query};
+use crate::extract::{Fields, Query, refuse_headers};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
 use crate::wire::unit::{self, PutAnswerJson, UnitAnswerJson, UnitSchema};
 
@@ -24,6 +24,8 @@ pub(super) fn routes() -> OpenApiRouter<App> {
 /// idempotency key that was used before is not made again: it answers with the first one's id.
 #[utoipa::path(
     post, path = "/v1/units", tag = "messages",
+    params(("idempotency-key" = Option<String>, Header,
+        description = "Makes a repeat of the same puts in the same order harmless")),
     request_body = UnitSchema,
     responses(
         (status = 201, description = "Every message is durable", body = UnitAnswerJson),
@@ -34,11 +36,15 @@ async fn put_unit(
     State(app): State<App>,
     who: Who,
     query: Query,
+    headers: HeaderMap,
     fields: Fields,
 ) -> RouteResult<(StatusCode, Json<UnitAnswerJson>)> {
     query.nothing()?;
-    let puts = fields.parse(|raw| {
-        unit::read(&raw).map_err(|faults| Problem::with_faults(Code::InvalidMessage, faults))
+    refuse_headers(&headers, |_| true, "give it as a field of each put")?;
+    let puts = fields.parse(move |raw| {
+        unit::read(&raw)
+            .and_then(|puts| unit::with_key(puts, &headers))
+            .map_err(|faults| Problem::with_faults(Code::InvalidMessage, faults))
     });
     let puts = puts.await?;
     for put in &puts {

@@ -188,7 +188,6 @@ pub(crate) fn from_structured(
     for (name, value) in event {
         match value {
             Value::String(text) => attributes.push((name, text)),
-            Value::Number(number) => attributes.push((name, number.to_string())),
             Value::Bool(value) => attributes.push((name, value.to_string())),
             _ => faults.add(
                 &name,

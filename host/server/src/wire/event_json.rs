@@ -12,6 +12,9 @@ use serde_json::{Map, Value};
 /// Most members of an event: its attributes become properties, and null ones stand for nothing.
 const MAX_MEMBERS: usize = 4 * MAX_PROPERTIES;
 
+/// Members for which a number is a fault. In the others it becomes the text of its digits.
+const TEXT_ONLY: [&str; 2] = ["data_base64", "datacontenttype"];
+
 /// The members of an event.
 #[derive(Debug, Default)]
 pub(crate) struct EventJson<'a> {
@@ -40,7 +43,13 @@ impl<'de> Visitor<'de> for EventJson<'de> {
                 None => return Ok(self),
                 Some(name) if name == "data" => self.data = Some(map.next_value()?),
                 Some(name) => {
-                    let value = map.next_value::<Option<Value>>()?;
+                    let written = map.next_value::<&RawValue>()?.get();
+                    let value = match serde_json::from_str(written).map_err(A::Error::custom)? {
+                        Some(Value::Number(_)) if !TEXT_ONLY.contains(&name.as_str()) => {
+                            Some(Value::from(written))
+                        }
+                        value => value,
+                    };
                     self.members.extend(value.map(|value| (name, value)));
                 }
             }

@@ -137,6 +137,15 @@ pub(crate) fn from_headers(headers: &HeaderMap) -> Result<PutOptions, Vec<Fault>
             options.properties.push(given);
             continue;
         }
+        // As a header of the answer it would have HTTP libraries unpack the body unasked.
+        if name == "content-encoding" && !headers.contains_key("oncue-property-content-encoding") {
+            let codings = values.iter().filter_map(|value| value.to_str().ok());
+            let codings = codings.filter(|coding| !coding.eq_ignore_ascii_case("identity"));
+            options
+                .properties
+                .extend(codings.map(|coding| (name.to_owned(), coding.to_owned())));
+            continue;
+        }
         let Some(field) = field_of(name, &mut faults) else {
             continue;
         };

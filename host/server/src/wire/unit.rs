@@ -1,11 +1,13 @@
 //! A unit of work in JSON: puts to many queues, all or none.
 
+use axum::http::HeaderMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use oncue_core::definition::{Fault, Raw};
 use oncue_manager::contract::port::{PutOptions, PutRequest};
 use serde::Serialize;
+use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
 use super::fields::{Faults, join, known_fields, shown, text};
@@ -123,6 +125,33 @@ pub(crate) fn read(raw: &Raw) -> Result<Vec<PutRequest>, Vec<Fault>> {
         None => {}
     }
     faults.finish(requests)
+}
+
+/// Gives each put without an idempotency key one made of the request's key and the put's position.
+///
+/// # Errors
+/// The request's key is empty, or given twice.
+pub(crate) fn with_key(
+    mut puts: Vec<PutRequest>,
+    headers: &HeaderMap,
+) -> Result<Vec<PutRequest>, Vec<Fault>> {
+    const NAME: &str = "idempotency-key";
+    let mut given = headers.get_all(NAME).iter();
+    let Some(key) = given.next() else {
+        return Ok(puts);
+    };
+    if key.is_empty() || given.next().is_some() {
+        return Err(vec![Fault::new(
+            NAME,
+            "is empty or given twice; give one key",
+        )]);
+    }
+    let digest = STANDARD.encode(Sha256::digest(key.as_bytes()));
+    for (index, put) in puts.iter_mut().enumerate() {
+        let own = &mut put.options.idempotency_key;
+        own.get_or_insert_with(|| format!("unit-sha256:{digest}#{index}"));
+    }
+    Ok(puts)
 }
 
 fn read_put(raw: &Raw, path: &str, room: &mut usize, faults: &mut Faults) -> Option<PutRequest> {

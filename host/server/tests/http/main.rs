@@ -19,6 +19,7 @@ mod guarded;
 mod harness;
 mod host;
 mod hostile;
+mod intent;
 mod large_bodies;
 mod leases;
 mod listener;

@@ -1,0 +1,89 @@
+//! What a request says is obeyed or refused, never passed over.
+
+use serde_json::json;
+
+use crate::harness::Server;
+
+const JSON: (&str, &str) = ("content-type", "application/json");
+const PUT: &str = "/v1/queues/q/messages";
+const GET: &str = "/v1/queues/q/get";
+
+async fn started() -> Server {
+    let server = Server::start().await;
+    server.queue("q").await;
+    server
+}
+
+#[tokio::test]
+async fn a_unit_repeated_under_its_key_is_put_once() {
+    let server = started().await;
+    let send = async |header, body: &str| {
+        let unit = json!({"puts": vec![json!({"queue": "q", "body": body}); 2]});
+        server
+            .call("POST", "/v1/units", &[JSON, header], unit.to_string())
+            .await
+    };
+    let key = ("idempotency-key", "first");
+    let first = send(key, "a").await.is(201).json();
+    let again = send(key, "a").await.is(201).json();
+    assert_eq!(again["puts"][1]["id"], first["puts"][1]["id"]);
+    send(key, "b").await.problem(409, "duplicate-key");
+    send(("idempotency-key", ""), "a").await.is(400);
+    send(("oncue-delay", "1h"), "a").await.is(400);
+    assert_eq!(server.ids("q").await.len(), 2);
+    send(("idempotency-key", "second"), "a").await.is(201);
+    send(("oncue-request-id", "mine"), "a").await.is(201);
+    assert_eq!(server.ids("q").await.len(), 6);
+}
+
+#[tokio::test]
+async fn a_get_or_clear_refuses_parameters_outside_the_query() {
+    let server = started().await;
+    let clear = "/v1/queues/q/clear";
+    for nothing in ["", "{ }\n", "null"] {
+        server.call("POST", GET, &[], nothing).await.is(204);
+        server.call("POST", clear, &[], nothing).await.is(200);
+    }
+    server.put("q", &[], "a").await;
+    for path in [GET, clear] {
+        server.json("POST", path, json!({"max": 1})).await.is(400);
+    }
+    server
+        .call("POST", GET, &[("oncue-correlation-id", "mine")], "")
+        .await
+        .is(400);
+    // A client may send the headers of its puts with every request.
+    server
+        .call("POST", GET, &[("oncue-priority", "4")], "")
+        .await
+        .is(200);
+}
+
+#[tokio::test]
+async fn a_consumer_learns_how_a_body_is_compressed() {
+    let server = started().await;
+    server
+        .call("POST", PUT, &[("transfer-encoding", "gzip, chunked")], "a")
+        .await
+        .is(415);
+    let headers = [("content-encoding", "br"), ("transfer-encoding", "chunked")];
+    server.put("q", &headers, "a").await;
+    let got = server.post(GET).await.is(200);
+    assert_eq!(got.header("oncue-property-content-encoding"), "br");
+}
+
+#[tokio::test]
+async fn events_with_long_numbers_as_ids_stay_apart() {
+    let server = started().await;
+    for id in [u128::MAX - 1, u128::MAX] {
+        let event = format!(r#"{{"specversion":"1.0","source":"s","type":"t","id": {id} }}"#);
+        server
+            .put(
+                "q",
+                &[("content-type", "application/cloudevents+json")],
+                &event,
+            )
+            .await;
+        assert_eq!(server.post(GET).await.header("ce-id"), id.to_string());
+    }
+}
