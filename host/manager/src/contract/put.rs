@@ -6,6 +6,7 @@
 use oncue_core::code::Code;
 use oncue_core::definition::{Fault, QueueAttributes};
 use oncue_core::message::{Header, MAX_PRIORITY, MessageId};
+use oncue_core::quantity::format_millis;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Put;
 
@@ -38,7 +39,8 @@ pub fn build(
     put_by: Option<String>,
 ) -> Result<Put, ApiError> {
     super::trace_headers::clean(&mut request.options.properties);
-    let faults = faults(&request.options);
+    let mut faults = faults(&request.options);
+    faults.extend(expires_unseen(&request.options, attributes));
     if !faults.is_empty() {
         return Err(ApiError::with_faults(
             Code::InvalidMessage,
@@ -81,6 +83,23 @@ pub fn build(
         dead_letter: None,
         key,
         max_depth: None,
+    })
+}
+
+/// The fault of a message that would expire before its delay is over.
+fn expires_unseen(options: &PutOptions, attributes: &QueueAttributes) -> Option<Fault> {
+    let delay = options.delay.filter(|delay| *delay > 0)?;
+    let (expiry, name) = match options.expiry {
+        Some(expiry) => (expiry, "its expiry"),
+        None => (attributes.default_expiry?, "the queue's default-expiry"),
+    };
+    (delay >= expiry).then(|| {
+        let (delay, expiry) = (format_millis(delay), format_millis(expiry));
+        let message = format!(
+            "is {delay}, but {name} removes the message {expiry} after the put; give an expiry \
+             longer than the delay"
+        );
+        Fault::new("delay", message)
     })
 }
 

@@ -87,3 +87,22 @@ async fn events_with_long_numbers_as_ids_stay_apart() {
         assert_eq!(server.post(GET).await.header("ce-id"), id.to_string());
     }
 }
+
+#[tokio::test]
+async fn a_message_that_would_expire_during_its_delay_is_refused() {
+    let server = started().await;
+    server
+        .json("PATCH", "/v1/queues/q", json!({"default-expiry": "1d"}))
+        .await
+        .is(200);
+    let delay = ("oncue-delay", "2d");
+    let refused = server.call("POST", PUT, &[delay], "a").await;
+    let problem = refused.problem(400, "invalid-message").to_string();
+    assert!(problem.contains("default-expiry"), "{problem}");
+    for (expiry, status) in [("2d", 400), ("3d", 201), ("never", 201)] {
+        server
+            .call("POST", PUT, &[delay, ("oncue-expiry", expiry)], "a")
+            .await
+            .is(status);
+    }
+}
