@@ -13,6 +13,7 @@ use oncue_core::unit_of_work::{Disposition, LeaseToken, Settle, Unit};
 use oncue_store::{Select, Take};
 
 use super::Handle;
+use super::lease_commit::LeaseCommit;
 use super::messages::ClaimedMessages;
 use crate::contract::error::ApiError;
 use crate::contract::port::MAX_WAIT;
@@ -221,13 +222,13 @@ impl Handle {
             settles,
             ..Unit::default()
         };
-        let mut unanswered = Unanswered {
-            handle: self,
-            tokens: Vec::new(),
+        let commit = LeaseCommit {
+            commit: Some(self.shared.store.commit(unit)),
+            held,
+            lock: None,
+            new_leases: leased.iter().map(|one| one.token).collect(),
         };
-        unanswered.tokens.extend(leased.iter().map(|one| one.token));
-        self.shared.store.commit(unit).await?;
-        held.settled();
+        commit.finish().await?;
         self.shared
             .metrics
             .applications
@@ -244,7 +245,6 @@ impl Handle {
             };
             step.emit(&self.shared);
         }
-        unanswered.tokens.clear();
         Ok(self.shared.to_wall(leased))
     }
 
@@ -308,6 +308,7 @@ impl Handle {
     ) -> Result<(), ApiError> {
         let began = self.shared.trace_time();
         let owner = self.shared.new_owner();
+        let lock = self.lease_locks.lock(token).await;
         let (queue, message) = self.shared.store.take_leased(owner, token)?;
         let sequence = message.header.id.sequence;
         let held = ClaimedMessages {
@@ -328,9 +329,14 @@ impl Handle {
             settles: vec![settle],
             ..Unit::default()
         };
-        self.shared.store.commit(unit).await?;
+        let commit = LeaseCommit {
+            commit: Some(self.shared.store.commit(unit)),
+            held,
+            lock: Some(lock),
+            new_leases: Vec::new(),
+        };
+        commit.finish().await?;
         self.shared.metrics.settled(By::Application, &done);
-        held.settled();
         if let Some(step) = step {
             let step = Stepping {
                 queue: &queue,
@@ -344,21 +350,13 @@ impl Handle {
         }
         Ok(())
     }
-}
 
-/// Leases whose consumer went away before it learned of them: given back, uncharged.
-struct Unanswered<'a> {
-    handle: &'a Handle,
-    tokens: Vec<LeaseToken>,
-}
-
-impl Drop for Unanswered<'_> {
-    fn drop(&mut self) {
-        let tokens = std::mem::take(&mut self.tokens);
+    /// Ends leases that their consumer never learned of, in the background and uncharged.
+    pub fn release_leases(&self, tokens: Vec<LeaseToken>) {
         if tokens.is_empty() {
             return;
         }
-        let handle = self.handle.clone();
+        let handle = self.clone();
         // Outside a runtime nobody waits for the answer either: the leases then end by themselves.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {

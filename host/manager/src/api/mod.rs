@@ -30,6 +30,7 @@ use crate::queues::{ManagerState, Phase, QueueState};
 mod bulk;
 mod dead_letters;
 mod failures;
+mod lease_commit;
 mod leases;
 mod loading;
 mod messages;
@@ -56,6 +57,7 @@ pub struct Handle {
     plugins: mpsc::Sender<PluginCommand>,
     /// Whether a plugins directory answers those commands.
     has_directory: bool,
+    lease_locks: Arc<lease_commit::LeaseLocks>,
     /// The place in its own trace from which the caller asks.
     caller: Option<TraceContext>,
 }
@@ -80,6 +82,7 @@ impl Handle {
             shared,
             plugins,
             has_directory,
+            lease_locks: Arc::default(),
             caller: None,
         }
     }

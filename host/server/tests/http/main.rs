@@ -21,6 +21,7 @@ mod host;
 mod hostile;
 mod intent;
 mod large_bodies;
+mod lease_races;
 mod leases;
 mod listener;
 mod messages;
