@@ -29,6 +29,12 @@ use crate::queues::{ManagerState, Phase, QueueState};
 /// Most messages of one get.
 pub const MAX_GET: u32 = 1000;
 
+/// Most bytes of the bodies of one get. A larger message is got alone.
+pub const MAX_GET_BYTES: u64 = 16 << 20;
+
+/// Most bytes that are kept of a nack's reason, as of a handler's.
+const MAX_REASON: usize = 4 << 10;
+
 /// Shortest lease, in milliseconds.
 pub const MIN_LEASE: Millis = 100;
 
@@ -45,7 +51,7 @@ pub struct GetRequest {
     pub queue: QueueName,
     /// Milliseconds to wait for a first message; at most [`MAX_WAIT`].
     pub wait: Millis,
-    /// At most so many; at most [`MAX_GET`].
+    /// At most so many; at most [`MAX_GET`], and no more than fit into [`MAX_GET_BYTES`].
     pub max: u32,
     /// Milliseconds of the lease; [`MIN_LEASE`] to [`MAX_LEASE`].
     pub lease: Millis,
@@ -155,6 +161,12 @@ impl Handle {
                 ),
             ));
         }
+        if let (Some(id), Some(_)) = (request.id, &request.correlation_id) {
+            let found = self.shared.store.find(&queue_state.name, id)?;
+            if found.is_none_or(|one| one.message.header.correlation_id != request.correlation_id) {
+                return Ok(None);
+            }
+        }
         let owner = self.shared.new_owner();
         let take = Take {
             queue: queue_state.name.clone(),
@@ -169,14 +181,19 @@ impl Handle {
             skip_suspects: false,
             now: self.shared.now(),
         };
-        let messages = self.shared.store.take(&take)?;
+        let mut messages = self.shared.store.take(&take)?;
         if messages.is_empty() {
             return Ok(None);
         }
-        let places = messages
+        let mut places: Vec<_> = messages
             .iter()
             .map(|m| (queue_state.name.clone(), m.header.id.sequence))
             .collect();
+        let fitting = fitting(&messages);
+        if fitting < messages.len() {
+            messages.truncate(fitting);
+            self.shared.store.release(owner, &places.split_off(fitting));
+        }
         Ok(Some((
             ClaimedMessages {
                 handle: self,
@@ -275,8 +292,8 @@ impl Handle {
             ));
         }
         self.settle_lease(token, Some(ConsumerAction::Nack), |queue, message| {
-            let why = reason.unwrap_or_else(|| "given back by the consumer".to_owned());
-            let trouble = Trouble::Nack(why);
+            let why = reason.as_deref().unwrap_or("given back by the consumer");
+            let trouble = Trouble::Nack(why[..why.floor_char_boundary(MAX_REASON)].to_owned());
             consumer_failed(&self.shared, queue, message, &trouble, delay)
                 .unwrap_or(Disposition::Requeue(message.attempts))
         })
@@ -371,6 +388,16 @@ impl Handle {
             });
         }
     }
+}
+
+/// How many of the first messages fit into one get; at least one.
+fn fitting(messages: &[Message]) -> usize {
+    let mut bytes = 0;
+    let fits = |message: &&Message| {
+        bytes += message.body.len();
+        bytes <= MAX_GET_BYTES
+    };
+    messages.iter().take_while(fits).count().max(1)
 }
 
 /// A token that cannot be guessed: 127 random bits. The lowest bit

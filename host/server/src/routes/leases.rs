@@ -43,7 +43,8 @@ pub(super) fn routes() -> OpenApiRouter<App> {
 ///
 /// With `max` 1, the default, the answer is the message: its body is the body, its fields are
 /// headers, its token is `oncue-lease`; with `accept: application/json` all of it is JSON. With a
-/// larger `max` the answer is a JSON list, also of one. `204` when none came in time.
+/// larger `max` the answer is a JSON list, also of one, with no more messages than have 16 MiB of
+/// bodies together. `204` when none came in time.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/get", tag = "leases",
     params(
@@ -233,7 +234,7 @@ async fn ack_lease(
 #[schema(as = Nack)]
 #[expect(dead_code, reason = "only describes; the reader works on Raw")]
 pub(super) struct NackSchema {
-    /// Why; kept in the dead-letter record.
+    /// Why; its first 4 KiB are kept in the dead-letter record.
     reason: Option<String>,
     /// A time such as `5s`; the queue's retry delay if left out.
     delay: Option<String>,

@@ -122,3 +122,14 @@ async fn an_empty_selection_does_not_mean_all() {
     }
     assert_eq!(server.ids("oncue.dead-letter").await, [id]);
 }
+
+#[tokio::test]
+async fn a_long_reason_of_a_nack_is_cut_between_characters() {
+    let server = started().await;
+    dead(&server, "q", &"%E2%82%AC".repeat(2_000)).await;
+    let page = server.get(&format!("{DEAD}/messages")).await.json();
+    assert_eq!(
+        page["messages"][0]["dead-letter"]["detail"],
+        "\u{20ac}".repeat(4096 / 3)
+    );
+}

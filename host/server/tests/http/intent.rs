@@ -106,3 +106,17 @@ async fn a_message_that_would_expire_during_its_delay_is_refused() {
             .is(status);
     }
 }
+
+#[tokio::test]
+async fn a_get_by_id_and_correlation_id_needs_both_to_match() {
+    let server = started().await;
+    let id = server
+        .put("q", &[("oncue-correlation-id", "mine")], "a")
+        .await;
+    for (correlation, status) in [("other", 204), ("mine", 200)] {
+        server
+            .post(&format!("{GET}?id={id}&correlation-id={correlation}"))
+            .await
+            .is(status);
+    }
+}
