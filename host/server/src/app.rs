@@ -23,7 +23,7 @@ const MAX_CONNECTIONS: usize = 768;
 pub struct ServerOptions {
     /// Largest body of a request, in bytes. A queue's `max-message-length` holds beside it.
     pub body_limit: usize,
-    /// Bytes of all bodies that are being received or worked on.
+    /// Bytes of all bodies that are being received or worked on; as many again for JSON answers.
     pub body_memory: usize,
     /// How long a body may wait for a share of that memory before it is refused. Until then its
     /// bytes stay with the client and the system.
@@ -111,7 +111,9 @@ pub(crate) struct AppInner {
     pub(crate) waiting: Arc<Pool>,
     /// Bytes of the bodies that have arrived.
     pub(crate) bodies: Arc<Pool>,
-    /// Turns at parsing a large body.
+    /// Bytes of the bodies in large JSON answers that are not sent yet.
+    pub(crate) answers: Arc<Pool>,
+    /// Turns at parsing or encoding a large body.
     pub(crate) parsers: Arc<Pool>,
     stopping: watch::Sender<bool>,
     ids: RequestIds,
@@ -140,6 +142,7 @@ impl App {
                 setting,
             ),
             bodies: Pool::new(options.body_memory, "bytes for bodies", Some("body-limit")),
+            answers: Pool::new(options.body_memory, "bytes for answers", Some("body-limit")),
             parsers: Pool::new(crate::parsing::threads(), "threads for large bodies", None),
             stopping: watch::Sender::new(false),
             ids: RequestIds::new(),

@@ -2,7 +2,6 @@
 
 use std::io;
 
-use axum::Json;
 use axum::body::Body as AnswerBody;
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
@@ -14,20 +13,18 @@ use tokio::sync::mpsc;
 
 use crate::app::App;
 use crate::error::Problem;
+use crate::json_answer::{JsonAnswer, Shape};
+use crate::pool::Holder;
 use crate::routes::RouteResult;
 use crate::stream::Parts;
 use crate::wire::cloud_event::essence;
-use crate::wire::message::{MessageContext, MessageJson, headers as message_headers};
+use crate::wire::message::{MessageContext, headers as message_headers};
 
 /// Bytes of a large body that are read from the store at a time.
 const PART: u64 = 256 << 10;
 
 /// Parts that wait for one slow client.
 const WAITING_PARTS: usize = 2;
-
-/// Bytes of bodies in one JSON answer, before base64 and escapes. What does not fit is left out and
-/// marked.
-pub(crate) const MAX_JSON_BODIES: u64 = 16 << 20;
 
 /// Runs a read of the store, or of a large body, where it may block.
 ///
@@ -66,13 +63,15 @@ pub(crate) fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
 /// One message, as the client wants it.
 pub(crate) async fn one(
     app: &App,
+    holder: Holder,
     message: &Message,
     place: MessageContext<'_>,
     asked: &HeaderMap,
 ) -> RouteResult<Response> {
     if wants_json(asked) {
-        let mut left = MAX_JSON_BODIES;
-        return Ok(Json(as_json(app, message, place, &mut left).await?).into_response());
+        return JsonAnswer::new(Shape::Object, [(message, place)])
+            .respond(app, holder)
+            .await;
     }
     let mut headers = message_headers(message, place);
     // A body is whatever was put: a browser must neither guess at it nor run it.
@@ -92,32 +91,6 @@ pub(crate) async fn one(
         }
     };
     Ok((headers, body).into_response())
-}
-
-/// One message as JSON. Its body is in it if there are so many bytes left.
-pub(crate) async fn as_json(
-    app: &App,
-    message: &Message,
-    place: MessageContext<'_>,
-    left: &mut u64,
-) -> RouteResult<MessageJson> {
-    let json = MessageJson::new(message, place);
-    let Some(rest) = left.checked_sub(message.body.len()) else {
-        return Ok(json.without_body());
-    };
-    *left = rest;
-    Ok(json.with_body(&whole(&app.handle, &message.body).await?))
-}
-
-/// The whole body in memory.
-async fn whole(handle: &Handle, body: &Body) -> RouteResult<Bytes> {
-    match body {
-        Body::Whole(bytes) => Ok(bytes.clone()),
-        stored @ Body::Stored { .. } => {
-            let (handle, stored) = (handle.clone(), stored.clone());
-            Ok(off_the_loop(move || handle.body(&stored)).await??)
-        }
-    }
 }
 
 /// A large body, read as the client takes it. If the message is settled meanwhile, the answer

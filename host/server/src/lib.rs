@@ -11,6 +11,7 @@
 //! | `extract` | names, queries and bodies, refused as problems |
 //! | `parsing` | large bodies are parsed on threads of their own |
 //! | `content` | a message's body as an answer, whole or in parts |
+//! | `json_answer` | messages with their bodies as JSON |
 //! | `guard` | request ids, who asks, bounds, panics |
 //! | `origin` | the host's own pages told from foreign ones, behind proxies too |
 //! | `pool` | what requests hold, and each token's share of it |
@@ -43,6 +44,7 @@ mod exposition;
 mod extract;
 mod files;
 mod guard;
+mod json_answer;
 mod listener;
 mod openapi;
 mod origin;

@@ -7,9 +7,10 @@ use crate::app::App;
 use crate::content::off_the_loop;
 use crate::error::Problem;
 use crate::extract::Payload;
+use crate::pool::Holder;
 
 /// Longest body that is parsed in place, in bytes: a change of thread would cost about as much.
-const IN_PLACE: usize = 32 << 10;
+pub(crate) const IN_PLACE: usize = 32 << 10;
 
 /// How many large bodies are parsed at a time. At least two, so that one token cannot have all.
 pub(crate) fn threads() -> usize {
@@ -29,7 +30,19 @@ pub(crate) async fn run<T: Send + 'static>(
     if payload.bytes.len() <= IN_PLACE {
         return Ok(work());
     }
-    let mut turn = app.parsers.share(payload.holder());
+    on_a_thread(app, payload.holder(), work).await
+}
+
+/// Runs work on a large body when one of the threads for that is free.
+///
+/// # Errors
+/// As [`run`].
+pub(crate) async fn on_a_thread<T: Send + 'static>(
+    app: &App,
+    holder: Holder,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Problem> {
+    let mut turn = app.parsers.share(holder);
     turn.grow(1, 1, app.options.body_time).await?;
     off_the_loop(move || {
         // Held by the thread, which goes on when the client hangs up.

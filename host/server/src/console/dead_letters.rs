@@ -26,8 +26,10 @@ use crate::app::App;
 use crate::audit::AuditDetail;
 use crate::auth::Who;
 use crate::auth::identity::Right;
-use crate::content::{MAX_JSON_BODIES, as_json, off_the_loop};
+use crate::content::off_the_loop;
 use crate::error::Problem;
+use crate::json_answer::{JsonAnswer, Shape};
+use crate::pool::Holder;
 use crate::stream::Parts;
 use crate::wire::message::MessageContext;
 
@@ -345,7 +347,7 @@ pub(super) async fn export(State(app): State<App>, who: Who, params: Params) -> 
     let (sender, receiver) = mpsc::channel::<Result<String, std::io::Error>>(WAITING_LINES);
     let name = format!("attachment; filename=\"{}.jsonl\"", asked.queue);
     tokio::spawn(async move {
-        if let Err(error) = write(&app, &asked, &sender).await {
+        if let Err(error) = write(&app, Holder::of(&who.0), &asked, &sender).await {
             // The file breaks off, which the browser tells.
             let error = std::io::Error::other(error.text().to_owned());
             let _ = sender.send(Err(error)).await;
@@ -360,6 +362,7 @@ pub(super) async fn export(State(app): State<App>, who: Who, params: Params) -> 
 
 async fn write(
     app: &App,
+    holder: Holder,
     asked: &DeadLetterQuery,
     sender: &mpsc::Sender<Result<String, std::io::Error>>,
 ) -> Result<(), PageError> {
@@ -376,12 +379,8 @@ async fn write(
                 state: Some(row.state),
                 lease: None,
             };
-            let mut left = MAX_JSON_BODIES;
-            let json = as_json(app, &row.message, place, &mut left).await?;
-            let Ok(line) = serde_json::to_string(&json) else {
-                return Err(Problem::internal().into());
-            };
-            let line = format!("{}\n", oncue_core::printable::escape_json(&line));
+            let line = JsonAnswer::new(Shape::Line, [(&row.message, place)]);
+            let line = line.encode(app, holder).await?;
             if sender.send(Ok(line)).await.is_err() {
                 return Ok(());
             }

@@ -10,7 +10,7 @@ use oncue_core::names::QueueName;
 use oncue_core::quantity::format_millis;
 use oncue_core::time::Millis;
 use oncue_core::trace::{PARENT, TraceContext};
-use oncue_manager::api::{DEFAULT_LEASE, GetRequest, MAX_GET, MAX_LEASE, MIN_LEASE};
+use oncue_manager::api::{DEFAULT_LEASE, GetRequest, Handle, MAX_GET, MAX_LEASE, MIN_LEASE};
 use oncue_manager::contract::port::MAX_WAIT;
 use oncue_manager::contract::status::Leased;
 use serde::Serialize;
@@ -21,8 +21,9 @@ use utoipa_axum::routes;
 use super::RouteResult;
 use crate::app::App;
 use crate::auth::{WaitingCaller, Who};
-use crate::content::{self, MAX_JSON_BODIES};
+use crate::content;
 use crate::extract::{Fields, NoBody, Query, QueuePath, TokenPath, refuse_headers};
+use crate::json_answer::{JsonAnswer, Shape};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
 use crate::pool::Holder;
 use crate::wire::fields::{integer, millis, shown, text};
@@ -84,9 +85,10 @@ async fn get_messages(
         "a get takes wait, max, lease, id and correlation-id in the query",
     )?;
     let mut request = read_get(queue.clone(), &query)?;
+    let holder = Holder::of(&identity);
     let is_list = request.max > 1;
     let handle = app.handle.called_from(caller(&headers));
-    let waiting = (request.wait > 0).then(|| app.waiting.take_one(Holder::of(&identity)));
+    let waiting = (request.wait > 0).then(|| app.waiting.take_one(holder));
     let waiting = waiting.transpose();
     if waiting.is_err() {
         // Only the waiting is refused: a message that is there is handed out.
@@ -102,9 +104,37 @@ async fn get_messages(
     if leased.is_empty() {
         return waiting.map(|_place| StatusCode::NO_CONTENT.into_response());
     }
-    match leased.as_slice() {
-        [one] if !is_list => content::one(&app, &one.message, place(&queue, one), &headers).await,
-        several => Ok(Json(list(&app, &queue, several).await?).into_response()),
+    let mut unanswered = Unanswered {
+        handle: &handle,
+        leased: &leased,
+    };
+    let response = match leased.as_slice() {
+        [one] if !is_list => {
+            content::one(&app, holder, &one.message, place(&queue, one), &headers).await?
+        }
+        several => list(&queue, several).respond(&app, holder).await?,
+    };
+    unanswered.leased = &[];
+    Ok(response)
+}
+
+fn list(queue: &QueueName, leased: &[Leased]) -> JsonAnswer {
+    JsonAnswer::new(
+        Shape::List,
+        leased.iter().map(|one| (&one.message, place(queue, one))),
+    )
+}
+
+/// Leases that are released if their answer fails, or the client leaves while it is made.
+struct Unanswered<'a> {
+    handle: &'a Handle,
+    leased: &'a [Leased],
+}
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        self.handle
+            .release_leases(self.leased.iter().map(|one| one.token).collect());
     }
 }
 
@@ -130,16 +160,6 @@ fn place<'a>(queue: &'a QueueName, leased: &Leased) -> MessageContext<'a> {
         state: None,
         lease,
     }
-}
-
-/// A list with as many bodies as its bound allows.
-async fn list(app: &App, queue: &QueueName, leased: &[Leased]) -> RouteResult<Vec<MessageJson>> {
-    let mut left = MAX_JSON_BODIES;
-    let mut list = Vec::with_capacity(leased.len());
-    for one in leased {
-        list.push(content::as_json(app, &one.message, place(queue, one), &mut left).await?);
-    }
-    Ok(list)
 }
 
 fn read_get(queue: QueueName, query: &Query) -> RouteResult<GetRequest> {

@@ -21,6 +21,7 @@ use crate::error::Problem;
 use crate::extract::{IdPath, Payload, Query, QueuePath, without_bom};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
 use crate::parsing;
+use crate::pool::Holder;
 use crate::wire::cloud_event::{self, BATCH, STRUCTURED, essence};
 use crate::wire::fields::{boolean, integer, text};
 use crate::wire::message::{MessageContext, MessageJson};
@@ -283,6 +284,7 @@ async fn show_message(
     State(app): State<App>,
     QueuePath(queue): QueuePath,
     IdPath(id): IdPath,
+    Who(identity): Who,
     query: Query,
     headers: HeaderMap,
 ) -> RouteResult<Response> {
@@ -294,7 +296,14 @@ async fn show_message(
         state: Some(browsed.state),
         lease: None,
     };
-    content::one(&app, &browsed.message, place, &headers).await
+    content::one(
+        &app,
+        Holder::of(&identity),
+        &browsed.message,
+        place,
+        &headers,
+    )
+    .await
 }
 
 /// Removes a message for good. Refused while a task or a consumer has it.

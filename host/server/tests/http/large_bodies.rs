@@ -1,6 +1,12 @@
 //! Bodies that are made to cost the host far more than they cost their sender.
 
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::Request;
+use oncue_server::ServerOptions;
 use serde_json::{Value, json};
+use tower::ServiceExt as _;
 
 use crate::harness::Server;
 
@@ -59,4 +65,46 @@ async fn a_large_unit_is_put_with_or_without_a_byte_order_mark() {
             .await
             .is(201);
     }
+}
+
+#[tokio::test]
+async fn unread_answers_are_bounded_and_a_get_past_the_bound_keeps_no_lease() {
+    let options = ServerOptions {
+        body_memory: 150_000,
+        body_wait: Duration::ZERO,
+        ..ServerOptions::default()
+    };
+    let server = Server::with(options).await;
+    server.queue("q").await;
+    let (get, body) = ("/v1/queues/q/get?max=2&wait=30s", "x".repeat(100_000));
+    server.put("q", &[], &body).await;
+    let request = Request::post(get).body(Body::empty()).expect("a request");
+    let unread = server.router.clone().oneshot(request).await;
+    server.put("q", &[], &body).await;
+    server.post(get).await.problem(503, "too-many-requests");
+    drop(unread);
+    assert_eq!(server.post(get).await.is(200).json()[0]["backout-count"], 0);
+}
+
+#[test]
+fn a_large_answer_is_encoded_off_the_async_workers() {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_all().max_blocking_threads(1).build();
+    runtime.expect("a runtime").block_on(async {
+        let server = Server::start().await;
+        server.queue("q").await;
+        let (free, occupied) = tokio::sync::oneshot::channel::<()>();
+        tokio::task::spawn_blocking(move || occupied.blocking_recv());
+        server.put("q", &[], "small").await;
+        server.post("/v1/queues/q/get?max=2").await.is(200);
+        server.put("q", &[], &"x".repeat(40_000)).await;
+        let mut large = Box::pin(server.post("/v1/queues/q/get?max=2"));
+        tokio::select! {
+            biased;
+            _ = &mut large => panic!("it was encoded while the only other thread was occupied"),
+            live = server.get("/livez") => live.is(200),
+        };
+        drop(free);
+        large.await.is(200);
+    });
 }

@@ -1,0 +1,119 @@
+//! Messages with their bodies as JSON. Large ones are encoded off the async workers, and count
+//! against a bound until the client has read them.
+
+use axum::http::{HeaderValue, header};
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use oncue_core::message::{Body, Message};
+use oncue_manager::api::{Handle, MAX_GET_BYTES};
+
+use crate::app::App;
+use crate::error::Problem;
+use crate::parsing::{self, IN_PLACE};
+use crate::pool::{Holder, Share};
+use crate::routes::RouteResult;
+use crate::wire::message::{MessageContext, MessageJson};
+
+/// An answer waits for memory so many times as long as a request's body: its work is done already.
+const WAIT_FACTOR: u32 = 10;
+
+/// How the messages are written.
+#[derive(Clone, Copy)]
+pub(crate) enum Shape {
+    /// The only one, as an object.
+    Object,
+    /// The same as a line of a file, safe to print on a terminal.
+    Line,
+    List,
+}
+
+/// Messages whose bodies are still to be read and encoded.
+pub(crate) struct JsonAnswer {
+    shape: Shape,
+    /// A body that is too large for JSON is `None`.
+    messages: Vec<(MessageJson, Option<Body>)>,
+}
+
+/// An encoded answer, which holds its share of memory until its last byte is sent.
+struct Charged {
+    json: String,
+    _share: Share,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        self.json.as_bytes()
+    }
+}
+
+impl JsonAnswer {
+    pub(crate) fn new<'a>(
+        shape: Shape,
+        messages: impl IntoIterator<Item = (&'a Message, MessageContext<'a>)>,
+    ) -> Self {
+        let messages = messages.into_iter().map(|(message, context)| {
+            let body = (message.body.len() <= MAX_GET_BYTES).then(|| message.body.clone());
+            (MessageJson::new(message, context), body)
+        });
+        Self {
+            shape,
+            messages: messages.collect(),
+        }
+    }
+
+    /// # Errors
+    /// `too-many-requests` while unread answers fill their memory, or as [`Self::encode`].
+    pub(crate) async fn respond(self, app: &App, holder: Holder) -> RouteResult<Response> {
+        let (mut share, size) = (app.answers.share(holder), self.size());
+        if size > IN_PLACE {
+            let wait = app.options.body_wait.saturating_mul(WAIT_FACTOR);
+            share.grow(size, size, wait).await?;
+        }
+        let json = self.encode(app, holder).await?;
+        let body = Bytes::from_owner(Charged {
+            json,
+            _share: share,
+        });
+        let content_type = HeaderValue::from_static("application/json");
+        Ok(([(header::CONTENT_TYPE, content_type)], body).into_response())
+    }
+
+    /// # Errors
+    /// `too-many-requests` when no thread came free in time, or a failed read.
+    pub(crate) async fn encode(self, app: &App, holder: Holder) -> RouteResult<String> {
+        if self.size() <= IN_PLACE && self.bodies().all(|body| matches!(body, Body::Whole(_))) {
+            return self.write(&app.handle);
+        }
+        let handle = app.handle.clone();
+        parsing::on_a_thread(app, holder, move || self.write(&handle)).await?
+    }
+
+    fn bodies(&self) -> impl Iterator<Item = &Body> {
+        self.messages.iter().filter_map(|(_, body)| body.as_ref())
+    }
+
+    /// Bytes of the bodies, before base64 and escapes.
+    fn size(&self) -> usize {
+        usize::try_from(self.bodies().map(Body::len).sum::<u64>()).unwrap_or(usize::MAX)
+    }
+
+    fn write(self, handle: &Handle) -> RouteResult<String> {
+        let mut list = Vec::with_capacity(self.messages.len());
+        for (json, body) in self.messages {
+            list.push(match body {
+                Some(body) => json.with_body(&handle.body(&body)?),
+                None => json.without_body(),
+            });
+        }
+        let written = match self.shape {
+            Shape::Object => serde_json::to_string(&list.first()),
+            Shape::Line => serde_json::to_string(&list.first())
+                .map(|line| format!("{}\n", oncue_core::printable::escape_json(&line))),
+            Shape::List => serde_json::to_string(&list),
+        };
+        written.map_err(|error| {
+            tracing::error!("a message cannot be written as JSON: {error}");
+            Problem::internal()
+        })
+    }
+}
