@@ -3,7 +3,8 @@
 //! Requests that may last (changes, gets, streams) occupy at most `max-connections` of them, and a
 //! few more are kept open than that. So some connection is always either silent, and is closed for
 //! a newcomer, or about to be answered, and ends with that answer. A health probe gets in either
-//! way, and no request that was admitted is cut off.
+//! way, and no request that is worked on is cut off. An answer that waits for its reader is cut off
+//! only when no idle connection is left.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -45,8 +46,10 @@ pub(crate) struct Activity {
     requests: AtomicUsize,
     /// The place of the event stream that it carries to its end.
     stream: OnceLock<Share>,
-    /// Whether anything was sent on it, and when that was or it was opened.
-    last_sent: Mutex<(bool, Instant)>,
+    /// When bytes were last sent on it, or it was opened.
+    last_sent: Mutex<Instant>,
+    /// An answer waits for room in the socket. Even with a steady reader that takes seconds.
+    is_sending: AtomicBool,
     asked_to_close: Arc<Notify>,
 }
 
@@ -91,7 +94,8 @@ impl Connections {
             all: Arc::clone(self),
             requests: AtomicUsize::new(0),
             stream: OnceLock::new(),
-            last_sent: Mutex::new((false, Instant::now())),
+            last_sent: Mutex::new(Instant::now()),
+            is_sending: AtomicBool::new(false),
             asked_to_close: Arc::default(),
         });
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
@@ -99,7 +103,7 @@ impl Connections {
         ConnectionSlot { id, activity }
     }
 
-    /// Asks one silent connection to close: one that was never answered first, then the oldest.
+    /// Asks the connection to close that has been silent longest; those that send come last.
     fn make_room(&self) {
         if self.warnings.is_due() {
             tracing::warn!(
@@ -109,8 +113,14 @@ impl Connections {
             );
         }
         let (open, now) = (self.open.lock(), Instant::now());
-        let silent = open.values().filter(|activity| activity.is_silent(now));
-        match silent.min_by_key(|activity| *activity.last_sent.lock()) {
+        let unoccupied = open.values().filter(|activity| !activity.is_occupied());
+        let first = unoccupied.min_by_key(|activity| {
+            (
+                activity.is_sending.load(Ordering::Relaxed),
+                *activity.last_sent.lock(),
+            )
+        });
+        match first.filter(|activity| activity.is_silent(now)) {
             Some(activity) => activity.asked_to_close.notify_one(),
             None => self.is_crowded.store(true, Ordering::Relaxed),
         }
@@ -145,7 +155,12 @@ impl Activity {
 
     /// Notes that bytes were sent.
     pub(crate) fn sent(&self, now: Instant) {
-        *self.last_sent.lock() = (true, now);
+        *self.last_sent.lock() = now;
+    }
+
+    /// Notes whether bytes of an answer wait for room in the socket.
+    pub(crate) fn set_sending(&self, is_sending: bool) {
+        self.is_sending.store(is_sending, Ordering::Relaxed);
     }
 
     /// Whether the connection should end with its next answer, to let another in.
@@ -163,10 +178,12 @@ impl Activity {
         self.all.is_cut_off.load(Ordering::SeqCst) || self.is_silent(Instant::now())
     }
 
+    fn is_occupied(&self) -> bool {
+        self.is_working() || self.stream.get().is_some()
+    }
+
     fn is_silent(&self, now: Instant) -> bool {
-        !self.is_working()
-            && self.stream.get().is_none()
-            && now.duration_since(self.last_sent.lock().1) >= self.all.grace
+        !self.is_occupied() && now.duration_since(*self.last_sent.lock()) >= self.all.grace
     }
 }
 

@@ -359,6 +359,7 @@ impl AsyncWrite for Connection {
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_greeted(context))?;
         let polled = self.stream.open().poll_write(context, bytes);
+        self.place.activity.set_sending(polled.is_pending());
         if polled.is_ready() {
             self.moved();
         }
@@ -372,6 +373,7 @@ impl AsyncWrite for Connection {
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_greeted(context))?;
         let polled = self.stream.open().poll_write_vectored(context, parts);
+        self.place.activity.set_sending(polled.is_pending());
         if polled.is_ready() {
             self.moved();
         }
@@ -387,6 +389,7 @@ impl AsyncWrite for Connection {
         ready!(self.poll_greeted(context))?;
         // Bytes of an answer may still be in what TLS has written.
         let polled = self.stream.open().poll_flush(context);
+        self.place.activity.set_sending(polled.is_pending());
         self.or_too_long(polled, context)
     }
 

@@ -93,3 +93,29 @@ async fn a_connection_that_is_never_silent_gives_way_after_an_answer() {
     let (answer, ()) = tokio::join!(ask(&listening, "GET /livez"), chatter);
     assert!(answer.contains("200 OK"), "{answer}");
 }
+
+#[tokio::test]
+async fn idle_connections_are_closed_before_a_download_or_a_newcomer() {
+    let options = ServerOptions {
+        crowded_idle_time: Duration::ZERO,
+        ..ServerOptions::for_connections(4)
+    };
+    let listening = listen(options).await;
+    // More than the system keeps for a connection.
+    let length = 15 << 20;
+    listening.server.put("q", &[], &"x".repeat(length)).await;
+    let get = format!("POST /v1/queues/q/get?max=2 HTTP/1.1\r\n{CLOSE}");
+    let mut download = send(listening.address, &get).await;
+    read_until(&mut download, "200 OK").await;
+    let mut idle = Vec::new();
+    for _ in 0..8 {
+        let mut stream = send(listening.address, "GET /livez HTTP/1.1\r\n\r\n").await;
+        read_until(&mut stream, "}").await;
+        idle.push(stream);
+    }
+    let mut newcomer = send(listening.address, "GET /livez HTTP/1.1\r\n").await;
+    assert!(ask(&listening, "GET /livez").await.contains("200 OK"));
+    newcomer.write_all(CLOSE.as_bytes()).await.expect("sent");
+    assert!(rest(newcomer).await.contains("200 OK"));
+    assert!(rest(download).await.len() > length);
+}
