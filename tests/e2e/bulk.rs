@@ -53,6 +53,7 @@ fn a_clear_is_waited_for_past_the_timeout_and_shows_its_progress() {
     let output = clear(3, true);
     assert!(output.status.success(), "{output:?}");
     let said = format!("{output:?}");
+    assert!(said.contains("Ctrl-C does not stop this"), "{said}");
     assert!(
         said.contains("70 messages left") && said.contains("90 messages removed"),
         "{said}"

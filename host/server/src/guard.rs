@@ -16,7 +16,7 @@ use std::task::{Context, Poll};
 use axum::Router;
 use axum::body::HttpBody as _;
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use oncue_core::code::Code;
 use tower::Service;
@@ -91,9 +91,10 @@ impl Service<Request> for Api {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: Request) -> Self::Future {
+    fn call(&mut self, mut request: Request) -> Self::Future {
         let api = self.clone();
         let is_bulk = bulk::is_bulk(request.method(), request.uri().path());
+        let client = is_bulk.then(|| bulk::watch_client(&mut request));
         let answered = Box::pin(async move {
             let connection = api.connection.as_deref();
             // A login that never ends is as good as silence: anybody may send one.
@@ -101,8 +102,8 @@ impl Service<Request> for Api {
             let _working = counted.map(Activity::work);
             Ok(answer(&api.app, api.routes, api.peer, connection, request).await)
         });
-        if is_bulk {
-            return Box::pin(bulk::detached(answered));
+        if let Some(client) = client {
+            return Box::pin(bulk::detached(client, answered));
         }
         answered
     }
@@ -245,7 +246,7 @@ fn admit(
         proof,
     }) = asked.caller.take()
     {
-        let waits = waits(request.uri().path());
+        let waits = waits(request.uri());
         request.extensions_mut().insert(identity);
         if waits {
             request.extensions_mut().insert(proof);
@@ -321,7 +322,7 @@ fn request_id(headers: &HeaderMap) -> Option<String> {
 fn place(app: &App, request: &Request, holder: Holder) -> Result<Option<Share>, Problem> {
     let path = request.uri().path();
     // Anybody may begin a login and never finish it, so it must hold nothing that others need.
-    if ALWAYS.contains(&path) || waits(path) || path == login::LOGIN {
+    if ALWAYS.contains(&path) || waits(request.uri()) || path == login::LOGIN {
         return Ok(None);
     }
     let looks = matches!(*request.method(), Method::GET | Method::HEAD);
@@ -330,19 +331,29 @@ fn place(app: &App, request: &Request, holder: Holder) -> Result<Option<Share>, 
 }
 
 /// Whether the request may occupy its connection for long: it waits for its body, for the disk, or
-/// for messages or events.
+/// for messages, events or plugins.
 fn may_last(request: &Request) -> bool {
     let path = request.uri().path();
     match *request.method() {
-        Method::GET | Method::HEAD => waits(path),
+        Method::GET | Method::HEAD => waits(request.uri()),
         _ => path != login::LOGIN,
     }
 }
 
 /// Whether an answer of the path may last long: such a route counts itself among those who wait,
 /// and looks whether whoever waits still may.
-fn waits(path: &str) -> bool {
-    path == EVENTS || path == LIVE_PATH || is_get(path)
+fn waits(uri: &Uri) -> bool {
+    let path = uri.path();
+    path == EVENTS || path == LIVE_PATH || is_get(path) || is_plugin_wait(uri)
+}
+
+/// Whether plugins are asked for with `wait`.
+fn is_plugin_wait(uri: &Uri) -> bool {
+    uri.query().is_some_and(|query| {
+        let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
+        uri.path().starts_with("/v1/plugins")
+            && pairs.any(|(name, _)| percent_encoding::percent_decode_str(name).eq(*b"wait"))
+    })
 }
 
 /// Whether the path is a queue's `get`.

@@ -24,6 +24,9 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// Looks for each line of progress, where stderr is no terminal.
 const LOOKS_A_LINE: u64 = 10;
 
+/// The one kind of work that may wait before it begins.
+pub(super) const REDRIVING: &str = "redriving";
+
 /// Sends `request`, and shows how many messages `queue` has left until it is answered. `doing` is
 /// a word like "clearing".
 pub(super) fn ask(
@@ -37,6 +40,7 @@ pub(super) fn ask(
     std::thread::Builder::new()
         .spawn(move || drop(sender.send(client.ask(request))))
         .context("start a thread")?;
+    let note = interruption_note(doing);
     let doing = format!("{doing} queue \"{queue}\"");
     context.screen.progress(|| format!("{doing} ..."));
     let mut may_see_queue = true;
@@ -48,6 +52,10 @@ pub(super) fn ask(
                 context.screen.end_progress();
                 return ended.context("wait for the host's answer")?;
             }
+        }
+        if looks == 1 {
+            context.screen.end_progress();
+            context.screen.say(note);
         }
         let look = match may_see_queue {
             true => Request::get(&["queues", queue]),
@@ -65,6 +73,15 @@ pub(super) fn ask(
             }
             _ => may_see_queue = false,
         }
+    }
+}
+
+fn interruption_note(doing: &str) -> &'static str {
+    if doing == REDRIVING {
+        "a redrive first waits for plugins that are being written or compiled; Ctrl-C cancels it \
+         during that wait, but not once messages move"
+    } else {
+        "Ctrl-C does not stop this: the host finishes the work"
     }
 }
 

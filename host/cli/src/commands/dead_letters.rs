@@ -272,7 +272,7 @@ pub(super) fn redrive_plainly(context: &Context, args: &PlainRedriveArgs) -> Res
 
 fn redrive_by(context: &Context, queue: &str, filter: &Value) -> Result<(), Failure> {
     let request = Request::post(&["queues", queue, "redrive"]).json(filter);
-    let answer = bulk::ask(context, request, "redriving", queue)?;
+    let answer = bulk::ask(context, request, bulk::REDRIVING, queue)?;
     context.screen.say(&at_the_limit(&answer, "redriven"));
     let count = messages(at(&answer, "redriven"));
     done(

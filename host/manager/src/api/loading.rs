@@ -31,6 +31,27 @@ const LOOK_WAIT: Duration = Duration::from_secs(20);
 const TASK_LOOK: Duration = Duration::from_millis(50);
 
 impl Handle {
+    /// The same for work that may outlive its client: a wait for plugins fails once `client` is
+    /// closed, so that nothing begins long after it was given up.
+    #[must_use]
+    pub fn awaited_by(&self, client: Option<watch::Receiver<()>>) -> Self {
+        Self {
+            client,
+            ..self.clone()
+        }
+    }
+
+    async fn client_left(&self) -> ApiError {
+        let Some(mut client) = self.client.clone() else {
+            return std::future::pending().await;
+        };
+        while client.changed().await.is_ok() {}
+        not_yet(
+            "the client left while a plugin was being replaced",
+            "it is ready",
+        )
+    }
+
     /// Waits until the files of one plugin, or of all, serve or are refused; for `wait`
     /// milliseconds at most. Whatever was written before the call counts.
     ///
@@ -74,7 +95,11 @@ impl Handle {
                 let fact = format!("task {task} still runs the version before");
                 return Err(not_yet(&fact, "it has ended"));
             }
-            self.shared.clock.sleep(TASK_LOOK).await;
+            tokio::select! {
+                biased;
+                error = self.client_left() => return Err(error),
+                () = self.shared.clock.sleep(TASK_LOOK) => {}
+            }
         }
         Ok(())
     }
@@ -113,6 +138,7 @@ impl Handle {
             let left = end.saturating_sub(self.shared.clock.stopwatch());
             let changed = tokio::select! {
                 biased;
+                error = self.client_left() => return Err(error),
                 changed = self.shared.clock.timeout(left, loading.changed()) => changed,
                 () = self.shared.reached(Phase::Draining) => return Err(stopping()),
             };

@@ -13,7 +13,7 @@ use oncue_core::quantity::number_of;
 use oncue_core::time::Timestamp;
 use oncue_core::trace::TraceContext;
 use oncue_store::StoreStatus;
-use tokio::sync::{broadcast, mpsc, oneshot};
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
 use crate::contract::command::{Answer, Command, PauseTarget};
 use crate::contract::definition_set::{DefinitionChange, DefinitionSet};
@@ -60,6 +60,8 @@ pub struct Handle {
     lease_locks: Arc<lease_commit::LeaseLocks>,
     /// The place in its own trace from which the caller asks.
     caller: Option<TraceContext>,
+    /// Closed when the client that waits for the answer has left.
+    client: Option<watch::Receiver<()>>,
 }
 
 /// What came to a queue, and what is there.
@@ -84,6 +86,7 @@ impl Handle {
             has_directory,
             lease_locks: Arc::default(),
             caller: None,
+            client: None,
         }
     }
 

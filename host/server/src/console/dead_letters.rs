@@ -26,6 +26,7 @@ use crate::app::App;
 use crate::audit::AuditDetail;
 use crate::auth::Who;
 use crate::auth::identity::Right;
+use crate::bulk::ClientHandle;
 use crate::content::off_the_loop;
 use crate::error::Problem;
 use crate::json_answer::{JsonAnswer, Shape};
@@ -253,11 +254,12 @@ fn meant(form: &Form, who: &Who) -> Result<(DeadLetterQuery, Filter), PageError>
 /// Puts dead letters back where they came from.
 pub(super) async fn redrive(
     State(app): State<App>,
+    ClientHandle(handle): ClientHandle,
     who: Who,
     form: Form,
 ) -> Result<Response, PageError> {
     let done = match meant(&form, &who) {
-        Ok((asked, filter)) => dead_letter_groups::redrive(&app.handle, &asked.queue, &filter)
+        Ok((asked, filter)) => dead_letter_groups::redrive(&handle, &asked.queue, &filter)
             .await
             .map_err(PageError::from),
         Err(error) => Err(error),

@@ -16,6 +16,7 @@ use super::{RouteResult, json};
 use crate::app::App;
 use crate::audit::AuditDetail;
 use crate::auth::{Who, sight};
+use crate::bulk::ClientHandle;
 use crate::content;
 use crate::extract::{Fields, Query, QueuePath};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
@@ -111,7 +112,8 @@ pub(super) struct Discarded {
 /// Puts dead letters back on the queues they came from, with their attempts at zero.
 ///
 /// Waits first, for 5 minutes at most, until new files of those queues' plugins serve or are
-/// refused; after that nothing is moved and the answer is `plugin-loading`.
+/// refused; after that nothing is moved and the answer is `plugin-loading`. Nothing is moved
+/// either if the client leaves during that wait.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/redrive", tag = "messages",
     params(("queue" = String, Path, description = "A dead-letter or backout queue")),
@@ -122,13 +124,13 @@ pub(super) struct Discarded {
     )
 )]
 async fn redrive_messages(
-    State(app): State<App>,
+    ClientHandle(handle): ClientHandle,
     QueuePath(queue): QueuePath,
     query: Query,
     fields: Fields,
 ) -> RouteResult<(Extension<AuditDetail>, Json<Redriven>)> {
     let filter = filter(&fields, query).await?;
-    let done = app.handle.redrive(&queue, &filter).await?;
+    let done = handle.redrive(&queue, &filter).await?;
     let redriven = Redriven {
         redriven: done.done,
         stayed: done.stayed,

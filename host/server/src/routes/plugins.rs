@@ -15,8 +15,10 @@ use utoipa_axum::routes;
 
 use super::{RouteResult, json};
 use crate::app::App;
+use crate::auth::{WaitingCaller, Who};
 use crate::extract::{PluginPath, Query};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable};
+use crate::pool::Holder;
 use crate::wire::fields::millis;
 use crate::wire::page::{Paging, PluginsPage, cut};
 use crate::wire::schema::PluginSchema;
@@ -50,7 +52,12 @@ const LIST: [&str; 1] = ["plugins"];
     ),
     responses((status = 200, description = "A page", body = PluginsPage), Common)
 )]
-async fn list_plugins(State(app): State<App>, query: Query) -> RouteResult<Json<Value>> {
+async fn list_plugins(
+    State(app): State<App>,
+    who: Who,
+    caller: WaitingCaller,
+    query: Query,
+) -> RouteResult<Json<Value>> {
     let mut page = Paging::default();
     let mut wait = None;
     query.read(&["cursor", "max", "wait"], |name, value| match name {
@@ -59,7 +66,7 @@ async fn list_plugins(State(app): State<App>, query: Query) -> RouteResult<Json<
     })?;
     let after = page.after(&LIST, |name| PluginName::new(name).ok())?;
     if let Some(wait) = wait {
-        app.handle.plugins_loaded(None, wait).await?;
+        until_loaded(&app, &who, &caller, None, wait).await?;
     }
     let mut plugins = app.handle.plugins_after(after, page.max + 1).await?;
     let next = cut(&mut plugins, page.max, &LIST, |last| last.name.to_string());
@@ -79,12 +86,14 @@ async fn list_plugins(State(app): State<App>, query: Query) -> RouteResult<Json<
 async fn show_plugin(
     State(app): State<App>,
     PluginPath(plugin): PluginPath,
+    who: Who,
+    caller: WaitingCaller,
     query: Query,
 ) -> RouteResult<Json<Value>> {
     let mut wait = None;
     query.read(&["wait"], |_, value| read_wait(value, &mut wait))?;
     if let Some(wait) = wait {
-        app.handle.plugins_loaded(Some(&plugin), wait).await?;
+        until_loaded(&app, &who, &caller, Some(&plugin), wait).await?;
     }
     json(&app.handle.plugin(plugin).await?)
 }
@@ -106,6 +115,25 @@ async fn roll_back_plugin(
     query.nothing()?;
     let digest = app.handle.rollback(plugin).await?;
     Ok(Json(RolledBack { digest }))
+}
+
+/// Waits in one of the places for waiting requests. Without one, only the waiting is refused.
+async fn until_loaded(
+    app: &App,
+    Who(identity): &Who,
+    caller: &WaitingCaller,
+    plugin: Option<&PluginName>,
+    wait: Millis,
+) -> RouteResult<()> {
+    let _place = match app.waiting.take_one(Holder::of(identity)) {
+        Ok(place) => place,
+        Err(full) => return app.handle.plugins_loaded(plugin, 0).await.or(Err(full)),
+    };
+    tokio::select! {
+        biased;
+        loaded = app.handle.plugins_loaded(plugin, wait) => Ok(loaded?),
+        () = caller.lost() => Err(WaitingCaller::problem()),
+    }
 }
 
 fn read_wait(value: &Raw, wait: &mut Option<Millis>) -> Result<(), String> {
