@@ -279,9 +279,10 @@ fn other_machines_are_listened_to_with_tokens_and_tls_only() {
         ("ONCUE_TOKEN", admin.as_str()),
     ];
     assert_eq!(run(&home, &["status"], &environment).0, 0);
-    // A client does not send its token in the clear to another machine.
+    // A client does not send its token in the clear to any address but a loopback one.
+    let not_loopback = format!("http://0.0.0.0:{port}");
     let environment = [
-        ("ONCUE_URL", "http://192.0.2.1:7373"),
+        ("ONCUE_URL", not_loopback.as_str()),
         ("ONCUE_TOKEN", admin.as_str()),
     ];
     let (code, _, err) = run(&home, &["status"], &environment);

@@ -69,3 +69,22 @@ fn a_command_that_loses_sight_of_a_clear_says_that_it_goes_on() {
         "{output:?}"
     );
 }
+
+#[test]
+fn an_empty_detail_is_refused_before_any_host_is_asked() {
+    for command in [
+        &["dlq", "discard", "--yes"][..],
+        &["dlq", "redrive"],
+        &["redrive"],
+    ] {
+        let output = Command::new(env!("CARGO_BIN_EXE_oncue"))
+            .args(command)
+            .args(["--detail", "", "--url", &crate::closed_port::url()])
+            .output()
+            .unwrap();
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains("--detail is empty"),
+            "{output:?}"
+        );
+    }
+}

@@ -46,7 +46,7 @@ fn oncue_with(cache: &Path, arguments: &[&str]) -> Said {
     let output = Command::new(env!("CARGO_BIN_EXE_oncue"))
         .args(arguments)
         // Nothing listens there: nobody is to ask.
-        .env("ONCUE_URL", "http://127.0.0.1:1")
+        .env("ONCUE_URL", crate::closed_port::url())
         .env("XDG_CACHE_HOME", cache)
         .output()
         .expect("the binary runs");

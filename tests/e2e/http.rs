@@ -67,7 +67,7 @@ fn what_is_not_granted_is_refused_and_recorded_and_never_reached() {
         other.origin(),
         format!("https://127.0.0.1:{}", granted.port),
         format!("http://localhost:{}", granted.port),
-        "http://nobody.example.com".to_owned(),
+        format!("http://localhost:{}", other.port),
     ] {
         let (told, record) = ask(&host, &format!("{origin}/hello times=2"));
         assert_eq!(told, ["error ErrorCode::HttpRequestDenied"; 2], "{origin}");
@@ -85,11 +85,7 @@ fn failures_of_a_connection_have_their_names() {
     let web = Web::start();
     let plain = web.origin();
     let secure = plain.replace("http:", "https:");
-    // A port that was free a moment ago.
-    let closed = {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-        format!("http://{}", listener.local_addr().expect("an address"))
-    };
+    let closed = crate::closed_port::url();
     let (_home, host) = client(&[&plain, &secure, &closed], &[]);
     for (text, wanted) in [
         (format!("{secure}/hello"), "TlsProtocolError"),

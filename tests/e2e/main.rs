@@ -11,6 +11,7 @@ mod auth;
 mod bulk;
 mod chance;
 mod client;
+mod closed_port;
 mod console;
 mod dev;
 mod disk;

@@ -396,7 +396,7 @@ fn monitoring_gets_its_own_exit_codes() {
     check(&["check", "queue", "q", "--warn-depth", "2"], 1, "WARNING");
     check(&["check", "queue", "q", "--crit-depth", "2"], 2, "CRITICAL");
     check(&["check", "queue", "nowhere"], 3, "UNKNOWN");
-    let nobody = ["check", "ready", "--url", "http://127.0.0.1:9"];
+    let nobody = ["check", "ready", "--url", &crate::closed_port::url()];
     check(&nobody, 2, "CRITICAL");
     let (code, _, talk) = oncue(&host, &["check", "queue", "q", "--warn-depth", "many"]);
     assert_eq!(code, 3, "wrong usage is unknown: {talk}");
@@ -443,7 +443,12 @@ fn a_doctor_looks_with_and_without_a_host() {
     }
     assert_eq!(state(&with, "host"), "ok");
     assert_eq!(state(&with, "dead letters"), "ok");
-    let without = look(&["--url", "http://127.0.0.1:9", "--listen", "127.0.0.1:0"]);
+    let without = look(&[
+        "--url",
+        &crate::closed_port::url(),
+        "--listen",
+        "127.0.0.1:0",
+    ]);
     assert_eq!(state(&without, "address"), "ok");
     assert_eq!(of(&without, "sync"), "here");
     assert_eq!(of(&look(&["--here"]), "open files"), "here");

@@ -565,13 +565,7 @@ fn without_a_collector_a_context_is_passed_on_and_none_begins() {
 #[test]
 fn a_collector_that_is_not_there_costs_its_spans_and_one_line() {
     let home = Dirs::new();
-    // A port that was just free.
-    let port = TcpListener::bind("127.0.0.1:0")
-        .expect("a port")
-        .local_addr()
-        .unwrap()
-        .port();
-    let address = format!("http://127.0.0.1:{port}");
+    let address = crate::closed_port::url();
     let host = two_handlers(&home, &["--otlp-endpoint", &address]);
     host.put("echo", b"1");
     host.wait_for_depth("drained", 1);
@@ -636,7 +630,8 @@ fn spans_go_over_tls_to_a_collector_that_a_file_vouches_for_and_to_no_other() {
 #[test]
 fn what_cannot_be_sent_with_is_refused_at_the_start() {
     let home = Dirs::new();
-    let https = ["--otlp-endpoint", "https://localhost:1"];
+    let endpoint = format!("https://{}", crate::closed_port::address());
+    let https = ["--otlp-endpoint", &endpoint];
     let said = |flags: &[&str], variables: &[(&str, &str)]| {
         let said = home.try_start(flags, variables).map(drop);
         said.expect_err("it is refused")

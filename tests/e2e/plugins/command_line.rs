@@ -13,7 +13,7 @@ fn alone(arguments: &[&str], file: &Path) -> (i32, String, String) {
         .args(arguments)
         .arg(file)
         // Nothing listens there: nobody is to ask.
-        .env("ONCUE_URL", "http://127.0.0.1:1")
+        .env("ONCUE_URL", crate::closed_port::url())
         .output()
         .expect("the binary runs");
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();

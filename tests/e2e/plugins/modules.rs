@@ -22,7 +22,7 @@ pub(super) fn alone(folder: &Path, line: &str) -> (i32, String, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_oncue"))
         .args(line.split_whitespace())
         .current_dir(folder)
-        .env("ONCUE_URL", "http://127.0.0.1:1")
+        .env("ONCUE_URL", crate::closed_port::url())
         .output()
         .expect("the binary runs");
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();

@@ -234,11 +234,12 @@ pub(super) fn http_client() {
     let view = host.wait_for_plugin("http-client", "ready");
     assert_eq!(view["style"], "message", "{view}");
     // Its manifest grants another place than this one.
-    let id = host.put("http-client", b"http://127.0.0.1:9/hello");
+    let origin = crate::closed_port::url();
+    let id = host.put("http-client", format!("{origin}/hello").as_bytes());
     let record = host.record_of("http-client", &id);
     assert_eq!(outcome_of(&record, &id), "committed", "{record}");
     let refused = &record["cost"]["refused"][0];
-    assert_eq!(refused["what"], "request http://127.0.0.1:9", "{record}");
+    assert_eq!(refused["what"], format!("request {origin}"), "{record}");
     assert_eq!(
         host.bodies("http-client.out"),
         ["error ErrorCode::HttpRequestDenied"]

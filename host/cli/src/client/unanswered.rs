@@ -215,9 +215,11 @@ mod tests {
 
     #[test]
     fn where_nobody_listens_nothing_was_done() {
-        // The port was free a moment ago; nobody listens on it.
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address");
+        // An open connection keeps the port reserved after its listener is closed.
+        let _near = std::net::TcpStream::connect(address).expect("a connection");
+        let _far = listener.accept().expect("a client");
         drop(listener);
         let client = Client::new(&address.to_string(), Duration::from_secs(5)).expect("a client");
         let request = Request::get(&["status"]).when_unknown("nobody knows");
