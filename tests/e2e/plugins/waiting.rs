@@ -1,6 +1,8 @@
 //! Commands that follow a copy into the plugins directory at once.
 
 use std::fs::{self, File};
+use std::io::Write as _;
+use std::net::TcpStream;
 
 use super::{MANIFEST, digest, handles, host_with_version_1, plugin_view, version};
 use crate::host::{Dirs, Host, oncue};
@@ -74,4 +76,51 @@ fn a_rollback_right_after_a_copy_takes_back_that_copy() {
     assert!(said.contains(&digest(&version(1))[..12]), "{said}");
     check(&host, "plugin wait p", 0);
     handles(&host, "p", &version(1));
+}
+
+/// Sends a request without waiting for its answer.
+fn begin(host: &Host, request: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(host.url.trim_start_matches("http://")).unwrap();
+    stream
+        .write_all(format!("{request} HTTP/1.1\r\n\r\n").as_bytes())
+        .unwrap();
+    stream
+}
+
+#[test]
+fn waits_for_a_plugin_leave_connections_for_probes_and_puts() {
+    let home = Dirs::new();
+    let host = home.start_with(&["--max-connections", "16"], &[]);
+    host.define_plain("q");
+    let _writer = File::create(home.plugins().join("p.wasm")).unwrap();
+    let paths = ["GET /v1/plugins?wait=1h", "GET /v1/plugins/p?w%61it=1h"].repeat(20);
+    let _waits: Vec<_> = paths.iter().map(|path| begin(&host, path)).collect();
+    until("a wait to be refused", || {
+        host.log().contains("places for waiting")
+    });
+    check(&host, "check live", 0);
+    until("a put to pass", || {
+        oncue(&host, &["put", "q", "hello"]).0 == 0
+    });
+}
+
+#[test]
+fn a_redrive_that_waits_for_a_plugin_ends_when_its_client_leaves() {
+    let (home, host) = host_with_version_1();
+    let _writer = File::create(home.plugins().join("p.wasm")).unwrap();
+    let client = begin(
+        &host,
+        &format!("POST /v1/queues/{DEAD_LETTERS}/redrive?from=p"),
+    );
+    until("the redrive to wait", || {
+        host.log().contains("a redrive waits")
+    });
+    drop(client);
+    until("the redrive to be audited as failed", || {
+        host.get("/v1/audit")
+            .expect(200)
+            .json()
+            .to_string()
+            .contains("plugin-loading")
+    });
 }
