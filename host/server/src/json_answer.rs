@@ -5,7 +5,7 @@ use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use oncue_core::message::{Body, Message};
-use oncue_manager::api::{Handle, MAX_GET_BYTES};
+use oncue_manager::api::Handle;
 
 use crate::app::App;
 use crate::error::Problem;
@@ -13,6 +13,10 @@ use crate::parsing::{self, IN_PLACE};
 use crate::pool::{Holder, Share};
 use crate::routes::RouteResult;
 use crate::wire::message::{MessageContext, MessageJson};
+
+/// Bytes of bodies in one answer, before base64 and escapes. What does not fit is left out and
+/// marked.
+pub(crate) const MAX_JSON_BODIES: u64 = 16 << 20;
 
 /// An answer waits for memory so many times as long as a request's body: its work is done already.
 const WAIT_FACTOR: u32 = 10;
@@ -30,7 +34,7 @@ pub(crate) enum Shape {
 /// Messages whose bodies are still to be read and encoded.
 pub(crate) struct JsonAnswer {
     shape: Shape,
-    /// A body that is too large for JSON is `None`.
+    /// A body that does not fit is `None`.
     messages: Vec<(MessageJson, Option<Body>)>,
 }
 
@@ -51,8 +55,10 @@ impl JsonAnswer {
         shape: Shape,
         messages: impl IntoIterator<Item = (&'a Message, MessageContext<'a>)>,
     ) -> Self {
+        let mut left = MAX_JSON_BODIES;
         let messages = messages.into_iter().map(|(message, context)| {
-            let body = (message.body.len() <= MAX_GET_BYTES).then(|| message.body.clone());
+            let body = (message.body.len() <= left).then(|| message.body.clone());
+            left -= body.as_ref().map_or(0, Body::len);
             (MessageJson::new(message, context), body)
         });
         Self {

@@ -29,9 +29,6 @@ use crate::queues::{ManagerState, Phase, QueueState};
 /// Most messages of one get.
 pub const MAX_GET: u32 = 1000;
 
-/// Most bytes of the bodies of one get. A larger message is got alone.
-pub const MAX_GET_BYTES: u64 = 16 << 20;
-
 /// Most bytes that are kept of a nack's reason, as of a handler's.
 const MAX_REASON: usize = 4 << 10;
 
@@ -51,7 +48,7 @@ pub struct GetRequest {
     pub queue: QueueName,
     /// Milliseconds to wait for a first message; at most [`MAX_WAIT`].
     pub wait: Millis,
-    /// At most so many; at most [`MAX_GET`], and no more than fit into [`MAX_GET_BYTES`].
+    /// At most so many; at most [`MAX_GET`].
     pub max: u32,
     /// Milliseconds of the lease; [`MIN_LEASE`] to [`MAX_LEASE`].
     pub lease: Millis,
@@ -98,6 +95,18 @@ impl Handle {
     /// `unknown-queue`, `get-disabled`, `wait-too-long`, a bad lease, or a store that does not
     /// write.
     pub async fn get(&self, request: GetRequest) -> Result<Vec<Leased>, ApiError> {
+        self.get_within(request, u64::MAX).await
+    }
+
+    /// Gets no more messages than have `max_bytes` of bodies together; a larger one comes alone.
+    ///
+    /// # Errors
+    /// As [`Handle::get`].
+    pub async fn get_within(
+        &self,
+        request: GetRequest,
+        max_bytes: u64,
+    ) -> Result<Vec<Leased>, ApiError> {
         let queue_state = self.queue_state(&request.queue)?;
         check(&request)?;
         let selective = request.id.is_some() || request.correlation_id.is_some();
@@ -105,11 +114,11 @@ impl Handle {
             (!selective && request.wait > 0).then(|| OpenInput::new(&self.shared, &queue_state));
         let wait = Duration::from_millis(request.wait);
         let taken = if request.wait == 0 {
-            self.try_take(&queue_state, &request)?
+            self.try_take(&queue_state, &request, max_bytes)?
         } else {
             self.shared
                 .clock
-                .timeout(wait, self.take_waiting(&queue_state, &request))
+                .timeout(wait, self.take_waiting(&queue_state, &request, max_bytes))
                 .await
                 .unwrap_or(Ok(None))?
         };
@@ -123,6 +132,7 @@ impl Handle {
         &self,
         queue_state: &Arc<QueueState>,
         request: &GetRequest,
+        max_bytes: u64,
     ) -> Result<Option<(ClaimedMessages<'_>, Vec<Message>)>, ApiError> {
         loop {
             let mut arrival = std::pin::pin!(queue_state.arrivals.notified());
@@ -132,7 +142,7 @@ impl Handle {
             if queue_state.is_gone() {
                 return Err(ApiError::unknown_queue(&queue_state.name));
             }
-            if let Some(taken) = self.try_take(queue_state, request)? {
+            if let Some(taken) = self.try_take(queue_state, request, max_bytes)? {
                 return Ok(Some(taken));
             }
             if self.shared.phase() != Phase::Running {
@@ -150,6 +160,7 @@ impl Handle {
         &self,
         queue_state: &QueueState,
         request: &GetRequest,
+        max_bytes: u64,
     ) -> Result<Option<(ClaimedMessages<'_>, Vec<Message>)>, ApiError> {
         let attributes = queue_state.attributes.load();
         if !attributes.get {
@@ -189,7 +200,7 @@ impl Handle {
             .iter()
             .map(|m| (queue_state.name.clone(), m.header.id.sequence))
             .collect();
-        let fitting = fitting(&messages);
+        let fitting = fitting(&messages, max_bytes);
         if fitting < messages.len() {
             messages.truncate(fitting);
             self.shared.store.release(owner, &places.split_off(fitting));
@@ -391,11 +402,11 @@ impl Handle {
 }
 
 /// How many of the first messages fit into one get; at least one.
-fn fitting(messages: &[Message]) -> usize {
+fn fitting(messages: &[Message], max_bytes: u64) -> usize {
     let mut bytes = 0;
     let fits = |message: &&Message| {
         bytes += message.body.len();
-        bytes <= MAX_GET_BYTES
+        bytes <= max_bytes
     };
     messages.iter().take_while(fits).count().max(1)
 }

@@ -41,7 +41,7 @@ pub use dead_letters::{DeadLetterFilter, DeadLettersDone, MAX_DEAD_LETTERS, MAX_
 pub use failures::Failure;
 pub use leases::{DEFAULT_LEASE, GetRequest};
 
-pub use leases::{MAX_GET, MAX_GET_BYTES, MAX_LEASE, MIN_LEASE};
+pub use leases::{MAX_GET, MAX_LEASE, MIN_LEASE};
 pub use loading::MAX_LOAD_WAIT;
 pub use messages::{MAX_PAGE, MAX_UNIT_PUTS};
 pub use oncue_store::{Browsed, MessageState, Page};

@@ -20,10 +20,11 @@ use utoipa_axum::routes;
 
 use super::RouteResult;
 use crate::app::App;
+use crate::auth::identity::Right;
 use crate::auth::{WaitingCaller, Who};
 use crate::content;
 use crate::extract::{Fields, NoBody, Query, QueuePath, TokenPath, refuse_headers};
-use crate::json_answer::{JsonAnswer, Shape};
+use crate::json_answer::{JsonAnswer, MAX_JSON_BODIES, Shape};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
 use crate::pool::Holder;
 use crate::wire::fields::{integer, millis, shown, text};
@@ -44,8 +45,8 @@ pub(super) fn routes() -> OpenApiRouter<App> {
 ///
 /// With `max` 1, the default, the answer is the message: its body is the body, its fields are
 /// headers, its token is `oncue-lease`; with `accept: application/json` all of it is JSON. With a
-/// larger `max` the answer is a JSON list, also of one, with no more messages than have 16 MiB of
-/// bodies together. `204` when none came in time.
+/// larger `max` the answer is a JSON list, also of one. Whoever may not browse the queue gets no
+/// more messages than have 16 MiB of bodies together. `204` when none came in time.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/get", tag = "leases",
     params(
@@ -86,6 +87,13 @@ async fn get_messages(
     )?;
     let mut request = read_get(queue.clone(), &query)?;
     let holder = Holder::of(&identity);
+    // A body that the list leaves out can only be fetched by browsing.
+    let may_browse = identity.may_on(Right::Browse, &queue);
+    let max_bytes = if may_browse {
+        u64::MAX
+    } else {
+        MAX_JSON_BODIES
+    };
     let is_list = request.max > 1;
     let handle = app.handle.called_from(caller(&headers));
     let waiting = (request.wait > 0).then(|| app.waiting.take_one(holder));
@@ -97,7 +105,7 @@ async fn get_messages(
     let leased = tokio::select! {
         // First, so that messages that are already leased are not dropped for a stop.
         biased;
-        leased = handle.get(request) => leased?,
+        leased = handle.get_within(request, max_bytes) => leased?,
         () = app.stopped() => Vec::new(),
         () = waiting_caller.lost() => return Err(WaitingCaller::problem()),
     };

@@ -95,8 +95,8 @@ pub(crate) struct MessageJson {
     /// The body in base64, if it is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     body_base64: Option<String>,
-    /// True when the body was left out, because it is longer than 16 MiB:
-    /// `GET /v1/queues/{queue}/messages/{id}` has it.
+    /// True when the body was left out, because it or the bodies of the list together are longer
+    /// than 16 MiB: `GET /v1/queues/{queue}/messages/{id}` has it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     #[schema(required = false)]
     body_omitted: bool,
@@ -268,7 +268,7 @@ impl MessageJson {
         self
     }
 
-    /// Says that the body was left out.
+    /// Says that the body was left out of a list.
     pub(crate) fn without_body(mut self) -> Self {
         self.body_omitted = true;
         self

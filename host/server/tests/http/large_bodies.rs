@@ -5,9 +5,11 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::Request;
 use oncue_server::ServerOptions;
+use oncue_server::auth::identity::Role;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
+use crate::guarded::{Guarded, grants};
 use crate::harness::Server;
 
 #[tokio::test]
@@ -107,4 +109,24 @@ fn a_large_answer_is_encoded_off_the_async_workers() {
         drop(free);
         large.await.is(200);
     });
+}
+
+#[tokio::test]
+async fn a_consumer_that_cannot_browse_leases_only_bodies_that_fit_its_answer() {
+    let worker = ("worker", Role::Application, grants(&["a"], &["a"], &[]));
+    let (guarded, _, tokens) = Guarded::with(&[worker]).await;
+    let bearer = format!("Bearer {}", tokens[0]);
+    for length in [1, 1, 16 << 20, 1] {
+        guarded
+            .server
+            .put("a", &[("authorization", &bearer)], &"x".repeat(length))
+            .await;
+    }
+    let list = guarded
+        .call(&tokens[0], "POST", "/v1/queues/a/get?max=9")
+        .await;
+    assert_eq!(list.json().as_array().map(Vec::len), Some(2));
+    let next = guarded.call(&tokens[0], "POST", "/v1/queues/a/get").await;
+    assert_eq!(next.body.len(), 16 << 20);
+    assert_eq!(next.header("oncue-backout-count"), "0");
 }

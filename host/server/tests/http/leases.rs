@@ -90,7 +90,7 @@ async fn one_is_json_when_json_is_asked_for() {
 }
 
 #[tokio::test]
-async fn a_get_leases_only_messages_whose_bodies_fit_into_its_answer() {
+async fn bodies_that_are_too_long_for_a_list_are_left_out_and_can_be_read() {
     let server = Server::start().await;
     server.queue("q").await;
     let long = "x".repeat(9 << 20);
@@ -99,11 +99,14 @@ async fn a_get_leases_only_messages_whose_bodies_fit_into_its_answer() {
     let got = server.post("/v1/queues/q/get?max=2").await.is(200).json();
     assert_eq!(got[0]["id"], first.as_str());
     assert_eq!(got[0]["body"].as_str().map(str::len), Some(long.len()));
-    assert_eq!(got.as_array().map(Vec::len), Some(1));
-    let next = server.post("/v1/queues/q/get").await.is(200);
-    assert_eq!(next.header("oncue-id"), second);
-    assert_eq!(next.header("oncue-backout-count"), "0");
-    assert_eq!(next.body.len(), long.len());
+    assert_eq!(got[1]["body-omitted"], true);
+    assert_eq!(got[1].get("body"), None);
+    let body = server
+        .get(&format!("/v1/queues/q/messages/{second}"))
+        .await
+        .is(200)
+        .body;
+    assert_eq!(body.len(), long.len());
 }
 
 #[tokio::test]
