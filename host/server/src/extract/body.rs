@@ -35,7 +35,7 @@ pub(crate) struct Payload {
 }
 
 /// The length that the request names, if it names one.
-fn named_length(headers: &HeaderMap) -> Option<u64> {
+pub(super) fn named_length(headers: &HeaderMap) -> Option<u64> {
     headers
         .get(header::CONTENT_LENGTH)?
         .to_str()

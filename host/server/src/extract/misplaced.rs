@@ -6,6 +6,7 @@ use axum::extract::{FromRequest, Request};
 use axum::http::HeaderMap;
 use oncue_core::code::Code;
 
+use super::body::named_length;
 use super::{Payload, without_bom};
 use crate::app::App;
 use crate::error::Problem;
@@ -15,27 +16,47 @@ use crate::wire::header::{PREFIX, REQUEST_ID};
 /// Most bytes that are read of a body that should be empty.
 const MAX_BODY: usize = 8 << 10;
 
-/// A request without a body, or with what HTTP libraries send for none, such as `{}`.
+/// The names by which routes select messages.
+const SELECTORS: [&str; 10] = [
+    "wait",
+    "max",
+    "lease",
+    "id",
+    "ids",
+    "correlation-id",
+    "group",
+    "from",
+    "reason",
+    "detail",
+];
+
+/// A request whose body asks for nothing. Clients send fillers such as `{}` or `null` with a POST.
 pub(crate) struct NoBody;
 
 impl FromRequest<App> for NoBody {
     type Rejection = Problem;
 
     async fn from_request(request: Request, app: &App) -> Result<Self, Problem> {
-        if request.body().is_end_stream() {
+        if request.body().is_end_stream() || named_length(request.headers()) == Some(0) {
             return Ok(Self);
         }
         let (parts, body) = request.into_parts();
         let payload = Payload::read_small(app, &parts, body, MAX_BODY).await?;
-        let mut content = without_bom(&payload.bytes).to_vec();
-        content.retain(|byte| !byte.is_ascii_whitespace());
-        if matches!(content.as_slice(), b"" | b"{}" | b"[]" | b"null" | b"\"\"") {
+        if !has_parameters(without_bom(&payload.bytes).trim_ascii()) {
             return Ok(Self);
         }
         let detail = "this request takes no body; its parameters, if /openapi.json names any, go \
                       in the query";
         Err(Problem::new(Code::InvalidParameter, detail))
     }
+}
+
+/// Whether a body is a JSON object with a member, or a form that selects messages.
+fn has_parameters(body: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(body);
+    let mut pairs = text.split('&').filter_map(|pair| pair.split_once('='));
+    (text.starts_with('{') && text.contains(':'))
+        || pairs.any(|(name, _)| SELECTORS.contains(&name))
 }
 
 /// Refuses the headers `oncue-FIELD` whose field `is_misplaced`.

@@ -103,7 +103,13 @@ async fn every_parameter_has_an_example_that_is_taken() {
                 } else {
                     headers.push((name, example.as_str()));
                 }
-                let answered = server.call(method, &path, &headers, "").await;
+                let json = &operation["requestBody"]["content"]["application/json"]["example"];
+                let mut body = String::new();
+                if !json.is_null() {
+                    headers.push(("content-type", "application/json"));
+                    body = json.to_string();
+                }
+                let answered = server.call(method, &path, &headers, body).await;
                 let status = answered.status.as_u16();
                 assert!(![400, 415, 422].contains(&status), "{here}: {answered:?}");
             }

@@ -46,6 +46,7 @@ async fn a_get_or_clear_refuses_parameters_outside_the_query() {
     }
     server.put("q", &[], "a").await;
     for path in [GET, clear] {
+        server.call("POST", path, &[], "max=1").await.is(400);
         server.json("POST", path, json!({"max": 1})).await.is(400);
     }
     server
