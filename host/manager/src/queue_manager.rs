@@ -36,6 +36,7 @@ use crate::queues::{ManagerState, Phase, StateParts};
 use crate::scheduler::checkpoint::Checkpoint;
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::retention::Retention;
+use crate::scheduler::suspects::SuspectTurn;
 use crate::scheduler::sweep::Sweep;
 use crate::tasks::TaskHost;
 
@@ -181,6 +182,7 @@ impl Manager {
             waits: std::collections::BTreeMap::new(),
             resuming: std::collections::VecDeque::new(),
             behind_suspect: std::collections::BTreeSet::new(),
+            suspect_turn: SuspectTurn::Free,
             ready: Fairness::default(),
             notes: std::collections::HashMap::new(),
             timers: std::collections::BinaryHeap::new(),

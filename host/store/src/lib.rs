@@ -89,6 +89,9 @@ pub trait Store: Send + Sync + 'static {
     /// a take ends before any other suspect.
     fn has_suspect_in_flight(&self) -> bool;
 
+    /// The suspects in flight stop counting, so that one more may be taken beside them.
+    fn mark_suspects_overdue(&self);
+
     /// Gives taken messages back as they were, where they were. Nothing is written. Those that
     /// `owner` does not hold are passed over, so a second release is harmless.
     fn release(&self, owner: OwnerId, messages: &[(QueueName, Sequence)]);

@@ -230,6 +230,10 @@ impl Store for MemoryStore {
         Ok(due.collect())
     }
 
+    fn mark_suspects_overdue(&self) {
+        self.run(Model::mark_suspects_overdue);
+    }
+
     fn has_suspect_in_flight(&self) -> bool {
         self.look(Model::has_suspect_in_flight)
     }

@@ -112,6 +112,10 @@ impl<W: Wrapper> Store for W {
         readable(self)?.claim_due(owner, now, max)
     }
 
+    fn mark_suspects_overdue(&self) {
+        self.inner().mark_suspects_overdue();
+    }
+
     fn has_suspect_in_flight(&self) -> bool {
         self.inner().has_suspect_in_flight()
     }

@@ -107,6 +107,8 @@ pub struct Model {
     tasks: BTreeMap<u64, Bytes>,
     task_bytes: u64,
     suspects_in_flight: usize,
+    /// So many of those hold up no other.
+    suspects_overdue: usize,
     /// Queues whose counts may differ from what was told: those that say so themselves.
     touched: Vec<QueueName>,
 }
@@ -187,6 +189,7 @@ impl Model {
             tasks: BTreeMap::new(),
             task_bytes: 0,
             suspects_in_flight: 0,
+            suspects_overdue: 0,
             touched: Vec::new(),
         }
     }

@@ -92,6 +92,7 @@ pub struct Manager {
     pub(crate) resuming: VecDeque<(TaskId, Option<Answer<()>>)>,
     /// Queues whose next message is a suspect while another suspect is in flight.
     pub(crate) behind_suspect: BTreeSet<QueueName>,
+    pub(crate) suspect_turn: super::suspects::SuspectTurn,
     pub(crate) ready: Fairness,
     pub(crate) notes: HashMap<QueueName, Note>,
     pub(crate) timers: BinaryHeap<Reverse<Timer>>,
@@ -161,6 +162,7 @@ impl Manager {
         let swept = self.sweep(now);
         if swept {
             self.retain_records(now);
+            self.limit_suspect_turn(now);
             self.check_clock_alarm(now);
             self.check_schedule_alarms(now);
             self.forget_past_alarms(now);

@@ -177,6 +177,9 @@ impl Manager {
             }
         }
         let attempts: Vec<_> = taken.iter().map(|(_, message)| message.attempts).collect();
+        if attempts.iter().any(|one| one.interrupted_count > 0) {
+            self.suspect_turn = super::suspects::SuspectTurn::Unlimited;
+        }
         let charges = backout::charged_by_interruption(&attempts);
         let mut settles = Vec::new();
         let mut released = Vec::new();

@@ -5,7 +5,7 @@
 //! flight, and its queue backs off. Here that back-off is ended as soon as the way is free.
 
 use oncue_core::names::QueueName;
-use oncue_core::time::Millis;
+use oncue_core::time::{Millis, Timestamp};
 
 use super::main_loop::Manager;
 
@@ -13,7 +13,34 @@ use super::main_loop::Manager;
 /// does not wake the loop.
 pub(crate) const LOOK_PERIOD: Millis = 20;
 
+/// How long one suspect holds up the others after a single crash, milliseconds.
+const TURN: Millis = 3_000;
+
+/// How long the suspect in flight may still run alone.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SuspectTurn {
+    /// None was in flight at the last sweep.
+    Free,
+    Until(Timestamp),
+    /// The host crashed with a suspect in flight: only one that runs alone can be charged.
+    Unlimited,
+}
+
 impl Manager {
+    /// Lets the next suspect start beside one that is slow.
+    pub(crate) fn limit_suspect_turn(&mut self, now: Timestamp) {
+        self.suspect_turn = match self.suspect_turn {
+            SuspectTurn::Unlimited => return,
+            _ if !self.shared.store.has_suspect_in_flight() => SuspectTurn::Free,
+            SuspectTurn::Free => SuspectTurn::Until(now.after(TURN)),
+            SuspectTurn::Until(end) if now < end => return,
+            SuspectTurn::Until(_) => {
+                self.shared.store.mark_suspects_overdue();
+                SuspectTurn::Free
+            }
+        };
+    }
+
     /// A task got no message although some are ready on its queue.
     pub(crate) fn wait_if_behind_suspect(&mut self, queue: &QueueName) {
         if self.shared.store.has_suspect_in_flight() {

@@ -159,6 +159,33 @@ fn after_a_kill_each_queue_keeps_its_order_and_goes_on_when_its_turn_comes() {
     assert_eq!(work_off(&mut rig, "west"), ["1", "2", "3"]);
 }
 
+fn let_seconds_pass(rig: &mut Rig, seconds: usize) {
+    for _ in 0..seconds {
+        rig.advance(1_000);
+    }
+}
+
+#[test]
+fn a_slow_suspect_holds_up_other_queues_for_a_few_seconds_only() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut rig, _east) = killed_at_work(&directory);
+    assert_eq!(work_off(&mut rig, "west"), [""; 0]);
+    let_seconds_pass(&mut rig, 5);
+    assert_eq!(work_off(&mut rig, "west"), ["1", "2", "3"]);
+}
+
+#[test]
+fn after_a_second_kill_a_suspect_runs_alone_however_slow() {
+    let directory = tempfile::tempdir().unwrap();
+    let (rig, east) = killed_at_work(&directory);
+    let mut rig = rig.reopen(config(&directory), vec![east]);
+    serve_east_and_west(&mut rig);
+    let west = rig.task_of("west");
+    assert_eq!(rig.got(&west), "1");
+    let_seconds_pass(&mut rig, 5);
+    assert_eq!(work_off(&mut rig, "east"), [""; 0]);
+}
+
 #[test]
 fn a_message_that_a_second_kill_charges_keeps_its_place() {
     let directory = tempfile::tempdir().unwrap();

@@ -142,6 +142,8 @@ pub(super) struct Index {
     /// The engine as of the last batch that was applied here.
     pub(super) view: Snapshot,
     pub(super) suspects_in_flight: usize,
+    /// So many of those hold up no other.
+    pub(super) suspects_overdue: usize,
     /// The highest sequence put since the store was opened.
     pub(super) highest_put: u64,
     /// The latest of them.
@@ -174,6 +176,7 @@ impl Index {
             late: Vec::new(),
             view,
             suspects_in_flight: 0,
+            suspects_overdue: 0,
             highest_put: 0,
             recent: Recent::default(),
             cached: MessageCache::default(),

@@ -76,10 +76,11 @@ impl Index {
             (inverse, *sequence)
         };
         own.sort_unstable_by_key(key);
+        self.suspects_overdue = self.suspects_overdue.min(self.suspects_in_flight);
         let mut sieve = Sieve {
             now: take.now,
             skip_suspects: take.skip_suspects,
-            suspects: self.suspects_in_flight,
+            suspects: self.suspects_in_flight - self.suspects_overdue,
             blocked: false,
         };
         let chosen: Vec<(Facts, Chosen)> = match &take.select {

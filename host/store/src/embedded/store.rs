@@ -123,8 +123,14 @@ impl Store for EmbeddedStore {
         })
     }
 
+    fn mark_suspects_overdue(&self) {
+        let mut index = self.shared.index.lock();
+        index.suspects_overdue = index.suspects_in_flight;
+    }
+
     fn has_suspect_in_flight(&self) -> bool {
-        self.shared.index.lock().suspects_in_flight > 0
+        let index = self.shared.index.lock();
+        index.suspects_in_flight > index.suspects_overdue
     }
 
     fn next_due(&self) -> Option<Timestamp> {

@@ -168,6 +168,7 @@ macro_rules! contract {
                 a_body_is_gone_when_its_message_is;
             suspects:
                 one_suspect_is_in_flight_at_a_time,
+                one_more_suspect_runs_beside_an_overdue_one,
                 suspects_are_passed_over_when_asked,
                 suspects_count_like_any_other,
                 a_suspect_that_is_leased_is_no_longer_in_flight,

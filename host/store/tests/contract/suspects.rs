@@ -122,3 +122,18 @@ pub fn clearing_the_count_clears_the_suspicion(rig: &mut Rig) {
     }
     assert_eq!(rig.take_ids(&q, rig.owner(), 9), suspects);
 }
+
+pub fn one_more_suspect_runs_beside_an_overdue_one(rig: &mut Rig) {
+    let q = rig.define("q");
+    let suspects = suspects(rig, &q, 3);
+    let owner = rig.owner();
+    assert_eq!(rig.take_ids(&q, owner, 9), [suspects[0]]);
+    rig.store().mark_suspects_overdue();
+    assert!(!rig.store().has_suspect_in_flight());
+    assert_eq!(rig.take_ids(&q, owner, 9), [suspects[1]]);
+    assert_eq!(rig.take_ids(&q, owner, 9), []);
+    rig.release(owner, &q, suspects[0]);
+    rig.release(owner, &q, suspects[1]);
+    assert_eq!(rig.take_ids(&q, owner, 9), [suspects[0]]);
+    assert_eq!(rig.take_ids(&q, owner, 9), []);
+}

@@ -29,7 +29,8 @@ impl Model {
             self.queues.get_mut(want.queue)?.correlate();
         }
         let contents = self.queues.get(want.queue)?;
-        let mut suspects = self.suspects_in_flight;
+        self.suspects_overdue = self.suspects_overdue.min(self.suspects_in_flight);
+        let mut suspects = self.suspects_in_flight - self.suspects_overdue;
         let mut chosen = Vec::new();
         for sequence in contents.candidates(want) {
             if chosen.len() >= want.max {
@@ -53,10 +54,15 @@ impl Model {
         Some(chosen)
     }
 
-    /// Whether an owner holds a suspect.
+    /// Whether an owner holds a suspect that is not overdue.
     #[must_use]
     pub fn has_suspect_in_flight(&self) -> bool {
-        self.suspects_in_flight > 0
+        self.suspects_in_flight > self.suspects_overdue
+    }
+
+    /// One more suspect may be taken beside those in flight.
+    pub fn mark_suspects_overdue(&mut self) {
+        self.suspects_overdue = self.suspects_in_flight;
     }
 
     /// Gives one message back as it was. Does nothing unless `owner` holds it.
