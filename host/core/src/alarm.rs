@@ -83,6 +83,10 @@ alarms! {
     /// The store does not write.
     StoreStopped = "store-stopped",
         "free disk space; after a failed sync look at the disk and restart the host";
+    /// The store has met damage since the host started.
+    StoreDamaged = "store-damaged",
+        "check the disk; restore a copy, or restart once with --accept-loss, which rebuilds \
+         indexes and counts and leaves out unreadable messages";
     /// The tokens file is there and cannot be used.
     TokensUnusable = "tokens-unusable",
         "mend the owner, mode or text of tokens.toml; the host reads it again by itself";
@@ -115,6 +119,7 @@ impl Alarm {
                 | Self::ParkedMessage
                 | Self::Quarantined
                 | Self::StoreStopped
+                | Self::StoreDamaged
                 | Self::TokensUnusable
                 | Self::ScheduleUnserved
         )

@@ -165,6 +165,13 @@ impl Wrapper for Faulty {
         self.orders.lock().reads.clone().map_or(Ok(()), Err)
     }
 
+    fn on_damage(&self) -> Option<String> {
+        match self.before_read() {
+            Err(StoreError::Corrupt(what)) => Some(what),
+            _ => self.inner().damage(),
+        }
+    }
+
     fn after_take(&self, taken: &[Message]) {
         let then = self.orders.lock().after_empty.take_if(|_| taken.is_empty());
         if let Some(then) = then {

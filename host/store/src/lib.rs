@@ -202,6 +202,9 @@ pub trait Store: Send + Sync + 'static {
     /// Health, in numbers.
     fn status(&self) -> StoreStatus;
 
+    /// The first damage that was met: an unreadable row, or a count that no index bears out.
+    fn damage(&self) -> Option<String>;
+
     /// Ends the store: waits for submitted commits, writes cursors, closes files. Later commits are
     /// refused.
     fn close(&self);

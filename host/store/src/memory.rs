@@ -347,6 +347,10 @@ impl Store for MemoryStore {
         }))
     }
 
+    fn damage(&self) -> Option<String> {
+        None
+    }
+
     fn status(&self) -> StoreStatus {
         let inner = self.inner.lock();
         StoreStatus {

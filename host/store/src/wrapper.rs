@@ -50,6 +50,11 @@ pub trait Wrapper: Send + Sync + 'static {
         status
     }
 
+    /// Stands in for [`Store::damage`].
+    fn on_damage(&self) -> Option<String> {
+        self.inner().damage()
+    }
+
     /// Called before the inner store is closed.
     fn before_close(&self) {}
 }
@@ -181,6 +186,10 @@ impl<W: Wrapper> Store for W {
 
     fn tasks(&self, before: Option<u64>, max: usize) -> Result<Vec<(u64, Bytes)>, StoreError> {
         readable(self)?.tasks(before, max)
+    }
+
+    fn damage(&self) -> Option<String> {
+        self.on_damage()
     }
 
     fn status(&self) -> StoreStatus {

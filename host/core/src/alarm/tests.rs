@@ -87,6 +87,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "schedule-refused",
             "quarantined",
             "store-stopped",
+            "store-damaged",
             "tokens-unusable",
             "clock-stepped",
             "schedule-unserved",

@@ -180,6 +180,14 @@ impl Manager {
         self.turn_listed(Subject::Host, Alarm::StoreStopped, detail, now);
     }
 
+    /// Damage does not pass: the alarm stands until the host ends.
+    pub(crate) fn check_damage_alarm(&mut self, now: Timestamp) {
+        if let Some(what) = self.shared.store.damage() {
+            let detail = format!("the store is damaged: {what}");
+            self.turn_listed(Subject::Host, Alarm::StoreDamaged, Some(detail), now);
+        }
+    }
+
     /// An alarm of a plugin or the host is raised, with what is, or cleared.
     pub(crate) fn turn_listed(
         &mut self,

@@ -164,6 +164,7 @@ impl Manager {
             self.retain_records(now);
             self.limit_suspect_turn(now);
             self.check_clock_alarm(now);
+            self.check_damage_alarm(now);
             self.check_schedule_alarms(now);
             self.forget_past_alarms(now);
             self.checkpoint_if_due(now);

@@ -224,6 +224,16 @@ fn a_quarantined_plugin_rings_until_a_good_version_comes() {
 }
 
 #[test]
+fn damage_in_the_store_raises_an_alarm_that_stands() {
+    let (mut rig, store) = Rig::faulty();
+    store.fail_reads(Some(oncue_store::StoreError::Corrupt("a row".to_owned())));
+    rig.advance(MINUTE);
+    store.fail_reads(None);
+    rig.advance(MINUTE);
+    assert_eq!(raised(&mut rig), [("store-damaged", None)]);
+}
+
+#[test]
 fn a_store_that_stops_rings() {
     let mut rig = Rig::new();
     let mut events = rig.handle.events();

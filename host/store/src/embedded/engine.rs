@@ -10,9 +10,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use fjall::{
-    Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, OwnedWriteBatch as WriteBatch,
-    PersistMode, Readable, Snapshot,
+    AbstractTree, Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions,
+    OwnedWriteBatch as WriteBatch, PersistMode, Readable, Snapshot,
 };
+use parking_lot::Mutex;
 
 use super::codec::{Record, Row, RowKey};
 use super::engine_log::{SyncWatch, is_shortage};
@@ -35,11 +36,11 @@ const JOURNAL_BYTES: u64 = 128 * 1024 * 1024;
 /// Threads that flush and compact.
 const WORKER_THREADS: usize = 2;
 
+/// Time between two looks at a flush that is awaited.
+const FLUSH_POLL: Duration = Duration::from_millis(1);
+
 /// A row to write; `None` deletes.
 pub(super) type Change = ((Space, RowKey), Option<Row>);
-
-/// A row as a scan meets it: the engine may fail, and the row's own checksum may be wrong.
-type RawRow = Result<(Key, Result<Record, StoreError>), StoreError>;
 
 /// Why a batch is not on disk.
 #[derive(Debug)]
@@ -92,12 +93,38 @@ pub(super) fn io_error(error: &fjall::Error) -> Option<&std::io::Error> {
     }
 }
 
+/// The first damage that a read has met.
+#[derive(Default)]
+struct Damage(Mutex<Option<String>>);
+
+impl Damage {
+    #[cold]
+    fn note(&self, error: StoreError) -> StoreError {
+        if let StoreError::Corrupt(what) = &error {
+            self.0.lock().get_or_insert_with(|| what.clone());
+        }
+        error
+    }
+
+    #[cold]
+    fn failed_read(&self, space: Space, error: &fjall::Error) -> StoreError {
+        self.note(match unavailable(error) {
+            StoreError::Corrupt(why) => StoreError::Corrupt(format!(
+                "a block of \"{}\" is unreadable ({why})",
+                space.name()
+            )),
+            other => other,
+        })
+    }
+}
+
 /// An open engine.
 pub(super) struct Engine {
     database: Database,
     spaces: Vec<Keyspace>,
     rows_read: Arc<AtomicU64>,
     watch: Arc<SyncWatch>,
+    damage: Arc<Damage>,
 }
 
 impl Engine {
@@ -123,6 +150,7 @@ impl Engine {
             spaces,
             rows_read,
             watch,
+            damage: Arc::default(),
         })
     }
 
@@ -146,9 +174,9 @@ impl Engine {
         self.rows_read.fetch_add(1, Ordering::Relaxed);
         let value = view
             .get(self.keyspace(space), key)
-            .map_err(|error| unavailable(&error))?;
+            .map_err(|error| self.damage.failed_read(space, &error))?;
         value
-            .map(|value| Record::open(space, key, value))
+            .map(|value| Record::open(space, key, value).map_err(|error| self.note(error)))
             .transpose()
     }
 
@@ -160,30 +188,31 @@ impl Engine {
         start: &[u8],
         end: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<(Key, Record), StoreError>> + use<> {
-        self.scan_raw(view, space, start, end).map(|row| {
-            let (key, record) = row?;
-            Ok((key, record?))
-        })
-    }
-
-    /// As [`Engine::scan`], going on behind rows whose own checksum is wrong.
-    pub(super) fn scan_raw(
-        &self,
-        view: &Snapshot,
-        space: Space,
-        start: &[u8],
-        end: &[u8],
-    ) -> impl DoubleEndedIterator<Item = RawRow> + use<> {
-        let rows_read = self.rows_read.clone();
+        let (rows_read, damage) = (self.rows_read.clone(), self.damage.clone());
         // An empty range is asked for where an index has nothing; the engine may not like its ends
         // crossed.
         let range = (start < end).then(|| view.range(self.keyspace(space), start..end));
         range.into_iter().flatten().map(move |guard| {
             rows_read.fetch_add(1, Ordering::Relaxed);
-            let (key, value) = guard.into_inner().map_err(|error| unavailable(&error))?;
-            let record = Record::open(space, &key, value);
+            let (key, value) = guard
+                .into_inner()
+                .map_err(|error| damage.failed_read(space, &error))?;
+            let record = Record::open(space, &key, value).map_err(|error| damage.note(error))?;
             Ok((key.to_vec(), record))
         })
+    }
+
+    /// All keys of a keyspace. Neither blob files nor the rows' own checksums are read.
+    pub(super) fn keys(
+        &self,
+        view: &Snapshot,
+        space: Space,
+    ) -> impl Iterator<Item = Result<Key, StoreError>> {
+        view.iter(self.keyspace(space))
+            .map(move |guard| match guard.key() {
+                Ok(key) => Ok(key.to_vec()),
+                Err(error) => Err(self.damage.failed_read(space, &error)),
+            })
     }
 
     /// Writes rows, all or none, and syncs them. One row per key.
@@ -244,6 +273,42 @@ impl Engine {
         Ok(())
     }
 
+    /// Hands an error on, and remembers it if it is damage.
+    pub(super) fn note(&self, error: StoreError) -> StoreError {
+        self.damage.note(error)
+    }
+
+    /// The first damage that was met.
+    pub(super) fn damage(&self) -> Option<String> {
+        self.damage.0.lock().clone()
+    }
+
+    pub(super) fn forget_damage(&self) {
+        self.damage.0.lock().take();
+    }
+
+    /// Has a keyspace's memtable written to a table, and waits for that.
+    pub(super) fn flush(&self, space: Space) -> Result<(), WriteFault> {
+        let keyspace = self.keyspace(space);
+        keyspace.rotate_memtable()?;
+        while keyspace.tree.sealed_memtable_count() > 0 {
+            // Fails once a worker has; the engine's own wait would never end then.
+            self.database.persist(PersistMode::Buffer)?;
+            std::thread::park_timeout(FLUSH_POLL);
+        }
+        self.check_syncs()
+    }
+
+    /// Drops all rows of a keyspace without reading them. The journals do not know of it: until a
+    /// new row is flushed, the next opening replays their rows.
+    pub(super) fn wipe(&self, space: Space) -> Result<(), WriteFault> {
+        Ok(self
+            .keyspace(space)
+            .tree
+            .clear()
+            .map_err(fjall::Error::from)?)
+    }
+
     /// Bytes on disk.
     pub(super) fn disk_used(&self) -> u64 {
         self.database.disk_space().unwrap_or(0)
@@ -269,9 +334,17 @@ pub(super) fn unavailable(error: &fjall::Error) -> StoreError {
         fjall::Error::Storage(error) => format!("{error:?}"),
         other => format!("{other:?}"),
     };
-    // The engine's own checksums: a damaged block is damage, not a passing trouble.
-    if text.contains("Checksum") || text.contains("Decode") || text.contains("InvalidHeader") {
+    if is_damage(error) {
         return StoreError::Corrupt(text);
     }
     StoreError::Unavailable(text)
+}
+
+/// Whether a file is not what was written, which is no passing trouble.
+pub(super) fn is_damage(error: &fjall::Error) -> bool {
+    use std::io::ErrorKind::{InvalidData, InvalidInput, UnexpectedEof};
+    match io_error(error) {
+        Some(error) => matches!(error.kind(), InvalidData | InvalidInput | UnexpectedEof),
+        None => matches!(error, fjall::Error::Storage(_)),
+    }
 }

@@ -180,7 +180,7 @@ impl GroupWork {
         let (space, key) = self.arrival(Stand::Free, sequence);
         match engine.get(view, space, &key)? {
             Some(record) => record.decode(space, &key),
-            None => Err(corrupt(space, &key, "is missing")),
+            None => Err(engine.note(corrupt(space, &key, "is missing"))),
         }
     }
 

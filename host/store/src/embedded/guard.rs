@@ -6,6 +6,7 @@
 //! | `lock` | locked while a process has the store; holds its id |
 //! | `running` | there from opening until a clean end: found at opening, the last end was unclean |
 //! | `high-water` | two slots, written in turn: the last commit known as durable, the opening |
+//! | `rebuilding` | there while indexes are made anew: found at opening, that is begun again |
 //! | `ballast` | given up when the disk is full |
 //! | `engine/` | the engine's own |
 //! | `damaged-N/` | the journals as they were before a loss was accepted, and a report |
@@ -25,6 +26,7 @@ use parking_lot::Mutex;
 
 use super::engine_log::SyncWatch;
 use super::options::{EmbeddedOptions, OpenError};
+use super::{engine_files, journal_check};
 use crate::lock_file;
 
 /// The newest format that this version reads and the one it writes.
@@ -34,6 +36,7 @@ const FORMAT_FILE: &str = "format";
 const FORMAT_WORDS: &str = "oncue store format ";
 const LOCK_FILE: &str = "lock";
 const RUNNING_FILE: &str = "running";
+const REBUILDING_FILE: &str = "rebuilding";
 const HIGH_WATER_FILE: &str = "high-water";
 const BALLAST_FILE: &str = "ballast";
 const ENGINE_FOLDER: &str = "engine";
@@ -121,8 +124,11 @@ impl DataDir {
             .map_err(disk)?;
         let (high_water, slot) = read_high_water(&mut file).map_err(disk)?;
         // With commits it is a store that has lost its format file; the engine knows the format.
-        let is_new = !has_format && high_water.commit == 0;
         let engine = path.join(ENGINE_FOLDER);
+        let is_new = !has_format
+            && high_water.commit == 0
+            && !engine_files::has_bodies(&engine).map_err(disk)?
+            && !journal_check::may_hold_commits(&engine).map_err(disk)?;
         if is_new && engine.exists() {
             // It was left by a first opening that did not come to its end: nothing was ever
             // acknowledged from it.
@@ -194,6 +200,24 @@ impl DataDir {
         if let Err(error) = std::fs::write(self.path.join(RUNNING_FILE), SYNC_FAILED) {
             tracing::error!(%error, "the failed sync cannot be noted for the next opening");
         }
+    }
+
+    /// Whether indexes were being made anew and may be incomplete.
+    pub(super) fn is_rebuilding(&self) -> bool {
+        self.path.join(REBUILDING_FILE).exists()
+    }
+
+    pub(super) fn begin_rebuild(&self) -> io::Result<()> {
+        File::create(self.path.join(REBUILDING_FILE))?.sync_all()?;
+        self.sync_folder()
+    }
+
+    pub(super) fn end_rebuild(&self) -> io::Result<()> {
+        if !self.is_rebuilding() {
+            return Ok(());
+        }
+        std::fs::remove_file(self.path.join(REBUILDING_FILE))?;
+        self.sync_folder()
     }
 
     /// The end is clean.
@@ -288,6 +312,7 @@ fn check_contents(path: &Path) -> Result<(), OpenError> {
         "format.new",
         LOCK_FILE,
         RUNNING_FILE,
+        REBUILDING_FILE,
         HIGH_WATER_FILE,
         BALLAST_FILE,
         ENGINE_FOLDER,
@@ -307,7 +332,7 @@ fn check_contents(path: &Path) -> Result<(), OpenError> {
             .file_name()
             .to_string_lossy()
             .into_owned();
-        if !known.contains(&name.as_str()) {
+        if !known.contains(&name.as_str()) && !name.starts_with("damaged-") {
             strange.push(name);
         }
     }
@@ -327,6 +352,7 @@ fn check_contents(path: &Path) -> Result<(), OpenError> {
 /// Whether it is a data directory, when it is one that this version can read.
 fn check_format(path: &Path) -> Result<bool, OpenError> {
     let text = match std::fs::read_to_string(path.join(FORMAT_FILE)) {
+        Ok(text) if text.is_empty() && path.join(ENGINE_FOLDER).exists() => return Ok(false),
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         Err(error) => {

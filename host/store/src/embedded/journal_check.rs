@@ -31,11 +31,23 @@ impl Findings {
         (!all.is_empty()).then(|| all.join("; "))
     }
 
+    /// Counts a torn last batch as a loss.
+    pub(super) fn distrust_torn_end(&mut self) {
+        if self.loss().is_none() && !self.cuts.is_empty() {
+            self.damage
+                .push("the newest journal ends within a batch".to_owned());
+        }
+    }
+
     /// Cuts each journal before its first batch that is damaged or torn.
     pub(super) fn cut(&self) -> io::Result<()> {
         for (path, length) in &self.cuts {
             tracing::warn!(journal = %path.display(), length, "cut behind its last whole batch");
-            let file = OpenOptions::new().write(true).open(path)?;
+            let file = OpenOptions::new()
+                .write(true)
+                .create(true)
+                .truncate(false)
+                .open(path)?;
             file.set_len(*length)?;
             file.sync_all()?;
         }
@@ -47,6 +59,11 @@ impl Findings {
 pub(super) fn check(folder: &Path) -> io::Result<Findings> {
     let journals = journal::numbered(folder)?;
     let mut check = JournalCheck::default();
+    if journals.is_empty() && folder.try_exists()? {
+        check.gap("all journals are missing".to_owned());
+        // Without one the engine would begin its numbers anew.
+        check.findings.cuts.push((folder.join("0.jnl"), 0));
+    }
     let mut expected = None;
     for (place, (number, path)) in journals.iter().enumerate() {
         if let Some(missing) = expected.filter(|expected| expected != number) {
@@ -56,6 +73,21 @@ pub(super) fn check(folder: &Path) -> io::Result<Findings> {
         check.journal(path, place + 1 == journals.len())?;
     }
     Ok(check.findings)
+}
+
+/// False when the journals hold no more than a first opening writes.
+pub(super) fn may_hold_commits(folder: &Path) -> io::Result<bool> {
+    for (number, path) in journal::numbered(folder)? {
+        let mut reader = JournalReader::open(&path)?;
+        loop {
+            match reader.read()? {
+                Next::Batch(batch) if batch.mark.is_none() => {}
+                Next::End | Next::Torn if number == 0 => break,
+                _ => return Ok(true),
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// Where a batch starts, and the last numbers before it.
@@ -87,7 +119,13 @@ impl<'a> JournalCheck<'a> {
             };
             let batch = match reader.read()? {
                 Next::Batch(batch) => batch,
-                Next::End => return Ok(()),
+                Next::End => {
+                    if here.position == 0 && !is_newest {
+                        let name = path.file_name().unwrap_or_default().display();
+                        self.gap(format!("journal \"{name}\" is empty"));
+                    }
+                    return Ok(());
+                }
                 Next::Torn if is_newest => {
                     self.findings.cuts.push((path.to_owned(), here.position));
                     return Ok(());

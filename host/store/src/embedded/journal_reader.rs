@@ -21,6 +21,7 @@ use super::layout::{MARK_KEY, Space};
 const START: u8 = 1;
 const ITEM: u8 = 2;
 const END: u8 = 3;
+const START_BYTES: usize = 13;
 const TRAILER: &[u8] = b"FJL\x03";
 
 /// Bytes read at once, unless a batch is longer.
@@ -107,12 +108,14 @@ impl JournalReader {
         if rest.is_empty() {
             return Next::End;
         }
-        let lacks_end = fault == Fault::Short && !rest.ends_with(TRAILER);
+        // A body may hold anything, the batches of another journal too.
+        let own = own_length(rest);
+        let lacks_end = fault == Fault::Short && (own > rest.len() || !rest.ends_with(TRAILER));
         let in_first = SECTOR_BYTES - (self.position % SECTOR_BYTES as u64) as usize;
         let (first, others) = rest.split_at(in_first.min(rest.len()));
         let lacks_sector = is_zero(first) || others.chunks(SECTOR_BYTES).any(is_zero);
         let starts_batch = |at: usize| rest[at] == START && parse(&rest[at..]).is_ok();
-        if (lacks_end || lacks_sector) && !(1..rest.len()).any(starts_batch) {
+        if (lacks_end || lacks_sector) && !(own..rest.len()).any(starts_batch) {
             Next::Torn
         } else {
             Next::Damaged
@@ -168,19 +171,36 @@ impl<'a> Input<'a> {
             .ok_or(Fault::Invalid)
     }
 
-    /// The key and the value of an item.
-    fn item(&mut self) -> Result<(&'a [u8], &'a [u8]), Fault> {
+    /// The lengths of an item's key and value.
+    fn item_head(&mut self) -> Result<(usize, usize), Fault> {
         self.literal(&[ITEM])?;
         let _flags_and_keyspace = self.bytes(10)?;
         let key = usize::from(u16::from_le_bytes(self.array()?));
         let value = self.array()?;
         // Nothing is compressed, so the length on disk is the same.
         self.literal(&value)?;
-        Ok((
-            self.bytes(key)?,
-            self.bytes(u32::from_le_bytes(value) as usize)?,
-        ))
+        Ok((key, u32::from_le_bytes(value) as usize))
     }
+
+    /// The key and the value of an item.
+    fn item(&mut self) -> Result<(&'a [u8], &'a [u8]), Fault> {
+        let (key, value) = self.item_head()?;
+        Ok((self.bytes(key)?, self.bytes(value)?))
+    }
+}
+
+/// How far a batch that cannot be parsed reaches at least. A value's length is written twice and
+/// can be trusted; that of the last key cannot.
+fn own_length(bytes: &[u8]) -> usize {
+    let mut input = Input(bytes.get(START_BYTES..).unwrap_or_default());
+    let mut length = 1;
+    while let Ok((key, value)) = input.item_head() {
+        length = bytes.len() - input.0.len() + value;
+        if input.bytes(key + value).is_err() {
+            break;
+        }
+    }
+    length
 }
 
 fn parse(bytes: &[u8]) -> Result<Batch, Fault> {

@@ -128,7 +128,7 @@ pub(super) fn non_persistent_message(non_persistent: &NonPersistentMessage) -> M
     }
 }
 
-fn read_body_row(
+pub(super) fn read_body_row(
     engine: &Engine,
     view: &Snapshot,
     sequence: u64,
@@ -198,7 +198,7 @@ pub(super) fn read_message(
     placement: &Placement,
 ) -> Result<(Facts, Message), StoreError> {
     let row = read_body_row(engine, view, sequence)?
-        .ok_or_else(|| corrupt(Space::Body, &layout::body(sequence), "is missing"))?;
+        .ok_or_else(|| engine.note(corrupt(Space::Body, &layout::body(sequence), "is missing")))?;
     let facts = Facts::new(queue, &row.header, row.parts);
     Ok((facts, whole(engine, view, placement, row)?))
 }
@@ -239,7 +239,7 @@ fn read_dead_letter(
     let key = layout::dead_letter(sequence.0);
     match engine.get(view, Space::Place, &key)? {
         Some(record) => decode_dead_letter(&key, &record),
-        None => Err(corrupt(Space::Place, &key, "is missing")),
+        None => Err(engine.note(corrupt(Space::Place, &key, "is missing"))),
     }
 }
 
@@ -265,7 +265,7 @@ pub(super) fn read_parts(
         let part = position / PART_BYTES;
         let key = layout::body_part(sequence, u32::try_from(part).unwrap_or(u32::MAX));
         let record = engine.get(view, Space::Body, &key)?;
-        let record = record.ok_or_else(|| corrupt(Space::Body, &key, "is missing"))?;
+        let record = record.ok_or_else(|| engine.note(corrupt(Space::Body, &key, "is missing")))?;
         let from = to_usize(position - part * PART_BYTES);
         let wanted = to_usize(end - position);
         let bytes = record

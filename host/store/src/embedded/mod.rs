@@ -12,6 +12,7 @@
 //! | `committer`, `prepared`, `apply` | the batch becomes durable, then visible |
 //! | `recovery`, `journal`, `rebuild` | opening, also after damage |
 //! | `journal_reader`, `journal_check` | journals are checked before the engine replays them |
+//! | `engine_files` | and so are its other files |
 //! | `guard`, `shared`, `options` | the directory, the disk's room, the threads |
 //!
 //! A persistent message is on disk before its commit is answered. One that is not lives in memory,
@@ -33,6 +34,7 @@ mod disk_guard;
 mod due;
 mod encoded;
 mod engine;
+mod engine_files;
 mod engine_log;
 mod facts;
 mod fill;

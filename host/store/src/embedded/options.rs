@@ -10,7 +10,7 @@ use crate::clock::{Clock, SystemClock};
 /// Settings of an embedded store.
 #[derive(Clone, Debug)]
 pub struct EmbeddedOptions {
-    /// Open although acknowledged commits are known to be lost, or rows known to be damaged.
+    /// Open although commits are lost or rows damaged, and make indexes and counts anew.
     pub accept_loss: bool,
     /// Puts are refused while fewer bytes are free on the disk.
     pub reserve_bytes: u64,
@@ -113,6 +113,19 @@ pub enum OpenError {
         /// What is wrong.
         what: String,
     },
+    /// The damage is of a kind that accepting a loss does not repair.
+    #[error(
+        "data directory \"{}\" is damaged beyond repair: {what}; keep it, and restore a copy \
+         into an empty directory [store-corrupt]",
+        path.display()
+    )]
+    BeyondRepair { path: PathBuf, what: String },
+    /// A file among the engine's is not one of them.
+    #[error(
+        "\"{}\" does not belong to the store; move it elsewhere [store-corrupt]",
+        path.display()
+    )]
+    Stray { path: PathBuf },
     /// The disk refused.
     #[error(
         "data directory \"{}\" cannot be opened: {error}; check that it exists, is \

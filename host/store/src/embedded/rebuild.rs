@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
 use fjall::Snapshot;
-use oncue_core::message::Attempts;
+use oncue_core::message::{Attempts, MAX_PRIORITY};
 
 use super::body_row::BodyRow;
 use super::codec::{GroupCountsRow, Location, MarkRow, MetaMarkRow, PlaceRow, QueueRow};
@@ -17,6 +17,7 @@ use super::engine::{Engine, WriteFault, unavailable};
 use super::facts::{Facts, Placement};
 use super::group_plan::GroupWork;
 use super::layout::{self, Key, QueueNo, Space};
+use super::look::{PART_BYTES, read_body_row, read_parts};
 use super::plan::{Batch, Planned, Progress};
 use crate::StoreError;
 
@@ -41,7 +42,14 @@ struct Rebuild<'a> {
     counts_by_group: HashMap<Key, GroupCountsRow>,
 }
 
-/// Makes everything anew. The marks come last: until then the store is still found damaged.
+/// Fails, before anything is changed, on a damaged table of bodies: it cannot be passed over.
+pub(super) fn check(engine: &Engine) -> Result<(), StoreError> {
+    engine
+        .keys(&engine.view(), Space::Body)
+        .try_for_each(|key| key.map(drop))
+}
+
+/// Makes everything anew.
 /// Describes each queue whose depth is not what it was counted as, and what was left out.
 ///
 /// # Errors
@@ -61,20 +69,22 @@ pub(super) fn rebuild(engine: &Engine) -> Result<Vec<String>, StoreError> {
         counts_by_group: HashMap::new(),
     };
     for space in DERIVED {
-        clear(engine, &view, space)?;
+        engine.wipe(space).map_err(write_fault)?;
     }
     let mut lost = 0_u64;
     let mut batch = Batch::new(Progress::default());
     let mut planned = 0;
-    for row in engine.scan_raw(&view, Space::Body, &[], layout::MARK_KEY) {
-        let (key, record) = row?;
-        if key.len() != size_of::<u64>() {
+    for key in engine.keys(&view, Space::Body) {
+        let Ok(sequence) = key?.try_into().map(u64::from_be_bytes) else {
             continue;
-        }
-        let plain = record.and_then(|record| BodyRow::read(&key, record));
-        let Ok(body) = plain else {
-            lost += 1;
-            continue;
+        };
+        let body = match read_whole(engine, &view, sequence) {
+            Err(StoreError::Corrupt(_) | StoreError::Gone) => {
+                rebuild.drop_place(sequence)?;
+                lost += 1;
+                continue;
+            }
+            read => read?,
         };
         if !rebuild.plan(&mut batch, &view, &body)? {
             lost += 1;
@@ -89,6 +99,9 @@ pub(super) fn rebuild(engine: &Engine) -> Result<Vec<String>, StoreError> {
     }
     rebuild.write(batch)?;
     rebuild.finish(&view)?;
+    for space in DERIVED {
+        engine.flush(space).map_err(write_fault)?;
+    }
     let mut changes = Vec::new();
     for (row, counted) in rebuild.queues.values().zip(depths) {
         let (name, depth) = (&row.name, row.counts.depth());
@@ -149,18 +162,13 @@ fn read_queues(
     Ok(queues)
 }
 
-fn clear(engine: &Engine, view: &Snapshot, space: Space) -> Result<(), StoreError> {
-    let mut rows = Vec::with_capacity(CHUNK);
-    for row in engine.scan_raw(view, space, &[], layout::MARK_KEY) {
-        rows.push(((space, row?.0.into()), None));
-        if rows.len() == CHUNK {
-            engine
-                .write(std::mem::take(&mut rows))
-                .map_err(write_fault)?;
-        }
+/// The row of a body all of whose parts can be read.
+fn read_whole(engine: &Engine, view: &Snapshot, sequence: u64) -> Result<BodyRow, StoreError> {
+    let row = read_body_row(engine, view, sequence)?.ok_or(StoreError::Gone)?;
+    for part in 0..u64::from(row.parts) {
+        read_parts(engine, view, sequence, part * PART_BYTES, 1)?;
     }
-    engine.write(rows).map_err(write_fault)?;
-    Ok(())
+    Ok(row)
 }
 
 fn write_fault(fault: WriteFault) -> StoreError {
@@ -169,6 +177,16 @@ fn write_fault(fault: WriteFault) -> StoreError {
 }
 
 impl Rebuild<'_> {
+    /// Removes the place of a message that is left out, whose priority nobody can read.
+    fn drop_place(&self, sequence: u64) -> Result<(), StoreError> {
+        let Some((queue, _)) = self.places.get(&sequence) else {
+            return Ok(());
+        };
+        let keys = (0..=MAX_PRIORITY).map(|priority| layout::place(*queue, priority, sequence));
+        let rows = keys.map(|key| ((Space::Place, key.into()), None));
+        self.engine.write(rows).map_err(write_fault)
+    }
+
     /// Plans the indexes of one message. False when it belongs nowhere.
     fn plan(&self, batch: &mut Batch, view: &Snapshot, body: &BodyRow) -> Result<bool, StoreError> {
         let sequence = body.header.id.sequence.0;

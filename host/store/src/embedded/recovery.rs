@@ -16,7 +16,8 @@ use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::RecordKind;
 
 use super::codec::{Cursors, FormatRow, MarkRow, MetaMarkRow, QueueRow, corrupt, encode};
-use super::engine::{Engine, WriteFault, io_error};
+use super::engine::{Engine, WriteFault, io_error, is_damage};
+use super::engine_files::{self, Flaw};
 use super::guard::{Arrival, DataDir, FORMAT, HighWater};
 use super::index::{Index, Lane, Queue};
 use super::journal::JournalBackup;
@@ -48,10 +49,14 @@ pub(super) struct Opened {
 pub(super) fn open(path: &Path, options: &EmbeddedOptions) -> Result<(DataDir, Opened), OpenError> {
     let arrival = DataDir::enter(path, options)?;
     let dir = &arrival.dir;
+    if !arrival.is_new {
+        check_files(dir)?;
+    }
     let kept = set_journals_aside(&arrival).map_err(|error| disk(dir, error))?;
     match open_engine(&arrival, options, &kept) {
         Ok(opened) => {
             kept.forget().map_err(|error| disk(dir, error))?;
+            dir.end_rebuild().map_err(|error| disk(dir, error))?;
             Ok((arrival.dir, opened))
         }
         Err(error) => {
@@ -64,6 +69,21 @@ pub(super) fn open(path: &Path, options: &EmbeddedOptions) -> Result<(DataDir, O
                 tracing::error!(%fault, "the journals cannot be put back; they end in .kept");
             }
             Err(error)
+        }
+    }
+}
+
+/// Refuses an engine's folder that the engine would damage further.
+pub(super) fn check_files(dir: &DataDir) -> Result<(), OpenError> {
+    match engine_files::check(&dir.engine_path()).map_err(|error| disk(dir, error))? {
+        None => Ok(()),
+        Some(Flaw::Stray(path)) => Err(OpenError::Stray { path }),
+        Some(Flaw::Broken(file)) => {
+            let file = file.strip_prefix(dir.path()).unwrap_or(&file).display();
+            Err(beyond_repair(
+                dir,
+                format!("\"{file}\" is missing or damaged"),
+            ))
         }
     }
 }
@@ -99,10 +119,14 @@ fn open_engine(
     } = arrival;
     let (is_new, unclean, high_water) = (*is_new, *unclean, *high_water);
     let rows_read = Arc::new(AtomicU64::new(0));
-    let cut = check_journals(dir, options, kept)?;
+    let cut = check_journals(arrival, options, kept)?;
     let (path, watch) = (dir.engine_path(), dir.watch.clone());
+    if !is_new {
+        engine_files::restore_constants(&path).map_err(|error| disk(dir, error))?;
+    }
     let engine = Engine::open(&path, options.cache_bytes, rows_read.clone(), watch)
         .map_err(|fault| engine_fault(dir, &fault))?;
+    let rebuilds = !is_new && (options.accept_loss || dir.is_rebuilding());
     let may_lack_format = is_new || options.accept_loss;
     let mut found = read_meta(dir, &engine, may_lack_format)?;
     let mut losses = Vec::from_iter(cut);
@@ -110,15 +134,13 @@ fn open_engine(
         losses.push(NO_FORMAT_ROW.to_owned());
     }
     match check_loss(dir, &engine, &found.mark, high_water.commit) {
-        Err(OpenError::Lost { what, .. } | OpenError::Damaged { what, .. })
-            if options.accept_loss =>
-        {
+        Err(OpenError::Lost { what, .. } | OpenError::Damaged { what, .. }) if rebuilds => {
             losses.push(what)
         }
         checked => checked?,
     }
-    if !losses.is_empty() {
-        accept_loss(dir, &engine, kept, &losses.join("; "))?;
+    if rebuilds {
+        accept_loss(dir, &engine, kept, losses)?;
         found = read_meta(dir, &engine, may_lack_format)?;
     }
     let opening = found.opening.max(high_water.opening).saturating_add(1);
@@ -155,11 +177,19 @@ fn open_engine(
 
 /// Leaves journals that the engine can replay to their ends, and says what that has cost.
 fn check_journals(
-    dir: &DataDir,
+    arrival: &Arrival,
     options: &EmbeddedOptions,
     kept: &JournalBackup,
 ) -> Result<Option<String>, OpenError> {
-    let findings = journal_check::check(&dir.engine_path()).map_err(|error| disk(dir, error))?;
+    let dir = &arrival.dir;
+    let mut findings =
+        journal_check::check(&dir.engine_path()).map_err(|error| disk(dir, error))?;
+    if !arrival.is_new && arrival.high_water == HighWater::default() {
+        tracing::warn!("the high-water file is missing or damaged; a loss may go unnoticed");
+        if !arrival.unclean {
+            findings.distrust_torn_end();
+        }
+    }
     match findings.loss() {
         Some(what) if !options.accept_loss => Err(OpenError::Lost {
             path: dir.path().to_owned(),
@@ -181,16 +211,23 @@ fn accept_loss(
     dir: &DataDir,
     engine: &Engine,
     kept: &JournalBackup,
-    what: &str,
+    mut losses: Vec<String>,
 ) -> Result<(), OpenError> {
-    tracing::error!("the loss is accepted; indexes and counts are made anew: {what}");
-    let changes = rebuild::rebuild(engine).map_err(|error| damaged(dir, &error))?;
-    for change in &changes {
-        tracing::error!("{change}");
+    rebuild::check(engine).map_err(|error| damaged(dir, &error))?;
+    tracing::warn!("a loss is accepted; indexes and counts are made anew");
+    dir.begin_rebuild().map_err(|error| disk(dir, error))?;
+    losses.extend(rebuild::rebuild(engine).map_err(|error| damaged(dir, &error))?);
+    engine.forget_damage();
+    if losses.is_empty() {
+        tracing::warn!("every message that was counted is there; leave --accept-loss out again");
+        return Ok(());
+    }
+    for loss in &losses {
+        tracing::error!("{loss}");
     }
     let meaning = "messages, state and definitions that the lost commits wrote may be gone, and \
                    messages that they removed may be back";
-    let report = format!("{what}\n{meaning}\n{}", changes.join("\n"));
+    let report = format!("{}\n{meaning}", losses.join("\n"));
     let archive = kept.archive(&report).map_err(|error| disk(dir, error))?;
     let archive = archive.display();
     tracing::error!("{meaning}; the original journals and a report are in \"{archive}\"");
@@ -284,9 +321,13 @@ fn check_loss(
     }
     for space in Space::ALL.into_iter().filter(|space| *space != Space::Meta) {
         let expected = meta.spaces.get(space as usize).copied().unwrap_or(0);
-        let found = read_mark(engine, space)
-            .map_err(|error| damaged(dir, &error))?
-            .commit;
+        let found = match read_mark(engine, space) {
+            Err(StoreError::Corrupt(what)) => {
+                let path = dir.path().to_owned();
+                return Err(OpenError::Damaged { path, what });
+            }
+            mark => mark.map_err(|error| damaged(dir, &error))?.commit,
+        };
         if found != expected {
             lost.push(format!(
                 "\"{}\" ends at commit {found} instead of {expected}",
@@ -451,14 +492,22 @@ fn disk(dir: &DataDir, error: io::Error) -> OpenError {
 }
 
 fn damaged(dir: &DataDir, error: &StoreError) -> OpenError {
-    OpenError::Damaged {
+    match error {
+        StoreError::Corrupt(what) => beyond_repair(dir, what.clone()),
+        StoreError::Unavailable(why) => disk(dir, io::Error::other(why.clone())),
+        other => beyond_repair(dir, other.to_string()),
+    }
+}
+
+fn beyond_repair(dir: &DataDir, what: String) -> OpenError {
+    OpenError::BeyondRepair {
         path: dir.path().to_owned(),
-        what: error.to_string(),
+        what,
     }
 }
 
 fn engine_fault(dir: &DataDir, error: &fjall::Error) -> OpenError {
-    if let Some(error) = io_error(error) {
+    if let Some(error) = io_error(error).filter(|_| !is_damage(error)) {
         return disk(dir, io::Error::new(error.kind(), error.to_string()));
     }
     match error {
@@ -466,9 +515,9 @@ fn engine_fault(dir: &DataDir, error: &fjall::Error) -> OpenError {
             path: dir.path().to_owned(),
             process: "of unknown id".to_owned(),
         },
-        other => OpenError::Damaged {
-            path: dir.path().to_owned(),
-            what: format!("the engine says {other:?}"),
-        },
+        other => beyond_repair(
+            dir,
+            format!("a file under \"engine\" is missing or damaged ({other:?})"),
+        ),
     }
 }

@@ -139,11 +139,14 @@ impl Index {
             own,
             fifo: take.fifo,
         };
-        for _ in 0..PASSED_OVER_MAX.saturating_add(take.max) {
+        for met in 0..PASSED_OVER_MAX.saturating_add(take.max) {
             if chosen.len() >= take.max || sieve.blocked {
                 break;
             }
             let Some(step) = walk.next(self, engine, number)? else {
+                if met == 0 {
+                    self.check_none_ready(engine, number);
+                }
                 break;
             };
             let row = match step.row {
@@ -167,6 +170,16 @@ impl Index {
             }
         }
         Ok(chosen)
+    }
+
+    /// A queue's indexes are empty, so its count must be.
+    fn check_none_ready(&mut self, engine: &Engine, number: QueueNo) {
+        let queue = self.queue(number);
+        let (name, ready) = (&queue.name, queue.counts.counted(0));
+        if ready != 0 {
+            let what = format!("queue \"{name}\" counts {ready} ready, and none can be found");
+            engine.note(StoreError::Corrupt(what));
+        }
     }
 
     /// The row of a free message that is met out of its lane's order.

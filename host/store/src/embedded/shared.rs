@@ -17,10 +17,10 @@ use super::encoded::Numbers;
 use super::engine::{Engine, WriteFault};
 use super::guard::DataDir;
 use super::index::Index;
-use super::options::EmbeddedOptions;
+use super::options::{EmbeddedOptions, OpenError};
 use super::plan::{Batch, Effect, Progress};
 use super::uncommitted::Uncommitted;
-use super::{journal_check, recovery};
+use super::{engine_files, journal_check, recovery};
 use crate::StopReason;
 use crate::adaptive::AdaptiveMutex;
 use crate::fail_point;
@@ -166,6 +166,11 @@ impl StoreState {
             return Err(std::io::Error::from(std::io::ErrorKind::StorageFull).into());
         }
         let path = self.dir.engine_path();
+        match recovery::check_files(&self.dir) {
+            Err(OpenError::Disk { error, .. }) => return Err(error.into()),
+            checked => checked.map_err(|error| WriteFault::sync(&error.to_string()))?,
+        }
+        engine_files::restore_constants(&path)?;
         let findings = journal_check::check(&path)?;
         if let Some(loss) = findings.loss() {
             return Err(WriteFault::sync(&loss));

@@ -316,6 +316,10 @@ impl Store for EmbeddedStore {
         })
     }
 
+    fn damage(&self) -> Option<String> {
+        self.shared.engine.read().as_ref()?.damage()
+    }
+
     fn status(&self) -> StoreStatus {
         let shared = &self.shared;
         StoreStatus {

@@ -19,6 +19,7 @@ mod disk;
 mod failed_syncs;
 #[cfg(target_os = "linux")]
 mod failing_disk;
+mod files;
 mod journals;
 mod opening;
 mod together;

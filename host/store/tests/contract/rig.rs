@@ -352,6 +352,7 @@ impl Rig {
     pub fn check(&self) {
         let faults = self.reported.inner.lock().faults.clone();
         assert!(faults.is_empty(), "the sink was told wrongly: {faults:#?}");
+        assert_eq!(self.store().damage(), None);
         if self.store().status().stopped == Some(StopReason::Closed) {
             // Its files are closed: nothing can be looked at any more.
             return;

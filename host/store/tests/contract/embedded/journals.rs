@@ -207,3 +207,34 @@ fn only_the_end_of_the_newest_journal_may_be_torn() {
     let written_whole = killed.with(|journals| journals[2][last][40] ^= 1);
     refuse_then_accept(&written_whole, "\"2.jnl\" is unreadable");
 }
+
+#[test]
+fn an_oldest_journal_that_was_emptied_is_noticed() {
+    let emptied = Killed::new().with(|journals| journals[0] = vec![Vec::new()]);
+    refuse_then_accept(&emptied, "\"0.jnl\" is empty");
+}
+
+#[test]
+fn a_torn_put_is_no_damage_although_its_body_holds_a_journal() {
+    let inner = Killed::new().journals.concat().concat();
+    for behind in [0, 500] {
+        let (mut rig, home) = Embedded::rig(EmbeddedOptions {
+            guard_interval: Duration::from_secs(3600),
+            ..options()
+        });
+        let q = rig.define("q");
+        let kept = rig.put(&q);
+        rig.draft(&q)
+            .body([inner.as_slice(), &[b'x'; 1000]].concat())
+            .send();
+        drop(rig);
+        let file = home.join("engine/0.jnl");
+        let bytes = fs::read(&file).unwrap();
+        let start = bytes
+            .windows(inner.len())
+            .position(|it| it == inner)
+            .unwrap();
+        fs::write(file, &bytes[..start + inner.len() + behind]).unwrap();
+        assert_eq!(messages(&open(&home)), [kept]);
+    }
+}
