@@ -25,6 +25,7 @@ use super::engine::{Engine, WriteFault};
 use super::index::Index;
 use super::plan::{Progress, stopped};
 use super::prepared::Prepared;
+use super::reclaim;
 use super::shared::StoreState;
 use super::uncommitted::Noted;
 use crate::{Commit, CommitAnswer, CommitError, StopReason};
@@ -57,6 +58,8 @@ pub(super) struct Inbox {
     pub(super) closing: bool,
     /// The engine is closed and may be opened again.
     pub(super) poked: bool,
+    /// The disk guard asks for a compaction.
+    pub(super) reclaim: bool,
     /// Units only gather, until the store closes.
     pub(super) paused: bool,
     /// Units were taken out of here whose fate nobody knows yet.
@@ -65,7 +68,7 @@ pub(super) struct Inbox {
 
 impl Inbox {
     fn has_work(&self) -> bool {
-        self.poked || (!self.units.is_empty() && (!self.paused || self.closing))
+        self.poked || self.reclaim || (!self.units.is_empty() && (!self.paused || self.closing))
     }
 
     /// A unit of the store's own, which nobody waits for.
@@ -187,6 +190,13 @@ impl Committer {
     fn gather(&self, units: &mut VecDeque<QueuedUnit>) -> bool {
         let mut inbox = self.shared.inbox.lock();
         inbox.under_way = false;
+        if std::mem::take(&mut inbox.reclaim) && !inbox.closing {
+            MutexGuard::unlocked(&mut inbox, || {
+                if self.in_doubt.is_none() && !self.has_stopped() {
+                    reclaim::run(&self.shared);
+                }
+            });
+        }
         if !inbox.has_work() {
             return false;
         }

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use super::engine::Engine;
 use super::engine_log::is_shortage;
 use super::guard::HighWater;
+use super::reclaim::Reclaim;
 use super::shared::StoreState;
 
 pub(super) struct DiskGuard {
@@ -14,6 +15,7 @@ pub(super) struct DiskGuard {
     written: HighWater,
     /// That it cannot be written has been logged.
     has_warned: bool,
+    reclaim: Reclaim,
 }
 
 impl DiskGuard {
@@ -24,6 +26,7 @@ impl DiskGuard {
             shared,
             written,
             has_warned: false,
+            reclaim: Reclaim::default(),
         }
     }
 
@@ -67,6 +70,10 @@ impl DiskGuard {
                 }
                 Err(_) => {}
             }
+        }
+        if self.reclaim.is_due(shared) {
+            shared.inbox.lock().reclaim = true;
+            shared.arrived.notify_one();
         }
         if shared.engine.read().is_none() {
             // The committer tries to open the engine again.

@@ -10,14 +10,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use fjall::{
-    AbstractTree, Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions,
+    AbstractTree, AnyTree, Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions,
     OwnedWriteBatch as WriteBatch, PersistMode, Readable, Snapshot,
 };
 use parking_lot::Mutex;
 
 use super::codec::{Record, Row, RowKey};
 use super::engine_log::{SyncWatch, is_shortage};
-use super::layout::{Key, Space};
+use super::layout::{FORMAT_KEY, Key, Space};
 use crate::StoreError;
 use crate::fail_point;
 
@@ -116,6 +116,12 @@ impl Damage {
             other => other,
         })
     }
+}
+
+/// Bytes of bodies on disk and in the memtable, those of removed messages included.
+pub(super) struct BodySize {
+    pub(super) total: u64,
+    pub(super) without_blobs: u64,
 }
 
 /// An open engine.
@@ -307,6 +313,30 @@ impl Engine {
             .tree
             .clear()
             .map_err(fjall::Error::from)?)
+    }
+
+    /// Rewrites all tables of a keyspace without what was removed.
+    pub(super) fn compact(&self, space: Space) -> Result<(), WriteFault> {
+        Ok(self.keyspace(space).major_compact()?)
+    }
+
+    /// A write that changes nothing.
+    pub(super) fn rewrite_format_row(&self) -> Result<(), WriteFault> {
+        let row = self.view().get(self.keyspace(Space::Meta), FORMAT_KEY)?;
+        self.write(row.map(|row| ((Space::Meta, FORMAT_KEY.into()), Some(row))))
+    }
+
+    pub(super) fn body_size(&self) -> BodySize {
+        let tree = &self.keyspace(Space::Body).tree;
+        let tables = match tree {
+            AnyTree::Blob(tree) => &tree.index,
+            AnyTree::Standard(tree) => tree,
+        };
+        let memtable = tree.active_memtable().size();
+        BodySize {
+            total: tree.disk_space() + memtable,
+            without_blobs: tables.disk_space() + memtable,
+        }
     }
 
     /// Bytes on disk.

@@ -13,6 +13,7 @@
 //! | `recovery`, `journal`, `rebuild` | opening, also after damage |
 //! | `journal_reader`, `journal_check` | journals are checked before the engine replays them |
 //! | `engine_files` | and so are its other files |
+//! | `reclaim` | a full disk gets the space of removed messages back |
 //! | `guard`, `shared`, `options` | the directory, the disk's room, the threads |
 //!
 //! A persistent message is on disk before its commit is answered. One that is not lives in memory,
@@ -55,6 +56,7 @@ mod plan;
 mod prepared;
 mod rebuild;
 mod recent;
+mod reclaim;
 mod recovery;
 mod select;
 mod shared;

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use oncue_store::embedded::EmbeddedOptions;
-use oncue_store::{CommitError, StopReason};
+use oncue_core::unit_of_work::{OwnerId, Unit};
+use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
+use oncue_store::{CommitError, StopReason, Store};
 
-use super::{Embedded, options};
-use crate::rig::{Rig, remove};
+use super::files::{contents, with_keyspace};
+use super::{Embedded, open, options};
+use crate::rig::{Rig, ids, next, remove};
 
 const MEBIBYTE: u64 = 1024 * 1024;
 
@@ -60,6 +62,45 @@ fn a81_a_full_disk_refuses_puts_lets_gets_go_on_and_opens_again_by_itself() {
     assert_eq!(rig.take_and(&q, remove()), put[1]);
     assert_eq!(rig.stops(), [Some(StopReason::Full), None]);
     rig.check();
+}
+
+#[test]
+fn a_full_disk_gets_the_space_of_removed_messages_back() {
+    let (mut rig, path) = Embedded::rig(options());
+    let q = rig.define("q");
+    let large: Vec<_> = (0..4)
+        .map(|_| rig.draft(&q).body(vec![b'x'; 500_000]).send())
+        .collect();
+    let kept = rig.put(&q);
+    rig.store().close();
+    with_keyspace(&path, "body", |rows| {
+        rows.rotate_memtable_and_wait().unwrap()
+    });
+    let full = EmbeddedOptions {
+        reserve_bytes: 20 * MEBIBYTE,
+        free_bytes: Some(Arc::new(AtomicU64::new(10 * MEBIBYTE))),
+        stepped: true,
+        ..options()
+    };
+    let store = EmbeddedStore::open(&path, full).unwrap();
+    let blob_files = || contents(&path.join("engine/keyspaces/1/blobs")).len();
+    let take = next(&q, OwnerId(1));
+    for id in large {
+        assert_eq!(blob_files(), 1);
+        assert_eq!(ids(&store.take(&take).unwrap()), [id]);
+        let commit = store.commit(Unit {
+            owner: Some(take.owner),
+            settles: vec![crate::rig::settle(&q, id, remove())],
+            ..Unit::default()
+        });
+        store.step_committer();
+        commit.wait().unwrap();
+        store.step_disk_guard();
+        store.step_committer();
+    }
+    assert_eq!(blob_files(), 0);
+    drop(store);
+    assert_eq!(ids(&open(&path).take(&take).unwrap()), [kept]);
 }
 
 #[test]
