@@ -1,17 +1,24 @@
 """Stands between the host and `app.py`. The binding takes any return for a success; here a message
 commits only when all of the handler's work has run and ended well."""
 
+import math
 import sys
 from collections.abc import Coroutine
 from typing import Any, get_args
 
 from componentize_py_types import Err, Ok
-from wit_world.imports.types import Failure, Failure_Retry, Retry
+from wit_world.imports.types import Failure, Failure_Defer, Failure_Reject, Failure_Retry, Retry
 
-from . import unfinished
+from . import imports, unfinished
 from .snapshot import Snapshot
 
 FAILURES = get_args(Failure)
+
+# Err is a frozen dataclass, but context managers assign to the traceback of an exception.
+del Err.__setattr__
+
+unfinished.guard_units()
+_snapshot = Snapshot()
 
 
 def _run(coroutine: Coroutine[Any, Any, object]) -> object:
@@ -37,26 +44,52 @@ def _accept(answer: object) -> None:
         )
 
 
+def _text(reason: object) -> str:
+    return str(reason).encode(errors="replace").decode()
+
+
+def _milliseconds(value: object, name: str) -> int:
+    if not isinstance(value, (int, float)) or not 0 <= value < 2**64:
+        raise ValueError(f"{name} must be milliseconds, 0 or more, not {value!r}")
+    return math.ceil(value)
+
+
+def _failure(error: BaseException) -> Failure:
+    """The failure that an error stands for, in the exact types that the binding needs."""
+    match error:
+        case BaseExceptionGroup():
+            first, *_ = map(_failure, error.exceptions)
+            return first
+        case Err(Failure_Reject(reason)):
+            return Failure_Reject(_text(reason))
+        case Err(Failure_Defer(delay)):
+            return Failure_Defer(_milliseconds(delay, "defer"))
+        case Err(Failure_Retry(Retry(reason, after))):
+            wait = None if after is None else _milliseconds(after, "after")
+            return Failure_Retry(Retry(_text(reason), wait))
+        case Err(other):
+            # A retry with a bare reason, or a call that the host refused and nobody caught.
+            return Failure_Retry(Retry(_text(getattr(other, "value", other)), after=None))
+    raise error from None
+
+
 class _Export:
     """Calls the class of the same name in `app.py`."""
 
     def __init__(self) -> None:
-        self._snapshot = Snapshot(type(self).__name__)
+        _snapshot.add(type(self).__name__)
+        if imports.may_be_async():
+            unfinished.unit_checks.append(unfinished.check_coroutines)
 
     def handle(self, given: object) -> None:
         try:
             with unfinished.Watch():
-                answer = self._snapshot.handler().handle(given)
+                answer = _snapshot.handler(type(self).__name__).handle(given)
                 while isinstance(answer, Coroutine):
                     answer = _run(answer)
                 _accept(answer)
-        except Err as error:
-            if isinstance(error.value, FAILURES):
-                # The binding knows no subclass of Err.
-                raise Err(error.value) from None
-            # A call that the host refused, and nobody caught.
-            reason = str(getattr(error.value, "value", error.value))
-            raise Err(Failure_Retry(Retry(reason, after=None))) from None
+        except (Err, BaseExceptionGroup) as error:
+            raise Err(_failure(error)) from None
         finally:
             sys.stdout.flush()
             sys.stderr.flush()

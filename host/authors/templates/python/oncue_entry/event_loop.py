@@ -2,13 +2,16 @@
 
 import asyncio
 import time
-from collections.abc import Coroutine
+import weakref
+from collections.abc import Callable
 from typing import Any
 
 from . import unfinished
 
-# Tasks of this call that are not known to have ended well.
-_open: dict[asyncio.Task[Any], None] = {}
+# Tasks of this call that have not ended.
+_open: set[asyncio.Task[Any]] = set()
+# A loop that is dropped leaves this set, and is checked as it closes.
+_loops: weakref.WeakSet[Any] = weakref.WeakSet()
 
 
 class _Sleeper:
@@ -22,8 +25,26 @@ class _Sleeper:
         return []
 
 
+def _is_work(handle: Any) -> bool:
+    """Whether a callback is more than a time-out, a cancellation or this module's bookkeeping."""
+    if handle.cancelled():
+        return False
+    owner = getattr(handle._callback, "__self__", None)
+    if isinstance(owner, asyncio.Task):
+        return not owner.cancelling()
+    if handle._callback is vars(asyncio.futures)["_set_result_unless_cancelled"]:
+        return not handle._args[0].cancelled()
+    return owner is not _open and not isinstance(owner, asyncio.Timeout)
+
+
 class _Loop(asyncio.BaseEventLoop):
     _selector = _Sleeper()
+    _ready: Any
+    _scheduled: Any
+
+    def __init__(self) -> None:
+        super().__init__()
+        _loops.add(self)
 
     def _process_events(self, events: list[object]) -> None:
         """There are no sockets to have events."""
@@ -33,47 +54,85 @@ class _Loop(asyncio.BaseEventLoop):
 
     def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
         task = super().create_task(coro, **options)
-        _open[task] = None
-        task.add_done_callback(_ended)
+        unfinished.scheduled.add(coro)
+        _open.add(task)
+        task.add_done_callback(_open.discard)
         return task
+
+    def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> Any:
+        """There are no threads, so the function runs on the loop."""
+
+        async def call() -> Any:
+            return func(*args)
+
+        return self.create_task(call())
 
     def default_exception_handler(self, context: dict[str, Any]) -> None:
         unfinished.errors.append(context.get("exception") or RuntimeError(context["message"]))
 
+    def pending(self) -> list[asyncio.Handle]:
+        """The callbacks that have yet to run, the next one first."""
+        return [it for it in (*self._ready, *sorted(self._scheduled)) if _is_work(it)]
 
-def _failed_unseen(task: asyncio.Task[Any]) -> bool:
-    """Whether it has an exception that nobody has asked for."""
-    return task._log_traceback
+    def check(self) -> None:
+        if pending := self.pending():
+            problem = f"a task or timer has not ended; await or cancel it: {pending[0]!r}"
+            unfinished.errors.append(RuntimeError(problem))
+
+    def close(self) -> None:
+        self.check()
+        super().close()
+
+    def run_to_end(self) -> None:
+        while True:
+            if tasks := asyncio.all_tasks(self):
+                self.run_until_complete(asyncio.wait(tasks))
+            elif pending := self.pending():
+                due = pending[0].when() if isinstance(pending[0], asyncio.TimerHandle) else 0
+                self.run_until_complete(asyncio.sleep(due - self.time()))
+            else:
+                return
 
 
-def _ended(task: asyncio.Task[Any]) -> None:
-    if not _failed_unseen(task):
-        _open.pop(task, None)
+def _check_unit() -> None:
+    for future in unfinished.instances(asyncio.Future):
+        # It has an exception that nobody has asked for.
+        if future._log_traceback:
+            unfinished.errors.append(future.exception())
+    for loop in _loops:
+        loop.check()
 
 
-def _check_tasks() -> None:
+def _check_call() -> None:
     for task in _open:
         if not task.done() and not task.cancelling():
             unfinished.errors.append(RuntimeError(f"{task!r} has not ended; await or cancel it"))
-        elif _failed_unseen(task) and (error := task.exception()):
-            unfinished.errors.append(error)
     _open.clear()
 
 
-async def _with_its_tasks(main: Coroutine[Any, Any, Any]) -> Any:
-    answer = await main
-    while others := asyncio.all_tasks() - {asyncio.current_task()}:
-        await asyncio.wait(others)
-    return answer
+class _Runner(asyncio.Runner):  # type: ignore[misc]
+    """Runs the tasks and timers that are left instead of cancelling them, unless it has failed."""
 
+    _loop: object
 
-def run(main: Coroutine[Any, Any, Any], **options: Any) -> Any:
-    """`asyncio.run`, but tasks that are left are run to their end instead of being cancelled."""
-    return asyncio.runners.run(_with_its_tasks(main), **options)
+    def __exit__(self, raised: object, *_: object) -> None:
+        if raised is None:
+            self.close()
+        else:
+            super().close()
+
+    def close(self) -> None:
+        try:
+            if isinstance(self._loop, _Loop):
+                self._loop.run_to_end()
+        finally:
+            super().close()
 
 
 def install() -> None:
     """Makes asyncio use this loop."""
     vars(asyncio.events).update(new_event_loop=_Loop)
-    vars(asyncio).update(new_event_loop=_Loop, run=run)
-    unfinished.checks.append(_check_tasks)
+    vars(asyncio.runners).update(Runner=_Runner)
+    vars(asyncio).update(new_event_loop=_Loop, Runner=_Runner)
+    unfinished.unit_checks.append(_check_unit)
+    unfinished.call_checks.append(_check_call)

@@ -17,6 +17,8 @@ WRITE = 4096
 READ = 65536
 # Headers that are the host's business.
 HOST_HEADERS = {"host", "connection", "transfer-encoding"}
+# As urllib spells it.
+LENGTH = "Content-length"
 
 
 def _options(timeout: object) -> wasi.RequestOptions:
@@ -38,6 +40,8 @@ def _send(request: urllib.request.Request) -> wasi.FutureIncomingResponse:
         for name, value in request.header_items()
         if name.lower() not in HOST_HEADERS
     ]
+    if request.get_method() in ("POST", "PUT", "PATCH") and not request.has_header(LENGTH):
+        headers.append((LENGTH, b"%d" % len(data)))
     outgoing = wasi.OutgoingRequest(wasi.Fields.from_list(headers))
     outgoing.set_method(wasi.Method_Other(request.get_method()))
     outgoing.set_scheme(wasi.Scheme_Https() if request.type == "https" else wasi.Scheme_Http())

@@ -5,6 +5,7 @@ import importlib
 import sys
 from collections.abc import Iterator, Sequence
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from inspect import CO_COROUTINE
 from os.path import dirname
 from types import CodeType, ModuleType
 
@@ -64,6 +65,12 @@ def _functions(code: CodeType) -> Iterator[CodeType]:
         if isinstance(constant, CodeType):
             yield constant
             yield from _functions(constant)
+
+
+def may_be_async() -> bool:
+    """Whether asyncio is imported, or the project has an `async def`."""
+    functions = (function for _, code in own.values() for function in _functions(code))
+    return "asyncio" in sys.modules or any(it.co_flags & CO_COROUTINE for it in functions)
 
 
 def _import_for(function: CodeType, package: str | None) -> None:

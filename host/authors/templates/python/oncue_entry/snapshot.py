@@ -1,8 +1,10 @@
 """A component starts from a snapshot, taken at build time after `app.py` has been imported. A
 random number, a time or an environment variable in it would be the same for every message. So
 generators are seeded again in each instance, and if the project's own modules ask for such a value
-while they are imported, each instance imports them anew."""
+while they are imported, each instance imports them anew. To installed packages an instance looks
+like a forked process: it has a process id of its own."""
 
+import gc
 import importlib
 import os
 import random
@@ -16,37 +18,77 @@ from . import imports
 
 # Functions of the interpreter whose answer differs from one instance to the next.
 CLOCKS = {"time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns"}
-VARYING = CLOCKS | {"urandom", "datetime.now", "datetime.utcnow", "datetime.today", "date.today"}
+CLOCKS |= {"clock_gettime", "clock_gettime_ns", "strftime", "gmtime", "localtime", "ctime"}
+CLOCKS |= {"asctime", "datetime.now", "datetime.utcnow", "datetime.today", "date.today"}
 
 SEED = random.Random.seed.__code__
 READS_ENVIRONMENT = (type(os.environ).__getitem__.__code__, type(os.environ).__iter__.__code__)
 
 
-def _asked_by_project(frame: FrameType | None) -> bool:
-    """Whether the innermost module that is being imported is one of the project's, or none is."""
+def _importing(frame: FrameType | None) -> str:
+    """The innermost module that is being imported; `app` while its handler is made."""
     while frame is not None and frame.f_code.co_name != "<module>":
         frame = frame.f_back
-    return frame is None or frame.f_globals.get("__name__") in imports.own
+    return "app" if frame is None else frame.f_globals.get("__name__", "")
 
 
 class Snapshot:
-    """The handler: made at build time, and made fit for an instance at its first call."""
+    """The handlers: made at build time, and made fit for an instance at its first call."""
 
-    def __init__(self, class_name: str) -> None:
-        self._class_name = class_name
+    def __init__(self) -> None:
+        self._handlers: dict[str, Any] = {}
         self._generators = weakref.WeakSet([vars(random)["_inst"]])
         self._varies = False
         self._is_started = False
+        # Where the project opens a file at import.
+        self._opens: str | None = None
+        # Installed packages that draw random numbers at import, and those that look out for a fork.
+        self._drawing: set[str] = set()
+        self._fork_aware: set[str] = set()
+        self._pid = 1
+        vars(os).update(getpid=self._getpid)
         sys.meta_path.insert(sys.meta_path.index(PathFinder), imports.Finder())
+
+    def add(self, class_name: str) -> None:
+        """Makes the handler of a class in `app.py`."""
         sys.setprofile(self._observe)
         try:
-            self._handler = self._make()
+            self._make(class_name)
             imports.import_late_modules()
+        except Exception as error:
+            if self._varies:
+                error.add_note(
+                    "The build imports the project without grants.environment. If a variable is "
+                    "missing, use os.getenv(NAME, DEFAULT): each instance reads it again."
+                )
+            raise
         finally:
             sys.setprofile(None)
+        self._check()
+        # Neither the collector nor the search for unfinished work need look at what exists so far.
+        gc.freeze()
 
-    def _make(self) -> Any:
-        return getattr(importlib.import_module("app"), self._class_name)()
+    def _getpid(self) -> int:
+        return self._pid
+
+    def _check(self) -> None:
+        """Fails the build for what would go wrong in every instance."""
+        if self._varies and self._opens:
+            raise RuntimeError(
+                f"{self._opens} opens a file at import, but the project also reads the time, the "
+                "environment or random numbers at import, so it is imported in each instance, "
+                "which has no files; read those within handle"
+            )
+        accepted = getattr(sys.modules["app"], "ONCUE_FROZEN_PACKAGES", ())
+        if frozen := sorted(self._drawing.difference(self._fork_aware, accepted)):
+            raise RuntimeError(
+                f"the packages {frozen} draw random numbers at import, which would be the same in "
+                "every instance. Copy them beside app.py to have them imported in each, or, if no "
+                f"id or key depends on them, write ONCUE_FROZEN_PACKAGES = {frozen} in app.py"
+            )
+
+    def _make(self, class_name: str) -> None:
+        self._handlers[class_name] = getattr(importlib.import_module("app"), class_name)()
 
     def _observe(self, frame: FrameType, event: str, called: Any) -> None:
         if event == "call" and frame.f_code is SEED:
@@ -55,26 +97,44 @@ class Snapshot:
                 self._generators.add(frame.f_locals["self"])
             else:
                 self._generators.discard(frame.f_locals["self"])
-            return
-        if event == "c_call":
-            is_draw = called.__name__ in ("random", "getrandbits")
-            varies = (
-                called.__self__ in self._generators if is_draw else called.__qualname__ in VARYING
-            )
-        else:
-            varies = event == "call" and frame.f_code in READS_ENVIRONMENT
-        if varies and _asked_by_project(frame):
-            self._varies = True
+        elif event == "call" and frame.f_code is Snapshot._getpid.__code__:
+            self._note(frame, self._fork_aware)
+        elif event == "call" and frame.f_code in READS_ENVIRONMENT:
+            self._note(frame)
+        elif event == "c_call" and self._is_draw(called):
+            self._note(frame, self._drawing)
+        elif event == "c_call" and called.__qualname__ in CLOCKS:
+            self._note(frame)
+        elif event == "c_return" and called is open:
+            while frame.f_back and frame.f_globals.get("__package__") == "pathlib":
+                frame = frame.f_back
+            if (module := frame.f_globals.get("__name__")) in imports.own:
+                self._opens = f"line {frame.f_lineno} of {module}"
 
-    def handler(self) -> Any:
+    def _is_draw(self, called: Any) -> bool:
+        if called.__name__ in ("random", "getrandbits"):
+            return called.__self__ in self._generators
+        return called is os.urandom
+
+    def _note(self, frame: FrameType, packages: set[str] | None = None) -> None:
+        """Notes who asked for a value that varies: the project, or one more of `packages`."""
+        module = _importing(frame)
+        package = module.partition(".")[0]
+        if module in imports.own:
+            self._varies = True
+        elif packages is not None and package not in sys.stdlib_module_names:
+            packages.add(package)
+
+    def handler(self, class_name: str) -> Any:
         """The handler for this instance."""
         if not self._is_started:
             self._is_started = True
+            self._pid = 2 + int.from_bytes(os.urandom(3))
             for generator in self._generators:
                 generator.seed()
             if self._varies:
                 self._import_anew()
-        return self._handler
+        return self._handlers[class_name]
 
     def _import_anew(self) -> None:
         for name in imports.own:
@@ -84,7 +144,8 @@ class Snapshot:
             if parent in sys.modules:
                 vars(sys.modules[parent]).pop(child, None)
         try:
-            self._handler = self._make()
+            for class_name in self._handlers:
+                self._make(class_name)
         except OSError as error:
             raise RuntimeError(
                 "the project reads the time, the environment or random numbers at import, so it is "

@@ -1,18 +1,64 @@
 """Work that a handler began and Python would drop with a warning at most."""
 
+import gc
+import importlib
 import warnings
-from collections.abc import Callable
+import weakref
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import compress
 from types import CoroutineType
+from typing import Any
 
 # What went wrong in this call where nobody could catch it.
 errors: list[BaseException] = []
-# Called when the handler has returned; they add to `errors`.
-checks: list[Callable[[], None]] = []
+# Called at the end of each unit of work, and at the end of the call; they add to `errors`.
+unit_checks: list[Callable[[], None]] = []
+call_checks: list[Callable[[], None]] = []
+# Coroutines that an event loop answers for.
+scheduled: weakref.WeakSet[Any] = weakref.WeakSet()
+
+
+def instances(kind: type) -> Iterator[Any]:
+    """The objects of a class that were made since the snapshot and still exist."""
+    objects = gc.get_objects()
+    return compress(objects, map(kind.__subclasscheck__, map(type, objects)))
 
 
 def _never_awaited(coroutine: CoroutineType) -> None:
     name = coroutine.__qualname__
     errors.append(RuntimeError(f"{name}() was never awaited, so its work is not done; await it"))
+
+
+def check_coroutines() -> None:
+    """Finds those that Python does not warn of, because something still refers to them."""
+    for it in instances(CoroutineType):
+        if not (it.cr_running or it.cr_suspended or it.cr_frame is None or it in scheduled):
+            _never_awaited(it)
+
+
+def _raise_first(checks: list[Callable[[], None]]) -> None:
+    for check in checks:
+        check()
+    if errors:
+        # It stays in the list: catching it must not let a later commit pass.
+        raise errors[0]
+
+
+def _end_unit(end: Callable[[], None]) -> None:
+    _raise_first(unit_checks)
+    end()
+
+
+def guard_units() -> None:
+    """Makes `commit` and `backout` refuse a unit with such work."""
+    try:
+        unit = vars(importlib.import_module("wit_world.imports.unit_of_work"))
+    except ModuleNotFoundError:
+        # Only trigger style has them.
+        return
+    for name in ("commit", "backout"):
+        unit[name] = partial(_end_unit, unit[name])
 
 
 class Watch:
@@ -23,9 +69,5 @@ class Watch:
         vars(warnings)["_warn_unawaited_coroutine"] = _never_awaited
 
     def __exit__(self, raised: type[BaseException] | None, *_: object) -> None:
-        if raised is not None:
-            return
-        for check in checks:
-            check()
-        if errors:
-            raise errors[0]
+        if raised is None:
+            _raise_first(call_checks + unit_checks)
