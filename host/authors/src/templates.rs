@@ -221,6 +221,7 @@ pub(crate) const TEMPLATES: &[Template] = &[
             text!("cases/greets/expected.json", "go/greeted.json"),
             text!("go.mod", "go/go.mod"),
             text!("main.go", "go/main.go"),
+            text!("memory.go", "go/memory.go"),
             text!("oncue-project.toml", "go/oncue-project.toml"),
             text!("README.md", "go/README.md"),
         ],

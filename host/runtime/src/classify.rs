@@ -188,6 +188,11 @@ fn trap_sentence(error: &wasmtime::Error, backtrace: Option<&WasmBacktrace>, tex
         (Some(Trap::UnreachableCodeReached), _) if innermost == Some(quickjs::GUARD) => {
             quickjs::DROPPED_PROMISE.to_owned()
         }
+        _ if backtrace.is_some_and(environment_overflowed) => {
+            "could not read its environment, in which a preview-1 module has room for about 50 KiB \
+             at a time; move large properties into the body"
+                .to_owned()
+        }
         (Some(Trap::StackOverflow), None) => "ran out of stack: it recursed too deeply".to_owned(),
         (Some(Trap::StackOverflow | Trap::MemoryOutOfBounds), Some(function)) => {
             format!("ran out of stack: {function} calls itself too deeply")
@@ -208,6 +213,14 @@ fn trap_sentence(error: &wasmtime::Error, backtrace: Option<&WasmBacktrace>, tex
         (None, _) if text.contains(ENTER) => "was called again after it had trapped".to_owned(),
         (None, _) => format!("was ended by the sandbox: {text}"),
     }
+}
+
+/// Whether the preview-1 adapter's fixed buffer was too small for the environment.
+fn environment_overflowed(backtrace: &WasmBacktrace) -> bool {
+    let names = backtrace.frames().iter().filter_map(|it| it.func_name());
+    names
+        .skip_while(|name| !name.contains("eprint_unreachable"))
+        .any(|name| matches!(name, "environ_sizes_get" | "environ_get"))
 }
 
 /// The function that fills the backtrace, if one does.

@@ -20,6 +20,7 @@ const PROPERTY: &str = "ONCUE_PROPERTY_";
 pub(super) fn variables(spec: &TaskSpec, message: &Delivered) -> Vec<(String, String)> {
     let mut all = of_message(message);
     all.extend(of_trigger(spec));
+    all.push(("MEMORY", Some(spec.attributes.memory.to_string())));
     let mut all: Vec<_> = all
         .into_iter()
         .filter_map(|(name, value)| Some((format!("ONCUE_{name}"), value?)))
