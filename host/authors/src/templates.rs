@@ -98,8 +98,10 @@ macro_rules! with_quickjs {
             text!("oncue/interfaces.js", "quickjs/interfaces.js"),
             text!("oncue/loop.js", "quickjs/loop.js"),
             text!("oncue/promise.js", "quickjs/promise.js"),
+            text!("oncue/show.js", "quickjs/show.js"),
             text!("oncue/snapshot.js", "quickjs/snapshot.js"),
             text!("oncue/text.js", "quickjs/text.js"),
+            text!("oncue/values.js", "quickjs/values.js"),
         ]
     };
 }

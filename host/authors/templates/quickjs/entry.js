@@ -1,11 +1,13 @@
 // Stands between the host and the handler. The binding takes any return for a success; here a
 // message commits only when all of the handler's work, awaited or not, has ended well.
 
-import { show } from "./globals.js";
+import "./globals.js";
 import { hostInterface } from "./interfaces.js";
 import { runToEnd } from "./loop.js";
 import { Promise } from "./promise.js";
+import { show } from "./show.js";
 import { snapshot } from "./snapshot.js";
+import { milliseconds, record } from "./values.js";
 
 const EXPORTS = ["onOwnedMessage", "onTrigger"];
 
@@ -54,23 +56,36 @@ function finish(returned) {
       isDone = true;
     });
   }
-  runToEnd();
+  runToEnd(() => isDone);
   if (!isDone) throw new Error("handle waits for a promise that nothing is left to settle");
+}
+
+/** A failure in the exact types that the binding needs, or the error that says what is wrong. */
+function checked({ tag, val }) {
+  try {
+    if (tag === "defer") return { tag, val: milliseconds(val, "defer") };
+    if (tag === "reject") return { tag, val: show(val) };
+    const retry = typeof val === "object" && !(val instanceof Error) ? val : { reason: val };
+    const fields = record(retry, "retry", { reason: show, after: milliseconds });
+    return { tag, val: { reason: "no reason given", ...fields } };
+  } catch (error) {
+    return error;
+  }
 }
 
 /** What was thrown, in a form of which the binding loses nothing. */
 function forTheHost(thrown, origins) {
-  if (isFailure(thrown)) return { tag: thrown.tag, val: thrown.val };
+  if (isFailure(thrown)) return checked(thrown);
   if (!(thrown instanceof Error)) return new Error(`handle threw ${show(thrown)}`);
   const { payload } = thrown;
-  if (isFailure(payload)) return payload;
+  if (isFailure(payload)) return checked(payload);
   if (typeof payload?.tag === "string") {
     // A call that the host refused, and nobody caught.
     const reason = typeof payload.val === "string" ? payload.val : payload.tag;
     return { tag: "retry", val: { reason, after: null } };
   }
   const lines = origins.split("\n");
-  const error = new Error(String(thrown));
+  const error = new Error(show(thrown));
   error.stack = String(thrown.stack).replace(
     /\/out\/bundle\.js:(\d+):\d+/g,
     (place, line) => lines[line - 1] || place,

@@ -1,28 +1,18 @@
 // Gives QuickJS the globals that handlers and packages expect.
 
-import { Bucket } from "wasi:keyvalue/store@0.2.0-draft2";
 import { log } from "wasi:logging/logging@0.1.0-draft";
 import { getRandomBytes } from "wasi:random/random@0.2.12";
-import { fetch } from "./fetch.js";
-import { clearTimeout, queueMicrotask, setInterval, setTimeout } from "./loop.js";
+import { AbortSignal, fetch } from "./fetch.js";
+import { clearTimeout, elapsed, queueMicrotask, setInterval, setTimeout } from "./loop.js";
 import { Promise } from "./promise.js";
+import { show } from "./show.js";
 import { needInstance } from "./snapshot.js";
 import { TextDecoder, TextEncoder, bytesOf } from "./text.js";
-
-/** A value as a log line shows it. */
-export function show(value) {
-  if (typeof value !== "object" || value instanceof Error) return String(value);
-  try {
-    return JSON.stringify(value);
-  } catch {
-    return Object.prototype.toString.call(value);
-  }
-}
 
 function logAt(level) {
   return (...values) => {
     needInstance();
-    log(level, "console", values.map(show).join(" ").toWellFormed());
+    log(level, "console", values.map(show).join(" "));
   };
 }
 
@@ -54,6 +44,8 @@ for (const [{ prototype }, name] of [
   [Date, "toLocaleDateString"],
   [Date, "toLocaleTimeString"],
   [Number, "toLocaleString"],
+  [BigInt, "toLocaleString"],
+  [Array, "toLocaleString"],
 ]) {
   const plain = prototype[name];
   prototype[name] = function (locale, options) {
@@ -62,13 +54,30 @@ for (const [{ prototype }, name] of [
   };
 }
 
-// State takes text too, as UTF-8.
-const setBytes = Bucket.prototype.set;
-Bucket.prototype.set = function set(key, value) {
-  setBytes.call(this, key, typeof value === "string" ? new TextEncoder().encode(value) : value);
+const { localeCompare } = String.prototype;
+String.prototype.localeCompare = function (other, locale, options) {
+  if (locale === undefined && options === undefined) return localeCompare.call(this, other);
+  throw new RangeError("localeCompare has no locales or options here; compare keys of your own");
 };
 
+// The engine's own uses the engine's promises.
+Array.fromAsync = (items, map = (item) => item, receiver = undefined) =>
+  new Promise((resolve, reject) => {
+    const iterator = items[Symbol.asyncIterator]?.() ?? Array.from(items).values();
+    const all = [];
+    const take = ({ done, value }) => {
+      if (done) return resolve(all);
+      return Promise.resolve(value)
+        .then((item) => map.call(receiver, item, all.length))
+        .then((item) => all.push(item))
+        .then(step);
+    };
+    const step = () => void Promise.resolve(iterator.next()).then(take).catch(reject);
+    step();
+  });
+
 Object.assign(globalThis, {
+  AbortSignal,
   Promise,
   TextDecoder,
   TextEncoder,
@@ -84,6 +93,13 @@ Object.assign(globalThis, {
   },
   crypto: { getRandomValues, randomUUID },
   fetch,
+  // The engine's own counts from the build.
+  performance: {
+    now: elapsed,
+    get timeOrigin() {
+      return Date.now() - elapsed();
+    },
+  },
   queueMicrotask,
   self: globalThis,
   setInterval,

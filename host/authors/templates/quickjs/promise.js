@@ -1,18 +1,24 @@
 // Promises whose reactions run in loop.js: the engine's own queue cannot be run from JavaScript.
 
-import { queueMicrotask, unhandled } from "./loop.js";
+import { lastTimer, queueMicrotask, timers, unhandled } from "./loop.js";
 import { needInstance } from "./snapshot.js";
 
 export class Promise {
   #state = "pending";
   #value;
   #reactions = [];
+  /** The timer that its executor set, if it set just one, and the races that it runs in. */
+  #timer;
+  #races;
 
   constructor(executor) {
     if (typeof executor !== "function") throw new TypeError("a promise needs a function");
+    const next = lastTimer + 1;
     this.#follow(executor);
+    if (lastTimer === next) this.#timer = timers.get(next);
   }
 
+  // oxlint-disable-next-line no-thenable -- this is a promise
   then(onFulfilled, onRejected) {
     const { promise, resolve, reject } = Promise.withResolvers();
     const react = () => {
@@ -34,6 +40,19 @@ export class Promise {
   static resolve(value) {
     const isOne = value instanceof Promise && value.constructor === this;
     return isOne ? value : new this((resolve) => resolve(value));
+  }
+
+  /** Tells the loop of time-outs, so that it does not wait for one that has lost. */
+  static race(iterable) {
+    const entrants = [...iterable];
+    const race = super.race(entrants);
+    for (const entrant of entrants.filter((it) => it instanceof Promise && it.#timer)) {
+      const races = (entrant.#races ??= []);
+      races.push(race);
+      entrant.#timer.hasLost = () =>
+        entrant.#reactions.length === races.length && races.every((it) => it.#state !== "pending");
+    }
+    return race;
   }
 
   /** Gives `executor` the two functions that decide this promise; the first call counts. */

@@ -30,7 +30,17 @@ declare class TextDecoder {
   decode(bytes?: ArrayBuffer | ArrayBufferView): string;
 }
 
+declare const performance: { now(): number; readonly timeOrigin: number };
+
+declare class AbortSignal {
+  private constructor();
+  static timeout(milliseconds: number): AbortSignal;
+  readonly aborted: boolean;
+  throwIfAborted(): void;
+}
+
 interface RequestInit {
+  signal?: AbortSignal | null;
   method?: string;
   headers?: Record<string, string> | Iterable<[string, string]>;
   body?: string | ArrayBuffer | ArrayBufferView | null;
