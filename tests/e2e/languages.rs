@@ -8,5 +8,6 @@ mod failures;
 mod matrix;
 mod native;
 mod project;
+mod python_imports;
 mod script;
 mod templates;

@@ -115,6 +115,7 @@ fn serve(stream: TcpStream, seen: &RequestLog) -> std::io::Result<()> {
             hold(seen);
             out.write_all(whole("200 OK", "", "held").as_bytes())
         }
+        "/packed" => out.write_all(whole("200 OK", "content-encoding: gzip\r\n", "x").as_bytes()),
         "/echo" => out.write_all(whole("200 OK", "", &text).as_bytes()),
         _ => out.write_all(whole("200 OK", "", "hello").as_bytes()),
     }

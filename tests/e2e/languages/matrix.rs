@@ -9,7 +9,8 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::project::{Project, build_from, copy_into, has, large_plugin, new_project};
-use crate::host::{Dirs, Host};
+use crate::host::{Dirs, Host, oncue};
+use crate::wait::until;
 use crate::web::Web;
 use crate::work::outcome_of;
 
@@ -24,6 +25,12 @@ fn build(lang: &str, add_dependency: &str) -> Project {
     let folder = new_project(place.path(), QUEUE, lang);
     let handlers = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/matrix");
     copy_into(&handlers.join(lang), &folder);
+    if ["js", "python"].contains(&lang) {
+        // One component serves both styles.
+        let file = folder.join("wit/project.wit");
+        let world = fs::read_to_string(&file).expect("the world");
+        fs::write(file, world.replace('}', "  include trigger-handler;\n}")).expect("written");
+    }
     let file = folder.join("oncue-project.toml");
     let mut settings = read_toml(&file);
     let build = &mut settings["project"]["build"];
@@ -41,7 +48,8 @@ fn read_toml(file: &Path) -> toml::Table {
 struct Matrix {
     host: Host,
     web: Web,
-    _home: Dirs,
+    home: Dirs,
+    manifest: Value,
 }
 
 impl Matrix {
@@ -59,7 +67,8 @@ impl Matrix {
         Self {
             host,
             web,
-            _home: home,
+            home,
+            manifest,
         }
     }
 
@@ -162,6 +171,73 @@ impl Matrix {
         self.fails("hangs on", "trapped", "nothing is left");
     }
 
+    fn alter(&self, attribute: &str) {
+        let (code, _, errors) = oncue(&self.host, &["process", "alter", QUEUE, attribute]);
+        assert_eq!(code, 0, "{errors}");
+    }
+
+    fn any_reason_is_kept(&self) {
+        self.fails("rejects-error no stock", "rejected", "no stock");
+        self.fails("retries busy", "retry", "busy");
+    }
+
+    /// Changes to trigger style, in which the handler commits after each case.
+    fn commit_refuses_unfinished_work(&self) {
+        let mut manifest = self.manifest.clone();
+        manifest["process"]["style"] = json!("trigger");
+        let manifest = toml::to_string(&manifest).expect("TOML");
+        self.home.write("matrix.toml", manifest);
+        until("trigger style", || {
+            large_plugin(&self.host, QUEUE)["style"] == "trigger"
+        });
+        assert_eq!(self.answer("async one two"), "ONE TWO");
+        self.fails("leaves-task x", "trapped", "timer");
+        self.fails("leaves-timer x", "trapped", "timer");
+    }
+
+    fn javascript_values_are_checked(&self) {
+        assert_eq!(self.answer("adds -5000000000"), "-5000000000");
+        assert_eq!(self.answer("expiry 5000000000.5"), "put");
+        assert_eq!(self.answer("byte 65"), "A");
+        for (body, words) in [
+            ("adds 12.5", "delta must be"),
+            ("expiry soon", "expiry must be"),
+            ("defers soon", "defer must be"),
+            ("byte 321", "a byte of content must be"),
+            (r#"options {"priority":265}"#, "priority must be"),
+            (r#"options {"groupSequence":-1}"#, "groupSequence must be"),
+            (r#"options {"idempotencyKey":1}"#, "idempotencyKey must be"),
+            (r#"options {"properties":{}}"#, "properties must be"),
+            (r#"options {"expires":1}"#, "is not an option"),
+            ("forwards later", "forward takes only"),
+            ("counts 5", "decode them"),
+            ("sorts 10", "no locales"),
+        ] {
+            self.fails(body, "trapped", words);
+        }
+        let packed = format!("reads {}/packed", self.web.origin());
+        self.fails(&packed, "trapped", "packed (gzip)");
+    }
+
+    fn javascript_time_outs_work(&self) {
+        assert_eq!(self.answer("races won"), "won");
+        self.fails("leaves-timer x", "trapped", "(slips.js:");
+        for path in ["slow", "drip"] {
+            let body = format!("gives-up {}/{path}", self.web.origin());
+            assert_eq!(self.answer(&body), "TimeoutError");
+        }
+    }
+
+    fn python_drops_no_work(&self) {
+        for case in ["leaves-timer", "runner", "thread"] {
+            assert_eq!(self.answer(&format!("{case} done")), "done");
+        }
+        self.fails("keeps-coroutine x", "trapped", "never awaited");
+        self.fails("keeps-failure unseen", "trapped", "unseen");
+        self.fails("rejects-in-context no stock", "rejected", "no stock");
+        self.fails("rejects-in-group no stock", "rejected", "no stock");
+    }
+
     fn deep_json(&self) {
         let nested = format!("json {}{}", "[".repeat(3_000), "]".repeat(3_000));
         assert_eq!(self.answer(&nested), "JSON");
@@ -175,7 +251,7 @@ fn compiled(lang: &str, add_dependency: &str) {
     matrix.fails("recurse 100000000", "trapped", "out of stack");
 }
 
-fn quickjs(lang: &str) {
+fn quickjs(lang: &str) -> Matrix {
     let matrix = Matrix::start(lang, NPM_INSTALL);
     matrix.common();
     matrix.interfaces("trapped");
@@ -187,6 +263,7 @@ fn quickjs(lang: &str) {
     matrix.fails("zone Asia/Tokyo", "trapped", "time zones");
     // A stack names the author's file, not the bundle.
     matrix.fails("leaves-failure x", "trapped", &format!("(handler.{lang}:"));
+    matrix
 }
 
 #[test]
@@ -206,7 +283,16 @@ fn c_is_never_wrong_quietly() {
 #[test]
 fn javascript_is_never_wrong_quietly() {
     if has(&["npm", "componentize-qjs"]) {
-        quickjs("js");
+        let matrix = quickjs("js");
+        matrix.javascript_values_are_checked();
+        matrix.javascript_time_outs_work();
+        matrix.any_reason_is_kept();
+        assert_eq!(matrix.answer("collects a"), "a,a");
+        assert_eq!(matrix.answer("measures time"), "true");
+        matrix.commit_refuses_unfinished_work();
+        assert_eq!(matrix.answer("races won"), "won");
+        assert_eq!(matrix.answer("leaves-promise 1"), "1");
+        matrix.fails("leaves-promise x", "trapped", "SyntaxError");
     }
 }
 
@@ -236,6 +322,11 @@ fn python_is_never_wrong_quietly() {
     );
     matrix.fails("recurse 100000000", "trapped", "RecursionError");
     matrix.deep_json();
+    assert_ne!(matrix.answer("prefix one"), matrix.answer("prefix two"));
+    matrix.python_drops_no_work();
+    matrix.any_reason_is_kept();
+    matrix.commit_refuses_unfinished_work();
+    matrix.fails("forgets-await x", "trapped", "never awaited");
 }
 
 #[test]
@@ -261,9 +352,18 @@ fn go_is_never_wrong_quietly() {
         "dial tcp",
     );
     assert_eq!(matrix.web.requests(), []);
+    assert_eq!(matrix.answer("churn 36"), "36");
+    let put = json!({"queue": QUEUE, "body": "time now", "properties": {"a": "x".repeat(60_000)}});
+    let unit = matrix
+        .host
+        .send_json("POST", "/v1/units", &json!({"puts": [put]}))
+        .json();
+    let letter = matrix
+        .host
+        .dead_letter(unit["puts"][0]["id"].as_str().expect("an id"));
+    let detail = letter["detail"].to_string();
+    assert!(detail.contains("move large properties"), "{detail}");
     // Its heap is as large as `memory` says.
-    let (code, _, errors) =
-        crate::host::oncue(&matrix.host, &["process", "alter", QUEUE, "memory=128MiB"]);
-    assert_eq!(code, 0, "{errors}");
+    matrix.alter("memory=128MiB");
     assert_eq!(matrix.answer("fresh 100"), "0 bytes are not zero");
 }

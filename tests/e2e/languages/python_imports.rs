@@ -1,0 +1,64 @@
+//! What the Python template refuses at build time. Its checks are plain Python, so `python3` runs
+//! them here in place of componentize-py, which takes many seconds for each project.
+
+use std::fs;
+use std::process::Command;
+
+use super::project::{has, new_project};
+
+const IMPORT: &str = "from oncue_entry.snapshot import Snapshot; Snapshot().add('OnMessage')";
+
+/// Imports a project whose `app.py` begins with these lines; the error is what the build prints.
+fn import(lines: &str) -> Result<(), String> {
+    let place = tempfile::tempdir().expect("a temporary directory");
+    let folder = new_project(place.path(), "rates", "python");
+    let write = |path: &str, text: &str| fs::write(folder.join(path), text).expect("written");
+    // It needs the host's interfaces.
+    write("oncue_entry/__init__.py", "");
+    write("../tickets.py", "import os\nPREFIX = os.urandom(4)");
+    let app = format!("import os, time\n{lines}\nclass OnMessage: pass");
+    write("app.py", &app);
+    let output = Command::new("python3")
+        .args(["-c", IMPORT])
+        .env("PYTHONPATH", place.path())
+        .current_dir(&folder)
+        .output()
+        .expect("python3 runs");
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+#[track_caller]
+fn is_refused(lines: &str, words: &str) {
+    let said = import(lines).expect_err(lines);
+    assert!(said.contains(words), "{said}");
+}
+
+#[test]
+fn a_package_that_draws_at_import_fails_the_build_until_it_is_accepted() {
+    if has(&["python3"]) {
+        is_refused("import tickets", "['tickets'] draw random numbers");
+        let accepted = "import tickets\nONCUE_FROZEN_PACKAGES = ['tickets']";
+        assert_eq!(import(accepted), Ok(()));
+    }
+}
+
+#[test]
+fn a_file_read_at_import_fails_the_build_if_each_instance_imports_again() {
+    if has(&["python3"]) {
+        let reads = "open('README.md').close()";
+        assert_eq!(import(reads), Ok(()));
+        for varies in ["os.getenv('A')", "time.strftime('%F')", "time.gmtime()"] {
+            is_refused(&format!("{reads}\n{varies}"), "line 2 of app opens a file");
+        }
+    }
+}
+
+#[test]
+fn a_variable_that_is_missing_at_build_time_names_the_cure() {
+    if has(&["python3"]) {
+        is_refused("os.environ['RATES_REGION']", "use os.getenv");
+    }
+}
