@@ -169,8 +169,8 @@ pub struct Watch {
     raised: u16,
     /// Its messages waited when the host started, and that time is not yet in `carried`.
     inherited: bool,
-    /// How long they had waited by then, milliseconds; known once the queue is seen to be stuck.
-    carried: Millis,
+    /// How long they had waited by then, in seconds; known once the queue is seen to be stuck.
+    carried: u32,
     /// When a message was last got, or the queue last held none that counts, as [`Now::ran`]; zero
     /// before the first look.
     got: Millis,
@@ -267,7 +267,7 @@ impl Watch {
     fn idle(&self, now: Now) -> Millis {
         now.ran
             .saturating_sub(self.got)
-            .saturating_add(self.carried)
+            .saturating_add(Millis::from(self.carried) * 1_000)
     }
 
     /// The rule. Costs the same whatever the queue holds; answers with nothing while all is well.
@@ -285,7 +285,8 @@ impl Watch {
             && self.inherited
             && is_stuck(seen, now.time)
         {
-            self.carried = now.time.since(put).saturating_sub(self.idle(now));
+            let waited = now.time.since(put).saturating_sub(self.idle(now));
+            self.carried = u32::try_from(waited / 1_000).unwrap_or(u32::MAX);
             self.inherited = false;
         }
         let was_high = self.raised & Alarm::DepthHigh.bit() != 0;
@@ -343,7 +344,10 @@ impl Watch {
             held.map(|held| &held.reason).or(seen.unserved)?
         } else {
             let held = held?;
-            let lasted = now.time.since(held.since).saturating_add(self.carried);
+            let lasted = now
+                .time
+                .since(held.since)
+                .saturating_add(Millis::from(self.carried) * 1_000);
             // Of a hold that began later than now, nobody knows for how long.
             (held.since > now.time || lasted >= ERROR_GRACE).then_some(&held.reason)?
         };
