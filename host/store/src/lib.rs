@@ -20,6 +20,7 @@ pub mod faulty;
 pub mod histogram;
 pub mod lock_file;
 pub mod memory;
+pub mod random;
 pub mod wrapper;
 
 use std::future::Future;

@@ -11,11 +11,10 @@ pub mod plugin;
 pub mod port;
 pub mod probe;
 pub mod put;
-pub mod random;
 pub mod status;
 pub mod task;
 pub mod task_record;
 pub mod time;
 pub(crate) mod trace_headers;
 
-pub use oncue_store::clock;
+pub use oncue_store::{clock, random};

@@ -119,15 +119,8 @@ impl TaskSession {
         *self.alone.lock() = None;
         let lent = LentSlot::new(self, &queue_state.name);
         let limit = std::time::Duration::from_millis(wait.min(MAX_WAIT));
-        match self
-            .shared
-            .clock
-            .timeout(
-                limit,
-                self.wait_for_reply(&reply_state, &queue_state.name, &asked),
-            )
-            .await
-        {
+        let reply = self.wait_for_reply(&reply_state, &queue_state.name, &asked);
+        match self.shared.clock.timeout(limit, reply).await {
             Some(Err(fatal)) => Err(fatal),
             Some(Ok(found)) => {
                 lent.back().await?;

@@ -15,6 +15,7 @@ use oncue_manager::observe::traces::TraceConfig;
 use oncue_manager::tasks::{Handler, TaskSession, drain};
 use oncue_manager::{Clock, Handle, Manager, ManagerConfig, ManualClock};
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
+use oncue_store::random::Random;
 
 use crate::rig::ScriptedHost;
 use crate::values::{Pairs, name, plain, ready, report, request, retry, text, update};
@@ -101,6 +102,7 @@ fn trace(seed: u64) -> Vec<String> {
         ballast_bytes: 0,
         reserve_bytes: 0,
         clock: clock.clone(),
+        random: Random::new(Some(seed)),
         stepped: true,
         ..EmbeddedOptions::default()
     };

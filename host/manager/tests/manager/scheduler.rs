@@ -275,6 +275,8 @@ fn a44_a_lost_event_of_one_among_ten_thousand_is_repaired_within_a_period() {
             asked = rig.manager.asked();
         }
         assert_eq!(rig.run_all(), ["lost"]);
+        // The rest of this period, and the one in which the served queue is found idle.
+        rig.advance(1_000);
         rig.advance(1_000);
     }
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use crate::clock::{Clock, SystemClock};
+use crate::random::Random;
 
 /// Settings of an embedded store.
 #[derive(Clone, Debug)]
@@ -31,6 +32,8 @@ pub struct EmbeddedOptions {
     pub free_bytes: Option<Arc<AtomicU64>>,
     /// Times the syncs.
     pub clock: Arc<dyn Clock>,
+    /// Draws the origin of a new store.
+    pub random: Random,
     /// The store makes no threads: the caller steps its committer and its disk guard.
     pub stepped: bool,
 }
@@ -48,6 +51,7 @@ impl Default for EmbeddedOptions {
             guard_interval: Duration::from_secs(1),
             free_bytes: None,
             clock: Arc::new(SystemClock),
+            random: Random::default(),
             stepped: false,
         }
     }

@@ -128,7 +128,8 @@ fn open_engine(
         .map_err(|fault| engine_fault(dir, &fault))?;
     let rebuilds = !is_new && (options.accept_loss || dir.is_rebuilding());
     let may_lack_format = is_new || options.accept_loss;
-    let mut found = read_meta(dir, &engine, may_lack_format)?;
+    let new_origin = may_lack_format.then(|| random_origin(options));
+    let mut found = read_meta(dir, &engine, new_origin)?;
     let mut losses = Vec::from_iter(cut);
     if !is_new && !found.had_format {
         losses.push(NO_FORMAT_ROW.to_owned());
@@ -141,7 +142,7 @@ fn open_engine(
     }
     if rebuilds {
         accept_loss(dir, &engine, kept, losses)?;
-        found = read_meta(dir, &engine, may_lack_format)?;
+        found = read_meta(dir, &engine, new_origin)?;
     }
     let opening = found.opening.max(high_water.opening).saturating_add(1);
     let (mut index, recovered, progress) = read_index(dir, &engine, options, &mut found, unclean)?;
@@ -236,7 +237,7 @@ fn accept_loss(
 
 /// The last commit of an engine that was opened again, if it has all up to `durable`.
 pub(super) fn last_commit(dir: &DataDir, engine: &Engine, durable: u64) -> Result<u64, OpenError> {
-    let StoredMeta { mark, .. } = read_meta(dir, engine, false)?;
+    let StoredMeta { mark, .. } = read_meta(dir, engine, None)?;
     check_loss(dir, engine, &mark, durable)?;
     Ok(mark.commit)
 }
@@ -248,10 +249,11 @@ struct StoredMeta {
     mark: MetaMarkRow,
 }
 
+/// Without a `new_origin`, a store that lacks its format row is damaged.
 fn read_meta(
     dir: &DataDir,
     engine: &Engine,
-    may_lack_format: bool,
+    new_origin: Option<u32>,
 ) -> Result<StoredMeta, OpenError> {
     let view = engine.view();
     let get = |key: &[u8]| {
@@ -261,15 +263,15 @@ fn read_meta(
     };
     let format = get(layout::FORMAT_KEY)?;
     let had_format = format.is_some();
-    let format = match format {
-        Some(record) => record
+    let format = match (format, new_origin) {
+        (Some(record), _) => record
             .decode::<FormatRow>(Space::Meta, layout::FORMAT_KEY)
             .map_err(|error| damaged(dir, &error))?,
-        None if may_lack_format => FormatRow {
+        (None, Some(origin)) => FormatRow {
             version: FORMAT,
-            origin: random_origin(),
+            origin,
         },
-        None => {
+        (None, None) => {
             let what = NO_FORMAT_ROW.to_owned();
             return Err(OpenError::Damaged {
                 path: dir.path().to_owned(),
@@ -477,11 +479,10 @@ fn write_opening(
 }
 
 /// A number that two stores share with a chance of one in four thousand million.
-fn random_origin() -> u32 {
-    use std::hash::{BuildHasher, Hasher};
-    // The standard library's hash keys are drawn from the system's randomness.
-    let hash = std::hash::RandomState::new().build_hasher().finish();
-    u32::try_from(hash >> 32).unwrap_or(1).max(1)
+fn random_origin(options: &EmbeddedOptions) -> u32 {
+    u32::try_from(options.random.secret() >> 96)
+        .unwrap_or(1)
+        .max(1)
 }
 
 fn disk(dir: &DataDir, error: io::Error) -> OpenError {

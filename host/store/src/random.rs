@@ -1,4 +1,4 @@
-//! The seam to chance: every random number of the manager, from the system or from a seed.
+//! The seam to chance: every random number of store and manager, from the system or from a seed.
 
 #![expect(
     clippy::disallowed_methods,
@@ -30,7 +30,8 @@ impl Random {
     }
 
     /// A number that nobody can guess, unless there is a seed.
-    pub(crate) fn secret(&self) -> u128 {
+    #[must_use]
+    pub fn secret(&self) -> u128 {
         if let Some(rng) = &self.0 {
             return rng.lock().u128(..);
         }
