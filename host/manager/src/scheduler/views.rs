@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use oncue_core::code::Code;
-use oncue_core::definition::{Layered, Origin, PROCESS_ATTRIBUTES, Patch, QUEUE_ATTRIBUTES};
+use oncue_core::definition::{Layered, Origin, PROCESS_ATTRIBUTES, Patch, QUEUE_ATTRIBUTES, Style};
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::outcome::Outcome;
-use oncue_core::process_table::ComponentState;
+use oncue_core::process_table::{ComponentState, ProcessEntry};
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::{self, ConditionSource, HoldReason, Verdict};
@@ -240,6 +240,7 @@ impl Manager {
                 .warnings()
                 .iter()
                 .map(ToString::to_string)
+                .chain(style_warning(entry))
                 .collect(),
         })
     }
@@ -476,4 +477,18 @@ fn source(entry: &QueueEntry, source: ConditionSource) -> String {
         ConditionSource::Ledger => "ledger".to_owned(),
         ConditionSource::Host => "host".to_owned(),
     }
+}
+
+/// A style is chosen when a plugin is loaded, so one that is set afterwards has no effect.
+fn style_warning(entry: &ProcessEntry) -> Option<String> {
+    let ComponentState::Ready(version, _) = &entry.component else {
+        return None;
+    };
+    let (wanted, runs) = (entry.attributes.style, version.style);
+    (wanted != Style::Auto && wanted != runs).then(|| {
+        format!(
+            "style \"{wanted}\" has no effect here and the component runs in style \"{runs}\"; set \
+             it in the plugin's manifest"
+        )
+    })
 }

@@ -154,3 +154,15 @@ fn a_redrive_waits_for_the_open_unit_of_a_replaced_version() {
     rig.end(&old, oncue_core::outcome::CallEnd::Ok);
     assert_eq!(rig.ask(handle.redrive(&dead, &all)).expect("done").done, 1);
 }
+
+#[test]
+fn an_operators_style_that_has_no_effect_is_warned_of() {
+    let mut rig = Rig::new();
+    rig.plugin("echo", &[], &[]);
+    let handle = rig.handle.clone();
+    for (style, warnings) in [("trigger", 1), ("message", 0), ("auto", 0)] {
+        rig.process("echo", &[("style", style)]);
+        let view = rig.ask(handle.process(crate::values::process_name("echo")));
+        assert_eq!(view.unwrap().warnings.len(), warnings, "{style}");
+    }
+}
