@@ -115,18 +115,22 @@ fn a81_a_disk_without_a_reserve_that_is_full_to_the_last_byte_loses_nothing() {
     let filler = disk.fill_but(1 << 20);
     let body = vec![b'x'; 256 << 10];
     let mut acknowledged = Vec::new();
-    let mut refused = None;
+    let (mut refused, mut unknown) = (Vec::new(), 0);
+    // Two refusals in a row: the disk guard may find room for a put in between.
     until("the disk to be full", || {
         let answer = host.post("/v1/queues/q/messages", &body);
-        match answer.status {
-            201 => acknowledged.push(answer.json()["id"].clone()),
-            _ => refused = Some(answer.json()),
+        if answer.status == 201 {
+            acknowledged.push(answer.json()["id"].clone());
+            refused.clear();
+        } else {
+            let code = answer.json()["code"].clone();
+            assert!(code == "store-full" || code == "commit-unknown", "{code}");
+            unknown += usize::from(code == "commit-unknown");
+            refused.push(answer);
         }
-        refused.is_some()
+        refused.len() == 2
     });
-    let refused = refused.expect("a refusal");
-    assert!(["store-full", "commit-unknown"].contains(&refused["code"].as_str().unwrap()));
-    let later = host.post("/v1/queues/q/messages", &body).expect(503).json();
+    let later = refused.remove(1).expect(503).json();
     check_sentence(&later, "store-full", &["full"]);
     std::fs::remove_file(filler).unwrap();
     until("room again", || {
@@ -148,8 +152,7 @@ fn a81_a_disk_without_a_reserve_that_is_full_to_the_last_byte_loses_nothing() {
             .filter(|id| !found.contains(id))
             .collect();
         assert!(lost.is_empty(), "{lost:?}");
-        let more = usize::from(refused["code"] == "commit-unknown");
-        assert!(found.len() <= acknowledged.len() + more);
+        assert!(found.len() <= acknowledged.len() + unknown);
         host.kill();
     }
 }
