@@ -3,7 +3,7 @@
 //! One order is written at a time, so each is checked against all before it. The loop does not wait
 //! for the write: meanwhile it starts tasks and answers questions by the definitions in force.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -23,7 +23,7 @@ use crate::queues::event::LoopWaker;
 #[derive(Default)]
 pub(crate) struct Orders {
     writing: Option<(Commit, Finish<()>)>,
-    frozen: Option<QueueName>,
+    frozen: BTreeSet<QueueName>,
     /// They count against the inbox's bound on commands.
     pub(super) waiting: VecDeque<Command>,
 }
@@ -34,7 +34,7 @@ impl Orders {
     }
 
     pub(crate) fn is_frozen(&self, queue: &QueueName) -> bool {
-        self.frozen.as_ref() == Some(queue)
+        self.frozen.contains(queue)
     }
 }
 
@@ -73,12 +73,17 @@ impl Manager {
             self.orders.writing = Some((commit, finish));
             return false;
         };
-        if let Some(queue) = self.orders.frozen.take() {
-            self.ready.push(&queue);
-        }
+        let thawed = std::mem::take(&mut self.orders.frozen);
         self.shared.inbox.note_command();
         // Its last step has answered whoever asked.
         let _ = finish(self, written.map(drop).map_err(ApiError::from), now);
+        for queue in &thawed {
+            match self.orders.waiting.is_empty() {
+                true => self.ready.push(queue),
+                // The next order may freeze it again before its turn.
+                false => self.ask(queue, now),
+            }
+        }
         true
     }
 

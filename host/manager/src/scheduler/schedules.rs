@@ -314,7 +314,8 @@ impl Manager {
             return ScheduleAction::Wait(None);
         };
         let host = &self.host;
-        if host.paused || entry.paused || host.draining || host.store_stopped {
+        let is_frozen = self.orders.is_frozen(queue);
+        if is_frozen || host.paused || entry.paused || host.draining || host.store_stopped {
             return ScheduleAction::Wait(Some(now.after(AGAIN)));
         }
         let Some(due) = known.timetable.due(known.position.last, now) else {

@@ -1,5 +1,7 @@
 //! An order that is checked and not yet durable: its rows, and what follows their write.
 
+use std::collections::BTreeSet;
+
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::RecordChange;
@@ -15,8 +17,9 @@ pub(crate) type Finish<T> =
 pub(crate) struct Staged<T> {
     /// Written as one unit; with none, nothing is written.
     pub(super) rows: Vec<RecordChange>,
-    /// A queue that starts no task until the write is answered.
-    pub(super) frozen: Option<QueueName>,
+    /// Queues that start no task, make no scheduled put and write no row of their own until the
+    /// write is answered: such a row would overwrite the order's.
+    pub(super) frozen: BTreeSet<QueueName>,
     pub(super) finish: Finish<T>,
 }
 
@@ -24,7 +27,7 @@ impl Staged<()> {
     pub(crate) fn write(rows: Vec<RecordChange>) -> Self {
         Self {
             rows,
-            frozen: None,
+            frozen: BTreeSet::new(),
             finish: Box::new(|_, written, _| written),
         }
     }
@@ -34,7 +37,7 @@ impl Staged<()> {
     }
 
     pub(crate) fn freezing(mut self, queue: &QueueName) -> Self {
-        self.frozen = Some(queue.clone());
+        self.frozen.insert(queue.clone());
         self
     }
 

@@ -219,6 +219,9 @@ impl Manager {
     /// Makes a change of trigger control durable. Ordered before every commit of the task that it
     /// led to, since the store commits in order.
     pub(crate) fn write_control(&mut self, queue: &QueueName) {
+        if self.orders.is_frozen(queue) {
+            return;
+        }
         let Some(entry) = self.queues.get_mut(queue) else {
             return;
         };

@@ -1,10 +1,11 @@
 //! While a change of definitions is being written, the loop goes on and the change is not in force.
 
 use oncue_core::definition::QueuePatch;
+use oncue_manager::ManagerConfig;
 use oncue_store::CommitError;
 
 use crate::rig::Rig;
-use crate::values::{name, plain};
+use crate::values::{name, plain, queue_patch};
 
 #[test]
 fn the_loop_answers_during_a_write_and_orders_keep_their_order() {
@@ -57,5 +58,54 @@ fn a_trigger_starts_nothing_until_its_switch_is_durable() {
     assert_eq!(rig.waiting(), 0);
     store.resume();
     rig.ask(on).unwrap();
+    assert_eq!(rig.waiting(), 1);
+}
+
+#[test]
+fn an_answered_change_of_trigger_control_survives_a_kill() {
+    let (mut rig, store) = Rig::faulty();
+    rig.define("q", &[]);
+    rig.trigger("q", false);
+    rig.trigger("q", true);
+    let handle = rig.handle.clone();
+    store.stall();
+    let off = queue_patch(&[("trigger-control", "off")]);
+    let mut alter = Box::pin(handle.alter_queue(name("q"), off));
+    assert!(rig.poll(&mut alter).is_none());
+    rig.settle();
+    store.resume_one();
+    rig.ask(alter).unwrap();
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    assert_eq!(rig.queue("q").control, "off by operator");
+}
+
+#[test]
+fn a_schedule_that_is_being_replaced_puts_nothing() {
+    let (mut rig, store) = Rig::faulty();
+    rig.define("q", &[("schedule", "* * * * *")]);
+    let handle = rig.handle.clone();
+    store.stall();
+    let yearly = queue_patch(&[("schedule", "0 0 1 6 *")]);
+    let mut alter = Box::pin(handle.alter_queue(name("q"), yearly));
+    assert!(rig.poll(&mut alter).is_none());
+    rig.advance(61_000);
+    store.resume();
+    assert_eq!(rig.ask(alter).unwrap().depth, 0);
+}
+
+#[test]
+fn a_queue_is_served_between_two_orders_that_freeze_it() {
+    let (mut rig, store) = Rig::faulty();
+    rig.plugin("p", &[], &[("q", &[])]);
+    rig.trigger("q", false);
+    rig.put("q", "waits");
+    let handle = rig.handle.clone();
+    store.stall();
+    let mut on = Box::pin(handle.trigger(name("q"), true));
+    let mut delete = Box::pin(handle.delete_queue(name("q"), false));
+    assert!(rig.poll(&mut on).is_none() && rig.poll(&mut delete).is_none());
+    rig.settle();
+    store.resume_one();
+    rig.settle();
     assert_eq!(rig.waiting(), 1);
 }

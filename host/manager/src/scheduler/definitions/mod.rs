@@ -1,6 +1,7 @@
 //! What each order of an operator writes and puts in force: definitions (`queues`, `processes`),
 //! pauses, trigger control. [`super::orders`] carries them out.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use oncue_core::code::Code;
@@ -34,19 +35,29 @@ impl Manager {
         for (name, definition) in &processes {
             rows.push(self.process_row(name, definition));
         }
+        let mut frozen = BTreeSet::new();
         let (mut altered, mut new) = (Vec::new(), Vec::new());
         for (name, definition) in queues {
             match self.queues.get(&name) {
                 None => new.push((name, definition)),
                 Some(entry) if entry.definition == definition => {}
                 Some(_) => {
-                    rows.extend(self.queue_rows(&name, &definition, now));
+                    let its_rows = self.queue_rows(&name, &definition, now);
+                    // Beside its definition, those that the loop writes too.
+                    if its_rows.len() > 1 {
+                        frozen.insert(name.clone());
+                    }
+                    rows.extend(its_rows);
                     altered.push((name, definition));
                 }
             }
         }
         let made = self.prepare_queues(new, &mut rows, now);
-        Staged::write(rows).finally(|manager, written, now| {
+        let staged = Staged {
+            frozen,
+            ..Staged::write(rows)
+        };
+        staged.finally(|manager, written, now| {
             written.inspect_err(|_| manager.give_up_queues(&made))?;
             for (name, definition) in processes {
                 manager.process_in_force(&name, definition);

@@ -186,6 +186,12 @@ impl Manager {
             self.schedules
                 .change(name, schedule, self.shared.to_wall(now)),
         );
+        if let Some(entry) = self.queues.get(name) {
+            let mut gate = entry.gate.clone();
+            gate.attributes_changed(&entry.attributes, &attributes);
+            let control = gate.take_control_change();
+            rows.extend(control.map(|record| row(RecordKind::Control, name.as_str(), &record)));
+        }
         rows
     }
 
