@@ -4,7 +4,7 @@
 // This is wasi:http; componentize.js says why it has another name at build time.
 import { handle } from "stub:http/outgoing-handler@0.2.11";
 import { Fields, OutgoingBody, OutgoingRequest, RequestOptions } from "stub:http/types@0.2.11";
-import { NANOSECONDS_PER_MILLISECOND, elapsed, waitFor } from "./loop.js";
+import { NANOSECONDS_PER_MILLISECOND, catchUpWithTimers, elapsed, waitFor } from "./loop.js";
 import { Promise } from "./promise.js";
 import { needInstance } from "./snapshot.js";
 import { TextDecoder, TextEncoder, bytesOf } from "./text.js";
@@ -49,6 +49,7 @@ function timeouts(signal, own) {
 
 export function fetch(url, options = {}) {
   needInstance();
+  catchUpWithTimers();
   return new Promise((resolve) => {
     const handles = [];
     const own = (resource) => handles[handles.push(resource) - 1];

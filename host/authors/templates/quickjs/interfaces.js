@@ -3,7 +3,7 @@
 import { Message } from "oncue:handler/types@0.1.0";
 import { Cas } from "wasi:keyvalue/atomics@0.2.0-draft2";
 import { Bucket } from "wasi:keyvalue/store@0.2.0-draft2";
-import { finishUnit } from "./loop.js";
+import { catchUpWithTimers, finishUnit } from "./loop.js";
 import { needInstance } from "./snapshot.js";
 import * as check from "./values.js";
 
@@ -27,11 +27,12 @@ const PUT_OPTIONS = {
 /** What else a message's metadata has, which may be spread into the options of a put. */
 const METADATA = "id putTime expires backoutCount attemptsLeft hopCount putBy size".split(" ");
 
+const isMetadata = (value) => (value?.putTime ?? value?.hopCount) !== undefined;
 const resource = (value) => value;
 const getOptions = (value, name) => check.record(value, name, GET_OPTIONS);
 const putOptions = (value, name) => ({
   properties: [],
-  ...check.record(value, name, PUT_OPTIONS, value?.putTime === undefined ? [] : METADATA),
+  ...check.record(value, name, PUT_OPTIONS, isMetadata(value) ? METADATA : []),
 });
 
 /** The parameters of functions, in order, each with its check. */
@@ -101,6 +102,7 @@ export function hostInterface(interfaces, name) {
     if (typeof member !== "function" || !/^[a-z]/.test(key)) continue;
     members[key] = (...values) => {
       needInstance();
+      catchUpWithTimers();
       if (name === UNIT_OF_WORK) finishUnit(key);
       return member(...values);
     };

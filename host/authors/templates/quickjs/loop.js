@@ -79,19 +79,31 @@ export function finishUnit(verb) {
   }
 }
 
+function waitUntilDue(timer, hasEnded) {
+  const wait = Math.max(timer.due - elapsed(), 0);
+  if (hasEnded && wait >= timeLeft()) {
+    throw blame(timer, "is left after handle has ended, and is due past the deadline");
+  }
+  waitFor(subscribeDuration(Math.ceil(wait * NANOSECONDS_PER_MILLISECOND)));
+}
+
+/** The last timer of this call that lost a race and was run before its time. */
+let firedEarly = null;
+
+/** Before a call of the host: what a timer does there is not done before the timer's time. */
+export function catchUpWithTimers() {
+  if (firedEarly) waitUntilDue(firedEarly, true);
+}
+
 /** Runs until nothing is left to do. `hasEnded` says whether the handler itself is through. */
 export function runToEnd(hasEnded) {
   for (runMicrotasks(); timers.size > 0; runMicrotasks()) {
     const timer = timers.values().reduce((first, it) => (it.due < first.due ? it : first));
-    if (!hasEnded() || timers.values().some(isWorthWaiting)) {
-      const wait = Math.max(timer.due - elapsed(), 0);
-      if (hasEnded() && wait >= timeLeft()) {
-        throw blame(timer, "is left after handle has ended, and is due past the deadline");
-      }
-      waitFor(subscribeDuration(Math.ceil(wait * NANOSECONDS_PER_MILLISECOND)));
-    }
+    if (!hasEnded() || timers.values().some(isWorthWaiting)) waitUntilDue(timer, hasEnded());
+    else firedEarly = timer;
     if (timer.repeats) timer.due = elapsed() + timer.period;
     else timers.delete(timer.id);
     timer.run();
   }
+  firedEarly = null;
 }
