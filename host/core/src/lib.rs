@@ -9,6 +9,7 @@
 pub mod admission;
 pub mod alarm;
 pub mod backout;
+pub mod canary;
 pub mod code;
 pub mod cursor;
 pub mod definition;
