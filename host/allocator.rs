@@ -7,7 +7,7 @@ use libmimalloc_sys::{mi_option_set_default, mi_option_t};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// After so many milliseconds the system gets memory back that nobody uses: longer than a store
-/// takes to fill its next memtable, so that it need not ask the system for the pages anew.
+/// takes to fill its next layer, so that it need not ask the system for the pages anew.
 const KEPT_MILLIS: std::ffi::c_long = 10_000;
 
 /// `mi_option_purge_delay` of mimalloc 3, which the crate does not name.

@@ -356,7 +356,7 @@ fn a84_a_newer_format_is_refused_with_the_way_forward_and_is_not_touched() {
     let format = home.data().join("store/format");
     let text = std::fs::read_to_string(&format).unwrap();
     assert_eq!(text, "oncue store format 1\n");
-    std::fs::write(&format, "oncue store format 3\n").unwrap();
+    std::fs::write(&format, "oncue store format 4\n").unwrap();
     let before = contents(&home.data());
     let log = home.try_start(&[], &[]).err().expect("refused");
     for part in [

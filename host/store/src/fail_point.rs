@@ -15,8 +15,16 @@ pub(crate) const BEFORE_SYNC_ABORT: &str = "commit.before-sync.abort";
 pub(crate) const AFTER_SYNC_ABORT: &str = "commit.after-sync.abort";
 /// A write of a batch meets a full disk.
 pub(crate) const WRITE_ENOSPC: &str = "commit.write.enospc";
-/// The engine cannot be opened again after a failed write.
-pub(crate) const REOPEN_FAIL: &str = "engine.reopen.fail";
+/// Ends the process when a file of the log was made and its name is not yet durable.
+pub(crate) const ROLL_ABORT: &str = "log.roll.abort";
+/// Ends the process after a file of the log was deleted.
+pub(crate) const CUT_ABORT: &str = "log.cut.abort";
+/// Ends the process at an opening, between the log's sync and that of the high-water file.
+pub(crate) const CLAIM_ABORT: &str = "log.claim.abort";
+/// Ends the process after a fold has written a keyspace.
+pub(crate) const FOLD_ABORT: &str = "fold.keyspace.abort";
+/// Ends the process after a step of making tables, new ones or from an older format.
+pub(crate) const UPGRADE_ABORT: &str = "upgrade.step.abort";
 /// A sync of a written batch fails.
 pub(crate) const SYNC_FAIL: &str = "commit.sync.fail";
 /// Ends the process while a task holds messages: at the end of a take that found some.

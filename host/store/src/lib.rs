@@ -3,7 +3,7 @@
 //! A store knows no policy: not when to trigger, not how often to retry. It applies a [`Unit`]
 //! atomically or not at all, keeps who has taken what, and tells a [`ChangeSink`] how each queue's
 //! [`Counts`] changed. Two stores stand behind the trait today: [`memory`] (the model, and the
-//! volatile store) and [`embedded`] (fjall). The contract that both must meet is the test suite in
+//! volatile store) and [`embedded`] (a log). The contract that both must meet is the test suite in
 //! `tests/contract`.
 //!
 //! Refuses to do: answer the console's questions. Listing and paging of queues go through the
@@ -14,13 +14,16 @@
 mod adaptive;
 pub mod clock;
 pub mod count;
+pub mod disk;
 pub mod embedded;
 mod fail_point;
 pub mod faulty;
 pub mod histogram;
 pub mod lock_file;
+pub mod log;
 pub mod memory;
 pub mod random;
+pub mod tables;
 pub mod wrapper;
 
 use std::future::Future;

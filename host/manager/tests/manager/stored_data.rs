@@ -125,7 +125,7 @@ fn a84_a_store_of_the_second_format_opens_whole() {
     let discarded = rig.drive(handle.discard(&name("oncue.dead-letter"), &rejected));
     assert_eq!(discarded.unwrap().done, 1);
 
-    // One journal with the batches of two versions.
+    // Tables of the older version under a log of this one.
     store.close();
     let (rig, _) = start(&home, false);
     assert_eq!(
@@ -138,8 +138,15 @@ fn a84_a_store_of_the_second_format_opens_whole() {
 fn a_queue_whose_definition_went_with_an_accepted_loss_is_paused_and_keeps_its_messages() {
     let home = unpack();
     let (mut rig, store) = start(&home, false);
-    let journal = home.path().join("data/store/engine/0.jnl");
-    let length = || fs::metadata(&journal).unwrap().len() as usize;
+    let log = home.path().join("data/store/0000000000000001.wal");
+    let length = || {
+        fs::read(&log)
+            .unwrap()
+            .iter()
+            .rposition(|byte| *byte != 0)
+            .unwrap()
+            + 1
+    };
     let before = length();
     rig.define("late", &[]);
     let definition = before..length();
@@ -147,9 +154,9 @@ fn a_queue_whose_definition_went_with_an_accepted_loss_is_paused_and_keeps_its_m
     rig.drive(handle.put(vec![plain("late", "kept")], None))
         .unwrap();
     store.close();
-    let mut bytes = fs::read(&journal).unwrap();
+    let mut bytes = fs::read(&log).unwrap();
     bytes.drain(definition);
-    fs::write(&journal, bytes).unwrap();
+    fs::write(&log, bytes).unwrap();
 
     let (mut rig, _) = start(&home, true);
     assert!(rig.queue("late").paused);

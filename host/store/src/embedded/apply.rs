@@ -13,7 +13,7 @@ use super::plan::{Batch, Effect, Planned};
 use crate::KnownKey;
 
 impl Index {
-    /// Applies a batch and tells the sink. The engine holds it already, when it is durable at all.
+    /// Applies a batch and tells the sink. The log holds it already, when it is durable at all.
     /// `held` are messages it puts that somebody has taken before. What is applied is taken out.
     pub(super) fn apply(
         &mut self,
@@ -22,7 +22,7 @@ impl Index {
         held: &QuickMap<u64, OwnerId>,
     ) {
         if batch.is_durable() {
-            self.view = engine.view();
+            engine.publish();
         }
         let mut touched: Vec<Key> = batch.groups.keys().cloned().collect();
         for effect in batch.effects.drain(..) {
@@ -225,7 +225,7 @@ impl Index {
             },
             Space::Due | Space::Expiry => {
                 let time = layout::first_number(key).zip(layout::last_number(key));
-                let Some(time) = time.filter(|_| key != layout::MARK_KEY) else {
+                let Some(time) = time else {
                     return;
                 };
                 let limit = self.window_rows();

@@ -12,6 +12,7 @@ use oncue_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::codec::{Record, Row, corrupt, seal};
+use super::growth;
 use super::layout::Space;
 use crate::StoreError;
 
@@ -73,7 +74,7 @@ impl BodyRow {
         let length = (length & !PLAIN_HEADER) as usize;
         let header = rest.get(..length).ok_or_else(wrong)?;
         let header: Header = match is_plain {
-            true => postcard::from_bytes::<HeaderRow>(header)
+            true => growth::decode::<HeaderRow>(header)
                 .map_err(|_| wrong())?
                 .into_header()
                 .ok_or_else(wrong)?,

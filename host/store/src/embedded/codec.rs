@@ -3,14 +3,13 @@
 //! The checksum covers the key, so that a row which the engine returns under a wrong key is noticed
 //! too. It is checked at every read; a mismatch is [`StoreError::Corrupt`], never a panic. Payloads
 //! are postcard, except dead-letter records (JSON: rare, and made of enums that grow) and bodies
-//! (the bytes themselves).
+//! (the bytes themselves). `growth.rs` says how to add a field.
 
 use std::io::Read;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fjall::{UserKey, UserValue};
 use oncue_core::message::{Attempts, DeadLetter, MessageId, PRIORITIES};
 use oncue_core::queue::Counts;
 use oncue_core::time::Timestamp;
@@ -18,8 +17,11 @@ use oncue_core::unit_of_work::{LeaseToken, Wait};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::growth;
 use super::layout::Space;
 use crate::StoreError;
+use crate::log::Position;
+use crate::tables::Slice;
 
 /// Bytes before the payload.
 const SEAL_BYTES: usize = 4;
@@ -29,18 +31,18 @@ const SMALL_ROW_BYTES: usize = 320;
 
 /// A row as the engine takes it and keeps it: one allocation, shared with whoever else holds it;
 /// none at all up to 20 bytes.
-pub(super) type Row = UserValue;
+pub(super) type Row = Slice;
 
 /// A key as the engine takes it: most stand in place, without an allocation.
-pub(super) type RowKey = UserKey;
+pub(super) type RowKey = Slice;
 
 /// A row as the engine gave it, with its checksum already found right.
 #[derive(Debug)]
-pub(super) struct Record(UserValue);
+pub(super) struct Record(Slice);
 
 impl Record {
     /// Checks a row.
-    pub(super) fn open(space: Space, key: &[u8], value: UserValue) -> Result<Self, StoreError> {
+    pub(super) fn open(space: Space, key: &[u8], value: Slice) -> Result<Self, StoreError> {
         let encoded = value.split_first_chunk::<SEAL_BYTES>();
         match encoded {
             Some((seal, payload))
@@ -63,7 +65,7 @@ impl Record {
         space: Space,
         key: &[u8],
     ) -> Result<T, StoreError> {
-        postcard::from_bytes(self.payload()).map_err(|_| corrupt(space, key, "cannot be read"))
+        growth::decode(self.payload()).map_err(|_| corrupt(space, key, "cannot be read"))
     }
 
     /// A range of the payload, shared instead of copied.
@@ -273,37 +275,33 @@ pub(super) struct DedupRow {
     pub(super) until: Timestamp,
 }
 
-/// The last commit that wrote to a keyspace, and what else a restart must know of it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct MarkRow {
-    pub(super) commit: u64,
-    /// No row of a timed or task keyspace is below it.
+/// What a restart must know of a keyspace whose rows go from the front.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct BoundsRow {
+    /// No row is below it.
     pub(super) low: (u64, u64),
     /// Bytes of task rows.
     pub(super) total: u64,
 }
 
-/// The mark of the meta keyspace: the truth with which all others are compared.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct MetaMarkRow {
+/// The numbers that commits count on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ProgressRow {
     pub(super) commit: u64,
-    /// The last commit of each keyspace, by its number; for meta, see [`MetaMarkRow::previous`].
-    pub(super) spaces: Vec<u64>,
     pub(super) next_queue: u32,
 }
 
-impl MetaMarkRow {
-    /// The commit of the mark that this one replaces, by which a missing batch shows. It stands in
-    /// meta's own slot; a writer that does not know it repeats `commit` there.
-    pub(super) fn previous(&self) -> Option<u64> {
-        let slot = self.spaces.get(Space::Meta as usize).copied();
-        slot.filter(|previous| *previous != self.commit)
-    }
-
-    /// Whether a rebuild wrote it, which sets all marks alike.
-    pub(super) fn ends_rebuild(&self) -> bool {
-        self.spaces.iter().all(|commit| *commit == self.commit)
-    }
+/// What ties the tables to their log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FoldRow {
+    /// With which the log's checksums begin.
+    pub(super) salt: u32,
+    /// The log up to here is not needed.
+    pub(super) position: Position,
+    /// The tables may hold rows of batches up to this number.
+    pub(super) newest: u64,
+    /// The version that each keyspace has at least.
+    pub(super) versions: Vec<u64>,
 }
 
 /// What kind of directory this is.

@@ -4,12 +4,9 @@
 //! No delay is needed to form batches: while one batch is written the next one gathers. A batch is
 //! planned against memory, so no engine transaction is needed; see `plan.rs`.
 //!
-//! When a write fails, the engine is closed and opened again at once, in this process: that is how
-//! it shows whether the batch is in the journal. If it is, it is durable (opening syncs the
-//! journal) and is applied and answered; if not, nothing of it is there and the answer is
+//! A batch that finds the disk full is surely not in the log, and the answer is
 //! [`CommitError::Full`]. When a *sync* fails nothing is tried again: the kernel may have dropped
-//! the pages while the page cache still shows them. That holds for the syncs that the engine makes
-//! by itself too (`engine_log.rs`).
+//! the pages while the page cache still shows them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,7 +22,6 @@ use super::engine::{Engine, WriteFault};
 use super::index::Index;
 use super::plan::{Progress, stopped};
 use super::prepared::Prepared;
-use super::reclaim;
 use super::shared::StoreState;
 use super::uncommitted::Noted;
 use crate::{Commit, CommitAnswer, CommitError, StopReason};
@@ -56,10 +52,6 @@ pub(super) struct Inbox {
     pub(super) bytes: u64,
     /// No unit comes any more; the committer ends when it has done what waits.
     pub(super) closing: bool,
-    /// The engine is closed and may be opened again.
-    pub(super) poked: bool,
-    /// The disk guard asks for a compaction.
-    pub(super) reclaim: bool,
     /// Units only gather, until the store closes.
     pub(super) paused: bool,
     /// Units were taken out of here whose fate nobody knows yet.
@@ -68,7 +60,7 @@ pub(super) struct Inbox {
 
 impl Inbox {
     fn has_work(&self) -> bool {
-        self.poked || self.reclaim || (!self.units.is_empty() && (!self.paused || self.closing))
+        !self.units.is_empty() && (!self.paused || self.closing)
     }
 
     /// A unit of the store's own, which nobody waits for.
@@ -133,8 +125,6 @@ pub(super) fn weight(unit: &Unit) -> u64 {
 pub(super) struct Committer {
     shared: Arc<StoreState>,
     progress: Progress,
-    /// The batch whose fate the next opening of the engine decides.
-    in_doubt: Option<Prepared>,
     /// The last batch, of which the next one is made.
     last: Option<Prepared>,
     /// Changes places with what has gathered, so that neither grows anew for each batch.
@@ -146,7 +136,6 @@ impl Committer {
         Self {
             shared,
             progress,
-            in_doubt: None,
             last: None,
             spare: VecDeque::new(),
         }
@@ -190,17 +179,9 @@ impl Committer {
     fn gather(&self, units: &mut VecDeque<QueuedUnit>) -> bool {
         let mut inbox = self.shared.inbox.lock();
         inbox.under_way = false;
-        if std::mem::take(&mut inbox.reclaim) && !inbox.closing {
-            MutexGuard::unlocked(&mut inbox, || {
-                if self.in_doubt.is_none() && !self.has_stopped() {
-                    reclaim::run(&self.shared);
-                }
-            });
-        }
         if !inbox.has_work() {
             return false;
         }
-        inbox.poked = false;
         inbox.under_way = true;
         if inbox.units.len() <= BATCH_UNITS_MAX && inbox.bytes <= BATCH_BYTES_MAX {
             std::mem::swap(units, &mut inbox.units);
@@ -225,39 +206,30 @@ impl Committer {
 
     /// Does with all of them what can be done.
     fn process(&mut self, units: &mut VecDeque<QueuedUnit>) {
-        if self.has_stopped() || !self.ensure_open() {
-            let why = "a sync failed; restart, so that what is on disk can be read back";
-            let error = match self.has_stopped() {
-                true => CommitError::Stopped(why.to_owned()),
-                false => CommitError::Full,
-            };
-            self.refuse(units, &error);
-            return;
-        }
         let shared = self.shared.clone();
-        let engine = shared.engine.read();
-        let Some(open) = engine.as_ref() else {
-            self.refuse(units, &CommitError::Full);
-            return;
+        let Some(engine) = &*shared.engine.read() else {
+            return self.refuse(units, &CommitError::Stopped("it is closed".to_owned()));
         };
-        let Some(prepared) = self.plan(open, units) else {
+        let has_room = shared.make_room_in_overlay(engine);
+        if self.has_stopped() {
+            let why = "a sync failed; restart, so that what is on disk can be read back";
+            return self.refuse(units, &CommitError::Stopped(why.to_owned()));
+        }
+        if !has_room {
+            return self.refuse(units, &CommitError::Full);
+        }
+        let Some(prepared) = self.plan(engine, units) else {
             return;
         };
         if prepared.batch.is_durable() {
-            match open.write_timed(prepared.batch.changes(), || {
+            match engine.append(prepared.batch.changes(), || {
                 shared.options.clock.stopwatch()
             }) {
-                Ok(took) => self.shared.sync_times.record(took),
-                Err(fault) => {
-                    // The engine also refuses to write after a sync of its own has failed.
-                    let fault = open.check_syncs().err().unwrap_or(fault);
-                    drop(engine);
-                    self.write_failed(&fault, prepared);
-                    return;
-                }
+                Ok(took) => shared.sync_times.record(took),
+                Err(fault) => return self.write_failed(&fault, prepared),
             }
         }
-        self.finish(open, prepared);
+        self.finish(engine, prepared);
     }
 
     /// Plans all units that can be applied; refuses the others.
@@ -434,80 +406,24 @@ impl Committer {
         self.last = Some(prepared);
     }
 
-    fn write_failed(&mut self, fault: &WriteFault, in_doubt: Prepared) {
-        match fault {
+    fn write_failed(&self, fault: &WriteFault, prepared: Prepared) {
+        let error = match fault {
             WriteFault::Sync(_) => {
                 self.shared.stop_for_good(fault);
-                let why = format!("a sync failed ({fault})");
-                self.shared.refuse_uncommitted(&in_doubt.noted);
-                for (answer, _) in in_doubt.answers {
-                    answer.send(Err(CommitError::Unknown(why.clone())));
-                }
+                CommitError::Unknown(format!("a sync failed ({fault})"))
             }
             WriteFault::Write(error) => {
-                tracing::error!(?error, "a write failed; the engine is opened again");
+                if self.shared.stop_reason().is_none() {
+                    tracing::error!(%error, "a write failed: puts are refused until there is room");
+                }
                 self.shared.stop(StopReason::Full);
-                self.in_doubt = Some(in_doubt);
-                if !self.ensure_open()
-                    && let Some(in_doubt) = &mut self.in_doubt
-                {
-                    let why = format!("a write failed ({fault})");
-                    for (answer, _) in in_doubt.answers.drain(..) {
-                        answer.send(Err(CommitError::Unknown(why.clone())));
-                    }
-                }
-            }
-        }
-    }
-
-    /// Opens the engine again when a write failed before, and decides on the batch that was in
-    /// doubt.
-    fn ensure_open(&mut self) -> bool {
-        if self.in_doubt.is_none() {
-            return true;
-        }
-        let recovered = match self.shared.reopen() {
-            Ok(commit) => commit,
-            Err(fault @ WriteFault::Sync(_)) => {
-                if let Some(in_doubt) = self.in_doubt.take() {
-                    self.write_failed(&fault, in_doubt);
-                }
-                return false;
-            }
-            Err(error) => {
-                tracing::warn!(%error, "the engine cannot be opened again yet");
-                return false;
+                self.shared.index.lock().unmark(&prepared.batch);
+                CommitError::Full
             }
         };
-        let Some(prepared) = self.in_doubt.take() else {
-            return true;
-        };
-        let shared = self.shared.clone();
-        let engine = shared.engine.read();
-        let Some(engine) = engine.as_ref() else {
-            // Closed meanwhile: nothing is taken any more.
-            return false;
-        };
-        if recovered == prepared.batch.progress.commit {
-            self.finish(engine, prepared);
-            shared.give_back_late(engine);
-            return true;
+        self.shared.refuse_uncommitted(&prepared.noted);
+        for (answer, _) in prepared.answers {
+            answer.send(Err(error.clone()));
         }
-        let Prepared {
-            batch,
-            answers,
-            noted,
-        } = prepared;
-        self.shared.refuse_uncommitted(&noted);
-        if answers.is_empty() {
-            shared.index.lock().give_back(engine, &batch);
-        } else {
-            shared.index.lock().unmark(&batch);
-        }
-        shared.give_back_late(engine);
-        for (answer, _) in answers {
-            answer.send(Err(CommitError::Full));
-        }
-        true
     }
 }

@@ -1,31 +1,32 @@
-//! The disk guard: watches free space and the engine's own syncs, and keeps the high-water file.
+//! The disk guard: watches free space, checkpoints the log, and has a quiet or full store tidied.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::engine::Engine;
-use super::engine_log::is_shortage;
-use super::guard::HighWater;
-use super::reclaim::Reclaim;
+use super::reclaim::{GAIN_MIN, Reclaim};
 use super::shared::StoreState;
+use crate::StopReason;
+use crate::disk::is_shortage;
+
+/// A store is quiet that has written less than [`GAIN_MIN`] in this time.
+const QUIET_TIME: Duration = Duration::from_secs(10);
 
 pub(super) struct DiskGuard {
     shared: Arc<StoreState>,
-    /// What the high-water file says.
-    written: HighWater,
-    /// That it cannot be written has been logged.
+    /// That no checkpoint can be written has been logged.
     has_warned: bool,
+    /// The time since it last asked whether the store is quiet, and the log's weight then.
+    watched: (Duration, u64),
     reclaim: Reclaim,
 }
 
 impl DiskGuard {
-    /// `written` is what the file says when the store is opened: commits may be durable before the
-    /// first step, and they are to be noted like those after.
-    pub(super) fn new(shared: Arc<StoreState>, written: HighWater) -> Self {
+    pub(super) fn new(shared: Arc<StoreState>) -> Self {
         Self {
             shared,
-            written,
             has_warned: false,
+            watched: (Duration::ZERO, 0),
             reclaim: Reclaim::default(),
         }
     }
@@ -47,38 +48,42 @@ impl DiskGuard {
     }
 
     pub(super) fn step(&mut self) {
-        let shared = &self.shared;
-        let synced = shared.engine.read().as_ref().map(Engine::check_syncs);
-        if let Some(Err(fault)) = synced {
-            shared.stop_for_good(&fault);
-        }
+        let shared = self.shared.clone();
+        let Some(engine) = &*shared.engine.read() else {
+            return;
+        };
         shared.look_at_disk();
-        let commit = shared.durable_commit.load(Ordering::Acquire);
-        if commit > self.written.commit {
-            match shared.dir.write_high_water(HighWater {
-                commit,
-                ..self.written
-            }) {
-                Ok(()) => {
-                    self.written.commit = commit;
-                    self.has_warned = false;
-                }
-                Err(error) if !is_shortage(&error) => shared.stop_for_good(&error),
-                Err(error) if !self.has_warned => {
-                    self.has_warned = true;
-                    tracing::warn!(%error, "the high-water file cannot be written");
-                }
-                Err(_) => {}
+        self.checkpoint(engine);
+        let is_full = shared.stop_reason() == Some(StopReason::Full);
+        if self.is_quiet(engine) || is_full {
+            self.reclaim.consider(&shared, engine, is_full);
+            let unfolded = engine.layers.lock().unfolded_bytes();
+            if unfolded >= GAIN_MIN || shared.upkeep.has_fold_failed() {
+                shared.upkeep.ask_to_fold_all();
             }
         }
-        if self.reclaim.is_due(shared) {
-            shared.inbox.lock().reclaim = true;
-            shared.arrived.notify_one();
+    }
+
+    fn checkpoint(&mut self, engine: &Engine) {
+        match engine.log.checkpoint() {
+            Ok(()) => self.has_warned = false,
+            Err(error) if !is_shortage(&error) => self.shared.stop_for_good(&error),
+            Err(error) if !self.has_warned => {
+                self.has_warned = true;
+                tracing::warn!(%error, "the high-water file cannot be written");
+            }
+            Err(_) => {}
         }
-        if shared.engine.read().is_none() {
-            // The committer tries to open the engine again.
-            shared.inbox.lock().poked = true;
-            shared.arrived.notify_one();
+    }
+
+    /// True at most once in [`QUIET_TIME`].
+    fn is_quiet(&mut self, engine: &Engine) -> bool {
+        self.watched.0 += self.shared.options.guard_interval;
+        if self.watched.0 < QUIET_TIME {
+            return false;
         }
+        let weight = engine.layers.lock().end.weight;
+        let (_, before) = std::mem::replace(&mut self.watched, (Duration::ZERO, weight));
+        weight - before < GAIN_MIN
     }
 }

@@ -1,95 +1,57 @@
-//! The engine: one fjall database, its keyspaces, and the few things that are asked of it. No other
-//! file but `recovery.rs` names fjall's types beyond [`Snapshot`].
-//!
-//! Reads go through a snapshot, never through the keyspace: a batch becomes visible row by row
-//! while fjall applies it, and a read of half a batch would see a message in two states.
+//! The engine: log first, fold later. A batch is appended to the log, then published in the
+//! overlay; reads merge overlay and tables; a fold moves old rows to the tables and cuts the log.
 
-use std::path::Path;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use fjall::{
-    AbstractTree, AnyTree, Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions,
-    OwnedWriteBatch as WriteBatch, PersistMode, Readable, Snapshot,
-};
+use oncue_core::canary::canary;
 use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
 
-use super::codec::{Record, Row, RowKey};
-use super::engine_log::{SyncWatch, is_shortage};
-use super::layout::{FORMAT_KEY, Key, Space};
+use super::changes;
+pub(super) use super::changes::Change;
+use super::codec::{FoldRow, Record};
+use super::fold::Fold;
+use super::layers::{Extent, Layers};
+use super::layout::{Key, PAST_ALL_KEYS, Space};
+use super::overlay::{Overlay, Source};
+pub(super) use super::view::View;
 use crate::StoreError;
-use crate::fail_point;
+use crate::disk::{is_damage, is_shortage};
+use crate::log::{Appended, Findings, Frame, Log, Position};
+use crate::tables::Tables;
 
-/// Bodies from this length on are kept apart from their keys, so that compaction does not move
-/// them, in bytes.
-const SEPARATION_BYTES: u32 = 16 * 1024;
+/// Room for so many rows is kept from one batch to the next.
+const STAGED_ROWS_KEPT: usize = 16 * 1024;
 
-/// A rotated memtable costs every commit a pause; bodies come fast, so theirs is larger, in bytes.
-const BODY_MEMTABLE_BYTES: u64 = 64 * 1024 * 1024;
-/// Memtable of every other keyspace, in bytes.
-const INDEX_MEMTABLE_BYTES: u64 = 16 * 1024 * 1024;
-
-/// What recovery replays at most, in bytes.
-const JOURNAL_BYTES: u64 = 128 * 1024 * 1024;
-
-/// Threads that flush and compact.
-const WORKER_THREADS: usize = 2;
-
-/// Time between two looks at a flush that is awaited.
-const FLUSH_POLL: Duration = Duration::from_millis(1);
-
-/// A row to write; `None` deletes.
-pub(super) type Change = ((Space, RowKey), Option<Row>);
-
-/// Why a batch is not on disk.
-#[derive(Debug)]
+/// Why rows are not on disk.
+#[derive(Debug, thiserror::Error)]
 pub(super) enum WriteFault {
-    /// The disk is full, or the engine closed itself because it was. Whether the batch is in the
-    /// journal shows when the engine is opened again.
-    Write(fjall::Error),
-    /// A sync failed, or the disk itself. Nothing that the page cache says is to be trusted.
-    Sync(fjall::Error),
+    /// The disk is full. Nothing was written, and it may be tried again.
+    #[error(transparent)]
+    Write(io::Error),
+    /// A sync failed, or the disk itself. What is on it shows only after a restart.
+    #[error(transparent)]
+    Sync(io::Error),
 }
 
-impl WriteFault {
-    /// A failed sync that is known by its description only.
-    pub(super) fn sync(why: &str) -> Self {
-        Self::Sync(std::io::Error::other(why).into())
-    }
-}
-
-impl From<fjall::Error> for WriteFault {
-    fn from(error: fjall::Error) -> Self {
-        match &error {
-            fjall::Error::Poisoned | fjall::Error::Locked => Self::Write(error),
-            _ if io_error(&error).is_some_and(is_shortage) => Self::Write(error),
-            _ => Self::Sync(error),
+impl From<io::Error> for WriteFault {
+    fn from(error: io::Error) -> Self {
+        match is_shortage(&error) {
+            true => Self::Write(error),
+            false => Self::Sync(error),
         }
     }
 }
 
-impl From<std::io::Error> for WriteFault {
-    fn from(error: std::io::Error) -> Self {
-        fjall::Error::Io(error).into()
-    }
-}
-
-impl std::fmt::Display for WriteFault {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (Self::Write(error) | Self::Sync(error)) = self;
-        match io_error(error) {
-            Some(error) => error.fmt(f),
-            None => error.fmt(f),
+impl From<WriteFault> for StoreError {
+    fn from(fault: WriteFault) -> Self {
+        match fault {
+            WriteFault::Sync(error) if is_damage(&error) => Self::Corrupt(error.to_string()),
+            fault => Self::Unavailable(fault.to_string()),
         }
-    }
-}
-
-/// The system's error behind one of the engine.
-pub(super) fn io_error(error: &fjall::Error) -> Option<&std::io::Error> {
-    match error {
-        fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error)) => Some(error),
-        _ => None,
     }
 }
 
@@ -107,176 +69,244 @@ impl Damage {
     }
 
     #[cold]
-    fn failed_read(&self, space: Space, error: &fjall::Error) -> StoreError {
-        self.note(match unavailable(error) {
-            StoreError::Corrupt(why) => StoreError::Corrupt(format!(
-                "a block of \"{}\" is unreadable ({why})",
-                space.name()
-            )),
-            other => other,
-        })
+    fn failed_read(&self, space: Space, error: &io::Error) -> StoreError {
+        if !is_damage(error) {
+            return StoreError::Unavailable(error.to_string());
+        }
+        let what = format!("a block of \"{}\" is unreadable ({error})", space.name());
+        self.note(StoreError::Corrupt(what))
     }
 }
 
-/// Bytes of bodies on disk and in the memtable, those of removed messages included.
-pub(super) struct BodySize {
-    pub(super) total: u64,
-    pub(super) without_blobs: u64,
+/// The batch between its append and its publication.
+#[derive(Default)]
+struct Staged {
+    rows: Vec<Change>,
+    frame: Frame,
+    position: Option<Position>,
 }
 
 /// An open engine.
 pub(super) struct Engine {
-    database: Database,
-    spaces: Vec<Keyspace>,
-    rows_read: Arc<AtomicU64>,
-    watch: Arc<SyncWatch>,
+    pub(super) log: Box<dyn Log>,
+    pub(super) tables: Arc<dyn Tables>,
+    pub(super) layers: Mutex<Layers>,
+    pub(super) rows_read: Arc<AtomicU64>,
+    view: View,
+    salt: u32,
+    staged: Mutex<Staged>,
+    /// Held during a fold.
+    folding: Mutex<()>,
+    /// Asking the tables would wait for the sync of a manifest.
+    table_bytes: AtomicU64,
     damage: Arc<Damage>,
 }
 
 impl Engine {
-    /// Opens or makes the database and its keyspaces.
-    pub(super) fn open(
-        path: &Path,
-        cache_bytes: u64,
-        rows_read: Arc<AtomicU64>,
-        watch: Arc<SyncWatch>,
-    ) -> Result<Self, fjall::Error> {
-        let database = Database::builder(path)
-            .manual_journal_persist(true)
-            .worker_threads(WORKER_THREADS)
-            .cache_size(cache_bytes)
-            .max_journaling_size(JOURNAL_BYTES)
-            .open()?;
-        let mut spaces = Vec::with_capacity(Space::ALL.len());
-        for space in Space::ALL {
-            spaces.push(database.keyspace(space.name(), || options(space))?);
-        }
-        Ok(Self {
-            database,
-            spaces,
-            rows_read,
-            watch,
+    /// An engine that shows the tables alone, until [`Self::replay`].
+    pub(super) fn new(
+        log: Box<dyn Log>,
+        tables: Arc<dyn Tables>,
+        folded: &FoldRow,
+        layer_bytes: u64,
+    ) -> Self {
+        let engine = Self {
+            log,
+            view: View::new(Overlay::default(), tables.clone()),
+            tables,
+            layers: Mutex::new(Layers::new(layer_bytes, folded.position)),
+            rows_read: Arc::default(),
+            salt: folded.salt,
+            staged: Mutex::default(),
+            folding: Mutex::default(),
+            table_bytes: AtomicU64::new(0),
             damage: Arc::default(),
+        };
+        engine.measure_tables();
+        engine
+    }
+
+    /// Publishes the batches of the log that the engine has not seen.
+    pub(super) fn replay(&self) -> io::Result<Findings> {
+        let seen = self.layers.lock().end.position;
+        let mut rows = Vec::new();
+        self.log.read_after(seen, &mut |position, batch| {
+            changes::decode(batch, &mut rows)?;
+            self.show(position, batch.len(), &mut rows, Source::Replayed);
+            Ok(())
         })
     }
 
-    /// Everything committed so far, and nothing of what comes later.
-    pub(super) fn view(&self) -> Snapshot {
-        self.database.snapshot()
+    /// All that is published, now and later.
+    pub(super) fn view(&self) -> View {
+        self.view.clone()
     }
 
-    fn keyspace(&self, space: Space) -> &Keyspace {
-        self.spaces
-            .get(space as usize)
-            .expect("one keyspace was opened for each space")
+    /// All that is published now, and nothing later. It copies the overlay's keys, and keeps
+    /// replaced tables on disk.
+    pub(super) fn frozen(&self) -> View {
+        let overlay = self.view.overlay.read();
+        View::new(overlay.clone(), self.tables.snapshot())
     }
 
     pub(super) fn get(
         &self,
-        view: &Snapshot,
+        view: &View,
         space: Space,
         key: &[u8],
     ) -> Result<Option<Record>, StoreError> {
         self.rows_read.fetch_add(1, Ordering::Relaxed);
-        let value = view
-            .get(self.keyspace(space), key)
+        let row = view
+            .get(space, key)
             .map_err(|error| self.damage.failed_read(space, &error))?;
-        value
-            .map(|value| Record::open(space, key, value).map_err(|error| self.note(error)))
+        row.map(|row| Record::open(space, key, row).map_err(|error| self.note(error)))
             .transpose()
+    }
+
+    /// A row of meta, or its default when there is none.
+    pub(super) fn meta<T: DeserializeOwned + Default>(&self, key: &[u8]) -> Result<T, StoreError> {
+        let record = self.get(&self.view, Space::Meta, key)?;
+        record.map_or_else(
+            || Ok(T::default()),
+            |record| record.decode(Space::Meta, key),
+        )
     }
 
     /// Rows from `start` until before `end`, in order or from the back.
     pub(super) fn scan(
         &self,
-        view: &Snapshot,
+        view: &View,
         space: Space,
         start: &[u8],
         end: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<(Key, Record), StoreError>> + use<> {
         let (rows_read, damage) = (self.rows_read.clone(), self.damage.clone());
-        // An empty range is asked for where an index has nothing; the engine may not like its ends
-        // crossed.
-        let range = (start < end).then(|| view.range(self.keyspace(space), start..end));
-        range.into_iter().flatten().map(move |guard| {
+        view.scan(space, start, end).map(move |pair| {
             rows_read.fetch_add(1, Ordering::Relaxed);
-            let (key, value) = guard
-                .into_inner()
+            let (key, row) = pair
+                .and_then(|(key, row)| Ok((key, row?)))
                 .map_err(|error| damage.failed_read(space, &error))?;
-            let record = Record::open(space, &key, value).map_err(|error| damage.note(error))?;
+            let record = Record::open(space, &key, row).map_err(|error| damage.note(error))?;
             Ok((key.to_vec(), record))
         })
     }
 
-    /// All keys of a keyspace. Neither blob files nor the rows' own checksums are read.
+    /// All keys of a keyspace, whether their rows can be read or not.
     pub(super) fn keys(
         &self,
-        view: &Snapshot,
+        view: &View,
         space: Space,
     ) -> impl Iterator<Item = Result<Key, StoreError>> {
-        view.iter(self.keyspace(space))
-            .map(move |guard| match guard.key() {
-                Ok(key) => Ok(key.to_vec()),
+        view.scan(space, &[], PAST_ALL_KEYS)
+            .map(move |pair| match pair {
+                Ok((key, _)) => Ok(key.to_vec()),
                 Err(error) => Err(self.damage.failed_read(space, &error)),
             })
     }
 
-    /// Writes rows, all or none, and syncs them. One row per key.
-    pub(super) fn write(&self, rows: impl IntoIterator<Item = Change>) -> Result<(), WriteFault> {
-        self.write_timed(rows, Duration::default).map(drop)
-    }
-
-    /// [`Self::write`]; answers how long the sync took.
-    pub(super) fn write_timed(
+    /// Makes rows durable, all or none; one row per key. They are not seen until
+    /// [`Self::publish`]. Answers how long the log took.
+    pub(super) fn append(
         &self,
-        rows: impl IntoIterator<Item = Change>,
+        changes: impl IntoIterator<Item = Change>,
         stopwatch: impl Fn() -> Duration,
     ) -> Result<Duration, WriteFault> {
-        if fail_point::hit(fail_point::WRITE_ENOSPC) {
-            let full = std::io::Error::from(std::io::ErrorKind::StorageFull);
-            return Err(WriteFault::Write(full.into()));
-        }
-        let rows = rows.into_iter();
-        let mut batch = WriteBatch::with_capacity(self.database.clone(), rows.size_hint().0);
-        for ((space, key), row) in rows {
-            match row {
-                Some(row) => batch.insert(self.keyspace(space), key, row),
-                None => batch.remove(self.keyspace(space), key),
-            }
-        }
-        if batch.is_empty() {
-            return Ok(Duration::ZERO);
-        }
-        batch.commit()?;
-        // Two steps, to tell them apart: handing over to the kernel may meet a full disk and can be
-        // tried again after reopening; a failed sync leaves pages that look written and are not.
-        self.database.persist(PersistMode::Buffer)?;
-        fail_point::abort_at(fail_point::BEFORE_SYNC_ABORT);
-        if fail_point::hit(fail_point::SYNC_FAIL) {
-            return Err(WriteFault::sync("the fail point says so"));
+        let Staged {
+            rows,
+            frame,
+            position,
+        } = &mut *self.staged.lock();
+        rows.extend(changes);
+        changes::encode(rows, frame);
+        if canary("fold-before-log-is-safe") {
+            self.view
+                .overlay
+                .write()
+                .apply(0, rows.iter().cloned(), Source::Replayed);
         }
         let begun = stopwatch();
-        self.database
-            .persist(PersistMode::SyncData)
-            .map_err(WriteFault::Sync)?;
-        let took = stopwatch().saturating_sub(begun);
-        self.check_syncs()?;
-        fail_point::abort_at(fail_point::AFTER_SYNC_ABORT);
-        Ok(took)
+        let appended = match self.log.append(frame) {
+            Appended::Unknown(_) => self.log.settle(),
+            known => known,
+        };
+        let fault = match appended {
+            Appended::Durable(end) => {
+                *position = Some(end);
+                return Ok(stopwatch().saturating_sub(begun));
+            }
+            Appended::Unknown(error) if !canary("unknown-means-absent") => WriteFault::Sync(error),
+            Appended::Absent(error) | Appended::Unknown(error) => WriteFault::Write(error),
+        };
+        rows.clear();
+        frame.clear();
+        Err(fault)
     }
 
-    /// Fails when a sync has failed that the engine made by itself.
-    pub(super) fn check_syncs(&self) -> Result<(), WriteFault> {
-        if let Some(why) = self.watch.failure() {
-            return Err(WriteFault::sync(why));
+    /// Shows the batch that was appended last.
+    pub(super) fn publish(&self) {
+        let Staged {
+            rows,
+            frame,
+            position,
+        } = &mut *self.staged.lock();
+        if let Some(position) = position.take() {
+            self.show(position, frame.batch().len(), rows, Source::Appended);
+            rows.shrink_to(STAGED_ROWS_KEPT);
+            frame.clear();
         }
-        // A worker that fails poisons its own engine.
-        if self.watch.has_worker_failed() && self.database.persist(PersistMode::Buffer).is_err() {
-            return Err(WriteFault::sync(
-                "the disk failed while tables were written",
-            ));
+    }
+
+    fn show(&self, position: Position, bytes: usize, rows: &mut Vec<Change>, source: Source) {
+        let count = rows.len();
+        self.view
+            .overlay
+            .write()
+            .apply(position.number, rows.drain(..), source);
+        // Only now may a fold go up to it.
+        self.layers.lock().add(position, bytes, count);
+    }
+
+    /// Appends and publishes, while no committer runs.
+    pub(super) fn write_unfolded(
+        &self,
+        rows: impl IntoIterator<Item = Change>,
+    ) -> Result<(), WriteFault> {
+        self.append(rows, Duration::default)?;
+        self.publish();
+        Ok(())
+    }
+
+    /// [`Self::write_unfolded`] for any amount of rows: it folds and compacts as they come.
+    pub(super) fn write(&self, rows: impl IntoIterator<Item = Change>) -> Result<(), WriteFault> {
+        self.write_unfolded(rows)?;
+        if self.fold(Extent::Old, u64::MAX)? {
+            while self.tables.compact()? {}
         }
         Ok(())
+    }
+
+    /// Folds within `room` bytes and cuts the log; false when there was nothing to fold.
+    pub(super) fn fold(&self, extent: Extent, room: u64) -> Result<bool, WriteFault> {
+        let _folding = self.folding.lock();
+        let Some(boundary) = self.layers.lock().boundary(extent) else {
+            return Ok(false);
+        };
+        let position = boundary.position;
+        if canary("cut-before-fold") {
+            self.log.cut(position)?;
+        }
+        let (overlay, tables) = (self.view.overlay.as_ref(), self.tables.as_ref());
+        Fold {
+            overlay,
+            tables,
+            position,
+            salt: self.salt,
+        }
+        .run(room)?;
+        self.layers.lock().mark_folded(boundary);
+        self.measure_tables();
+        self.log.cut(position)?;
+        Ok(true)
     }
 
     /// Hands an error on, and remembers it if it is damage.
@@ -293,88 +323,15 @@ impl Engine {
         self.damage.0.lock().take();
     }
 
-    /// Has a keyspace's memtable written to a table, and waits for that.
-    pub(super) fn flush(&self, space: Space) -> Result<(), WriteFault> {
-        let keyspace = self.keyspace(space);
-        keyspace.rotate_memtable()?;
-        while keyspace.tree.sealed_memtable_count() > 0 {
-            // Fails once a worker has; the engine's own wait would never end then.
-            self.database.persist(PersistMode::Buffer)?;
-            std::thread::park_timeout(FLUSH_POLL);
-        }
-        self.check_syncs()
-    }
-
-    /// Drops all rows of a keyspace without reading them. The journals do not know of it: until a
-    /// new row is flushed, the next opening replays their rows.
-    pub(super) fn wipe(&self, space: Space) -> Result<(), WriteFault> {
-        Ok(self
-            .keyspace(space)
-            .tree
-            .clear()
-            .map_err(fjall::Error::from)?)
-    }
-
-    /// Rewrites all tables of a keyspace without what was removed.
-    pub(super) fn compact(&self, space: Space) -> Result<(), WriteFault> {
-        Ok(self.keyspace(space).major_compact()?)
-    }
-
-    /// A write that changes nothing.
-    pub(super) fn rewrite_format_row(&self) -> Result<(), WriteFault> {
-        let row = self.view().get(self.keyspace(Space::Meta), FORMAT_KEY)?;
-        self.write(row.map(|row| ((Space::Meta, FORMAT_KEY.into()), Some(row))))
-    }
-
-    pub(super) fn body_size(&self) -> BodySize {
-        let tree = &self.keyspace(Space::Body).tree;
-        let tables = match tree {
-            AnyTree::Blob(tree) => &tree.index,
-            AnyTree::Standard(tree) => tree,
-        };
-        let memtable = tree.active_memtable().size();
-        BodySize {
-            total: tree.disk_space() + memtable,
-            without_blobs: tables.disk_space() + memtable,
-        }
+    /// The tables have changed.
+    pub(super) fn measure_tables(&self) {
+        let sizes = Space::ALL.map(|space| self.tables.size(space).total);
+        self.table_bytes
+            .store(sizes.iter().sum(), Ordering::Relaxed);
     }
 
     /// Bytes on disk.
     pub(super) fn disk_used(&self) -> u64 {
-        self.database.disk_space().unwrap_or(0)
-    }
-}
-
-fn options(space: Space) -> KeyspaceCreateOptions {
-    let options = KeyspaceCreateOptions::default().manual_journal_persist(true);
-    match space {
-        Space::Body => options
-            .max_memtable_size(BODY_MEMTABLE_BYTES)
-            .with_kv_separation(Some(
-                KvSeparationOptions::default().separation_threshold(SEPARATION_BYTES),
-            )),
-        _ => options.max_memtable_size(INDEX_MEMTABLE_BYTES),
-    }
-}
-
-/// A failed read of the engine as the store's error.
-pub(super) fn unavailable(error: &fjall::Error) -> StoreError {
-    let text = match error {
-        fjall::Error::Io(error) => error.to_string(),
-        fjall::Error::Storage(error) => format!("{error:?}"),
-        other => format!("{other:?}"),
-    };
-    if is_damage(error) {
-        return StoreError::Corrupt(text);
-    }
-    StoreError::Unavailable(text)
-}
-
-/// Whether a file is not what was written, which is no passing trouble.
-pub(super) fn is_damage(error: &fjall::Error) -> bool {
-    use std::io::ErrorKind::{InvalidData, InvalidInput, UnexpectedEof};
-    match io_error(error) {
-        Some(error) => matches!(error.kind(), InvalidData | InvalidInput | UnexpectedEof),
-        None => matches!(error, fjall::Error::Storage(_)),
+        self.log.size() + self.table_bytes.load(Ordering::Relaxed)
     }
 }

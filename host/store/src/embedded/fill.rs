@@ -2,10 +2,8 @@
 
 use std::ops::Bound;
 
-use fjall::Snapshot;
-
 use super::codec::{Address, IndexRow, Record, corrupt};
-use super::engine::Engine;
+use super::engine::{Engine, View};
 use super::index::{Index, IndexKind};
 use super::layout::{self, QueueNo, Space};
 use crate::StoreError;
@@ -119,7 +117,7 @@ impl Index {
             let start = layout::timed(time, sequence);
             let mut rows = Vec::new();
             let mut next = None;
-            for row in engine.scan(&self.view, space, &start, layout::MARK_KEY) {
+            for row in engine.scan(&self.view, space, &start, layout::PAST_ALL_KEYS) {
                 let (key, record) = row?;
                 let time = layout::first_number(&key).zip(layout::last_number(&key));
                 let time = time.ok_or_else(|| corrupt(space, &key, "has no time"))?;
@@ -138,7 +136,7 @@ impl Index {
 /// not read.
 pub(super) fn read_sequences<V>(
     engine: &Engine,
-    view: &Snapshot,
+    view: &View,
     space: Space,
     start: &[u8],
     end: &[u8],

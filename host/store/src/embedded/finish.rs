@@ -1,20 +1,19 @@
-//! The last rows of a batch: groups, queues with their counts and cursors, and the marks.
+//! The last rows of a batch: groups, queues with their counts and cursors, and the progress.
 
 use std::collections::{BTreeMap, HashMap};
 
-use fjall::Snapshot;
 use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
 
-use super::codec::{Cursors, MarkRow, MetaMarkRow, QueueRow, RowKey};
-use super::engine::{Change, Engine};
+use super::codec::{BoundsRow, Cursors, ProgressRow, QueueRow, RowKey};
+use super::engine::{Change, Engine, View};
 use super::index::Index;
 use super::layout::{self, QueueNo, Space};
-use super::plan::{Batch, Planned, Progress};
+use super::plan::{Batch, Planned};
 use crate::StoreError;
 
 impl Batch {
-    /// Finishes the rows: groups, queues, marks. After it the batch is ready to be written.
+    /// Finishes the rows: groups, queues, progress. After it the batch is ready to be written.
     ///
     /// # Errors
     /// A failed read of a group.
@@ -24,7 +23,7 @@ impl Batch {
             return Ok(());
         }
         self.finish_queues(index);
-        self.finish_marks(index);
+        self.finish_progress(index);
         Ok(())
     }
 
@@ -32,11 +31,7 @@ impl Batch {
     ///
     /// # Errors
     /// A failed read.
-    pub(super) fn finish_groups(
-        &mut self,
-        engine: &Engine,
-        view: &Snapshot,
-    ) -> Result<(), StoreError> {
+    pub(super) fn finish_groups(&mut self, engine: &Engine, view: &View) -> Result<(), StoreError> {
         for work in self.groups.values_mut() {
             let (rows, delta) = work.finish(engine, view)?;
             if !delta.is_zero() {
@@ -52,7 +47,7 @@ impl Batch {
     /// Plans the rows of a clean end: queues with their present cursors.
     pub(super) fn finish_last(&mut self, index: &Index) {
         self.finish_queues(index);
-        self.finish_marks(index);
+        self.finish_progress(index);
     }
 
     fn finish_queues(&mut self, index: &Index) {
@@ -109,55 +104,29 @@ impl Batch {
         }
     }
 
-    fn finish_marks(&mut self, index: &Index) {
-        let commit = self.progress.commit;
-        let mut is_touched = [false; Space::ALL.len()];
-        let shared = self.rows.keys().map(|(space, _)| *space);
-        let own = self.own.iter().map(|(space, _, _)| *space);
-        for space in shared.chain(own) {
-            if let Some(slot) = is_touched.get_mut(space as usize) {
-                *slot = true;
-            }
-        }
-        let touched = Space::ALL.into_iter().zip(is_touched);
-        let touched = touched.filter_map(|(space, is_touched)| is_touched.then_some(space));
-        self.progress.spaces.resize(Space::ALL.len(), 0);
-        for space in touched {
-            if space == Space::Meta {
+    fn finish_progress(&mut self, index: &Index) {
+        for space in layout::BOUNDED {
+            let first = self.rows.range((space, Vec::new())..).next();
+            if first.is_none_or(|((other, _), _)| *other != space) {
                 continue;
-            }
-            if let Some(slot) = self.progress.spaces.get_mut(space as usize) {
-                *slot = commit;
             }
             let (low, total) = match space {
                 Space::Due => (self.timed_low(space, index.due.low()), 0),
                 Space::Expiry => (self.timed_low(space, index.expiry.low()), 0),
                 Space::Tasks => ((self.progress.task_low, 0), self.progress.task_bytes),
-                Space::Dedup => ((self.progress.dedup_low, 0), 0),
-                _ => ((0, 0), 0),
+                _ => ((self.progress.dedup_low, 0), 0),
             };
             self.put_row(
-                space,
-                layout::MARK_KEY.to_vec(),
-                &MarkRow { commit, low, total },
+                Space::Meta,
+                layout::bounds(space),
+                &BoundsRow { low, total },
             );
         }
-        let Progress {
-            spaces, next_queue, ..
-        } = self.progress.clone();
-        // Only now: the row names the commit of the mark before it.
-        if let Some(slot) = self.progress.spaces.get_mut(Space::Meta as usize) {
-            *slot = commit;
-        }
-        self.put_row(
-            Space::Meta,
-            layout::MARK_KEY.to_vec(),
-            &MetaMarkRow {
-                commit,
-                spaces,
-                next_queue,
-            },
-        );
+        let row = ProgressRow {
+            commit: self.progress.commit,
+            next_queue: self.progress.next_queue,
+        };
+        self.put_row(Space::Meta, layout::PROGRESS_KEY.to_vec(), &row);
     }
 
     fn timed_low(&self, space: Space, low: Option<(u64, u64)>) -> (u64, u64) {

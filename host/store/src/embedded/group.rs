@@ -8,13 +8,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use fjall::Snapshot;
 use oncue_core::message::PRIORITIES;
 use oncue_core::queue::Counts;
 use oncue_core::unit_of_work::OwnerId;
 
 use super::codec::{GroupCountsRow, IndexRow, Location};
-use super::engine::Engine;
+use super::engine::{Engine, View};
 use super::facts::{Facts, Placement};
 use super::fill::read_sequences;
 use super::index::Index;
@@ -113,7 +112,7 @@ impl Group {
     }
 
     /// What it adds to its queue's counts now.
-    fn list(&self, engine: &Engine, view: &Snapshot) -> Result<Counts, StoreError> {
+    fn list(&self, engine: &Engine, view: &View) -> Result<Counts, StoreError> {
         let non_persistent_free = i64::try_from(self.non_persistent_free.len()).unwrap_or(i64::MAX);
         let free =
             self.group_counts.free.iter().sum::<i64>() - self.taken_free + non_persistent_free;
@@ -160,7 +159,7 @@ pub(super) fn add(counts: &mut [i64; PRIORITIES], priority: u8, change: i64) {
 /// the last.
 pub(super) fn count_ahead(
     engine: &Engine,
-    view: &Snapshot,
+    view: &View,
     queue: QueueNo,
     name: &str,
     all: &[i64; PRIORITIES],
@@ -437,7 +436,7 @@ impl FromRecord for () {
 /// The first member in a window that nobody has taken, read from disk when the window is empty.
 fn first_in<V: FromRecord>(
     engine: &Engine,
-    view: &Snapshot,
+    view: &View,
     queue: QueueNo,
     name: &str,
     stand: Stand,

@@ -9,12 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use fjall::Snapshot;
 use oncue_core::message::PRIORITIES;
 use oncue_core::queue::Counts;
 
 use super::codec::{GroupCountsRow, IndexRow, Location, corrupt, encode};
-use super::engine::Engine;
+use super::engine::{Engine, View};
 use super::facts::{Facts, Placement};
 use super::group::{add, count_ahead};
 use super::layout::{self, Key, QueueNo, Space, Stand};
@@ -140,7 +139,7 @@ impl GroupWork {
     pub(super) fn finish(
         &mut self,
         engine: &Engine,
-        view: &Snapshot,
+        view: &View,
     ) -> Result<(Vec<PlannedRow>, Counts), StoreError> {
         self.group_counts.first = self.first_free(engine, view)?;
         self.group_counts.barrier = self.first_set_back(engine, view)?;
@@ -173,7 +172,7 @@ impl GroupWork {
         Ok((rows, delta))
     }
 
-    fn row(&self, engine: &Engine, view: &Snapshot, sequence: u64) -> Result<IndexRow, StoreError> {
+    fn row(&self, engine: &Engine, view: &View, sequence: u64) -> Result<IndexRow, StoreError> {
         if let Some(row) = self.free_in.get(&sequence) {
             return Ok(row.clone());
         }
@@ -184,11 +183,7 @@ impl GroupWork {
         }
     }
 
-    fn first_free(
-        &self,
-        engine: &Engine,
-        view: &Snapshot,
-    ) -> Result<Option<(u64, u8)>, StoreError> {
+    fn first_free(&self, engine: &Engine, view: &View) -> Result<Option<(u64, u8)>, StoreError> {
         let stored: i64 = self.before.free.iter().sum();
         let left = usize::try_from(stored)
             .unwrap_or(0)
@@ -211,7 +206,7 @@ impl GroupWork {
     fn next_free(
         &self,
         engine: &Engine,
-        view: &Snapshot,
+        view: &View,
         start: u64,
     ) -> Result<Option<(u64, u8)>, StoreError> {
         let (space, start) = self.arrival(Stand::Free, start);
@@ -229,7 +224,7 @@ impl GroupWork {
         Ok(None)
     }
 
-    fn first_set_back(&self, engine: &Engine, view: &Snapshot) -> Result<Option<u64>, StoreError> {
+    fn first_set_back(&self, engine: &Engine, view: &View) -> Result<Option<u64>, StoreError> {
         let left = usize::try_from(self.before.set_back)
             .unwrap_or(0)
             .saturating_sub(self.back_out.len());
@@ -256,7 +251,7 @@ impl GroupWork {
 
     /// Free members before the barrier. Those on disk are walked only when the barrier has moved to
     /// between them.
-    fn ahead(&self, engine: &Engine, view: &Snapshot) -> Result<[i64; PRIORITIES], StoreError> {
+    fn ahead(&self, engine: &Engine, view: &View) -> Result<[i64; PRIORITIES], StoreError> {
         let Some(barrier) = self.group_counts.barrier else {
             return Ok(self.group_counts.free);
         };

@@ -10,8 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use fjall::Snapshot;
-use oncue_core::message::{DeadLetter, Header, PRIORITIES, Sequence};
+use oncue_core::message::{DeadLetter, Header, PRIORITIES};
 use oncue_core::names::QueueName;
 use oncue_core::queue::{Counts, SparseCounts};
 use oncue_core::time::Timestamp;
@@ -20,7 +19,7 @@ use oncue_core::unit_of_work::OwnerId;
 use super::cached::MessageCache;
 use super::codec::{Address, IndexRow, Location};
 use super::encoded::Numbers;
-use super::engine::Engine;
+use super::engine::{Engine, View};
 use super::facts::{Facts, HeldMessage, Placement, own_counts};
 use super::group::Group;
 use super::layout::{self, Key, QueueNo, Space};
@@ -137,10 +136,8 @@ pub(super) struct Index {
     pub(super) due: Window<(u64, u64), Address>,
     pub(super) expiry: Window<(u64, u64), Address>,
     pub(super) non_persistent: NonPersistent,
-    /// Given back while the engine was closed; bounded by what is in flight.
-    pub(super) late: Vec<(OwnerId, (QueueName, Sequence))>,
     /// The engine as of the last batch that was applied here.
-    pub(super) view: Snapshot,
+    pub(super) view: View,
     pub(super) suspects_in_flight: usize,
     /// So many of those hold up no other.
     pub(super) suspects_overdue: usize,
@@ -163,7 +160,7 @@ pub(super) struct Index {
 }
 
 impl Index {
-    pub(super) fn new(view: Snapshot, window_rows: usize) -> Self {
+    pub(super) fn new(view: View, window_rows: usize) -> Self {
         Self {
             queues: QuickMap::default(),
             numbers: Numbers::default(),
@@ -173,7 +170,6 @@ impl Index {
             due: Window::default(),
             expiry: Window::default(),
             non_persistent: NonPersistent::default(),
-            late: Vec::new(),
             view,
             suspects_in_flight: 0,
             suspects_overdue: 0,

@@ -1,13 +1,14 @@
 //! Where each kind of row stands: one keyspace per purpose, big-endian keys so that byte order is
 //! the order of use.
 //!
-//! Knows no values (see [`super::codec`]) and reads nothing. Every keyspace also holds one *mark*
-//! under [`MARK_KEY`], which no other key equals and no range below meets.
+//! Knows no values (see [`super::codec`]) and reads nothing.
 
 use std::borrow::Cow;
 
 use oncue_core::message::MAX_PRIORITY;
 use oncue_core::unit_of_work::RecordKind;
+
+pub(super) use crate::tables::Space;
 
 /// A queue's number within the store; a name costs up to 128 bytes in every row, a number four.
 pub(super) type QueueNo = u32;
@@ -15,85 +16,12 @@ pub(super) type QueueNo = u32;
 /// A key of a row.
 pub(super) type Key = Vec<u8>;
 
-/// Where a keyspace keeps its last commit. Sorts after all other keys: no tag, number or time
-/// starts with 0xff.
-pub(super) const MARK_KEY: &[u8] = &[0xff];
+/// Sorts after all keys: no tag, number or time starts with 0xff.
+pub(super) const PAST_ALL_KEYS: &[u8] = &[0xff];
 
 /// The longest text that stands in a key as it is, in bytes. The engine's limit for a whole key is
 /// 65535.
 const LONGEST_TEXT: usize = 8 * 1024;
-
-/// The keyspaces, in the order of their numbers in the meta mark. Add new ones at the end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[repr(u8)]
-pub(super) enum Space {
-    /// Headers and bodies in the order of arrival; the parts of large bodies.
-    Body,
-    /// Messages never touched since their put, free to take: by queue, priority, sequence.
-    Ready,
-    /// Messages that are free again, and the heads of free groups: same key.
-    Requeued,
-    /// Members of groups by arrival, the same members by priority, and one row of counts per group.
-    Group,
-    /// The point index by sequence of all that are not plainly ready; lease tokens; dead-letter
-    /// records.
-    Place,
-    /// What waits for a time (delays, retries, deferrals, leases), at the first time that concerns
-    /// it.
-    Due,
-    /// What was set aside.
-    Parked,
-    /// Ends of lives, of messages that are free or parked.
-    Expiry,
-    /// Idempotency keys, and the times at which they are forgotten.
-    Dedup,
-    /// Messages by correlation id.
-    Correlation,
-    /// Task records.
-    Tasks,
-    /// State of plugins.
-    State,
-    /// Format, origin, queues with counts and cursors, definition records.
-    Meta,
-}
-
-impl Space {
-    /// All of them, in order.
-    pub(super) const ALL: [Self; 13] = [
-        Self::Body,
-        Self::Ready,
-        Self::Requeued,
-        Self::Group,
-        Self::Place,
-        Self::Due,
-        Self::Parked,
-        Self::Expiry,
-        Self::Dedup,
-        Self::Correlation,
-        Self::Tasks,
-        Self::State,
-        Self::Meta,
-    ];
-
-    /// The keyspace's name on disk.
-    pub(super) const fn name(self) -> &'static str {
-        match self {
-            Self::Body => "body",
-            Self::Ready => "ready",
-            Self::Requeued => "straggler",
-            Self::Group => "group",
-            Self::Place => "place",
-            Self::Due => "due",
-            Self::Parked => "parked",
-            Self::Expiry => "expiry",
-            Self::Dedup => "dedup",
-            Self::Correlation => "correlation",
-            Self::Tasks => "tasks",
-            Self::State => "state",
-            Self::Meta => "meta",
-        }
-    }
-}
 
 const MEMBER: u8 = b'm';
 const FREE_IN_GROUP: u8 = b'g';
@@ -104,6 +32,7 @@ const TOKEN: u8 = b't';
 const DEAD: u8 = b'd';
 const DEDUP_KEY: u8 = b'k';
 const DEDUP_UNTIL: u8 = b'u';
+const BOUNDS: u8 = b'b';
 const QUEUE: u8 = b'q';
 const RECORD: u8 = b'r';
 
@@ -111,6 +40,18 @@ const RECORD: u8 = b'r';
 pub(super) const FORMAT_KEY: &[u8] = b"f";
 /// The row that counts how often the store was opened, in meta.
 pub(super) const OPENING_KEY: &[u8] = b"o";
+/// The row with the last commit and the next queue's number, in meta.
+pub(super) const PROGRESS_KEY: &[u8] = b"p";
+/// The row that says how far the log is folded, in meta. It is never in the log itself.
+pub(super) const FOLD_KEY: &[u8] = b"l";
+
+/// The keyspaces that have a row of [`bounds`].
+pub(super) const BOUNDED: [Space; 4] = [Space::Due, Space::Expiry, Space::Dedup, Space::Tasks];
+
+/// Key of the row in meta that says where a keyspace's rows begin.
+pub(super) fn bounds(space: Space) -> Key {
+    vec![BOUNDS, space as u8]
+}
 
 /// Text as it stands in a key. What is too long is cut and made distinct by two checksums and its
 /// length.
@@ -240,7 +181,7 @@ pub(super) fn dead_letter(sequence: u64) -> Key {
 }
 
 /// The last time that a key can say, in milliseconds since the epoch: its top bit is kept free for
-/// the mark. No clock reaches it, and a later time means the same: never.
+/// [`PAST_ALL_KEYS`]. No clock reaches it, and a later time means the same: never.
 pub(super) const LAST_TIME: u64 = u64::MAX >> 1;
 
 /// Key of due and expiry rows.
@@ -418,7 +359,7 @@ mod tests {
             timed(u64::MAX, u64::MAX),
             body(u64::MAX >> 1).to_vec(),
         ] {
-            assert!(key.as_slice() < MARK_KEY, "{key:?}");
+            assert!(key.as_slice() < PAST_ALL_KEYS, "{key:?}");
         }
         assert_eq!(after_prefix(&[1, 0xff]), vec![2]);
         assert!(correlation(1, "a", 0, 9) < after_prefix(&correlation_prefix(1, "a")));

@@ -1,13 +1,12 @@
 //! Single messages: where one stands, and what it is as a whole.
 
 use bytes::{Bytes, BytesMut};
-use fjall::Snapshot;
 use oncue_core::message::{Body, Message, Sequence};
 use oncue_core::unit_of_work::OwnerId;
 
 use super::body_row::BodyRow;
 use super::codec::{IndexRow, Location, PlaceRow, corrupt, decode_dead_letter};
-use super::engine::Engine;
+use super::engine::{Engine, View};
 use super::facts::{Facts, HeldMessage, Placement};
 use super::index::{Index, NonPersistentMessage};
 use super::layout::{self, QueueNo, Space, Stand};
@@ -130,7 +129,7 @@ pub(super) fn non_persistent_message(non_persistent: &NonPersistentMessage) -> M
 
 pub(super) fn read_body_row(
     engine: &Engine,
-    view: &Snapshot,
+    view: &View,
     sequence: u64,
 ) -> Result<Option<BodyRow>, StoreError> {
     let key = layout::body(sequence);
@@ -141,7 +140,7 @@ pub(super) fn read_body_row(
 /// Where a persistent message that nobody has taken stands; `None` when it is not in that queue.
 fn read_placement(
     engine: &Engine,
-    view: &Snapshot,
+    view: &View,
     facts: &Facts,
 ) -> Result<Option<Placement>, StoreError> {
     let Facts {
@@ -192,7 +191,7 @@ fn read_placement(
 /// [`StoreError::Corrupt`] also when it is not there.
 pub(super) fn read_message(
     engine: &Engine,
-    view: &Snapshot,
+    view: &View,
     queue: QueueNo,
     sequence: u64,
     placement: &Placement,
@@ -205,7 +204,7 @@ pub(super) fn read_message(
 
 fn whole(
     engine: &Engine,
-    view: &Snapshot,
+    view: &View,
     placement: &Placement,
     row: BodyRow,
 ) -> Result<Message, StoreError> {
@@ -233,7 +232,7 @@ fn whole(
 
 fn read_dead_letter(
     engine: &Engine,
-    view: &Snapshot,
+    view: &View,
     sequence: Sequence,
 ) -> Result<oncue_core::message::DeadLetter, StoreError> {
     let key = layout::dead_letter(sequence.0);
@@ -246,7 +245,7 @@ fn read_dead_letter(
 /// Reads a range of a stored body, part by part.
 pub(super) fn read_parts(
     engine: &Engine,
-    view: &Snapshot,
+    view: &View,
     sequence: u64,
     offset: u64,
     length: u64,
@@ -265,7 +264,11 @@ pub(super) fn read_parts(
         let part = position / PART_BYTES;
         let key = layout::body_part(sequence, u32::try_from(part).unwrap_or(u32::MAX));
         let record = engine.get(view, Space::Body, &key)?;
-        let record = record.ok_or_else(|| engine.note(corrupt(Space::Body, &key, "is missing")))?;
+        let Some(record) = record else {
+            // The message may have been removed since its first row was read.
+            read_body_row(engine, view, sequence)?.ok_or(StoreError::Gone)?;
+            return Err(engine.note(corrupt(Space::Body, &key, "is missing")));
+        };
         let from = to_usize(position - part * PART_BYTES);
         let wanted = to_usize(end - position);
         let bytes = record

@@ -1,20 +1,19 @@
-//! The embedded store: durable, in one directory of one process, on the fjall engine.
+//! The embedded store: durable, in one directory of one process.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `layout`, `codec`, `body_row` | keys and rows |
-//! | `engine`, `engine_log` | the only user of the engine; failures that it only logs |
+//! | `layout`, `codec`, `body_row`, `growth` | keys and rows |
+//! | `engine`, `changes`, `overlay`, `view` | rows go to the log, and are read over the tables |
+//! | `layers`, `fold`, `upkeep`, `reclaim` | rows go on to the tables, and space comes back |
 //! | `window`, `index`, `group` | what is in memory: fronts of indexes, who holds what |
 //! | `cached`, `recent`, `hash` | what spares the hot path a read or a slow hash |
 //! | `select`, `look`, `browse` | takes, claims and looks |
 //! | `uncommitted` | messages that a task may begin on before they are durable |
 //! | `check`, `plan`, `group_plan`, `forget` | units of work become one batch |
 //! | `committer`, `prepared`, `apply` | the batch becomes durable, then visible |
-//! | `recovery`, `journal`, `rebuild` | opening, also after damage |
-//! | `journal_reader`, `journal_check` | journals are checked before the engine replays them |
-//! | `engine_files` | and so are its other files |
-//! | `reclaim` | a full disk gets the space of removed messages back |
-//! | `guard`, `shared`, `options` | the directory, the disk's room, the threads |
+//! | `opening`, `recovery`, `loading` | opening |
+//! | `rebuild`, `archive`, `legacy` | opening after a loss, or an older format |
+//! | `data_dir`, `disk_guard`, `shared`, `options` | the directory, the disk's room, the threads |
 //!
 //! A persistent message is on disk before its commit is answered. One that is not lives in memory,
 //! within [`EmbeddedOptions::volatile_bytes_max`]; it is counted and taken like the others and is
@@ -25,33 +24,37 @@
 //! rules it follows.
 
 mod apply;
+mod archive;
 mod body_row;
 mod browse;
 mod cached;
+mod changes;
 mod check;
 mod codec;
 mod committer;
+mod data_dir;
 mod disk_guard;
 mod due;
 mod encoded;
 mod engine;
-mod engine_files;
-mod engine_log;
 mod facts;
 mod fill;
 mod finish;
+mod fold;
 mod forget;
 mod group;
 mod group_plan;
-mod guard;
+mod growth;
 mod index;
-mod journal;
-mod journal_check;
-mod journal_reader;
+mod layers;
 mod layout;
+mod legacy;
+mod loading;
 mod look;
 mod message_plan;
+mod opening;
 mod options;
+mod overlay;
 mod plan;
 mod prepared;
 mod rebuild;
@@ -63,6 +66,8 @@ mod shared;
 mod store;
 mod task_plan;
 mod uncommitted;
+mod upkeep;
+mod view;
 mod window;
 
 use std::path::Path;
@@ -77,14 +82,18 @@ use parking_lot::Mutex;
 pub use self::options::{EmbeddedOptions, OpenError};
 
 use self::committer::Committer;
+use self::data_dir::{DataDir, Marker};
 use self::disk_guard::DiskGuard;
 use self::engine::{Engine, WriteFault};
 use self::facts::Facts;
 use self::index::Index;
+use self::layers::Extent;
 use self::layout::QueueNo;
 use self::look::read_message;
 use self::plan::{Batch, Progress};
 use self::shared::StoreState;
+use crate::disk::Disk;
+use crate::tables::Tables;
 use crate::{Recovered, Select, StoreError, Take, fail_point};
 
 /// A durable store in a directory.
@@ -94,14 +103,40 @@ use crate::{Recovered, Select, StoreError, Take, fail_point};
 pub struct EmbeddedStore {
     shared: Arc<StoreState>,
     recovered: Mutex<Recovered>,
-    opening: u32,
     drivers: Mutex<Option<Drivers>>,
 }
 
-/// Who steps the committer and the disk guard.
+/// Who steps the committer, and the others.
 enum Drivers {
-    Threads(JoinHandle<Progress>, JoinHandle<()>),
+    Threads(JoinHandle<Progress>, Vec<JoinHandle<()>>),
     Caller(Box<Committer>, DiskGuard),
+}
+
+impl Drivers {
+    fn spawn(
+        shared: &Arc<StoreState>,
+        committer: Committer,
+        guard: DiskGuard,
+    ) -> std::io::Result<Self> {
+        let named = |name: &str| std::thread::Builder::new().name(name.to_owned());
+        let upkeep = |name, run: fn(&StoreState, &Engine)| {
+            let shared = shared.clone();
+            named(name).spawn(move || {
+                if let Some(engine) = &*shared.engine.read() {
+                    run(&shared, engine);
+                }
+            })
+        };
+        let others = vec![
+            upkeep("oncue-folder", StoreState::run_folder)?,
+            upkeep("oncue-compactor", StoreState::run_compactor)?,
+            named("oncue-disk-guard").spawn(move || guard.run())?,
+        ];
+        Ok(Self::Threads(
+            named("oncue-committer").spawn(move || committer.run())?,
+            others,
+        ))
+    }
 }
 
 impl EmbeddedStore {
@@ -110,7 +145,29 @@ impl EmbeddedStore {
     /// # Errors
     /// [`OpenError`]; the directory is then as it was.
     pub fn open(path: &Path, options: EmbeddedOptions) -> Result<Self, OpenError> {
-        let (dir, opened) = recovery::open(path, &options)?;
+        let dir = DataDir::enter(path, &options)?;
+        let tables = opening::open_tables(&dir, &options)?;
+        Self::start(dir, tables, options)
+    }
+
+    /// Opens the store whose log is on `disk`, or makes it. It touches no other file.
+    ///
+    /// # Errors
+    /// [`OpenError`].
+    pub fn open_on(
+        disk: Arc<dyn Disk>,
+        tables: Arc<dyn Tables>,
+        options: EmbeddedOptions,
+    ) -> Result<Self, OpenError> {
+        Self::start(DataDir::on(disk, &options), tables, options)
+    }
+
+    fn start(
+        dir: DataDir,
+        tables: Arc<dyn Tables>,
+        options: EmbeddedOptions,
+    ) -> Result<Self, OpenError> {
+        let opened = recovery::open(&dir, tables, &options)?;
         dir.make_ballast();
         let shared = Arc::new(StoreState::new(
             options,
@@ -120,32 +177,18 @@ impl EmbeddedStore {
             opened.recovered.origin,
             opened.first_fresh,
             &opened.progress,
-            opened.rows_read,
         ));
-        let opening = opened.opening;
-        let known = guard::HighWater {
-            commit: opened.progress.commit,
-            opening,
-        };
-        let thread = |error| OpenError::Disk {
-            path: path.to_owned(),
-            error,
-        };
         let committer = Committer::new(shared.clone(), opened.progress);
-        let guard = DiskGuard::new(shared.clone(), known);
+        let guard = DiskGuard::new(shared.clone());
         shared.look_at_disk();
-        let drivers = if shared.options.stepped {
-            Drivers::Caller(Box::new(committer), guard)
-        } else {
-            let named = |name: &str| std::thread::Builder::new().name(name.to_owned());
-            let committer = named("oncue-committer").spawn(move || committer.run());
-            let guard = named("oncue-disk-guard").spawn(move || guard.run());
-            Drivers::Threads(committer.map_err(thread)?, guard.map_err(thread)?)
+        let drivers = match shared.options.stepped {
+            true => Drivers::Caller(Box::new(committer), guard),
+            false => Drivers::spawn(&shared, committer, guard)
+                .map_err(|error| shared.dir.disk_error(error))?,
         };
         Ok(Self {
             shared,
             recovered: Mutex::new(opened.recovered),
-            opening,
             drivers: Mutex::new(Some(drivers)),
         })
     }
@@ -163,6 +206,27 @@ impl EmbeddedStore {
         if let Some(Drivers::Caller(_, guard)) = &mut *self.drivers.lock() {
             guard.step();
         }
+    }
+
+    /// Has a [stepped](EmbeddedOptions::stepped) store fold and compact; false when it need not.
+    pub fn step_fold(&self) -> bool {
+        let engine = self.shared.engine.read();
+        engine
+            .as_ref()
+            .is_some_and(|engine| self.shared.step_upkeep(engine))
+    }
+
+    /// Folds the whole log into the tables, in the caller's thread.
+    ///
+    /// # Errors
+    /// A failed write; the log is kept then.
+    pub fn fold_all(&self) -> Result<(), StoreError> {
+        let engine = self.shared.engine.read();
+        engine
+            .as_ref()
+            .ok_or_else(closed)?
+            .fold(Extent::All, u64::MAX)?;
+        Ok(())
     }
 
     /// Rows read from disk since the store was opened. A measure of work that no clock distorts.
@@ -193,34 +257,34 @@ impl EmbeddedStore {
 
     /// Ends the threads. `None` when they have ended before.
     fn end_threads(&self) -> Option<Progress> {
-        let drivers = self.drivers.lock().take()?;
+        // Held until they have ended, so that a second caller does not close the engine under them.
+        let mut slot = self.drivers.lock();
+        let drivers = slot.take()?;
         self.shared.inbox.lock().closing = true;
         self.shared.arrived.notify_all();
         self.shared.ending.notify_all();
-        let (committer, guard) = match drivers {
-            Drivers::Threads(committer, guard) => (committer, guard),
+        let (committer, others) = match drivers {
+            Drivers::Threads(committer, others) => (committer, others),
             Drivers::Caller(committer, _) => return Some(committer.run()),
         };
+        if let Some(engine) = &*self.shared.engine.read() {
+            engine.tables.interrupt();
+        }
         let progress = committer.join().ok();
-        if guard.join().is_err() {
-            tracing::error!("the disk guard has ended with a panic");
+        self.shared.upkeep.end();
+        for thread in others {
+            if thread.join().is_err() {
+                tracing::error!("a thread of the store has ended with a panic");
+            }
         }
         progress
     }
 
-    /// Closes the engine, and notes the end as a clean one if all of it was synced.
-    fn end_cleanly(&self, engine: Engine, progress: Progress) -> Result<(), WriteFault> {
-        let dir = &self.shared.dir;
-        let written = write_last(&self.shared, &engine, progress);
-        drop(engine);
-        if let Some(why) = dir.watch.failure() {
-            return Err(WriteFault::sync(why));
-        }
-        dir.write_high_water(guard::HighWater {
-            commit: written?,
-            opening: self.opening,
-        })?;
-        Ok(dir.mark_clean()?)
+    /// Notes the end as a clean one, if all of it can be synced.
+    fn end_cleanly(&self, engine: &Engine, progress: Progress) -> Result<(), WriteFault> {
+        write_last(&self.shared, engine, progress)?;
+        engine.log.checkpoint()?;
+        Ok(self.shared.dir.clear(Marker::Running)?)
     }
 
     /// Takes messages; with a chain, after the durable ones also those that are not yet.
@@ -292,7 +356,7 @@ impl EmbeddedStore {
         if chosen.iter().all(|one| one.message.is_some()) {
             return Ok(chosen.into_iter().filter_map(|one| one.message).collect());
         }
-        let view = self.shared.index.lock().view.clone();
+        let view = engine.view();
         let mut messages = Vec::with_capacity(chosen.len());
         let mut read: Vec<Facts> = Vec::new();
         let sequences: Vec<u64> = chosen.iter().map(|one| one.sequence).collect();
@@ -337,8 +401,8 @@ fn closed() -> StoreError {
     StoreError::Unavailable("it is closed".to_owned())
 }
 
-/// Writes the queue rows whose cursors have moved since. Gives the last commit.
-fn write_last(shared: &StoreState, engine: &Engine, progress: Progress) -> Result<u64, WriteFault> {
+/// Writes the queue rows whose cursors have moved since.
+fn write_last(shared: &StoreState, engine: &Engine, progress: Progress) -> Result<(), WriteFault> {
     let index = shared.index.lock();
     let mut batch = Batch::new(progress);
     for (number, queue) in &index.queues {
@@ -348,11 +412,10 @@ fn write_last(shared: &StoreState, engine: &Engine, progress: Progress) -> Resul
     }
     let durable = shared.durable_commit.load(Ordering::Acquire);
     if batch.queues.is_empty() && batch.progress.commit == durable {
-        return Ok(durable);
+        return Ok(());
     }
     batch.finish_last(&index);
-    engine.write(batch.changes())?;
-    Ok(batch.progress.commit)
+    engine.write_unfolded(batch.changes())
 }
 
 impl Drop for EmbeddedStore {

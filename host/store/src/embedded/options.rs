@@ -24,6 +24,8 @@ pub struct EmbeddedOptions {
     pub waiting_bytes_max: u64,
     /// Memory for blocks read from disk, in bytes.
     pub cache_bytes: u64,
+    /// The log is folded in layers of so many bytes. Commits wait while four are unfolded.
+    pub layer_bytes: u64,
     /// Rows kept in memory of each index's front.
     pub window_rows: usize,
     /// How often the disk is looked at and the high-water file is written.
@@ -34,7 +36,7 @@ pub struct EmbeddedOptions {
     pub clock: Arc<dyn Clock>,
     /// Draws the origin of a new store.
     pub random: Random,
-    /// The store makes no threads: the caller steps its committer and its disk guard.
+    /// The store makes no threads: the caller steps its committer, fold and disk guard.
     pub stepped: bool,
 }
 
@@ -47,6 +49,7 @@ impl Default for EmbeddedOptions {
             volatile_bytes_max: 256 * 1024 * 1024,
             waiting_bytes_max: 256 * 1024 * 1024,
             cache_bytes: 64 * 1024 * 1024,
+            layer_bytes: 32 * 1024 * 1024,
             window_rows: 4096,
             guard_interval: Duration::from_secs(1),
             free_bytes: None,
@@ -124,7 +127,7 @@ pub enum OpenError {
         path.display()
     )]
     BeyondRepair { path: PathBuf, what: String },
-    /// A file among the engine's is not one of them.
+    /// A file among the store's is not one of them.
     #[error(
         "\"{}\" does not belong to the store; move it elsewhere [store-corrupt]",
         path.display()

@@ -112,12 +112,10 @@ impl Deferred {
     }
 }
 
-/// What the committer remembers between batches; the durable part stands in the marks.
+/// What the committer remembers between batches; rows in meta carry it over a restart.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Progress {
     pub(super) commit: u64,
-    /// The last commit that wrote to each keyspace.
-    pub(super) spaces: Vec<u64>,
     pub(super) next_queue: QueueNo,
     pub(super) task_low: u64,
     pub(super) task_bytes: u64,

@@ -8,14 +8,14 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
-use fjall::Snapshot;
 use oncue_core::message::{Attempts, MAX_PRIORITY};
 
 use super::body_row::BodyRow;
-use super::codec::{GroupCountsRow, Location, MarkRow, MetaMarkRow, PlaceRow, QueueRow};
-use super::engine::{Engine, WriteFault, unavailable};
+use super::codec::{BoundsRow, GroupCountsRow, Location, PlaceRow, ProgressRow, QueueRow};
+use super::engine::{Engine, View, WriteFault};
 use super::facts::{Facts, Placement};
 use super::group_plan::GroupWork;
+use super::layers::Extent;
 use super::layout::{self, Key, QueueNo, Space};
 use super::look::{PART_BYTES, read_body_row, read_parts};
 use super::plan::{Batch, Planned, Progress};
@@ -23,6 +23,9 @@ use crate::StoreError;
 
 /// Rows or messages in one batch.
 const CHUNK: usize = 4096;
+
+/// Commit numbers that are passed over, so that no revision of a state is given twice.
+const LOST_COMMITS_MAX: u64 = 1 << 32;
 
 /// Keyspaces that hold nothing but what follows from bodies and places.
 const DERIVED: [Space; 7] = [
@@ -55,7 +58,8 @@ pub(super) fn check(engine: &Engine) -> Result<(), StoreError> {
 /// # Errors
 /// A failed read or write; it can be tried again.
 pub(super) fn rebuild(engine: &Engine) -> Result<Vec<String>, StoreError> {
-    let view = engine.view();
+    engine.fold(Extent::All, u64::MAX)?;
+    let view = engine.frozen();
     let mut queues = read_queues(engine, &view)?;
     let mut depths = Vec::with_capacity(queues.len());
     for row in queues.values_mut() {
@@ -69,7 +73,7 @@ pub(super) fn rebuild(engine: &Engine) -> Result<Vec<String>, StoreError> {
         counts_by_group: HashMap::new(),
     };
     for space in DERIVED {
-        engine.wipe(space).map_err(write_fault)?;
+        engine.tables.clear(space).map_err(WriteFault::from)?;
     }
     let mut lost = 0_u64;
     let mut batch = Batch::new(Progress::default());
@@ -99,9 +103,7 @@ pub(super) fn rebuild(engine: &Engine) -> Result<Vec<String>, StoreError> {
     }
     rebuild.write(batch)?;
     rebuild.finish(&view)?;
-    for space in DERIVED {
-        engine.flush(space).map_err(write_fault)?;
-    }
+    engine.fold(Extent::All, u64::MAX)?;
     let mut changes = Vec::new();
     for (row, counted) in rebuild.queues.values().zip(depths) {
         let (name, depth) = (&row.name, row.counts.depth());
@@ -122,7 +124,7 @@ pub(super) fn rebuild(engine: &Engine) -> Result<Vec<String>, StoreError> {
 /// The rows of a range, but for damaged ones. A read that fails is no reason to give a row up.
 fn read_rows<T: serde::de::DeserializeOwned>(
     engine: &Engine,
-    view: &Snapshot,
+    view: &View,
     space: Space,
     range: Range<Key>,
     mut keep: impl FnMut(&[u8], T),
@@ -139,7 +141,7 @@ fn read_rows<T: serde::de::DeserializeOwned>(
 
 fn read_places(
     engine: &Engine,
-    view: &Snapshot,
+    view: &View,
 ) -> Result<HashMap<u64, (QueueNo, PlaceRow)>, StoreError> {
     let all = layout::place(0, u8::MAX, 0)..layout::place(QueueNo::MAX, 0, u64::MAX);
     let mut places = HashMap::new();
@@ -150,10 +152,7 @@ fn read_places(
     Ok(places)
 }
 
-fn read_queues(
-    engine: &Engine,
-    view: &Snapshot,
-) -> Result<BTreeMap<QueueNo, QueueRow>, StoreError> {
+fn read_queues(engine: &Engine, view: &View) -> Result<BTreeMap<QueueNo, QueueRow>, StoreError> {
     let all = layout::queues_prefix()..layout::after_prefix(&layout::queues_prefix());
     let mut queues = BTreeMap::new();
     read_rows(engine, view, Space::Meta, all, |key, row| {
@@ -163,17 +162,12 @@ fn read_queues(
 }
 
 /// The row of a body all of whose parts can be read.
-fn read_whole(engine: &Engine, view: &Snapshot, sequence: u64) -> Result<BodyRow, StoreError> {
+fn read_whole(engine: &Engine, view: &View, sequence: u64) -> Result<BodyRow, StoreError> {
     let row = read_body_row(engine, view, sequence)?.ok_or(StoreError::Gone)?;
     for part in 0..u64::from(row.parts) {
         read_parts(engine, view, sequence, part * PART_BYTES, 1)?;
     }
     Ok(row)
-}
-
-fn write_fault(fault: WriteFault) -> StoreError {
-    let (WriteFault::Write(error) | WriteFault::Sync(error)) = fault;
-    unavailable(&error)
 }
 
 impl Rebuild<'_> {
@@ -184,11 +178,11 @@ impl Rebuild<'_> {
         };
         let keys = (0..=MAX_PRIORITY).map(|priority| layout::place(*queue, priority, sequence));
         let rows = keys.map(|key| ((Space::Place, key.into()), None));
-        self.engine.write(rows).map_err(write_fault)
+        Ok(self.engine.write(rows)?)
     }
 
     /// Plans the indexes of one message. False when it belongs nowhere.
-    fn plan(&self, batch: &mut Batch, view: &Snapshot, body: &BodyRow) -> Result<bool, StoreError> {
+    fn plan(&self, batch: &mut Batch, view: &View, body: &BodyRow) -> Result<bool, StoreError> {
         let sequence = body.header.id.sequence.0;
         let place = self.places.get(&sequence);
         let queue = place.map_or(body.queue, |(queue, _)| *queue);
@@ -246,67 +240,39 @@ impl Rebuild<'_> {
             }
         }
         batch.lower_cursors(&mut self.queues);
-        self.engine.write(batch.changes()).map_err(write_fault)?;
+        self.engine.write(batch.changes())?;
         Ok(())
     }
 
-    fn finish(&self, view: &Snapshot) -> Result<(), StoreError> {
+    fn finish(&self, view: &View) -> Result<(), StoreError> {
         let mut batch = Batch::new(Progress::default());
         for (number, row) in &self.queues {
             batch.put_row(Space::Meta, layout::queue(*number), row);
         }
-        let meta: MetaMarkRow = read_or_default(self.engine, view, Space::Meta);
-        let marks: Vec<MarkRow> = Space::ALL
-            .iter()
-            .map(|space| read_or_default(self.engine, view, *space))
-            .collect();
-        let newest = marks.iter().map(|mark| mark.commit).max().unwrap_or(0);
-        // A number of its own: no revision that anybody has seen is given again for another value.
-        let commit = meta.commit.max(newest) + 1;
-        for space in Space::ALL.into_iter().filter(|space| *space != Space::Meta) {
+        for space in layout::BOUNDED {
             let total = if space == Space::Tasks {
                 self.task_bytes(view)
             } else {
                 0
             };
             batch.put_row(
-                space,
-                layout::MARK_KEY.to_vec(),
-                &MarkRow {
-                    commit,
-                    low: (0, 0),
-                    total,
-                },
+                Space::Meta,
+                layout::bounds(space),
+                &BoundsRow { low: (0, 0), total },
             );
         }
-        let spaces = vec![commit; Space::ALL.len()];
-        let mark = MetaMarkRow {
-            commit,
-            spaces,
-            next_queue: meta.next_queue,
-        };
-        batch.put_row(Space::Meta, layout::MARK_KEY.to_vec(), &mark);
-        self.engine.write(batch.changes()).map_err(write_fault)?;
+        let mut progress: ProgressRow = self.engine.meta(layout::PROGRESS_KEY).unwrap_or_default();
+        progress.commit += LOST_COMMITS_MAX;
+        batch.put_row(Space::Meta, layout::PROGRESS_KEY.to_vec(), &progress);
+        self.engine.write(batch.changes())?;
         Ok(())
     }
 
-    fn task_bytes(&self, view: &Snapshot) -> u64 {
+    fn task_bytes(&self, view: &View) -> u64 {
         let rows = self
             .engine
-            .scan(view, Space::Tasks, &[], layout::MARK_KEY)
+            .scan(view, Space::Tasks, &[], layout::PAST_ALL_KEYS)
             .flatten();
         rows.map(|(_, record)| record.payload().len() as u64).sum()
     }
-}
-
-/// A mark; that of another keyspace than meta has another form, and none when it cannot be read.
-fn read_or_default<T: serde::de::DeserializeOwned + Default>(
-    engine: &Engine,
-    view: &Snapshot,
-    space: Space,
-) -> T {
-    let record = engine.get(view, space, layout::MARK_KEY).ok().flatten();
-    record
-        .and_then(|record| record.decode(space, layout::MARK_KEY).ok())
-        .unwrap_or_default()
 }

@@ -1,38 +1,32 @@
-//! From a directory to an open store: what is checked, what is read, what is made durable before
-//! anything is served.
-//!
-//! Read are the queue rows, the definition rows and the marks: as many rows as there are queues and
-//! definitions, never as many as there are messages. What of the journal is made durable anew, and
-//! why, stands in `journal.rs`.
+//! From tables and a log to an open store: the log is replayed, losses are refused or accepted, and
+//! the log is claimed. Nothing is written before the losses are known.
 
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
-use bytes::{Bytes, BytesMut};
-use fjall::Snapshot;
-use oncue_core::names::QueueName;
-use oncue_core::unit_of_work::RecordKind;
+use serde::de::DeserializeOwned;
 
-use super::codec::{Cursors, FormatRow, MarkRow, MetaMarkRow, QueueRow, corrupt, encode};
-use super::engine::{Engine, WriteFault, io_error, is_damage};
-use super::engine_files::{self, Flaw};
-use super::guard::{Arrival, DataDir, FORMAT, HighWater};
-use super::index::{Index, Lane, Queue};
-use super::journal::JournalBackup;
-use super::journal_check;
-use super::layout::{self, QueueNo, Space};
+use super::archive::Archive;
+use super::codec::{FoldRow, FormatRow, Record, encode};
+use super::data_dir::{DataDir, FORMAT, Marker};
+use super::engine::{Engine, WriteFault};
+use super::index::Index;
+use super::layout::{FOLD_KEY, FORMAT_KEY, OPENING_KEY, Space};
 use super::options::{EmbeddedOptions, OpenError};
 use super::plan::Progress;
-use super::rebuild;
-use super::window::Window;
-use crate::{Recovered, StoreError};
+use super::{loading, rebuild};
+use crate::log::{FileLog, Findings, is_segment};
+use crate::tables::Tables;
+use crate::{Recovered, fail_point};
 
 /// Each opening of the store has its own range of sequences, of two to the power of this.
 const SEQUENCE_BITS: u32 = 40;
 
-const NO_FORMAT_ROW: &str = "the engine has no format row: its first journal is missing";
+/// Openings that are passed over after a loss, which may have taken the count of some with it.
+const LOST_OPENINGS_MAX: u32 = 256;
+
+/// Files of the log that make up a layer, about. Only whole files are cut.
+const FILES_PER_LAYER: u64 = 2;
 
 /// An open store, before its threads run.
 pub(super) struct Opened {
@@ -41,484 +35,216 @@ pub(super) struct Opened {
     pub(super) progress: Progress,
     pub(super) recovered: Recovered,
     pub(super) first_fresh: u64,
-    pub(super) opening: u32,
-    pub(super) rows_read: Arc<AtomicU64>,
 }
 
-/// Opens a directory. When it fails, the journals are put back as they were.
-pub(super) fn open(path: &Path, options: &EmbeddedOptions) -> Result<(DataDir, Opened), OpenError> {
-    let arrival = DataDir::enter(path, options)?;
-    let dir = &arrival.dir;
-    if !arrival.is_new {
-        check_files(dir)?;
-    }
-    let kept = set_journals_aside(&arrival).map_err(|error| disk(dir, error))?;
-    match open_engine(&arrival, options, &kept) {
-        Ok(opened) => {
-            kept.forget().map_err(|error| disk(dir, error))?;
-            dir.end_rebuild().map_err(|error| disk(dir, error))?;
-            Ok((arrival.dir, opened))
-        }
-        Err(error) => {
-            if dir.watch.failure().is_some() {
-                dir.mark_sync_failed();
-            }
-            if !arrival.is_new
-                && let Err(fault) = kept.put_back()
-            {
-                tracing::error!(%fault, "the journals cannot be put back; they end in .kept");
-            }
-            Err(error)
-        }
-    }
-}
-
-/// Refuses an engine's folder that the engine would damage further.
-pub(super) fn check_files(dir: &DataDir) -> Result<(), OpenError> {
-    match engine_files::check(&dir.engine_path()).map_err(|error| disk(dir, error))? {
-        None => Ok(()),
-        Some(Flaw::Stray(path)) => Err(OpenError::Stray { path }),
-        Some(Flaw::Broken(file)) => {
-            let file = file.strip_prefix(dir.path()).unwrap_or(&file).display();
-            Err(beyond_repair(
-                dir,
-                format!("\"{file}\" is missing or damaged"),
-            ))
-        }
-    }
-}
-
-/// Copies the journals. On a full disk the store must open all the same, so that gets make room:
-/// then without copies, unless the last end was a failed sync, after which the originals are not
-/// to be trusted.
-fn set_journals_aside(arrival: &Arrival) -> io::Result<JournalBackup> {
-    let dir = &arrival.dir;
-    if dir.free_bytes().is_ok_and(|free| dir.is_full(free)) {
-        dir.drop_ballast();
-    }
-    match JournalBackup::set_aside(&dir.engine_path()) {
-        Err(error) if error.kind() == io::ErrorKind::StorageFull && !arrival.sync_failed => {
-            tracing::warn!("the disk is full; the journals are opened without a copy of them");
-            JournalBackup::without_copies(&dir.engine_path())
-        }
-        result => result,
-    }
-}
-
-fn open_engine(
-    arrival: &Arrival,
+pub(super) fn open(
+    dir: &DataDir,
+    tables: Arc<dyn Tables>,
     options: &EmbeddedOptions,
-    kept: &JournalBackup,
 ) -> Result<Opened, OpenError> {
-    let Arrival {
-        dir,
-        is_new,
+    let disk = |error| dir.disk_error(error);
+    let damaged = |error| dir.store_error(error);
+    let (engine, findings) = replay(dir, tables, options)?;
+    let Some(FormatRow { origin, .. }) = stored(dir, engine.tables.as_ref(), FORMAT_KEY)? else {
+        return Err(dir.beyond_repair("\"tables/meta\" has no format row".to_owned()));
+    };
+    let rebuilds = options.accept_loss || dir.has(Marker::Rebuilding).map_err(disk)?;
+    dir.refuse_losses(&findings.losses, rebuilds)?;
+    for remark in &findings.remarks {
+        tracing::warn!("{remark}");
+    }
+    let seen: u32 = engine.meta(OPENING_KEY).map_err(damaged)?;
+    let opening = match rebuilds {
+        true => accept_loss(dir, &engine, seen, &findings.losses)?,
+        false => claim(dir, &engine, seen)?,
+    };
+    let unclean = dir.has(Marker::Running).map_err(disk)?;
+    let mut recovered = Recovered {
+        origin,
         unclean,
-        high_water,
-        sync_failed: _,
-    } = arrival;
-    let (is_new, unclean, high_water) = (*is_new, *unclean, *high_water);
-    let rows_read = Arc::new(AtomicU64::new(0));
-    let cut = check_journals(arrival, options, kept)?;
-    let (path, watch) = (dir.engine_path(), dir.watch.clone());
-    if !is_new {
-        engine_files::restore_constants(&path).map_err(|error| disk(dir, error))?;
-    }
-    let engine = Engine::open(&path, options.cache_bytes, rows_read.clone(), watch)
-        .map_err(|fault| engine_fault(dir, &fault))?;
-    let rebuilds = !is_new && (options.accept_loss || dir.is_rebuilding());
-    let may_lack_format = is_new || options.accept_loss;
-    let new_origin = may_lack_format.then(|| random_origin(options));
-    let mut found = read_meta(dir, &engine, new_origin)?;
-    let mut losses = Vec::from_iter(cut);
-    if !is_new && !found.had_format {
-        losses.push(NO_FORMAT_ROW.to_owned());
-    }
-    match check_loss(dir, &engine, &found.mark, high_water.commit) {
-        Err(OpenError::Lost { what, .. } | OpenError::Damaged { what, .. }) if rebuilds => {
-            losses.push(what)
-        }
-        checked => checked?,
-    }
-    if rebuilds {
-        accept_loss(dir, &engine, kept, losses)?;
-        found = read_meta(dir, &engine, new_origin)?;
-    }
-    let opening = found.opening.max(high_water.opening).saturating_add(1);
-    let (mut index, recovered, progress) = read_index(dir, &engine, options, &mut found, unclean)?;
-    // A sequence is used once even when everything else of the last opening is lost: its number is
-    // durable first.
-    // What an older version wrote is read; what is written from now on it could not read.
-    found.format.version = FORMAT;
-    if !is_new && !dir.is_of_newest_format() {
-        dir.write_format().map_err(|error| disk(dir, error))?;
-    }
-    write_opening(dir, &engine, found.format, opening)?;
-    if is_new {
-        dir.write_format().map_err(|error| disk(dir, error))?;
-    }
-    dir.mark_running().map_err(|error| disk(dir, error))?;
-    dir.write_high_water(HighWater {
-        commit: progress.commit,
-        opening,
-    })
-    .map_err(|error| disk(dir, error))?;
-    index.view = engine.view();
-    let first_fresh = u64::from(opening) << SEQUENCE_BITS;
+        ..Recovered::default()
+    };
+    let (index, progress) =
+        loading::load(&engine, options.window_rows, &mut recovered).map_err(damaged)?;
+    dir.set(Marker::Running).map_err(disk)?;
     Ok(Opened {
         engine,
         index,
         progress,
         recovered,
-        first_fresh,
-        opening,
-        rows_read,
+        first_fresh: u64::from(opening) << SEQUENCE_BITS,
     })
 }
 
-/// Leaves journals that the engine can replay to their ends, and says what that has cost.
-fn check_journals(
-    arrival: &Arrival,
+/// An engine that shows all that can be read, and what cannot.
+pub(super) fn replay(
+    dir: &DataDir,
+    tables: Arc<dyn Tables>,
     options: &EmbeddedOptions,
-    kept: &JournalBackup,
-) -> Result<Option<String>, OpenError> {
-    let dir = &arrival.dir;
-    let mut findings =
-        journal_check::check(&dir.engine_path()).map_err(|error| disk(dir, error))?;
-    if !arrival.is_new && arrival.high_water == HighWater::default() {
-        tracing::warn!("the high-water file is missing or damaged; a loss may go unnoticed");
-        if !arrival.unclean {
-            findings.distrust_torn_end();
-        }
-    }
-    match findings.loss() {
-        Some(what) if !options.accept_loss => Err(OpenError::Lost {
-            path: dir.path().to_owned(),
-            what,
-        }),
-        Some(_) if !kept.has_originals => {
-            let why = "there is no room to keep the damaged journals";
-            Err(disk(dir, io::Error::new(io::ErrorKind::StorageFull, why)))
-        }
-        loss => findings
-            .cut()
-            .map(|()| loss)
-            .map_err(|error| disk(dir, error)),
-    }
-}
-
-/// Makes the store agree with what is left, keeps the journals as they were, and says so.
-fn accept_loss(
-    dir: &DataDir,
-    engine: &Engine,
-    kept: &JournalBackup,
-    mut losses: Vec<String>,
-) -> Result<(), OpenError> {
-    rebuild::check(engine).map_err(|error| damaged(dir, &error))?;
-    tracing::warn!("a loss is accepted; indexes and counts are made anew");
-    dir.begin_rebuild().map_err(|error| disk(dir, error))?;
-    losses.extend(rebuild::rebuild(engine).map_err(|error| damaged(dir, &error))?);
-    engine.forget_damage();
-    if losses.is_empty() {
-        tracing::warn!("every message that was counted is there; leave --accept-loss out again");
-        return Ok(());
-    }
-    for loss in &losses {
-        tracing::error!("{loss}");
-    }
-    let meaning = "messages, state and definitions that the lost commits wrote may be gone, and \
-                   messages that they removed may be back";
-    let report = format!("{}\n{meaning}", losses.join("\n"));
-    let archive = kept.archive(&report).map_err(|error| disk(dir, error))?;
-    let archive = archive.display();
-    tracing::error!("{meaning}; the original journals and a report are in \"{archive}\"");
-    Ok(())
-}
-
-/// The last commit of an engine that was opened again, if it has all up to `durable`.
-pub(super) fn last_commit(dir: &DataDir, engine: &Engine, durable: u64) -> Result<u64, OpenError> {
-    let StoredMeta { mark, .. } = read_meta(dir, engine, None)?;
-    check_loss(dir, engine, &mark, durable)?;
-    Ok(mark.commit)
-}
-
-struct StoredMeta {
-    had_format: bool,
-    format: FormatRow,
-    opening: u32,
-    mark: MetaMarkRow,
-}
-
-/// Without a `new_origin`, a store that lacks its format row is damaged.
-fn read_meta(
-    dir: &DataDir,
-    engine: &Engine,
-    new_origin: Option<u32>,
-) -> Result<StoredMeta, OpenError> {
-    let view = engine.view();
-    let get = |key: &[u8]| {
-        engine
-            .get(&view, Space::Meta, key)
-            .map_err(|error| damaged(dir, &error))
+) -> Result<(Engine, Findings), OpenError> {
+    let folded = match stored(dir, tables.as_ref(), FOLD_KEY)? {
+        Some(folded) => folded,
+        None => begin_log(dir, tables.as_ref(), options)?,
     };
-    let format = get(layout::FORMAT_KEY)?;
-    let had_format = format.is_some();
-    let format = match (format, new_origin) {
-        (Some(record), _) => record
-            .decode::<FormatRow>(Space::Meta, layout::FORMAT_KEY)
-            .map_err(|error| damaged(dir, &error))?,
-        (None, Some(origin)) => FormatRow {
-            version: FORMAT,
-            origin,
-        },
-        (None, None) => {
-            let what = NO_FORMAT_ROW.to_owned();
-            return Err(OpenError::Damaged {
-                path: dir.path().to_owned(),
-                what,
-            });
-        }
-    };
-    if !(1..=FORMAT).contains(&format.version) {
-        let found = format.version.to_string();
-        return Err(OpenError::Version {
-            path: dir.path().to_owned(),
-            found,
-            known: FORMAT,
-        });
-    }
-    let opening = match get(layout::OPENING_KEY)? {
-        Some(record) => record
-            .decode(Space::Meta, layout::OPENING_KEY)
-            .map_err(|error| damaged(dir, &error))?,
-        None => 0,
-    };
-    let mark = match get(layout::MARK_KEY)? {
-        Some(record) => record
-            .decode(Space::Meta, layout::MARK_KEY)
-            .map_err(|error| damaged(dir, &error))?,
-        None => MetaMarkRow::default(),
-    };
-    Ok(StoredMeta {
-        had_format,
-        format,
-        opening,
-        mark,
-    })
-}
-
-/// Compares the marks of all keyspaces with each other and with the high-water file.
-fn check_loss(
-    dir: &DataDir,
-    engine: &Engine,
-    meta: &MetaMarkRow,
-    durable: u64,
-) -> Result<(), OpenError> {
-    let mut lost = Vec::new();
-    if meta.commit < durable {
-        lost.push(format!(
-            "commit {} is the last that the engine has, and commit {durable} was durable",
-            meta.commit
+    let log = Box::new(file_log(dir, folded.salt, options));
+    let engine = Engine::new(log, tables, &folded, options.layer_bytes);
+    let mut findings = engine.replay().map_err(|error| dir.read_error(error))?;
+    let (end, newest) = (findings.end.number, folded.newest);
+    if findings.losses.is_empty() && end < newest {
+        findings.losses.push(format!(
+            "the log ends with batch {end}, and the tables know of batch {newest}"
         ));
     }
-    for space in Space::ALL.into_iter().filter(|space| *space != Space::Meta) {
-        let expected = meta.spaces.get(space as usize).copied().unwrap_or(0);
-        let found = match read_mark(engine, space) {
-            Err(StoreError::Corrupt(what)) => {
-                let path = dir.path().to_owned();
-                return Err(OpenError::Damaged { path, what });
-            }
-            mark => mark.map_err(|error| damaged(dir, &error))?.commit,
-        };
-        if found != expected {
-            lost.push(format!(
-                "\"{}\" ends at commit {found} instead of {expected}",
+    for (space, version) in Space::ALL.into_iter().zip(folded.versions) {
+        if engine.tables.version(space) < version {
+            findings.losses.push(format!(
+                "\"tables/{}\" is older than the other tables",
                 space.name()
             ));
         }
     }
-    if lost.is_empty() {
-        return Ok(());
-    }
-    Err(OpenError::Lost {
-        path: dir.path().to_owned(),
-        what: lost.join("; "),
-    })
+    Ok((engine, findings))
 }
 
-fn read_mark(engine: &Engine, space: Space) -> Result<MarkRow, StoreError> {
-    match engine.get(&engine.view(), space, layout::MARK_KEY)? {
-        Some(record) => record.decode(space, layout::MARK_KEY),
-        None => Ok(MarkRow::default()),
-    }
+fn file_log(dir: &DataDir, salt: u32, options: &EmbeddedOptions) -> FileLog {
+    FileLog::new(
+        dir.disk.clone(),
+        salt,
+        options.layer_bytes.div_ceil(FILES_PER_LAYER).max(1),
+    )
 }
 
-fn read_index(
+/// Makes an empty log, then ties the tables to it. From then on neither opens without the other.
+fn begin_log(
     dir: &DataDir,
-    engine: &Engine,
+    tables: &dyn Tables,
     options: &EmbeddedOptions,
-    found: &mut StoredMeta,
-    unclean: bool,
-) -> Result<(Index, Recovered, Progress), OpenError> {
-    let fault = |error| damaged(dir, &error);
-    let mut index = Index::new(engine.view(), options.window_rows);
-    let mut recovered = Recovered {
-        origin: found.format.origin,
-        unclean,
-        ..Recovered::default()
-    };
-    let view = engine.view();
-    let (start, end) = (
-        layout::queues_prefix(),
-        layout::after_prefix(&layout::queues_prefix()),
-    );
-    for row in engine.scan(&view, Space::Meta, &start, &end) {
-        let (key, record) = row.map_err(fault)?;
-        let row: QueueRow = record.decode(Space::Meta, &key).map_err(fault)?;
-        let number = layout::tagged_queue(&key);
-        let (Some(number), Ok(name)) = (number, row.name.parse::<QueueName>()) else {
-            return Err(fault(corrupt(Space::Meta, &key, "names no queue")));
-        };
-        found.mark.next_queue = found.mark.next_queue.max(number + 1);
-        recovered.counts.push((name.clone(), row.counts));
-        add_queue(&mut index, number, name, &row);
+) -> Result<FoldRow, OpenError> {
+    let disk = |error| dir.disk_error(error);
+    if !FileLog::is_unused(dir.disk.as_ref()).map_err(disk)? {
+        return Err(dir.beyond_repair("\"tables/meta\" does not know the log".to_owned()));
     }
-    recovered.records = read_records(engine, &view).map_err(fault)?;
-    let due = read_mark(engine, Space::Due).map_err(fault)?;
-    let expiry = read_mark(engine, Space::Expiry).map_err(fault)?;
-    let tasks = read_mark(engine, Space::Tasks).map_err(fault)?;
-    let dedup = read_mark(engine, Space::Dedup).map_err(fault)?;
-    index.due = Window::unread_from(Some(due.low));
-    index.expiry = Window::unread_from(Some(expiry.low));
-    let MetaMarkRow {
-        commit,
-        mut spaces,
-        next_queue,
-    } = found.mark.clone();
-    if let Some(slot) = spaces.get_mut(Space::Meta as usize) {
-        *slot = commit;
-    }
-    let progress = Progress {
-        commit,
-        spaces,
-        next_queue,
-        task_low: tasks.low.0,
-        task_bytes: tasks.total,
-        dedup_low: dedup.low.0,
+    let format: Option<FormatRow> = stored(dir, tables, FORMAT_KEY)?;
+    let origin = format.map_or_else(|| draw(options), |format| format.origin);
+    let folded = FoldRow {
+        salt: draw(options),
+        versions: Space::ALL.map(|space| tables.version(space)).to_vec(),
+        ..FoldRow::default()
     };
-    Ok((index, recovered, progress))
+    file_log(dir, folded.salt, options).create().map_err(disk)?;
+    fail_point::abort_at(fail_point::UPGRADE_ABORT);
+    let format = FormatRow {
+        version: FORMAT,
+        origin,
+    };
+    let rows = [
+        (
+            FORMAT_KEY.into(),
+            Some(encode(Space::Meta, FORMAT_KEY, &format)),
+        ),
+        (
+            FOLD_KEY.into(),
+            Some(encode(Space::Meta, FOLD_KEY, &folded)),
+        ),
+    ];
+    tables.ingest(Space::Meta, &rows).map_err(disk)?;
+    fail_point::abort_at(fail_point::UPGRADE_ABORT);
+    Ok(folded)
 }
 
-/// Every definition row.
-fn read_records(
-    engine: &Engine,
-    view: &Snapshot,
-) -> Result<Vec<(RecordKind, String, Bytes)>, StoreError> {
-    let start = layout::records_prefix();
-    let mut found = Vec::new();
-    // All in one piece of memory, which goes in one piece when they have been read: among what
-    // stays they would leave holes of no use.
-    let mut all = BytesMut::new();
-    for row in engine.scan(view, Space::Meta, &start, &layout::after_prefix(&start)) {
-        let (key, record) = row?;
-        let Some((kind, name)) = layout::split_record(&key) else {
-            return Err(corrupt(Space::Meta, &key, "names no definition"));
-        };
-        let begin = all.len();
-        all.extend_from_slice(record.payload());
-        found.push((kind, name.to_owned(), begin..all.len()));
-    }
-    let all = all.freeze();
-    let records = found.into_iter();
-    Ok(records
-        .map(|(kind, name, place)| (kind, name, all.slice(place)))
-        .collect())
+/// A row of meta that is never in the log.
+fn stored<T: DeserializeOwned>(
+    dir: &DataDir,
+    tables: &dyn Tables,
+    key: &[u8],
+) -> Result<Option<T>, OpenError> {
+    let row = tables.get(Space::Meta, key).map_err(|error| {
+        let what = format!("\"tables/meta\" is unreadable ({error})");
+        dir.read_error(io::Error::new(error.kind(), what))
+    })?;
+    row.map(|row| Record::open(Space::Meta, key, row)?.decode(Space::Meta, key))
+        .transpose()
+        .map_err(|error| dir.store_error(error))
 }
 
-fn add_queue(index: &mut Index, number: QueueNo, name: QueueName, row: &QueueRow) {
-    let mut queue = Queue::new(name.clone());
-    queue.counts = row.counts.into();
-    queue.durable = row.counts.into();
-    for Cursors {
-        priority,
-        ready,
-        requeued,
-        member,
-    } in &row.cursors
-    {
-        if usize::from(*priority) < queue.lanes.len() {
-            *queue.lane(*priority) = Lane {
-                ready: Window::unread_from(*ready),
-                requeued: Window::unread_from(*requeued),
-                member: Window::unread_from(*member),
-                ..Lane::default()
-            };
+/// Answers the number of this opening. It is durable before any of its sequences is given out.
+fn claim(dir: &DataDir, engine: &Engine, seen: u32) -> Result<u32, OpenError> {
+    let opening = engine
+        .log
+        .claim(seen)
+        .map_err(|error| dir.disk_error(error))?;
+    let row = [(
+        (Space::Meta, OPENING_KEY.into()),
+        Some(encode(Space::Meta, OPENING_KEY, &opening)),
+    )];
+    let written = match engine.write_unfolded(row.clone()) {
+        Err(WriteFault::Write(_)) => {
+            dir.drop_ballast();
+            engine.write_unfolded(row)
         }
-    }
-    index.numbers.insert(name, number);
-    index.queues.insert(number, Box::new(queue));
+        written => written,
+    };
+    written.map_err(|fault| dir.store_error(fault.into()))?;
+    Ok(opening)
 }
 
-fn write_opening(
+/// Claims the log, makes the store agree with what is left, and says what that has cost.
+fn accept_loss(
     dir: &DataDir,
     engine: &Engine,
-    format: FormatRow,
-    opening: u32,
-) -> Result<(), OpenError> {
-    let format_row = encode(Space::Meta, layout::FORMAT_KEY, &format);
-    let opening_row = encode(Space::Meta, layout::OPENING_KEY, &opening);
-    let rows = [
-        ((Space::Meta, layout::FORMAT_KEY.into()), Some(format_row)),
-        ((Space::Meta, layout::OPENING_KEY.into()), Some(opening_row)),
-    ];
-    engine.write(rows).map_err(|fault| {
-        let (WriteFault::Write(error) | WriteFault::Sync(error)) = fault;
-        engine_fault(dir, &error)
-    })?;
-    Ok(())
+    seen: u32,
+    losses: &[String],
+) -> Result<u32, OpenError> {
+    let disk = |error| dir.disk_error(error);
+    rebuild::check(engine).map_err(|error| dir.store_error(error))?;
+    tracing::warn!("a loss is accepted; indexes and counts are made anew");
+    let mut archive = None;
+    report(dir, &mut archive, losses).map_err(disk)?;
+    if let Some(archive) = &archive {
+        for name in dir
+            .disk
+            .list()
+            .map_err(disk)?
+            .iter()
+            .filter(|name| is_segment(name))
+        {
+            archive.keep(&dir.path().join(name), name).map_err(disk)?;
+        }
+        archive.report(&[]).map_err(disk)?;
+    }
+    dir.set(Marker::Rebuilding).map_err(disk)?;
+    let lost_openings = if losses.is_empty() {
+        0
+    } else {
+        LOST_OPENINGS_MAX
+    };
+    let opening = claim(dir, engine, seen.saturating_add(lost_openings))?;
+    let changes = rebuild::rebuild(engine).map_err(|error| dir.store_error(error))?;
+    engine.forget_damage();
+    report(dir, &mut archive, &changes).map_err(disk)?;
+    if losses.is_empty() && changes.is_empty() {
+        tracing::warn!("every message that was counted is there; leave --accept-loss out again");
+    }
+    dir.clear(Marker::Rebuilding).map_err(disk)?;
+    Ok(opening)
+}
+
+/// Tells of losses in the host's log and in the archive, which the first of them makes.
+fn report(dir: &DataDir, archive: &mut Option<Archive>, losses: &[String]) -> io::Result<()> {
+    for loss in losses {
+        tracing::error!("{loss}");
+    }
+    if archive.is_none() && !losses.is_empty() && dir.is_real {
+        *archive = Some(Archive::create(dir.path())?);
+    }
+    archive
+        .as_ref()
+        .map_or(Ok(()), |archive| archive.report(losses))
 }
 
 /// A number that two stores share with a chance of one in four thousand million.
-fn random_origin(options: &EmbeddedOptions) -> u32 {
+fn draw(options: &EmbeddedOptions) -> u32 {
     u32::try_from(options.random.secret() >> 96)
         .unwrap_or(1)
         .max(1)
-}
-
-fn disk(dir: &DataDir, error: io::Error) -> OpenError {
-    OpenError::Disk {
-        path: dir.path().to_owned(),
-        error,
-    }
-}
-
-fn damaged(dir: &DataDir, error: &StoreError) -> OpenError {
-    match error {
-        StoreError::Corrupt(what) => beyond_repair(dir, what.clone()),
-        StoreError::Unavailable(why) => disk(dir, io::Error::other(why.clone())),
-        other => beyond_repair(dir, other.to_string()),
-    }
-}
-
-fn beyond_repair(dir: &DataDir, what: String) -> OpenError {
-    OpenError::BeyondRepair {
-        path: dir.path().to_owned(),
-        what,
-    }
-}
-
-fn engine_fault(dir: &DataDir, error: &fjall::Error) -> OpenError {
-    if let Some(error) = io_error(error).filter(|_| !is_damage(error)) {
-        return disk(dir, io::Error::new(error.kind(), error.to_string()));
-    }
-    match error {
-        fjall::Error::Locked => OpenError::InUse {
-            path: dir.path().to_owned(),
-            process: "of unknown id".to_owned(),
-        },
-        other => beyond_repair(
-            dir,
-            format!("a file under \"engine\" is missing or damaged ({other:?})"),
-        ),
-    }
 }

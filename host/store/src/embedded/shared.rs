@@ -1,8 +1,7 @@
 //! What the callers' threads, the committer and the guard share, and in which order they lock it.
 //!
 //! Lock order: engine, then index, then (alone) inbox or stop, then uncommitted (see
-//! `uncommitted.rs`). The engine is locked for writing only while it is closed and opened again
-//! after a failed write.
+//! `uncommitted.rs`). The engine is locked for writing only when the store closes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,26 +12,26 @@ use oncue_core::unit_of_work::OwnerId;
 use parking_lot::{Condvar, Mutex, RwLock};
 
 use super::committer::Inbox;
+use super::data_dir::DataDir;
 use super::encoded::Numbers;
-use super::engine::{Engine, WriteFault};
-use super::guard::DataDir;
+use super::engine::Engine;
 use super::index::Index;
-use super::options::{EmbeddedOptions, OpenError};
+use super::options::EmbeddedOptions;
 use super::plan::{Batch, Effect, Progress};
 use super::uncommitted::Uncommitted;
-use super::{engine_files, journal_check, recovery};
+use super::upkeep::Upkeep;
 use crate::StopReason;
 use crate::adaptive::AdaptiveMutex;
-use crate::fail_point;
 use crate::histogram::Histogram;
 
 /// Shared by all threads of a store.
 pub(super) struct StoreState {
     pub(super) options: EmbeddedOptions,
     pub(super) dir: DataDir,
-    /// `None` while it could not be opened again, and after the end.
+    /// `None` after the end.
     pub(super) engine: RwLock<Option<Engine>>,
     pub(super) index: AdaptiveMutex<Index>,
+    pub(super) upkeep: Upkeep,
     pub(super) numbers: Numbers,
     pub(super) inbox: AdaptiveMutex<Inbox>,
     /// Messages that tasks may begin on before they are durable.
@@ -44,6 +43,8 @@ pub(super) struct StoreState {
     /// The store closes.
     pub(super) ending: Condvar,
     stop: Mutex<Option<StopReason>>,
+    /// Held from a change of `stop` until the sink is told, so that it hears the last one last.
+    announcing: Mutex<()>,
     pub(super) origin: u32,
     pub(super) next_sequence: AtomicU64,
     /// The first sequence of this opening of the store.
@@ -60,10 +61,6 @@ pub(super) struct StoreState {
 }
 
 impl StoreState {
-    #[expect(
-        clippy::too_many_arguments,
-        reason = "called once, where each of them has just been found"
-    )]
     pub(super) fn new(
         options: EmbeddedOptions,
         dir: DataDir,
@@ -72,11 +69,12 @@ impl StoreState {
         origin: u32,
         first_fresh: u64,
         progress: &Progress,
-        rows_read: Arc<AtomicU64>,
     ) -> Self {
         Self {
             options,
             dir,
+            rows_read: engine.rows_read.clone(),
+            upkeep: Upkeep::default(),
             engine: RwLock::new(Some(engine)),
             numbers: index.numbers.clone(),
             index: AdaptiveMutex::new(index),
@@ -86,6 +84,7 @@ impl StoreState {
             arrived: Condvar::new(),
             ending: Condvar::new(),
             stop: Mutex::new(None),
+            announcing: Mutex::default(),
             origin,
             next_sequence: AtomicU64::new(first_fresh),
             first_fresh,
@@ -95,7 +94,6 @@ impl StoreState {
             syncs: AtomicU64::new(0),
             sync_times: Histogram::default(),
             volatile_bytes: AtomicU64::new(0),
-            rows_read,
         }
     }
 
@@ -106,6 +104,7 @@ impl StoreState {
     /// The store no longer writes (or, when full, no longer takes puts). A worse reason is not
     /// replaced by a better.
     pub(super) fn stop(&self, why: StopReason) {
+        let _in_turn = self.announcing.lock();
         {
             let mut stop = self.stop.lock();
             let is_final = *stop == Some(StopReason::Closed)
@@ -117,7 +116,7 @@ impl StoreState {
         }
         match why {
             StopReason::Full => self.dir.drop_ballast(),
-            StopReason::SyncFailed => self.dir.mark_sync_failed(),
+            StopReason::SyncFailed => self.upkeep.end(),
             StopReason::Closed => {}
         }
         self.emit_stopped(Some(why));
@@ -125,6 +124,7 @@ impl StoreState {
 
     /// There is room again.
     pub(super) fn resume(&self) {
+        let _in_turn = self.announcing.lock();
         {
             let mut stop = self.stop.lock();
             if *stop != Some(StopReason::Full) {
@@ -143,47 +143,12 @@ impl StoreState {
         }
     }
 
-    /// A sync has failed: nothing is written any more, and the engine is not opened again.
+    /// A sync has failed: nothing is written any more.
     pub(super) fn stop_for_good(&self, error: &dyn std::fmt::Display) {
         if self.stop_reason() != Some(StopReason::SyncFailed) {
             tracing::error!(%error, "a sync failed and writing stops; check the disk and restart");
             self.stop(StopReason::SyncFailed);
         }
-    }
-
-    /// Closes the engine and opens it again. Gives the last commit that it holds. After
-    /// [`WriteFault::Write`] it may be tried again.
-    pub(super) fn reopen(&self) -> Result<u64, WriteFault> {
-        let watch = &self.dir.watch;
-        let mut slot = self.engine.write();
-        slot.as_ref().map_or(Ok(()), Engine::check_syncs)?;
-        // Only one may be open: the old one ends first, and syncs as it does.
-        *slot = None;
-        if let Some(why) = watch.failure() {
-            return Err(WriteFault::sync(why));
-        }
-        if fail_point::hit(fail_point::REOPEN_FAIL) {
-            return Err(std::io::Error::from(std::io::ErrorKind::StorageFull).into());
-        }
-        let path = self.dir.engine_path();
-        match recovery::check_files(&self.dir) {
-            Err(OpenError::Disk { error, .. }) => return Err(error.into()),
-            checked => checked.map_err(|error| WriteFault::sync(&error.to_string()))?,
-        }
-        engine_files::restore_constants(&path)?;
-        let findings = journal_check::check(&path)?;
-        if let Some(loss) = findings.loss() {
-            return Err(WriteFault::sync(&loss));
-        }
-        findings.cut()?;
-        let rows_read = self.rows_read.clone();
-        let engine = Engine::open(&path, self.options.cache_bytes, rows_read, watch.clone())?;
-        let durable = self.durable_commit.load(Ordering::Acquire);
-        let commit = recovery::last_commit(&self.dir, &engine, durable)
-            .map_err(|error| WriteFault::sync(&error.to_string()))?;
-        self.index.lock().view = engine.view();
-        *slot = Some(engine);
-        Ok(commit)
     }
 
     /// Looks at the room on the disk, and stops or resumes puts by it.
@@ -196,7 +161,7 @@ impl StoreState {
                 tracing::error!(free, "the disk is nearly full: puts are refused");
                 self.stop(StopReason::Full);
             }
-            Some(StopReason::Full) if self.dir.has_room(free) && self.engine.read().is_some() => {
+            Some(StopReason::Full) if self.dir.has_room(free) && !self.upkeep.has_fold_failed() => {
                 self.resume();
                 self.dir.make_ballast();
             }
@@ -204,22 +169,15 @@ impl StoreState {
         }
     }
 
-    /// Gives one message back. What is durable waits for its turn while the engine is closed, until
-    /// it is open again.
+    /// Gives one message back.
     pub(super) fn give_back(
         &self,
-        engine: Option<&Engine>,
+        engine: &Engine,
         index: &mut Index,
         owner: OwnerId,
         place: &(QueueName, Sequence),
     ) {
         let (queue, Sequence(sequence)) = place;
-        let Some(engine) = engine else {
-            if self.stop_reason() != Some(StopReason::Closed) {
-                index.late.push((owner, place.clone()));
-            }
-            return;
-        };
         let number = index.number(queue);
         let held = index.held.get(sequence).filter(|held| {
             held.owner == owner && !held.committing && Some(held.facts.queue) == number
@@ -229,16 +187,6 @@ impl StoreState {
         } else if self.follows.load(Ordering::Acquire) {
             self.uncommitted.lock().release(owner, *sequence);
         }
-    }
-
-    /// Gives back what was to be while the engine was closed. The fate of the batch that was in
-    /// doubt is decided.
-    pub(super) fn give_back_late(&self, engine: &Engine) {
-        let mut index = self.index.lock();
-        for (owner, place) in std::mem::take(&mut index.late) {
-            self.give_back(Some(engine), &mut index, owner, &place);
-        }
-        index.emit_changes();
     }
 
     /// The next sequence. Never the same twice: each opening of the store has a range of its own.
@@ -262,17 +210,5 @@ impl Index {
                 self.mark_committing(*sequence, false);
             }
         }
-    }
-
-    /// Gives the messages of a batch back that is not applied and whose units were answered long
-    /// ago: those who held them could not give them back while it was in doubt.
-    pub(super) fn give_back(&mut self, engine: &Engine, batch: &Batch) {
-        self.unmark(batch);
-        for effect in &batch.effects {
-            if let Effect::Settled { sequence, .. } = effect {
-                self.let_go(engine, *sequence);
-            }
-        }
-        self.emit_changes();
     }
 }

@@ -66,11 +66,12 @@ impl Store for EmbeddedStore {
     }
 
     fn release(&self, owner: OwnerId, messages: &[(QueueName, Sequence)]) {
-        let engine = self.shared.engine.read();
+        let Some(engine) = &*self.shared.engine.read() else {
+            return;
+        };
         let mut index = self.shared.index.lock();
         for place in messages {
-            self.shared
-                .give_back(engine.as_ref(), &mut index, owner, place);
+            self.shared.give_back(engine, &mut index, owner, place);
         }
         index.emit_changes();
     }
@@ -223,7 +224,7 @@ impl Store for EmbeddedStore {
         }
         let engine = self.shared.engine.read();
         let engine = engine.as_ref().ok_or_else(closed)?;
-        let view = self.shared.index.lock().view.clone();
+        let view = engine.view();
         read_parts(engine, &view, sequence, offset, length)
     }
 
@@ -299,7 +300,7 @@ impl Store for EmbeddedStore {
     fn tasks(&self, before: Option<u64>, max: usize) -> Result<Vec<(u64, Bytes)>, StoreError> {
         self.with(|engine, index| {
             let start = layout::task(self.shared.task_low.load(Ordering::Acquire));
-            let end = before.map_or_else(|| layout::MARK_KEY.to_vec(), layout::task);
+            let end = before.map_or_else(|| layout::PAST_ALL_KEYS.to_vec(), layout::task);
             let mut rows = Vec::new();
             for row in engine
                 .scan(&index.view, Space::Tasks, &start, &end)
@@ -340,7 +341,7 @@ impl Store for EmbeddedStore {
         let engine = self.shared.engine.write().take();
         let is_sound = self.shared.stop_reason() != Some(StopReason::SyncFailed);
         if let Some(engine) = engine.filter(|_| is_sound) {
-            match self.end_cleanly(engine, progress) {
+            match self.end_cleanly(&engine, progress) {
                 Ok(()) => {}
                 Err(fault @ WriteFault::Sync(_)) => self.shared.stop_for_good(&fault),
                 Err(error) => {

@@ -70,7 +70,7 @@ impl Batch {
         let mut oldest: BTreeMap<Key, u64> = BTreeMap::new();
         let planned = self
             .rows
-            .range((Space::Tasks, start.clone())..=(Space::Tasks, layout::MARK_KEY.to_vec()));
+            .range((Space::Tasks, start.clone())..=(Space::Tasks, layout::PAST_ALL_KEYS.to_vec()));
         let mut planned_deletes = BTreeSet::new();
         for ((_, key), row) in planned {
             if let Planned::Encoded(row) = row {
@@ -79,7 +79,7 @@ impl Batch {
                 planned_deletes.insert(key.clone());
             }
         }
-        let mut stored = engine.scan(&index.view, Space::Tasks, &start, layout::MARK_KEY);
+        let mut stored = engine.scan(&index.view, Space::Tasks, &start, layout::PAST_ALL_KEYS);
         let (mut read_bytes, mut read_rows, mut is_past) = (0, 0, false);
         let mut is_last_known = false;
         while read_rows < KeepTasks::MAX_DROPPED && (read_bytes <= excess || !is_past) {

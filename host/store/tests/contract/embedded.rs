@@ -20,10 +20,12 @@ mod failed_syncs;
 #[cfg(target_os = "linux")]
 mod failing_disk;
 mod files;
-mod journals;
+mod folding;
+mod log_damage;
 mod opening;
 mod together;
 mod uncommitted;
+mod upgrade;
 mod windows;
 
 /// Small windows, so that what is in memory is never all.
@@ -120,31 +122,30 @@ fn copy(from: &Path, to: &Path) {
         if entry.file_type().unwrap().is_dir() {
             copy(&entry.path(), &target);
         } else {
-            copy_sparse(&entry.path(), &target);
+            std::fs::copy(entry.path(), target).unwrap();
         }
     }
 }
 
-/// A journal is long and nearly empty: its zeros are left out.
-fn copy_sparse(from: &Path, to: &Path) {
-    use std::io::{Read, Seek, SeekFrom, Write};
-    let mut source = std::fs::File::open(from).unwrap();
-    let mut target = std::fs::File::create(to).unwrap();
-    let mut buffer = vec![0; 64 * 1024];
-    let zeros = buffer.clone();
-    let mut length = 0;
-    loop {
-        let read = source.read(&mut buffer).unwrap();
-        if read == 0 {
-            break;
-        }
-        if buffer[..read] != zeros[..read] {
-            target.seek(SeekFrom::Start(length)).unwrap();
-            target.write_all(&buffer[..read]).unwrap();
-        }
-        length += read as u64;
+/// The files of a log, the oldest first.
+fn log_files(home: &Path) -> Vec<PathBuf> {
+    let paths = std::fs::read_dir(home)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let mut files: Vec<_> = paths
+        .filter(|path| path.extension().is_some_and(|it| it == "wal"))
+        .collect();
+    files.sort();
+    files
+}
+
+/// The store that stands there.
+struct At(PathBuf, EmbeddedOptions);
+
+impl Harness for At {
+    fn open(&self) -> Arc<dyn Store> {
+        Arc::new(EmbeddedStore::open(&self.0, self.1.clone()).unwrap())
     }
-    target.set_len(length).unwrap();
 }
 
 impl Harness for Embedded {
@@ -157,7 +158,10 @@ impl Harness for Embedded {
 
     fn reopen(&self, store: Arc<dyn Store>, ending: Ending) -> Arc<dyn Store> {
         let mut home = self.home.lock();
-        if ending == Ending::Kill {
+        if ending == Ending::Kill && self.options.layer_bytes < options().layer_bytes {
+            // A copy would race with the fold.
+            drop(store);
+        } else if ending == Ending::Kill {
             let copied = new_home();
             copy(home.path(), copied.path());
             drop(store);

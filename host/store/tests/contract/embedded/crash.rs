@@ -4,17 +4,17 @@
 
 #![cfg(feature = "fail-points")]
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use oncue_core::message::{MessageId, Sequence};
 use oncue_core::unit_of_work::{OwnerId, Unit};
+use oncue_store::embedded::EmbeddedOptions;
 use oncue_store::{CommitError, StopReason, Store, Take};
 
-use super::{new_home, open};
-use crate::rig::{Harness, Rig, ids, next, queue, remove, settle};
+use super::{At, new_home, open, options};
+use crate::rig::{Rig, ids, next, queue, remove, settle};
 
 /// Says to [`the_other_process`] where its store is; without it there is nothing to do.
 const HOME: &str = "ONCUE_CONTRACT_CRASH_HOME";
@@ -72,15 +72,6 @@ fn run(home: &Path, fail_point: &str) -> Ledger {
     ledger
 }
 
-/// The store that stands there.
-struct At(PathBuf);
-
-impl Harness for At {
-    fn open(&self) -> Arc<dyn Store> {
-        Arc::new(open(&self.0))
-    }
-}
-
 /// Not a rule of its own: what the process does that the tests below start.
 #[test]
 #[expect(clippy::print_stdout, reason = "the ledger")]
@@ -88,7 +79,13 @@ fn the_other_process() {
     let Some(home) = std::env::var_os(HOME) else {
         return;
     };
-    let rig = Rig::new(At(home.into()));
+    let rig = Rig::new(At(
+        home.into(),
+        EmbeddedOptions {
+            layer_bytes: 1200,
+            ..options()
+        },
+    ));
     let q = queue("q");
     let say = |word: &str, what: &dyn std::fmt::Display| println!("\n{word} {what}");
     for n in 0..PUTS {
@@ -124,55 +121,6 @@ fn the_other_process() {
         }
     }
     say("ENDED", &"well");
-}
-
-/// Says to [`the_process_that_gives_back`] where its store is.
-const GIVES_BACK: &str = "ONCUE_CONTRACT_GIVES_BACK_HOME";
-
-/// Not a rule of its own: a task gives a message back while the engine is closed.
-#[test]
-fn the_process_that_gives_back() {
-    let Some(home) = std::env::var_os(GIVES_BACK) else {
-        return;
-    };
-    let rig = Rig::new(At(home.into()));
-    let q = queue("q");
-    let (one, two) = (rig.put(&q), rig.put(&q));
-    let owner = rig.owner();
-    assert_eq!(rig.take_ids(&q, owner, 2), [one, two]);
-    let put = rig.draft(&q).into_put();
-    let unit = Unit {
-        puts: vec![put],
-        ..Unit::default()
-    };
-    let answer = rig.commit(unit);
-    assert!(matches!(answer, Err(CommitError::Unknown(_))), "{answer:?}");
-    let closed = rig.store().take(&next(&q, owner));
-    assert!(closed.is_err(), "the engine is closed");
-    rig.release(owner, &q, one);
-    let timeout = Instant::now() + Duration::from_secs(60);
-    while rig.store().status().stopped.is_some() {
-        assert!(Instant::now() < timeout, "it is opened again");
-        std::thread::yield_now();
-    }
-    rig.check();
-    assert_eq!(rig.take_ids(&q, rig.owner(), 9), [one]);
-}
-
-/// Such a release was lost: the message was in nobody's hand and could not be taken until a
-/// restart.
-#[test]
-fn a81_what_is_given_back_while_the_engine_is_closed_can_be_taken_once_it_is_open() {
-    let home = home();
-    // The opening and two puts come first; it is opened again by a guard that looks each 5 ms.
-    let points = format!("commit.write.enospc:4{}", ",engine.reopen.fail".repeat(100));
-    let output = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "embedded::crash::the_process_that_gives_back"])
-        .env(GIVES_BACK, home.path())
-        .env("ONCUE_FAIL_POINT", points)
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{output:?}");
 }
 
 /// A directory with a queue in it.
@@ -271,18 +219,16 @@ fn a81_a_write_into_a_full_disk_refuses_that_put_and_the_store_goes_on_in_the_sa
     assert_eq!(everything(home.path()), expected(&ledger));
 }
 
-/// While the engine is closed nobody knows whether the unit is there; once it is open again and the
-/// unit is not, what it held can be taken again without a restart.
 #[test]
-fn a81_a_unit_that_was_in_doubt_gives_its_messages_back_when_it_was_not_written() {
-    let home = home();
-    let ledger = run(home.path(), "commit.write.enospc:5,engine.reopen.fail");
-    assert!(ledger.ended, "{ledger:?}");
-    let doubtful = |text: &&String| text.contains("[commit-unknown]");
-    assert_eq!(ledger.refused.iter().filter(doubtful).count(), 1);
-    assert_eq!(ledger.doubtful, [], "it was the removal: {ledger:?}");
-    assert_eq!(ledger.removed[0], ledger.put[0], "{ledger:?}");
-    assert_eq!(everything(home.path()), expected(&ledger));
+fn death_at_any_step_of_a_fold_loses_nothing_and_brings_nothing_back() {
+    for point in ["fold.keyspace.abort", "log.cut.abort", "log.roll.abort"] {
+        for count in 2..8 {
+            let home = home();
+            let ledger = run(home.path(), &format!("{point}:{count}"));
+            assert!(!ledger.ended, "{point}:{count} did not act");
+            audit(home.path(), &ledger);
+        }
+    }
 }
 
 #[test]

@@ -8,7 +8,7 @@ use oncue_core::unit_of_work::{OwnerId, Unit};
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 use oncue_store::{CommitError, StopReason, Store};
 
-use super::files::{contents, with_keyspace};
+use super::files::{contents, fold};
 use super::{Embedded, open, options};
 use crate::rig::{Rig, ids, next, remove};
 
@@ -66,6 +66,22 @@ fn a81_a_full_disk_refuses_puts_lets_gets_go_on_and_opens_again_by_itself() {
 
 #[test]
 fn a_full_disk_gets_the_space_of_removed_messages_back() {
+    check_space_comes_back(EmbeddedOptions {
+        reserve_bytes: 20 * MEBIBYTE,
+        free_bytes: Some(Arc::new(AtomicU64::new(10 * MEBIBYTE))),
+        ..options()
+    });
+}
+
+#[test]
+fn a_quiet_store_gives_the_space_of_removed_messages_back() {
+    check_space_comes_back(EmbeddedOptions {
+        guard_interval: Duration::from_secs(10),
+        ..options()
+    });
+}
+
+fn check_space_comes_back(settings: EmbeddedOptions) {
     let (mut rig, path) = Embedded::rig(options());
     let q = rig.define("q");
     let large: Vec<_> = (0..4)
@@ -73,17 +89,16 @@ fn a_full_disk_gets_the_space_of_removed_messages_back() {
         .collect();
     let kept = rig.put(&q);
     rig.store().close();
-    with_keyspace(&path, "body", |rows| {
-        rows.rotate_memtable_and_wait().unwrap()
-    });
-    let full = EmbeddedOptions {
-        reserve_bytes: 20 * MEBIBYTE,
-        free_bytes: Some(Arc::new(AtomicU64::new(10 * MEBIBYTE))),
-        stepped: true,
-        ..options()
-    };
-    let store = EmbeddedStore::open(&path, full).unwrap();
-    let blob_files = || contents(&path.join("engine/keyspaces/1/blobs")).len();
+    fold(&path);
+    let store = EmbeddedStore::open(
+        &path,
+        EmbeddedOptions {
+            stepped: true,
+            ..settings
+        },
+    )
+    .unwrap();
+    let blob_files = || contents(&path.join("tables/body/blobs")).len();
     let take = next(&q, OwnerId(1));
     for id in large {
         assert_eq!(blob_files(), 1);
@@ -96,7 +111,7 @@ fn a_full_disk_gets_the_space_of_removed_messages_back() {
         store.step_committer();
         commit.wait().unwrap();
         store.step_disk_guard();
-        store.step_committer();
+        store.step_fold();
     }
     assert_eq!(blob_files(), 0);
     drop(store);

@@ -1,4 +1,4 @@
-//! Whichever sync fails, and whoever made it: the store stops, and nothing is acknowledged on top.
+//! Whichever sync fails: the store stops, and nothing is acknowledged on top.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use super::failing_disk::{Call, fail_once, has_failed};
 use super::{Embedded, StoreDir, open, options, rounds};
 use crate::rig::{Rig, queue};
 
-const JOURNAL: &str = "engine/0.jnl";
+const LOG: &str = "0000000000000001.wal";
 
 /// A store, and the puts that it has acknowledged.
 struct Trial {
@@ -27,6 +27,13 @@ impl Trial {
     fn unguarded() -> Self {
         Self::with(EmbeddedOptions {
             guard_interval: Duration::from_secs(3600),
+            ..options()
+        })
+    }
+
+    fn folding() -> Self {
+        Self::with(EmbeddedOptions {
+            layer_bytes: 50_000,
             ..options()
         })
     }
@@ -53,9 +60,9 @@ impl Trial {
         Ok(())
     }
 
-    /// Puts more than a memtable and a journal hold, until the disk has failed.
+    /// Puts until the disk has failed.
     fn fill(&mut self, length: u64) {
-        for _ in 0..(70 << 20) / length {
+        for _ in 0..1000 {
             if has_failed(&self.home) || self.put(length).is_err() {
                 break;
             }
@@ -73,7 +80,9 @@ impl Trial {
         assert!(has_failed(&self.home));
         assert!(self.put(1).is_err(), "acknowledged after the failure");
         assert!(matches!(self.put(1), Err(CommitError::Stopped(_))));
-        assert_eq!(self.rig.stops().last(), Some(&Some(StopReason::SyncFailed)));
+        until("the sink is told", || {
+            self.rig.stops().last() == Some(&Some(StopReason::SyncFailed))
+        });
         self.check_restart(true);
     }
 
@@ -87,7 +96,7 @@ impl Trial {
     }
 }
 
-fn until(what: &str, condition: impl Fn() -> bool) {
+fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while !condition() {
         assert!(Instant::now() < deadline, "waited in vain until {what}");
@@ -96,24 +105,21 @@ fn until(what: &str, condition: impl Fn() -> bool) {
 }
 
 #[test]
-fn a_sync_that_fails_while_a_journal_is_sealed_stops_the_store() {
-    for round in rounds(1) {
+fn a_failed_sync_of_the_log_stops_the_store_even_if_it_was_for_lack_of_room() {
+    for error in [Errno::NOSPC, Errno::IO] {
         let mut trial = Trial::unguarded();
-        // The committer's own syncs are fdatasync. A sync counts as failed for lack of room too.
-        let error = [Errno::NOSPC, Errno::IO][round as usize % 2];
-        trial.fail(Call::Fsync, JOURNAL, 0, error);
-        trial.fill(900_000 - round % 50 * 15_000);
+        trial.fail(Call::Fdatasync, LOG, 0, error);
+        assert!(matches!(trial.put(1), Err(CommitError::Unknown(_))));
         trial.check_stopped();
     }
 }
 
 #[test]
-fn a_sync_that_fails_while_the_engine_is_reopened_stops_the_store() {
+fn a_sync_that_fails_while_half_a_batch_is_cleared_away_stops_the_store() {
     for round in rounds(3) {
         let mut trial = Trial::unguarded();
-        trial.fail(Call::Write, JOURNAL, 0, Errno::NOSPC);
-        // As the engine closes, as it opens, and as the journal is cut.
-        trial.fail(Call::Fsync, JOURNAL, round % 3, Errno::IO);
+        trial.fail(Call::Write, LOG, 0, Errno::NOSPC);
+        trial.fail(Call::Fdatasync, LOG, 0, Errno::IO);
         let answer = trial.put(round * 1_000);
         assert!(
             matches!(answer, Err(CommitError::Unknown(_))),
@@ -124,12 +130,38 @@ fn a_sync_that_fails_while_the_engine_is_reopened_stops_the_store() {
 }
 
 #[test]
-fn a_failed_sync_of_a_table_stops_the_store() {
+fn half_a_batch_on_a_full_disk_is_refused_for_certain_and_leaves_no_trace() {
     let mut trial = Trial::with(options());
-    trial.fail(Call::Fsync, "engine/keyspaces", 0, Errno::IO);
-    trial.fill(900_000);
-    trial.wait_for(Some(StopReason::SyncFailed));
-    trial.check_stopped();
+    trial.fail(Call::Write, LOG, 0, Errno::NOSPC);
+    assert_eq!(trial.put(900_000), Err(CommitError::Full));
+    trial.wait_for(None);
+    trial.put(1).unwrap();
+    trial.check_restart(false);
+}
+
+#[test]
+fn a_failed_sync_of_a_table_a_manifest_or_a_folder_stops_the_store() {
+    for round in rounds(24) {
+        let mut trial = Trial::folding();
+        trial.fail(Call::Fsync, "", round, Errno::IO);
+        trial.fill(20_000);
+        trial.wait_for(Some(StopReason::SyncFailed));
+        trial.check_stopped();
+    }
+}
+
+#[test]
+fn a_fold_or_a_compaction_that_meets_a_full_disk_is_done_again() {
+    for round in rounds(16) {
+        let mut trial = Trial::folding();
+        trial.fail(Call::Write, "tables", round, Errno::NOSPC);
+        trial.fill(20_000);
+        for _ in 0..20 {
+            until("there is room", || trial.put(20_000).is_ok());
+        }
+        assert!(!trial.home.join(LOG).exists());
+        trial.check_restart(false);
+    }
 }
 
 #[test]
@@ -144,7 +176,7 @@ fn a_failed_sync_of_the_high_water_file_stops_the_store() {
 #[test]
 fn a_write_that_the_disk_fails_is_not_taken_for_a_full_disk() {
     let mut trial = Trial::unguarded();
-    trial.fail(Call::Write, JOURNAL, 0, Errno::IO);
+    trial.fail(Call::Write, LOG, 0, Errno::IO);
     assert!(matches!(trial.put(1), Err(CommitError::Unknown(_))));
     trial.check_stopped();
 }
@@ -152,22 +184,6 @@ fn a_write_that_the_disk_fails_is_not_taken_for_a_full_disk() {
 #[test]
 fn a_failed_sync_at_the_end_makes_it_an_unclean_one() {
     let trial = Trial::unguarded();
-    trial.fail(Call::Fsync, JOURNAL, 0, Errno::IO);
+    trial.fail(Call::Fdatasync, LOG, 0, Errno::IO);
     trial.check_restart(true);
-}
-
-#[test]
-fn a_damaged_journal_is_not_replayed_after_a_full_disk() {
-    use std::os::unix::fs::FileExt;
-    let mut trial = Trial::unguarded();
-    let journal = std::fs::File::options()
-        .write(true)
-        .open(trial.home.join(JOURNAL))
-        .unwrap();
-    journal.write_all_at(&[9], 0).unwrap();
-    trial.fail(Call::Write, JOURNAL, 0, Errno::NOSPC);
-    assert!(trial.put(1).is_err());
-    // It is still all there for whoever can repair it.
-    journal.write_all_at(&[1], 0).unwrap();
-    trial.check_stopped();
 }

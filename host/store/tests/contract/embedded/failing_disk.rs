@@ -1,7 +1,7 @@
-//! A disk that fails on request. This program defines `fsync`, `fdatasync` and `write` itself, so
-//! the engine's own calls come here too, where no fail point reaches.
+//! A disk that fails on request. This program defines `fsync`, `fdatasync` and the writes itself,
+//! so the tables' own calls come here too, where no fail point reaches.
 
-#![expect(unsafe_code, reason = "stands in for three functions of the C library")]
+#![expect(unsafe_code, reason = "stands in for four functions of the C library")]
 
 use std::ffi::{c_int, c_void};
 use std::os::fd::BorrowedFd;
@@ -100,4 +100,28 @@ unsafe extern "C" fn write(descriptor: c_int, bytes: *const c_void, length: usiz
         rustix::io::write(file, bytes)
     })
     .map_or(-1, usize::cast_signed)
+}
+
+/// One that fails has written its first half.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pwrite64(
+    descriptor: c_int,
+    bytes: *const c_void,
+    length: usize,
+    offset: u64,
+) -> isize {
+    // SAFETY: the caller gives so many readable bytes, and keeps the descriptor open.
+    let (bytes, file) = unsafe {
+        (
+            std::slice::from_raw_parts(bytes.cast(), length),
+            BorrowedFd::borrow_raw(descriptor),
+        )
+    };
+    let written = intercept(Call::Write, descriptor, |file| {
+        rustix::io::pwrite(file, bytes, offset)
+    });
+    if written.is_none() {
+        let _ = rustix::io::pwrite(file, &bytes[..length / 2], offset);
+    }
+    written.map_or(-1, usize::cast_signed)
 }

@@ -1,18 +1,20 @@
-//! Files beside the journals that are missing or damaged.
+//! Files beside the log that are missing or damaged.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use oncue_core::message::MessageId;
 use oncue_core::unit_of_work::OwnerId;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
+use oncue_store::tables::{LsmTables, Rows, Space, Tables};
 use oncue_store::{Store, StoreError, Take};
 
-use super::{Embedded, StoreDir, copy, new_home, open, options};
-use crate::rig::{next, queue};
+use super::{At, Embedded, StoreDir, copy, new_home, open, options};
+use crate::rig::{Rig, ids, next, queue};
 
 /// Enough for tables of several blocks.
-const MESSAGES: usize = 300;
+pub(super) const MESSAGES: usize = 300;
 
 /// A closed store whose messages are in tables, the first one in a blob file.
 fn flushed() -> StoreDir {
@@ -23,25 +25,38 @@ fn flushed() -> StoreDir {
         rig.put(&q);
     }
     rig.store().close();
-    for space in ["body", "ready"] {
-        with_keyspace(&home, space, |rows| {
-            rows.rotate_memtable_and_wait().unwrap();
-            rows.major_compact().unwrap();
-        });
-    }
-    open(&home).close();
+    fold(&home);
     home
 }
 
-pub(super) fn with_keyspace(home: &Path, space: &str, change: impl FnOnce(&fjall::Keyspace)) {
-    let database = fjall::Database::builder(home.join("engine"))
-        .open()
+/// Folds the whole log of a closed store.
+pub(super) fn fold(home: &Path) {
+    let store = open(home);
+    store.fold_all().unwrap();
+    store.close();
+}
+
+/// Changes the first row that `change` has an answer for, as no store would.
+pub(super) fn tamper(home: &Path, space: Space, change: impl Fn(&[u8]) -> Option<Option<Vec<u8>>>) {
+    fold(home);
+    let tables = LsmTables::open(&home.join("tables"), 0).unwrap();
+    let changed = tables
+        .scan(space, &[], &[0xff])
+        .map(Result::unwrap)
+        .find_map(|(key, row)| Some((key, change(&row.unwrap())?.map(Into::into))));
+    tables.ingest(space, &[changed.unwrap()]).unwrap();
+}
+
+/// All that can be taken, which must be all that is counted.
+pub(super) fn messages(store: &EmbeddedStore) -> Vec<MessageId> {
+    let taken = store
+        .take(&Take {
+            max: 1000,
+            ..next(&queue("q"), OwnerId(1))
+        })
         .unwrap();
-    change(
-        &database
-            .keyspace(space, fjall::KeyspaceCreateOptions::default)
-            .unwrap(),
-    );
+    assert_eq!(store.recovered().counts[0].1.depth(), taken.len() as i64);
+    ids(&taken)
 }
 
 pub(super) fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -58,14 +73,14 @@ pub(super) fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 fn flip_a_bit_in(home: &Path, folder: &str) {
-    let (path, mut bytes) = contents(&home.join("engine/keyspaces").join(folder))
+    let (path, mut bytes) = contents(&home.join("tables").join(folder))
         .pop_first()
         .unwrap();
     bytes[300] ^= 4;
     fs::write(path, bytes).unwrap();
 }
 
-fn try_open(home: &Path, accept_loss: bool) -> Result<EmbeddedStore, OpenError> {
+pub(super) fn try_open(home: &Path, accept_loss: bool) -> Result<EmbeddedStore, OpenError> {
     EmbeddedStore::open(
         home,
         EmbeddedOptions {
@@ -83,7 +98,7 @@ fn take_all(store: &EmbeddedStore) -> Result<usize, StoreError> {
     store.take(&take).map(|taken| taken.len())
 }
 
-fn assert_sound(store: &EmbeddedStore, messages: usize) {
+pub(super) fn assert_sound(store: &EmbeddedStore, messages: usize) {
     assert_eq!(take_all(store).unwrap(), messages);
     assert_eq!(take_all(store).unwrap(), 0);
     assert_eq!(store.damage(), None);
@@ -98,16 +113,16 @@ fn assert_repaired(home: &Path, messages: usize) {
 fn a_missing_damaged_or_stray_file_is_named_and_the_refusal_changes_nothing() {
     let original = flushed();
     for (name, content) in [
-        ("0/current", None),
-        ("1/current", None),
-        ("1/current", Some("")),
-        ("12/v0", Some("other")),
-        ("12", None),
-        ("1/tables/.nfs001", Some("")),
+        ("meta/current", None),
+        ("body/current", None),
+        ("body/current", Some("")),
+        ("state/v0", Some("other")),
+        ("state", None),
+        ("body/tables/.nfs001", Some("")),
     ] {
         let home = new_home();
         copy(&original, home.path());
-        let file = home.path().join("engine/keyspaces").join(name);
+        let file = home.path().join("tables").join(name);
         match content {
             Some(content) => fs::write(file, content).unwrap(),
             None if file.is_dir() => fs::remove_dir_all(file).unwrap(),
@@ -119,7 +134,7 @@ fn a_missing_damaged_or_stray_file_is_named_and_the_refusal_changes_nothing() {
                 .err()
                 .unwrap()
                 .to_string();
-            assert!(text.contains(&format!("keyspaces/{name}\"")), "{text}");
+            assert!(text.contains(&format!("tables/{name}\"")), "{text}");
             assert!(!text.contains("--accept-loss"), "{text}");
             assert!(contents(home.path()) == before, "{name}");
         }
@@ -133,8 +148,7 @@ fn files_that_hold_no_data_are_made_again() {
     rig.put(&q);
     rig.store().close();
     for (home, messages) in [(unflushed, 1), (flushed(), MESSAGES)] {
-        let files =
-            ["engine/version", "engine/lock", "format", "high-water"].map(|name| home.join(name));
+        let files = ["lock", "format", "high-water"].map(|name| home.join(name));
         for file in &files {
             fs::remove_file(file).unwrap();
         }
@@ -147,37 +161,33 @@ fn files_that_hold_no_data_are_made_again() {
 }
 
 #[test]
-fn a_first_opening_that_was_killed_among_the_keyspaces_is_begun_again() {
-    let home = new_home();
-    with_keyspace(home.path(), "body", |_| ());
-    fs::remove_file(home.path().join("engine/keyspaces/1/current")).unwrap();
-    assert!(open(home.path()).recovered().counts.is_empty());
-}
-
-#[test]
-fn a_journal_that_is_cut_or_gone_is_a_loss_without_the_high_water_file_too() {
-    let home = flushed();
-    fs::remove_file(home.join("high-water")).unwrap();
-    let journal = home.join("engine/0.jnl");
-    let bytes = fs::read(&journal).unwrap();
-    fs::write(&journal, &bytes[..bytes.len() - 5]).unwrap();
-    assert!(matches!(
-        try_open(&home, false),
-        Err(OpenError::Lost { .. })
-    ));
-    fs::remove_file(&journal).unwrap();
-    assert!(matches!(
-        try_open(&home, false),
-        Err(OpenError::Lost { .. })
-    ));
-    assert!(!journal.exists());
-    try_open(&home, true).unwrap();
-    open(&home);
+fn tables_of_an_earlier_time_are_noticed() {
+    let earlier = flushed();
+    for (folder, cause) in [
+        ("tables/body", "\"tables/body\" is older"),
+        ("tables/meta", "the tables are older than the log"),
+        ("tables", "the tables are older than the log"),
+    ] {
+        let home = new_home();
+        let home = home.path();
+        copy(&earlier, home);
+        Rig::new(At(home.to_owned(), options())).put(&queue("q"));
+        fold(home);
+        fs::remove_dir_all(home.join(folder)).unwrap();
+        assert!(matches!(
+            try_open(home, false),
+            Err(OpenError::BeyondRepair { .. })
+        ));
+        copy(&earlier.join(folder), &home.join(folder));
+        let text = try_open(home, false).err().unwrap().to_string();
+        assert!(text.contains(cause), "{text}");
+        assert_repaired(home, MESSAGES + usize::from(folder == "tables/meta"));
+    }
 }
 
 #[test]
 fn damage_that_a_take_meets_is_reported_and_an_accepted_loss_repairs_it() {
-    for (folder, left) in [("2/tables", MESSAGES), ("1/blobs", MESSAGES - 1)] {
+    for (folder, left) in [("ready/tables", MESSAGES), ("body/blobs", MESSAGES - 1)] {
         let home = flushed();
         flip_a_bit_in(&home, folder);
         let store = open(&home);
@@ -192,7 +202,7 @@ fn damage_that_a_take_meets_is_reported_and_an_accepted_loss_repairs_it() {
 #[test]
 fn a_damaged_table_of_bodies_is_refused_before_a_rebuild_begins() {
     let home = flushed();
-    flip_a_bit_in(&home, "1/tables");
+    flip_a_bit_in(&home, "body/tables");
     let before = contents(&home);
     assert!(matches!(
         try_open(&home, true),
@@ -204,10 +214,7 @@ fn a_damaged_table_of_bodies_is_refused_before_a_rebuild_begins() {
 
 fn without_one_index_row() -> StoreDir {
     let home = flushed();
-    with_keyspace(&home, "ready", |rows| {
-        rows.remove(rows.iter().next().unwrap().key().unwrap())
-            .unwrap();
-    });
+    tamper(&home, Space::Ready, |_| Some(None));
     home
 }
 

@@ -51,12 +51,12 @@ fn a84_a_newer_format_is_refused_with_the_way_forward_and_left_alone() {
     drop(rig);
     let file = path.join("format");
     let text = std::fs::read_to_string(&file).unwrap();
-    assert_eq!(text, "oncue store format 2\n");
-    for newer in ["oncue store format 3\n", "another store\n"] {
+    assert_eq!(text, "oncue store format 3\n");
+    for newer in ["oncue store format 4\n", "another store\n"] {
         std::fs::write(&file, newer).unwrap();
         let refused = refusal(&path);
         assert!(
-            matches!(refused, OpenError::Version { known: 2, .. }),
+            matches!(refused, OpenError::Version { known: 3, .. }),
             "{refused}"
         );
         let refused = refused.to_string();
@@ -95,14 +95,6 @@ fn a_store_that_has_lost_its_format_file_keeps_its_messages() {
     std::fs::remove_file(path.join("format")).unwrap();
     assert_eq!(open(&path).recovered().counts[0].1.depth(), 1);
     assert!(path.join("format").exists());
-}
-
-#[test]
-fn an_opening_that_was_killed_while_it_copied_a_journal_is_begun_again() {
-    let (rig, path) = Embedded::rig(options());
-    rig.store().close();
-    std::fs::hard_link(path.join("engine/0.jnl"), path.join("engine/0.kept")).unwrap();
-    open(&path);
 }
 
 #[test]

@@ -16,6 +16,8 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use super::journal_reader::is_zero;
+use crate::embedded::archive::Archive;
+use crate::tables::files::name;
 
 /// Bytes copied at once.
 const COPY_BYTES: usize = 1024 * 1024;
@@ -27,8 +29,6 @@ const COPY: &str = "copy";
 /// The originals, until the store is open.
 pub(super) struct JournalBackup {
     folder: PathBuf,
-    /// False when the disk had no room for copies.
-    pub(super) has_originals: bool,
 }
 
 impl JournalBackup {
@@ -36,7 +36,6 @@ impl JournalBackup {
     pub(super) fn set_aside(folder: &Path) -> io::Result<Self> {
         let kept = Self {
             folder: folder.to_owned(),
-            has_originals: true,
         };
         if !folder.try_exists()? {
             return Ok(kept);
@@ -44,24 +43,15 @@ impl JournalBackup {
         kept.put_back()?;
         for path in files(folder, JOURNAL)? {
             let copy = path.with_extension(COPY);
-            copy_file(&path, &copy)?;
+            if let Err(error) = copy_file(&path, &copy) {
+                // The version that wrote the store opens it on a full disk, if this leaves room.
+                let _ = std::fs::remove_file(copy).and_then(|()| kept.put_back());
+                return Err(error);
+            }
             std::fs::hard_link(&path, path.with_extension(KEPT))?;
             std::fs::rename(&copy, &path)?;
         }
         File::open(folder)?.sync_all()?;
-        Ok(kept)
-    }
-
-    /// The engine gets the originals.
-    pub(super) fn without_copies(folder: &Path) -> io::Result<Self> {
-        let kept = Self {
-            folder: folder.to_owned(),
-            has_originals: false,
-        };
-        kept.put_back()?;
-        for path in files(folder, COPY)? {
-            std::fs::remove_file(path)?;
-        }
         Ok(kept)
     }
 
@@ -86,28 +76,12 @@ impl JournalBackup {
         File::open(&self.folder)?.sync_all()
     }
 
-    /// Links the originals into a new folder `damaged-N` beside the engine's, with a report of
-    /// what was lost. Nothing reads or deletes that folder.
-    pub(super) fn archive(&self, report: &str) -> io::Result<PathBuf> {
-        let mut number = 1_u32;
-        let archive = loop {
-            let archive = self.folder.with_file_name(format!("damaged-{number}"));
-            match std::fs::create_dir(&archive) {
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
-                made => break made.map(|()| archive)?,
-            }
-        };
+    /// Keeps the originals for a person to look at.
+    pub(super) fn archive(&self, archive: &Archive) -> io::Result<()> {
         for path in files(&self.folder, KEPT)? {
-            let name = archive.join(path.file_name().unwrap_or_default());
-            std::fs::hard_link(&path, name.with_extension(JOURNAL))?;
+            archive.keep(&path, name(&path.with_extension(JOURNAL)))?;
         }
-        let mut file = File::create(archive.join("report.txt"))?;
-        writeln!(file, "{report}")?;
-        file.sync_all()?;
-        for folder in archive.ancestors().take(2) {
-            File::open(folder)?.sync_all()?;
-        }
-        Ok(archive)
+        Ok(())
     }
 }
 

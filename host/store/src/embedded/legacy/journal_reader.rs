@@ -15,8 +15,9 @@ use std::path::Path;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::codec::{MetaMarkRow, Record};
-use super::layout::{MARK_KEY, Space};
+use super::marks::{MARK_KEY, MetaMarkRow};
+use crate::embedded::codec::Record;
+use crate::tables::Space;
 
 const START: u8 = 1;
 const ITEM: u8 = 2;

@@ -2,16 +2,14 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use oncue_core::message::MessageId;
-use oncue_core::unit_of_work::OwnerId;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
-use oncue_store::{Store, Take};
 use tempfile::TempDir;
 
-use super::{Embedded, StoreDir, copy, new_home, open, options, rounds};
-use crate::rig::{ids, next, queue};
+use super::unpack;
+use crate::embedded::files::messages;
+use crate::embedded::{copy, new_home, open, options, rounds};
 
 const JOURNALS: usize = 3;
 /// In each journal.
@@ -23,7 +21,7 @@ type Journals = Vec<Vec<Vec<u8>>>;
 /// A store that was killed before its high-water file knew of any commit. The engine seals a
 /// journal at 64 MB; here a short one is dealt out to three files.
 struct Killed {
-    home: StoreDir,
+    home: TempDir,
     journals: Journals,
     /// What each batch puts.
     puts: Vec<Option<MessageId>>,
@@ -31,20 +29,15 @@ struct Killed {
 
 impl Killed {
     fn new() -> Self {
-        let (mut rig, home) = Embedded::rig(EmbeddedOptions {
-            guard_interval: Duration::from_secs(3600),
-            ..options()
-        });
-        let q = rig.define("q");
         // The opening and the definition come first.
         let mut puts = vec![None, None];
-        puts.resize_with(JOURNALS * BATCHES, || {
-            // It takes a commit number and leaves no batch, which is no gap.
-            rig.draft(&q).volatile().send();
-            Some(rig.put(&q))
-        });
-        drop(rig);
-        let first = home.join("engine/0.jnl");
+        puts.extend(
+            messages(&open(unpack("killed").path()))
+                .into_iter()
+                .map(Some),
+        );
+        let home = unpack("killed");
+        let first = home.path().join("engine/0.jnl");
         let bytes = fs::read(&first).unwrap();
         fs::remove_file(first).unwrap();
         let mut rest = bytes.as_slice();
@@ -65,7 +58,7 @@ impl Killed {
     /// A copy with changed journals; one without batches has no file.
     fn with(&self, change: impl FnOnce(&mut Journals)) -> TempDir {
         let home = new_home();
-        copy(&self.home, home.path());
+        copy(self.home.path(), home.path());
         let mut journals = self.journals.clone();
         change(&mut journals);
         for (number, batches) in journals.iter().enumerate() {
@@ -92,18 +85,6 @@ fn journals_in(folder: PathBuf) -> Vec<Option<Vec<u8>>> {
         .collect()
 }
 
-/// All that can be taken, which must be all that is counted.
-fn messages(store: &EmbeddedStore) -> Vec<MessageId> {
-    let taken = store
-        .take(&Take {
-            max: 100,
-            ..next(&queue("q"), OwnerId(1))
-        })
-        .unwrap();
-    assert_eq!(store.recovered().counts[0].1.depth(), taken.len() as i64);
-    ids(&taken)
-}
-
 /// The way of an operator: refused, accepted, started as usual. Gives what is left and the report.
 fn refuse_then_accept(home: &TempDir, cause: &str) -> (Vec<MessageId>, String) {
     let home = home.path();
@@ -125,7 +106,8 @@ fn refuse_then_accept(home: &TempDir, cause: &str) -> (Vec<MessageId>, String) {
     let left = messages(&EmbeddedStore::open(home, accepting).unwrap());
     assert_eq!(messages(&open(home)), left);
     assert!(journals_in(home.join("damaged-1")) == originals);
-    let report = fs::read_to_string(home.join("damaged-1/report.txt")).unwrap();
+    let report = |folder: &str| fs::read_to_string(home.join(folder).join("report.txt"));
+    let report = report("damaged-1").unwrap() + &report("damaged-2").unwrap_or_default();
     assert!(report.contains(cause), "{report}");
     (left, report)
 }
@@ -218,23 +200,22 @@ fn an_oldest_journal_that_was_emptied_is_noticed() {
 fn a_torn_put_is_no_damage_although_its_body_holds_a_journal() {
     let inner = Killed::new().journals.concat().concat();
     for behind in [0, 500] {
-        let (mut rig, home) = Embedded::rig(EmbeddedOptions {
-            guard_interval: Duration::from_secs(3600),
-            ..options()
-        });
-        let q = rig.define("q");
-        let kept = rig.put(&q);
-        rig.draft(&q)
-            .body([inner.as_slice(), &[b'x'; 1000]].concat())
-            .send();
-        drop(rig);
-        let file = home.join("engine/0.jnl");
+        let home = unpack("nested");
+        let file = home.path().join("engine/0.jnl");
         let bytes = fs::read(&file).unwrap();
         let start = bytes
             .windows(inner.len())
             .position(|it| it == inner)
             .unwrap();
         fs::write(file, &bytes[..start + inner.len() + behind]).unwrap();
-        assert_eq!(messages(&open(&home)), [kept]);
+        assert_eq!(messages(&open(home.path())).len(), 1);
     }
+}
+
+#[test]
+fn an_opening_that_was_killed_while_it_copied_a_journal_is_begun_again() {
+    let home = unpack("killed");
+    let journal = home.path().join("engine/0.jnl");
+    fs::hard_link(&journal, journal.with_extension("kept")).unwrap();
+    assert_eq!(messages(&open(home.path())).len(), 16);
 }

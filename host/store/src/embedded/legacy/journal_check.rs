@@ -8,9 +8,9 @@ use std::fs::OpenOptions;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::codec::MetaMarkRow;
 use super::journal;
 use super::journal_reader::{JournalReader, Next};
+use super::marks::MetaMarkRow;
 
 /// Gaps that are described; more of them would tell nothing new.
 const GAPS_MAX: usize = 16;

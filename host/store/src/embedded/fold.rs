@@ -1,0 +1,103 @@
+//! Moves rows from the overlay to the tables.
+//!
+//! Each keyspace is written by itself. Meta comes last and carries the row that says how far the
+//! fold has gone, so a fold that is cut short is simply done again from the log.
+
+use std::io;
+
+use oncue_core::canary::canary;
+use parking_lot::{RwLock, RwLockWriteGuard};
+
+use super::codec::{FoldRow, encode};
+use super::layout::FOLD_KEY;
+use super::overlay::{Item, Overlay, is_written_once};
+use crate::fail_point;
+use crate::log::Position;
+use crate::tables::{Space, Tables};
+
+/// Entries that are taken or evicted before commits and reads get their turn.
+const LOCKED_TOGETHER: usize = 512;
+
+pub(super) struct Fold<'a> {
+    pub(super) overlay: &'a RwLock<Overlay>,
+    pub(super) tables: &'a dyn Tables,
+    pub(super) position: Position,
+    pub(super) salt: u32,
+}
+
+impl Fold<'_> {
+    /// Writes all that the log holds up to the position, if that takes no more than `room` bytes.
+    pub(super) fn run(&self, mut room: u64) -> io::Result<()> {
+        let mut spaces = Space::ALL;
+        if canary("fold-position-first") {
+            spaces.reverse();
+        }
+        for space in spaces {
+            let taken = self.take(space);
+            let mut rows = taken.clone();
+            rows.retain(|(key, row)| row.is_some() || self.must_delete(space, key));
+            let bytes = rows
+                .iter()
+                .map(|(key, row)| key.len() + row.as_ref().map_or(0, |row| row.len()));
+            room = room
+                .checked_sub(bytes.sum::<usize>() as u64)
+                .ok_or(io::ErrorKind::StorageFull)?;
+            if space == Space::Meta {
+                rows.insert(
+                    rows.partition_point(|(key, _)| **key < *FOLD_KEY),
+                    self.fold_row(),
+                );
+            }
+            if !rows.is_empty() {
+                self.tables.ingest(space, &rows)?;
+                fail_point::abort_at(fail_point::FOLD_ABORT);
+            }
+            for some in taken.chunks(LOCKED_TOGETHER) {
+                let mut overlay = self.overlay.write();
+                overlay.evict(space, some);
+                RwLockWriteGuard::unlock_fair(overlay);
+            }
+        }
+        Ok(())
+    }
+
+    fn take(&self, space: Space) -> Vec<Item> {
+        let mut taken = Vec::new();
+        let Some(last) = self.overlay.read().last_due(space, self.position.number) else {
+            return taken;
+        };
+        // Bodies that came a little late go along. Then the tables of two folds do not overlap,
+        // and compaction need not rewrite them.
+        let number = if space == Space::Body {
+            u64::MAX
+        } else {
+            self.position.number
+        };
+        let mut after = None;
+        loop {
+            let mut overlay = self.overlay.write();
+            after = overlay.take(space, (after, &last), number, LOCKED_TOGETHER, &mut taken);
+            RwLockWriteGuard::unlock_fair(overlay);
+            if after.is_none() {
+                return taken;
+            }
+        }
+    }
+
+    /// Whether the tables may have a row of that key. Where rows cancel in the overlay, they do.
+    fn must_delete(&self, space: Space, key: &[u8]) -> bool {
+        !canary("fold-forgets-deletes")
+            && (is_written_once(space) || !matches!(self.tables.get(space, key), Ok(None)))
+    }
+
+    fn fold_row(&self) -> Item {
+        let newest = self.overlay.read().newest;
+        let row = FoldRow {
+            salt: self.salt,
+            position: self.position,
+            newest,
+            versions: Space::ALL.map(|space| self.tables.version(space)).to_vec(),
+        };
+        (FOLD_KEY.into(), Some(encode(Space::Meta, FOLD_KEY, &row)))
+    }
+}

@@ -1,0 +1,247 @@
+//! Formats 1 and 2: a fjall database in `engine/`, with journals of its own.
+//!
+//! Its journals are checked, replayed and flushed. Its keyspaces are the same trees as ours, so
+//! their files are linked and not copied. `engine/` stays whole meanwhile: an upgrade that is
+//! interrupted begins again.
+
+mod engine_files;
+mod journal;
+mod journal_check;
+mod journal_reader;
+mod marks;
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
+use serde::de::DeserializeOwned;
+
+use self::journal::JournalBackup;
+use self::marks::{MARK_KEY, MarkRow, MetaMarkRow};
+use super::archive::Archive;
+use super::codec::{BoundsRow, FormatRow, ProgressRow, Record, encode};
+use super::data_dir::{DataDir, ENGINE_FOLDER, Marker};
+use super::layout::{self, FORMAT_KEY, OPENING_KEY, PROGRESS_KEY};
+use super::options::{EmbeddedOptions, OpenError};
+use super::overlay::Item;
+use crate::disk::{entries, is_damage, sync_folder, unless_missing};
+use crate::fail_point;
+use crate::log::{HIGH_WATER_FILE, HighWater};
+use crate::tables::{self, LsmTables, Space, Tables};
+
+/// Time between two looks at a flush that is awaited.
+const FLUSH_POLL: Duration = Duration::from_millis(1);
+
+/// False also for an engine whose first opening did not come to its end.
+pub(super) fn is_there(dir: &DataDir) -> io::Result<bool> {
+    let engine = dir.path().join(ENGINE_FOLDER);
+    Ok(engine.try_exists()?
+        && (dir.has_format
+            || high_water(dir)?.is_some_and(|known| known.number > 0)
+            || engine_files::has_bodies(&engine)?
+            || journal_check::may_hold_commits(&engine)?))
+}
+
+/// Makes tables in `folder` that hold all that the engine does.
+pub(super) fn take_over(
+    dir: &DataDir,
+    options: &EmbeddedOptions,
+    folder: &Path,
+) -> Result<(), OpenError> {
+    let disk = |error| dir.disk_error(error);
+    let path = dir.path().join(ENGINE_FOLDER);
+    dir.refuse(engine_files::check(&path).map_err(disk)?)?;
+    tracing::info!("the store is upgraded to format 3, which older versions do not open");
+    let kept = JournalBackup::set_aside(&path).map_err(disk)?;
+    fail_point::abort_at(fail_point::UPGRADE_ABORT);
+    let (engine, meta) = open_checked(dir, options, &kept).inspect_err(|_| {
+        if let Err(fault) = kept.put_back() {
+            tracing::error!(%fault, "the journals cannot be put back; they end in .kept");
+        }
+    })?;
+    kept.forget().map_err(disk)?;
+    convert(engine, meta, folder).map_err(|error| dir.read_error(error))
+}
+
+/// The engine if it has lost nothing or that is accepted, and the rows that replace its marks.
+fn open_checked(
+    dir: &DataDir,
+    options: &EmbeddedOptions,
+    kept: &JournalBackup,
+) -> Result<(OldEngine, Vec<Item>), OpenError> {
+    let disk = |error| dir.disk_error(error);
+    let path = dir.path().join(ENGINE_FOLDER);
+    let accepts = options.accept_loss || dir.has(Marker::Rebuilding).map_err(disk)?;
+    let known = high_water(dir).map_err(disk)?;
+    let mut findings = journal_check::check(&path).map_err(disk)?;
+    if known.is_none() {
+        tracing::warn!("the high-water file is missing or damaged; a loss may go unnoticed");
+        if !dir.has(Marker::Running).map_err(disk)? {
+            findings.distrust_torn_end();
+        }
+    }
+    let mut losses = Vec::from_iter(findings.loss());
+    dir.refuse_losses(&losses, accepts)?;
+    findings.cut().map_err(disk)?;
+    engine_files::restore_constants(&path).map_err(disk)?;
+    let engine = OldEngine::open(&path).map_err(|error| dir.read_error(to_io(error)))?;
+    let meta = engine
+        .read_marks(known.unwrap_or_default(), &mut losses)
+        .map_err(disk)?;
+    dir.refuse_losses(&losses, accepts)?;
+    if !losses.is_empty() {
+        tracing::error!("{}", losses.join("; "));
+        let archive = Archive::create(dir.path()).map_err(disk)?;
+        kept.archive(&archive).map_err(disk)?;
+        archive.report(&losses).map_err(disk)?;
+        dir.set(Marker::Rebuilding).map_err(disk)?;
+    }
+    Ok((engine, meta))
+}
+
+/// The file has two slots side by side, without salt, and counts commits.
+fn high_water(dir: &DataDir) -> io::Result<Option<HighWater>> {
+    let bytes = unless_missing(fs::read(dir.path().join(HIGH_WATER_FILE)))?;
+    Ok(bytes
+        .chunks(16)
+        .take(2)
+        .filter_map(|slot| HighWater::decode(slot, 0))
+        .max())
+}
+
+fn convert(engine: OldEngine, mut meta: Vec<Item>, folder: &Path) -> io::Result<()> {
+    let trees = engine.flush_and_close().map_err(to_io)?;
+    for (space, tree) in Space::ALL.into_iter().zip(trees) {
+        link(&tree, &folder.join(space.name()))?;
+        fail_point::abort_at(fail_point::UPGRADE_ABORT);
+    }
+    let tables = LsmTables::open(folder, 0)?;
+    for space in Space::ALL
+        .into_iter()
+        .filter(|space| tables.size(*space).total > 0)
+    {
+        tables.ingest(space, &[(MARK_KEY.into(), None)])?;
+        fail_point::abort_at(fail_point::UPGRADE_ABORT);
+    }
+    meta.sort();
+    tables.ingest(Space::Meta, &meta)
+}
+
+fn link(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir_all(to)?;
+    for path in entries(from)? {
+        let target = to.join(path.file_name().unwrap_or_default());
+        match path.is_dir() {
+            true => link(&path, &target)?,
+            false => fs::hard_link(path, target)?,
+        }
+    }
+    sync_folder(to)
+}
+
+struct OldEngine {
+    spaces: Vec<Keyspace>,
+    database: Database,
+}
+
+impl OldEngine {
+    fn open(path: &Path) -> fjall::Result<Self> {
+        let database = Database::builder(path).worker_threads(2).open()?;
+        let open = |space: &Space| match database.keyspace_exists(space.name()) {
+            true => database.keyspace(space.name(), KeyspaceCreateOptions::default),
+            false => Err(fjall::Error::Unrecoverable),
+        };
+        let spaces = Space::ALL.iter().map(open).collect::<Result<_, _>>()?;
+        Ok(Self { spaces, database })
+    }
+
+    /// `None` for a row that is missing or damaged.
+    fn row<T: DeserializeOwned>(&self, space: Space, key: &[u8]) -> io::Result<Option<T>> {
+        let row = match self.spaces[space as usize].get(key).map_err(to_io) {
+            Err(error) if is_damage(&error) => None,
+            read => read?,
+        };
+        Ok(row.and_then(|row| Record::open(space, key, row).ok()?.decode(space, key).ok()))
+    }
+
+    /// Compares the marks with each other and with the high-water file.
+    fn read_marks(&self, known: HighWater, losses: &mut Vec<String>) -> io::Result<Vec<Item>> {
+        if self.row::<FormatRow>(Space::Meta, FORMAT_KEY)?.is_none() {
+            losses.push("the engine has no format row: its first journal is missing".to_owned());
+        }
+        let meta: MetaMarkRow = self.row(Space::Meta, MARK_KEY)?.unwrap_or_default();
+        let (mut commit, durable) = (meta.commit, known.number);
+        if commit < durable {
+            losses.push(format!(
+                "commit {commit} is the last that the engine has, and commit {durable} was durable"
+            ));
+        }
+        let mut rows = Vec::new();
+        for space in Space::ALL.into_iter().filter(|space| *space != Space::Meta) {
+            let expected = meta.spaces.get(space as usize).copied().unwrap_or(0);
+            let MarkRow {
+                commit: found,
+                low,
+                total,
+            } = self.row(space, MARK_KEY)?.unwrap_or_default();
+            if found != expected {
+                let name = space.name();
+                losses.push(format!(
+                    "\"{name}\" ends at commit {found} instead of {expected}"
+                ));
+            }
+            commit = commit.max(found);
+            if layout::BOUNDED.contains(&space) {
+                rows.push(meta_row(&layout::bounds(space), &BoundsRow { low, total }));
+            }
+        }
+        let opening: u32 = self.row(Space::Meta, OPENING_KEY)?.unwrap_or(0);
+        rows.push(meta_row(OPENING_KEY, &opening.max(known.epoch)));
+        rows.push(meta_row(
+            PROGRESS_KEY,
+            &ProgressRow {
+                commit,
+                next_queue: meta.next_queue,
+            },
+        ));
+        Ok(rows)
+    }
+
+    /// Answers the folder of each keyspace, whose tables then hold all its rows.
+    fn flush_and_close(self) -> fjall::Result<Vec<PathBuf>> {
+        for keyspace in &self.spaces {
+            keyspace.rotate_memtable()?;
+            while keyspace.tree.sealed_memtable_count() > 0 {
+                // Fails once a worker has; the engine's own wait would never end then.
+                self.database.persist(PersistMode::Buffer)?;
+                std::thread::park_timeout(FLUSH_POLL);
+            }
+            fail_point::abort_at(fail_point::UPGRADE_ABORT);
+        }
+        Ok(self
+            .spaces
+            .iter()
+            .map(|keyspace| keyspace.path().to_owned())
+            .collect())
+    }
+}
+
+fn meta_row(key: &[u8], value: &impl serde::Serialize) -> Item {
+    (key.into(), Some(encode(Space::Meta, key, value)))
+}
+
+fn to_io(error: fjall::Error) -> io::Error {
+    match error {
+        fjall::Error::Io(error) => error,
+        fjall::Error::Storage(error) => tables::to_io(error),
+        fjall::Error::Poisoned | fjall::Error::Locked => {
+            io::Error::other("the old journals cannot be written to tables")
+        }
+        other => io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("a file under \"engine\" is missing or damaged ({other:?})"),
+        ),
+    }
+}

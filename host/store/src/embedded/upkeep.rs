@@ -1,0 +1,224 @@
+//! What is done beside the commits: one thread folds, another compacts. Each waits for the next
+//! when that one lags, so memory and files stay within their bounds.
+
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use parking_lot::{Condvar, Mutex};
+
+use super::engine::{Engine, WriteFault};
+use super::layers::Extent;
+use super::layout::Space;
+use super::shared::StoreState;
+use crate::StopReason;
+use crate::disk::is_damage;
+
+/// Full layers at which the older one is folded.
+const LAYERS_TO_FOLD: usize = 2;
+/// Full layers at which commits wait for the fold.
+const LAYERS_TO_WAIT: usize = 4;
+/// Full layers at which all commits are refused. Until then gets go on when a fold has no room,
+/// because they are what makes room.
+const LAYERS_MAX: usize = 16;
+
+/// What the two threads are asked to do.
+#[derive(Default)]
+pub(super) struct Upkeep {
+    requests: Mutex<Requests>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct Requests {
+    fold: Option<Extent>,
+    /// The last fold failed; only the disk guard asks for the next.
+    fold_failed: bool,
+    compact: bool,
+    is_compacting: bool,
+    reclaim: Reclaiming,
+    ending: bool,
+}
+
+/// How far it is with giving the space of removed messages back.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Reclaiming {
+    /// It was not asked for, or could not be done.
+    #[default]
+    No,
+    AfterFold,
+    Now,
+    Done,
+}
+
+impl Upkeep {
+    fn change(&self, change: impl FnOnce(&mut Requests)) {
+        change(&mut self.requests.lock());
+        self.changed.notify_all();
+    }
+
+    /// Waits until `is_ready`; false when the store ends first.
+    fn wait_until(&self, is_ready: impl Fn(&Requests) -> bool) -> bool {
+        let mut requests = self.requests.lock();
+        self.changed
+            .wait_while(&mut requests, |it| !it.ending && !is_ready(it));
+        !requests.ending
+    }
+
+    pub(super) fn ask_to_fold_all(&self) {
+        self.change(|it| it.fold = Some(Extent::All));
+    }
+
+    pub(super) fn ask_to_reclaim(&self) {
+        self.change(|it| (it.fold, it.reclaim) = (Some(Extent::All), Reclaiming::AfterFold));
+    }
+
+    pub(super) fn reclaiming(&self) -> Reclaiming {
+        self.requests.lock().reclaim
+    }
+
+    pub(super) fn has_fold_failed(&self) -> bool {
+        self.requests.lock().fold_failed
+    }
+
+    /// Nothing more is begun, and nobody waits.
+    pub(super) fn end(&self) {
+        self.change(|it| it.ending = true);
+    }
+}
+
+impl StoreState {
+    /// Before a batch: asks for a fold, and waits if that lags. False when there is no room.
+    pub(super) fn make_room_in_overlay(&self, engine: &Engine) -> bool {
+        let layers = || engine.layers.lock().full();
+        if layers() < LAYERS_TO_FOLD {
+            return true;
+        }
+        let mut requests = self.upkeep.requests.lock();
+        if requests.fold.is_none() && !requests.fold_failed {
+            requests.fold = Some(Extent::Old);
+            self.upkeep.changed.notify_all();
+        }
+        drop(requests);
+        if !self.options.stepped {
+            self.upkeep
+                .wait_until(|it| it.fold_failed || layers() < LAYERS_TO_WAIT);
+        } else if layers() >= LAYERS_TO_WAIT {
+            self.step_upkeep(engine);
+        }
+        layers() < LAYERS_MAX
+    }
+
+    pub(super) fn run_folder(&self, engine: &Engine) {
+        while self.upkeep.wait_until(|it| it.fold.is_some()) {
+            if engine.tables.needs_compaction() {
+                self.upkeep.wait_until(|it| !it.is_compacting);
+            }
+            self.fold(engine);
+        }
+    }
+
+    pub(super) fn run_compactor(&self, engine: &Engine) {
+        while self.upkeep.wait_until(|it| it.compact) {
+            self.compact(engine);
+        }
+    }
+
+    /// Does in the caller's thread what both were asked to; false when that is nothing.
+    pub(super) fn step_upkeep(&self, engine: &Engine) -> bool {
+        let has_folded = self.fold(engine);
+        while self.compact(engine) {}
+        has_folded
+    }
+
+    fn fold(&self, engine: &Engine) -> bool {
+        let mut requests = self.upkeep.requests.lock();
+        let Some(extent) = requests.fold.take().filter(|_| !requests.ending) else {
+            return false;
+        };
+        let reclaims = requests.reclaim == Reclaiming::AfterFold;
+        drop(requests);
+        // The log must be able to go on meanwhile.
+        let room = self
+            .dir
+            .free_bytes()
+            .map_or(u64::MAX, |free| free - free / 4);
+        let folded = self.attempt(engine, "the log cannot be folded", || {
+            engine.fold(extent, room)
+        });
+        self.upkeep.change(|it| {
+            it.fold_failed = folded.is_none();
+            it.compact |= reclaims || folded != Some(false);
+            if reclaims {
+                it.reclaim = Reclaiming::Now;
+            }
+        });
+        if folded.is_none() {
+            self.stop(StopReason::Full);
+        }
+        true
+    }
+
+    fn compact(&self, engine: &Engine) -> bool {
+        let mut requests = self.upkeep.requests.lock();
+        if !std::mem::take(&mut requests.compact) || requests.ending {
+            return false;
+        }
+        requests.is_compacting = true;
+        let reclaims = requests.reclaim == Reclaiming::Now;
+        drop(requests);
+        let tables = &engine.tables;
+        let is_full = self
+            .dir
+            .free_bytes()
+            .is_ok_and(|free| self.dir.is_full(free));
+        let done = self.attempt(engine, "tables cannot be merged", || {
+            let done = match reclaims {
+                true => tables.reclaim(Space::Body)? && tables.reclaim(Space::Ready)?,
+                false => (!is_full || tables.needs_compaction()) && tables.compact()?,
+            };
+            engine.measure_tables();
+            Ok(done)
+        });
+        let done = done == Some(true);
+        self.upkeep.change(|it| {
+            it.is_compacting = false;
+            it.compact |= done;
+            if reclaims {
+                it.reclaim = if done {
+                    Reclaiming::Done
+                } else {
+                    Reclaiming::No
+                };
+            }
+        });
+        true
+    }
+
+    /// Does work on the tables, and answers each kind of failure.
+    fn attempt<T>(
+        &self,
+        engine: &Engine,
+        failure: &str,
+        work: impl FnOnce() -> Result<T, WriteFault>,
+    ) -> Option<T> {
+        // A thread that ended with a panic would leave the committer waiting for ever.
+        let panicked = |_| {
+            Err(WriteFault::Sync(io::Error::other(format!(
+                "{failure}: a panic"
+            ))))
+        };
+        match catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(panicked) {
+            Ok(done) => return Some(done),
+            Err(WriteFault::Write(_)) if self.stop_reason().is_some() => {}
+            Err(WriteFault::Write(error)) => {
+                tracing::warn!(%error, "{failure} until there is room")
+            }
+            Err(WriteFault::Sync(error)) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(WriteFault::Sync(error)) if is_damage(&error) => {
+                engine.note(WriteFault::Sync(error).into());
+            }
+            Err(fault) => self.stop_for_good(&fault),
+        }
+        None
+    }
+}

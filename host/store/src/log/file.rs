@@ -1,0 +1,296 @@
+//! The log of one host: files in a directory that its process has locked.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use oncue_core::canary::canary;
+use parking_lot::Mutex;
+
+use super::high_water::{self, HighWater};
+use super::reader::{Reader, Tail};
+use super::segment::{self, Segment};
+use super::{Appended, Findings, Frame, Log, Position, Visitor};
+use crate::disk::{Disk, DiskFile, is_shortage, unless_missing};
+use crate::fail_point;
+
+/// A [`Log`] on a [`Disk`].
+pub struct FileLog {
+    disk: Arc<dyn Disk>,
+    salt: u32,
+    /// A file of so many bytes is followed by the next.
+    file_bytes: u64,
+    writer: Mutex<Writer>,
+    checkpoints: Mutex<Option<Checkpoints>>,
+    /// The bytes of each file, by its first batch.
+    sizes: Mutex<BTreeMap<u64, u64>>,
+    /// The number of the last durable batch.
+    durable: AtomicU64,
+}
+
+#[derive(Default)]
+struct Writer {
+    tail: Tail,
+    /// `None`: the next batch begins a file.
+    segment: Option<Segment>,
+    high_water: Option<Box<dyn DiskFile>>,
+    /// The disk has failed, and what is on it shows only after a restart.
+    failure: Option<String>,
+}
+
+struct Checkpoints {
+    file: Box<dyn DiskFile>,
+    written: HighWater,
+    /// The next slot comes first.
+    slots: [u64; 2],
+}
+
+impl FileLog {
+    /// `salt` is drawn when a log is made, and kept with the tables.
+    #[must_use]
+    pub fn new(disk: Arc<dyn Disk>, salt: u32, file_bytes: u64) -> Self {
+        Self {
+            disk,
+            salt,
+            file_bytes,
+            writer: Mutex::default(),
+            checkpoints: Mutex::default(),
+            sizes: Mutex::default(),
+            durable: AtomicU64::new(0),
+        }
+    }
+
+    /// Makes the files of an empty log.
+    pub fn create(&self) -> io::Result<()> {
+        self.disk.open(&segment::name(1))?.sync()?;
+        self.reset_high_water(HighWater::default()).map(drop)
+    }
+
+    fn reset_high_water(&self, known: HighWater) -> io::Result<Box<dyn DiskFile>> {
+        let file = self.disk.open(high_water::FILE)?;
+        for slot in high_water::SLOTS {
+            known.write(file.as_ref(), slot, self.salt)?;
+        }
+        file.sync()?;
+        self.disk.sync_directory()?;
+        Ok(file)
+    }
+
+    /// Whether nothing was ever appended to a log on this disk.
+    pub fn is_unused(disk: &dyn Disk) -> io::Result<bool> {
+        Ok(match segment::list(disk)?[..] {
+            [] => true,
+            [1] => disk.open(&segment::name(1))?.size()? == 0,
+            _ => false,
+        })
+    }
+
+    /// Goes on in the newest file. Its last frame is written again: if that frame's sync failed,
+    /// the kernel shows pages that are not on the disk, and takes them for clean.
+    fn resume(&self, first: u64, last: Range<usize>) -> io::Result<Segment> {
+        let mut segment = Segment::new(self.disk.open(&segment::name(first))?, last.end as u64);
+        segment.truncate()?;
+        if !last.is_empty() && !canary("trust-page-cache-after-restart") {
+            let mut frame = vec![0; last.len()];
+            segment.file.read_at(last.start as u64, &mut frame)?;
+            segment.file.write_at(last.start as u64, &frame)?;
+        }
+        segment.file.sync()?;
+        self.disk.sync_directory()?;
+        Ok(segment)
+    }
+
+    /// Begins a file. The last one takes no more even if this fails, as the new one may exist.
+    fn roll<'a>(&self, writer: &'a mut Writer) -> io::Result<&'a mut Segment> {
+        writer.segment = None;
+        let first = writer.tail.end.number + 1;
+        let file = self.disk.open(&segment::name(first))?;
+        fail_point::abort_at(fail_point::ROLL_ABORT);
+        if !canary("forget-directory-sync") {
+            self.disk.sync_directory().map_err(failed_sync)?;
+        }
+        self.sizes.lock().insert(first, 0);
+        Ok(writer.segment.insert(Segment::new(file, 0)))
+    }
+
+    fn write(&self, writer: &mut Writer, frame: &[u8]) -> io::Result<()> {
+        writer.clear_debris()?;
+        let segment = match &mut writer.segment {
+            Some(segment) if segment.end < self.file_bytes => segment,
+            _ => self.roll(writer)?,
+        };
+        if fail_point::hit(fail_point::WRITE_ENOSPC) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        segment.write(frame, self.file_bytes)?;
+        fail_point::abort_at(fail_point::BEFORE_SYNC_ABORT);
+        if fail_point::hit(fail_point::SYNC_FAIL) {
+            return Err(io::Error::other("the fail point says so"));
+        }
+        if !canary("acknowledge-before-sync") {
+            match segment.file.sync() {
+                Err(_) if canary("repeat-failed-sync") => segment.file.sync()?,
+                synced => synced.map_err(failed_sync)?,
+            }
+        }
+        fail_point::abort_at(fail_point::AFTER_SYNC_ABORT);
+        segment.end += frame.len() as u64;
+        if let Some(mut newest) = self.sizes.lock().last_entry() {
+            newest.insert(segment.end);
+        }
+        Ok(())
+    }
+
+    fn advance(&self, writer: &mut Writer, position: Position) {
+        writer.tail.end = position;
+        self.durable.store(position.number, Ordering::Release);
+        let known = HighWater {
+            epoch: writer.tail.epoch,
+            number: position.number,
+        };
+        if let Some(file) = &writer.high_water {
+            // The batch is durable all the same, and the next checkpoint reports a failing file.
+            let _ = known.write(file.as_ref(), high_water::EVERY_BATCH_SLOT, self.salt);
+        }
+    }
+}
+
+impl Writer {
+    /// Takes a step unless the disk has failed, and notes if it fails now.
+    fn attempt(&mut self, step: impl FnOnce(&mut Self) -> io::Result<()>) -> io::Result<()> {
+        if let Some(why) = &self.failure {
+            return Err(io::Error::other(why.clone()));
+        }
+        step(self).inspect_err(|error| {
+            if !is_shortage(error) {
+                self.failure = Some(error.to_string());
+            }
+        })
+    }
+
+    fn clear_debris(&mut self) -> io::Result<()> {
+        if let Some(segment) = self.segment.as_mut().filter(|segment| segment.has_debris) {
+            segment.truncate()?;
+            segment.file.sync().map_err(failed_sync)?;
+        }
+        Ok(())
+    }
+}
+
+/// A sync that fails for lack of room has dropped its pages too, so it is never a mere shortage.
+fn failed_sync(error: io::Error) -> io::Error {
+    io::Error::other(error.to_string())
+}
+
+impl Log for FileLog {
+    fn read_after(&self, position: Position, visit: &mut Visitor<'_>) -> io::Result<Findings> {
+        let (findings, tail) = Reader::new(self.salt, position).read(self.disk.as_ref(), visit)?;
+        self.writer.lock().tail = tail;
+        Ok(findings)
+    }
+
+    fn claim(&self, seen: u32) -> io::Result<u32> {
+        let mut writer = self.writer.lock();
+        match writer.tail.resume.take() {
+            Some((first, last)) => writer.segment = Some(self.resume(first, last)?),
+            None => self.roll(&mut writer).map(drop)?,
+        }
+        for first in segment::list(self.disk.as_ref())? {
+            let size = self.disk.open(&segment::name(first))?.size()?;
+            self.sizes.lock().insert(first, size);
+        }
+        fail_point::abort_at(fail_point::CLAIM_ABORT);
+        writer.tail.epoch = writer.tail.epoch.max(seen).saturating_add(1);
+        let written = HighWater {
+            epoch: writer.tail.epoch,
+            number: writer.tail.end.number,
+        };
+        let file = self.reset_high_water(written)?;
+        writer.high_water = Some(self.disk.open(high_water::FILE)?);
+        let slots = high_water::CHECKPOINT_SLOTS;
+        *self.checkpoints.lock() = Some(Checkpoints {
+            file,
+            written,
+            slots,
+        });
+        Ok(written.epoch)
+    }
+
+    fn append(&self, frame: &mut Frame) -> Appended {
+        let mut writer = self.writer.lock();
+        frame.sealed(self.salt, writer.tail.end, |position, bytes| {
+            if let Err(error) = writer.attempt(|writer| self.write(writer, bytes)) {
+                let has_debris = writer.segment.as_ref().is_some_and(|it| it.has_debris);
+                return match has_debris || writer.failure.is_some() {
+                    true => Appended::Unknown(error),
+                    false => Appended::Absent(error),
+                };
+            }
+            self.advance(&mut writer, position);
+            Appended::Durable(position)
+        })
+    }
+
+    fn settle(&self) -> Appended {
+        match self.writer.lock().attempt(Writer::clear_debris) {
+            Ok(()) => Appended::Absent(io::ErrorKind::StorageFull.into()),
+            // The frame lacks its last byte, and is cleared away before the next one.
+            Err(error) if is_shortage(&error) => Appended::Absent(error),
+            Err(error) => Appended::Unknown(error),
+        }
+    }
+
+    fn cut(&self, position: Position) -> io::Result<()> {
+        if self.durable.load(Ordering::Acquire) == position.number {
+            self.writer.lock().attempt(|writer| {
+                let is_used = writer
+                    .segment
+                    .as_ref()
+                    .is_none_or(|segment| segment.end > 0);
+                if is_used && writer.tail.end == position {
+                    self.roll(writer)?;
+                }
+                Ok(())
+            })?;
+        }
+        let needed = position.number + 1 + u64::from(canary("cut-one-batch-too-many"));
+        let mut folded: Vec<u64> = self
+            .sizes
+            .lock()
+            .range(..=needed)
+            .map(|(first, _)| *first)
+            .collect();
+        folded.pop();
+        // No sync: a file that comes back after a power cut is passed over.
+        for first in folded {
+            unless_missing(self.disk.remove(&segment::name(first)))?;
+            self.sizes.lock().remove(&first);
+            fail_point::abort_at(fail_point::CUT_ABORT);
+        }
+        Ok(())
+    }
+
+    fn checkpoint(&self) -> io::Result<()> {
+        let number = self.durable.load(Ordering::Acquire);
+        let mut checkpoints = self.checkpoints.lock();
+        if let Some(Checkpoints {
+            file,
+            written,
+            slots,
+        }) = &mut *checkpoints
+            && written.number < number
+        {
+            HighWater { number, ..*written }.write(file.as_ref(), slots[0], self.salt)?;
+            file.sync()?;
+            written.number = number;
+            slots.reverse();
+        }
+        Ok(())
+    }
+
+    fn size(&self) -> u64 {
+        self.sizes.lock().values().sum()
+    }
+}

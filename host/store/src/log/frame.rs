@@ -1,0 +1,115 @@
+//! A batch as it stands in a file. Numbers are little-endian, checksums CRC32C.
+//!
+//! | bytes | |
+//! |---|---|
+//! | 4 | `onc3` |
+//! | 8, 8 | the batch's number and length |
+//! | 4, 4 | the checksums of the header before this one, and of the batch |
+//! | 4 | the checksum of all the above, begun with the log's secret salt |
+//! | length, 1 | the batch and a line feed |
+//!
+//! The salt keeps a message's body from passing for a frame. The line feed keeps a frame that was
+//! written in part from being completed by the zeros behind it.
+
+use oncue_core::canary::canary;
+
+use super::Position;
+
+pub(super) const MAGIC: [u8; 4] = *b"onc3";
+pub(super) const HEADER_BYTES: usize = 32;
+const LAST_BYTE: u8 = b'\n';
+
+/// A larger buffer is not kept for the next batch, in bytes.
+const KEPT_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// A batch with room for what the log puts around it, so that it is written in one call.
+#[derive(Debug)]
+pub struct Frame(Vec<u8>);
+
+impl Default for Frame {
+    fn default() -> Self {
+        Self(vec![0; HEADER_BYTES])
+    }
+}
+
+impl Frame {
+    /// Empties it for the next batch.
+    pub fn clear(&mut self) {
+        self.0.truncate(HEADER_BYTES);
+        self.0.shrink_to(KEPT_BYTES_MAX);
+    }
+
+    pub fn reserve(&mut self, bytes: usize) {
+        self.0.reserve(bytes + 1);
+    }
+
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.0.extend_from_slice(bytes);
+    }
+
+    #[must_use]
+    pub fn batch(&self) -> &[u8] {
+        &self.0[HEADER_BYTES..]
+    }
+
+    /// Calls `write` with the frame that follows `previous`.
+    pub(super) fn sealed<R>(
+        &mut self,
+        salt: u32,
+        previous: Position,
+        write: impl FnOnce(Position, &[u8]) -> R,
+    ) -> R {
+        let number = previous.number + 1;
+        let (header, batch) = self.0.split_at_mut(HEADER_BYTES);
+        header[..4].copy_from_slice(&MAGIC);
+        header[4..12].copy_from_slice(&number.to_le_bytes());
+        header[12..20].copy_from_slice(&(batch.len() as u64).to_le_bytes());
+        header[20..24].copy_from_slice(&previous.checksum.to_le_bytes());
+        header[24..28].copy_from_slice(&crc32c::crc32c(batch).to_le_bytes());
+        let checksum = crc32c::crc32c_append(salt, &header[..28]);
+        header[28..].copy_from_slice(&checksum.to_le_bytes());
+        self.0.push(LAST_BYTE);
+        let written = write(Position { number, checksum }, &self.0);
+        self.0.pop();
+        written
+    }
+}
+
+/// A header whose checksum is right.
+pub(super) struct Header {
+    pub(super) position: Position,
+    pub(super) previous_checksum: u32,
+    /// Of the whole frame.
+    pub(super) length: usize,
+    batch_checksum: u32,
+}
+
+impl Header {
+    /// The header with which `bytes` begin.
+    pub(super) fn read(salt: u32, bytes: &[u8]) -> Option<Self> {
+        let (number, rest) = bytes.strip_prefix(&MAGIC)?.split_first_chunk()?;
+        let (length, rest) = rest.split_first_chunk()?;
+        let (previous_checksum, rest) = rest.split_first_chunk()?;
+        let (batch_checksum, rest) = rest.split_first_chunk()?;
+        let checksum = u32::from_le_bytes(*rest.first_chunk()?);
+        let length = usize::try_from(u64::from_le_bytes(*length)).ok()?;
+        (crc32c::crc32c_append(salt, &bytes[..28]) == checksum).then_some(Self {
+            position: Position {
+                number: u64::from_le_bytes(*number),
+                checksum,
+            },
+            previous_checksum: u32::from_le_bytes(*previous_checksum),
+            length: length.checked_add(HEADER_BYTES + 1)?,
+            batch_checksum: u32::from_le_bytes(*batch_checksum),
+        })
+    }
+
+    /// The batch behind this header in the same `bytes`, if it is whole.
+    pub(super) fn batch<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
+        let batch = bytes
+            .get(HEADER_BYTES..self.length)?
+            .strip_suffix(&[LAST_BYTE])?;
+        let is_whole = crc32c::crc32c(batch) == self.batch_checksum;
+        (is_whole || canary("ignore-frame-checksum")).then_some(batch)
+    }
+}

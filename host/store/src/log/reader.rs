@@ -1,0 +1,195 @@
+//! Reads the files of a log, and tells a torn end from damage.
+//!
+//! One batch is written at a time, so only the last can be torn, and a tear leaves zeros or a short
+//! file. Every other batch that cannot be read was acknowledged: a later batch, the name of a later
+//! file or the high-water file proves it.
+
+use std::io;
+use std::ops::Range;
+
+use oncue_core::canary::canary;
+
+use super::frame::{HEADER_BYTES, Header, MAGIC};
+use super::high_water::HighWater;
+use super::{Findings, Position, Visitor, segment};
+use crate::disk::Disk;
+
+/// What a disk writes whole or not at all, in bytes.
+const SECTOR_BYTES: usize = 512;
+
+/// Losses that are described; more would tell nothing new.
+const LOSSES_MAX: usize = 16;
+
+/// No more of a file is read into memory, in bytes. It is far above a file and the largest batch.
+const FILE_BYTES_MAX: u64 = 4 << 30;
+
+/// What a claim needs to know of a reading.
+#[derive(Default)]
+pub(super) struct Tail {
+    pub(super) end: Position,
+    pub(super) epoch: u32,
+    /// The newest file and its last frame, if appending may go on there.
+    pub(super) resume: Option<(u64, Range<usize>)>,
+}
+
+pub(super) struct Reader {
+    salt: u32,
+    findings: Findings,
+    /// Every batch up to it was visited or counted as lost.
+    accounted: u64,
+    /// The file and the byte at which the last whole frame ended.
+    place: Option<(u64, usize)>,
+}
+
+impl Reader {
+    pub(super) fn new(salt: u32, after: Position) -> Self {
+        let findings = Findings {
+            end: after,
+            ..Findings::default()
+        };
+        Self {
+            salt,
+            findings,
+            accounted: after.number,
+            place: None,
+        }
+    }
+
+    pub(super) fn read(
+        mut self,
+        disk: &dyn Disk,
+        visit: &mut Visitor<'_>,
+    ) -> io::Result<(Findings, Tail)> {
+        let high_water = HighWater::read(disk, self.salt)?;
+        let files = segment::list(disk)?;
+        let folded = files
+            .partition_point(|first| *first <= self.accounted + 1)
+            .saturating_sub(1);
+        let mut bytes = Vec::new();
+        let mut resume = None;
+        for &first in &files[folded..] {
+            self.expect_up_to(first - 1);
+            let file = disk.open(&segment::name(first))?;
+            bytes.resize(file.size()?.min(FILE_BYTES_MAX) as usize, 0);
+            file.read_at(0, &mut bytes)?;
+            resume = Some((first, self.read_frames(first, &bytes, visit)?));
+        }
+        match high_water {
+            Some(known) if !canary("ignore-high-water") => self.expect_up_to(known.number),
+            _ => self.findings.remarks.push(
+                "the high-water file is missing or damaged; a loss of the log's end may go unnoticed".to_owned(),
+            ),
+        }
+        match &resume {
+            Some((_, last)) => self.judge_rest(&bytes, last.end, high_water.is_some()),
+            None => self.lose("all files of the log (*.wal) are missing".to_owned()),
+        }
+        let mut end = self.findings.end;
+        if !self.findings.losses.is_empty() {
+            // Damaged files stay as they are; the next one gets a name that none of them has.
+            (resume, end.number) = (None, self.accounted + 1);
+        }
+        let epoch = high_water.unwrap_or_default().epoch;
+        Ok((self.findings, Tail { end, epoch, resume }))
+    }
+
+    /// Visits the whole frames of a file, and answers where the last one stands.
+    fn read_frames(
+        &mut self,
+        first: u64,
+        bytes: &[u8],
+        visit: &mut Visitor<'_>,
+    ) -> io::Result<Range<usize>> {
+        self.place = Some((first, 0));
+        let mut last = 0..0;
+        while let Some((at, header, batch)) = self.next_frame(bytes, last.end) {
+            let position = header.position;
+            if position.number > self.accounted {
+                self.expect_up_to(position.number - 1);
+                let end = self.findings.end;
+                if end.number + 1 == position.number && end.checksum != header.previous_checksum {
+                    let name = segment::name(first);
+                    self.lose(format!("\"{name}\" belongs to another copy of this store"));
+                }
+                visit(position, batch)?;
+                (self.findings.end, self.accounted) = (position, position.number);
+            }
+            last = at..at + header.length;
+            self.place = Some((first, last.end));
+        }
+        Ok(last)
+    }
+
+    fn next_frame<'a>(&self, bytes: &'a [u8], mut at: usize) -> Option<(usize, Header, &'a [u8])> {
+        loop {
+            at += bytes.get(at..)?.iter().position(|byte| *byte == MAGIC[0])?;
+            if let Some(header) = Header::read(self.salt, &bytes[at..])
+                && let Some(batch) = header.batch(&bytes[at..])
+            {
+                return Some((at, header, batch));
+            }
+            at += 1;
+        }
+    }
+
+    /// Batch `number` is known to have been durable.
+    fn expect_up_to(&mut self, number: u64) {
+        if number > self.accounted && !canary("ignore-gap-in-log") {
+            let batches = match self.accounted + 1 {
+                from if from == number => format!("batch {number} of the log is"),
+                from => format!("batches {from} to {number} of the log are"),
+            };
+            self.lose(format!(
+                "{batches} missing or damaged {}",
+                self.describe_place()
+            ));
+            self.accounted = number;
+        }
+    }
+
+    /// Judges what stands behind the last whole frame of the newest file.
+    fn judge_rest(&mut self, bytes: &[u8], at: usize, has_high_water: bool) {
+        if is_zero(&bytes[at..]) || self.accounted > self.findings.end.number {
+            return;
+        }
+        let place = self.describe_place();
+        if has_high_water && self.is_torn(bytes, at) {
+            self.findings.remarks.push(format!(
+                "the log's last batch was not written to its end and is dropped {place}"
+            ));
+        } else {
+            self.lose(format!("the log's last batch is damaged {place}"));
+        }
+    }
+
+    /// Whether the frame at `at` lacks its end or a sector.
+    fn is_torn(&self, bytes: &[u8], at: usize) -> bool {
+        let length = Header::read(self.salt, &bytes[at..]).map_or(HEADER_BYTES, |it| it.length);
+        let Some(frame) = bytes[at..].get(..length) else {
+            return true;
+        };
+        let (front, sectors) = frame.split_at((SECTOR_BYTES - at % SECTOR_BYTES).min(length));
+        is_zero(front)
+            || sectors.chunks(SECTOR_BYTES).any(is_zero)
+            || is_zero(&bytes[at + length - 1..])
+    }
+
+    fn describe_place(&self) -> String {
+        match self.place {
+            Some((first, at)) => format!("(after byte {at} of \"{}\")", segment::name(first)),
+            None => "(their file is gone, or the tables are older than the log)".to_owned(),
+        }
+    }
+
+    fn lose(&mut self, what: String) {
+        if self.findings.losses.len() < LOSSES_MAX {
+            self.findings.losses.push(what);
+        }
+    }
+}
+
+fn is_zero(bytes: &[u8]) -> bool {
+    bytes
+        .chunks(SECTOR_BYTES)
+        .all(|chunk| chunk == &[0; SECTOR_BYTES][..chunk.len()])
+}

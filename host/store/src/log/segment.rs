@@ -1,0 +1,88 @@
+//! One file of the log. Its name is the number of its first batch; zeros may follow its last.
+
+use std::io;
+
+use crate::disk::{Disk, DiskFile, is_shortage};
+
+/// Not `.log`, which people and their tools delete when a disk is full.
+const SUFFIX: &str = ".wal";
+const DIGITS: usize = 16;
+
+/// Written ahead of small frames. Those then change neither the file's size nor its blocks, which
+/// spares their syncs a commit of the file system's journal.
+static ZEROS: [u8; 256 * 1024] = [0; 256 * 1024];
+
+/// Zeros are written only if they serve so many frames like the present one.
+const FRAMES_AHEAD_MIN: usize = 8;
+
+pub(super) fn name(first: u64) -> String {
+    format!("{first:0DIGITS$}{SUFFIX}")
+}
+
+fn first_batch(name: &str) -> Option<u64> {
+    let digits = name.strip_suffix(SUFFIX)?;
+    let is_plain = digits.len() == DIGITS && digits.bytes().all(|byte| byte.is_ascii_digit());
+    digits.parse().ok().filter(|first| is_plain && *first > 0)
+}
+
+/// Whether a file of this name is part of a log.
+pub(crate) fn is_segment(name: &str) -> bool {
+    first_batch(name).is_some()
+}
+
+/// The first batch of each file, in order.
+pub(super) fn list(disk: &dyn Disk) -> io::Result<Vec<u64>> {
+    let mut firsts: Vec<u64> = disk
+        .list()?
+        .iter()
+        .filter_map(|name| first_batch(name))
+        .collect();
+    firsts.sort_unstable();
+    Ok(firsts)
+}
+
+/// The file that is appended to.
+pub(super) struct Segment {
+    pub(super) file: Box<dyn DiskFile>,
+    /// Where its last durable frame ends.
+    pub(super) end: u64,
+    zeroed_until: u64,
+    /// Part of a frame may stand behind `end`.
+    pub(super) has_debris: bool,
+}
+
+impl Segment {
+    pub(super) fn new(file: Box<dyn DiskFile>, end: u64) -> Self {
+        Self {
+            file,
+            end,
+            zeroed_until: end,
+            has_debris: false,
+        }
+    }
+
+    /// Writes a frame behind the last, and no zeros past `size_max`.
+    pub(super) fn write(&mut self, frame: &[u8], size_max: u64) -> io::Result<()> {
+        self.has_debris = true;
+        self.file.write_at(self.end, frame)?;
+        self.has_debris = false;
+        let end = self.end + frame.len() as u64;
+        let ahead = size_max.saturating_sub(end).min(ZEROS.len() as u64);
+        let zeros = &ZEROS[..ahead as usize];
+        if end <= self.zeroed_until || zeros.len() / FRAMES_AHEAD_MIN < frame.len() {
+            return Ok(());
+        }
+        self.zeroed_until = end + ahead;
+        match self.file.write_at(end, zeros) {
+            Err(error) if is_shortage(&error) => Ok(()),
+            written => written,
+        }
+    }
+
+    /// Drops all behind the last durable frame; a sync has to follow.
+    pub(super) fn truncate(&mut self) -> io::Result<()> {
+        self.file.set_size(self.end)?;
+        (self.zeroed_until, self.has_debris) = (self.end, false);
+        Ok(())
+    }
+}

@@ -1,0 +1,337 @@
+//! Tables on disk: one LSM tree for each keyspace, in a folder of the keyspace's name.
+//!
+//! The trees have no threads, so every write and sync that fails is reported to who asked for it.
+
+use std::cell::Cell;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use lsm_tree::compaction::Leveled;
+use lsm_tree::{AbstractTree, AnyTree, Guard, InternalValue, IterGuardImpl, SeqNo, ValueType};
+use parking_lot::{Mutex, RwLock};
+
+use super::lsm_config::{Shared, to_io};
+use super::{Pair, Pairs, Rows, Size, Slice, Space, Tables, files};
+use crate::disk::{is_damage, sync_folder, unless_missing};
+
+/// The size at which a compaction begins the next table, in bytes.
+const TABLE_BYTES: u64 = 64 * 1024 * 1024;
+
+/// Tables that gather in a tree's first level before they are merged.
+const UNMERGED_USUAL: u8 = 8;
+/// With so many, folds wait for a compaction that is under way.
+const UNMERGED_MANY: usize = 64;
+/// With so many, nothing is ingested: a manifest counts them in one byte.
+const UNMERGED_MAX: usize = 240;
+
+/// [`Tables`] in a folder.
+pub struct LsmTables(Arc<Trees>);
+
+struct Trees {
+    trees: Vec<Tree>,
+    shared: Shared,
+    /// The numbers at which snapshots read.
+    pinned: Mutex<Vec<SeqNo>>,
+}
+
+struct Tree {
+    rows: AnyTree,
+    folder: PathBuf,
+    /// Shared by whoever writes files; had alone by who clears up after a failure.
+    writing: RwLock<()>,
+}
+
+impl LsmTables {
+    /// Opens the trees in `folder` and makes those that are missing.
+    pub fn open(folder: &Path, cache_bytes: u64) -> io::Result<Self> {
+        let shared = Shared::new(cache_bytes);
+        let mut trees = Vec::new();
+        for space in Space::ALL {
+            let folder = std::path::absolute(folder.join(space.name()))?;
+            // Opening deletes what the newest manifest replaced, so that one has to last.
+            unless_missing(sync_folder(&folder))?;
+            if space == Space::Body {
+                // Without it the tree does not look whether blob files are missing.
+                std::fs::create_dir_all(folder.join(files::BLOBS))?;
+            }
+            let rows = shared
+                .open(&folder, space)
+                .map_err(|error| named(space, error))?;
+            let next = rows.get_highest_persisted_seqno().unwrap_or(0) + 1;
+            shared.next.fetch_max(next);
+            shared.visible.fetch_max(next);
+            trees.push(Tree {
+                rows,
+                folder,
+                writing: RwLock::default(),
+            });
+        }
+        sync_folder(folder)?;
+        Ok(Self(Arc::new(Trees {
+            trees,
+            shared,
+            pinned: Mutex::default(),
+        })))
+    }
+
+    /// The files that hold a keyspace's rows, with the checksums that they should have.
+    #[must_use]
+    pub fn files(&self, space: Space) -> Vec<(PathBuf, u128)> {
+        self.0.tree(space).files()
+    }
+}
+
+fn named(space: Space, error: io::Error) -> io::Error {
+    match is_damage(&error) {
+        true => io::Error::new(
+            error.kind(),
+            format!("\"tables/{}\" is unreadable ({error})", space.name()),
+        ),
+        false => error,
+    }
+}
+
+impl Tree {
+    fn files(&self) -> Vec<(PathBuf, u128)> {
+        let version = self.rows.current_version();
+        let tables = version
+            .iter_tables()
+            .map(|it| (it.path.to_path_buf(), it.checksum()));
+        let blobs = version
+            .blob_files
+            .iter()
+            .map(|it| (it.path().to_owned(), it.checksum()));
+        tables
+            .chain(blobs)
+            .map(|(path, checksum)| (path, checksum.into_u128()))
+            .collect()
+    }
+
+    fn version(&self) -> u64 {
+        self.rows.current_version().id()
+    }
+
+    /// Writes to the tree. If that fails, the files that it has begun go: the disk may be full.
+    fn change(&self, write: impl FnOnce(&AnyTree) -> lsm_tree::Result<()>) -> io::Result<()> {
+        let before = files::of_rows(&self.folder)?;
+        let writing = self.writing.read();
+        let Err(error) = write(&self.rows).map_err(to_io) else {
+            return Ok(());
+        };
+        drop(writing);
+        let _alone = self.writing.write();
+        // The next write would overwrite a manifest that the disk may take for the present one.
+        if files::has_manifest(&self.folder, self.version() + 1)
+            && files::current(&self.folder)
+                .ok()
+                .flatten()
+                .is_none_or(|(id, _)| id != self.version())
+        {
+            return Err(io::Error::other(format!(
+                "a manifest was written in part: {error}"
+            )));
+        }
+        let used = self.files();
+        for path in files::of_rows(&self.folder)? {
+            if !before.contains(&path) && used.iter().all(|(used, _)| *used != path) {
+                unless_missing(std::fs::remove_file(path))?;
+            }
+        }
+        Err(error)
+    }
+}
+
+impl Trees {
+    fn tree(&self, space: Space) -> &Tree {
+        &self.trees[space as usize]
+    }
+
+    /// No reader asks for anything older.
+    fn oldest_read(&self) -> SeqNo {
+        let pinned = self.pinned.lock();
+        pinned
+            .iter()
+            .copied()
+            .min()
+            .unwrap_or_else(|| self.shared.visible.get())
+    }
+
+    fn change(
+        &self,
+        space: Space,
+        write: impl FnOnce(&AnyTree) -> lsm_tree::Result<()>,
+    ) -> io::Result<()> {
+        let tree = self.tree(space);
+        tree.change(write).map_err(|error| named(space, error))?;
+        // Replaced files are deleted with the last version that names them.
+        let oldest = self.oldest_read();
+        let mut versions = tree.rows.get_version_history_lock();
+        // Deleting takes long, and readers wait for this lock: it happens as `replaced` drops.
+        let replaced = versions.get_version_for_snapshot(0);
+        let forgotten = versions.maintenance(&tree.folder, oldest);
+        drop((versions, replaced));
+        forgotten.map_err(to_io)
+    }
+
+    fn get(&self, space: Space, key: &[u8], at: SeqNo) -> io::Result<Option<Slice>> {
+        self.tree(space).rows.get(key, at).map_err(to_io)
+    }
+
+    fn scan(&self, space: Space, start: &[u8], end: &[u8], at: SeqNo) -> Pairs {
+        Box::new(
+            self.tree(space)
+                .rows
+                .range(start..end, at, None)
+                .map(read_pair),
+        )
+    }
+}
+
+fn read_pair(guard: IterGuardImpl) -> io::Result<Pair> {
+    let seen = Cell::new(None);
+    let read = guard.into_inner_if(|key| {
+        seen.set(Some(key.clone()));
+        true
+    });
+    match (read, seen.take()) {
+        (Ok((key, row)), _) => Ok((key, Ok(row.unwrap_or_else(Slice::empty)))),
+        (Err(error), Some(key)) => Ok((key, Err(to_io(error)))),
+        (Err(error), None) => Err(to_io(error)),
+    }
+}
+
+impl Rows for LsmTables {
+    fn get(&self, space: Space, key: &[u8]) -> io::Result<Option<Slice>> {
+        self.0.get(space, key, SeqNo::MAX)
+    }
+
+    fn scan(&self, space: Space, start: &[u8], end: &[u8]) -> Pairs {
+        self.0.scan(space, start, end, SeqNo::MAX)
+    }
+}
+
+impl Tables for LsmTables {
+    fn ingest(&self, space: Space, rows: &[(Slice, Option<Slice>)]) -> io::Result<()> {
+        if self.0.tree(space).rows.l0_run_count() >= UNMERGED_MAX {
+            let why = format!("the tables of \"{}\" must be merged first", space.name());
+            return Err(io::Error::new(io::ErrorKind::StorageFull, why));
+        }
+        // The way of a memtable's flush. The trees' own ingestion numbers all blobs alike, and a
+        // fold that is repeated after a crash writes some twice.
+        let number = self.0.shared.next.next();
+        let rows = rows.iter().cloned().map(|(key, row)| {
+            Ok(match row {
+                Some(row) => InternalValue::from_components(key, row, number, ValueType::Value),
+                None => InternalValue::new_tombstone(key, number),
+            })
+        });
+        self.0
+            .change(space, |tree| match tree.flush_to_tables(rows)? {
+                Some((tables, blobs)) => {
+                    tree.register_tables(&tables, blobs.as_deref(), None, &[], 0)
+                }
+                None => Ok(()),
+            })
+    }
+
+    fn clear(&self, space: Space) -> io::Result<()> {
+        self.0.change(space, AnyTree::clear)
+    }
+
+    fn snapshot(&self) -> Arc<dyn Rows> {
+        let mut pinned = self.0.pinned.lock();
+        let at = self.0.shared.visible.get();
+        pinned.push(at);
+        Arc::new(Snapshot {
+            trees: self.0.clone(),
+            at,
+        })
+    }
+
+    fn version(&self, space: Space) -> u64 {
+        self.0.tree(space).version()
+    }
+
+    fn size(&self, space: Space) -> Size {
+        let version = self.0.tree(space).rows.current_version();
+        let without_blobs = version.iter_levels().map(|level| level.size()).sum();
+        Size {
+            total: without_blobs + version.blob_files.on_disk_size(),
+            without_blobs,
+        }
+    }
+
+    fn compact(&self) -> io::Result<bool> {
+        let strategy = Arc::new(
+            Leveled::default()
+                .with_l0_threshold(UNMERGED_USUAL)
+                .with_table_target_size(TABLE_BYTES),
+        );
+        let mut merged = Ok(false);
+        for space in Space::ALL {
+            let (before, oldest) = (self.version(space), self.0.oldest_read());
+            match self
+                .0
+                .change(space, |tree| tree.compact(strategy.clone(), oldest))
+            {
+                Ok(()) => merged = merged.map(|any| any || self.version(space) != before),
+                // The other trees are merged all the same.
+                Err(error) if is_damage(&error) => merged = Err(error),
+                Err(error) => return Err(error),
+            }
+        }
+        merged
+    }
+
+    fn needs_compaction(&self) -> bool {
+        self.0
+            .trees
+            .iter()
+            .any(|tree| tree.rows.l0_run_count() >= UNMERGED_MANY)
+    }
+
+    fn reclaim(&self, space: Space) -> io::Result<bool> {
+        if !self.0.pinned.lock().is_empty() {
+            return Ok(false);
+        }
+        let rows = &self.0.tree(space).rows;
+        let merge = |tree: &AnyTree| tree.major_compact(TABLE_BYTES, self.0.oldest_read());
+        if rows.table_count() > 0 {
+            self.0.change(space, merge)?;
+        }
+        // The first pass has found the blobs that nothing refers to; the second drops them.
+        if rows.stale_blob_bytes() > 0 {
+            self.0.change(space, merge)?;
+        }
+        Ok(true)
+    }
+
+    fn interrupt(&self) {
+        self.0.shared.interruption.raise();
+    }
+}
+
+struct Snapshot {
+    trees: Arc<Trees>,
+    at: SeqNo,
+}
+
+impl Rows for Snapshot {
+    fn get(&self, space: Space, key: &[u8]) -> io::Result<Option<Slice>> {
+        self.trees.get(space, key, self.at)
+    }
+
+    fn scan(&self, space: Space, start: &[u8], end: &[u8]) -> Pairs {
+        self.trees.scan(space, start, end, self.at)
+    }
+}
+
+impl Drop for Snapshot {
+    fn drop(&mut self) {
+        let mut pinned = self.trees.pinned.lock();
+        if let Some(place) = pinned.iter().position(|at| *at == self.at) {
+            pinned.swap_remove(place);
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! What reaches the tables, and how long the log gets.
+
+use oncue_store::embedded::EmbeddedOptions;
+
+use super::files::{contents, messages};
+use super::{Embedded, log_files, open, options};
+use crate::rig::remove;
+
+const LAYER_BYTES: u64 = 16 * 1024;
+
+fn small_layers() -> EmbeddedOptions {
+    EmbeddedOptions {
+        layer_bytes: LAYER_BYTES,
+        ..options()
+    }
+}
+
+#[test]
+fn messages_that_come_and_go_never_reach_the_tables() {
+    let (mut rig, home) = Embedded::rig(small_layers());
+    let q = rig.define("q");
+    for _ in 0..200 {
+        rig.draft(&q).body(vec![b'x'; 500]).send();
+        rig.take_and(&q, remove());
+    }
+    drop(rig);
+    assert!(
+        !home.join("0000000000000001.wal").exists(),
+        "nothing was folded"
+    );
+    for space in ["body", "ready"] {
+        assert_eq!(
+            contents(&home.join("tables").join(space).join("tables")).len(),
+            0
+        );
+    }
+}
+
+#[test]
+fn a_backlog_leaves_a_short_log_and_is_all_there_after_a_restart() {
+    let (mut rig, home) = Embedded::rig(small_layers());
+    let q = rig.define("q");
+    let mut puts = Vec::new();
+    for _ in 0..400 {
+        puts.push(rig.draft(&q).body(vec![b'x'; 2000]).send());
+        // Four layers that wait and three that are being cut, each two files.
+        assert!(log_files(&home).len() <= 16);
+    }
+    drop(rig);
+    assert_eq!(messages(&open(&home)), puts);
+}
+
+/// The whole contract once more, with a fold after nearly every batch.
+mod at_once {
+    use super::*;
+
+    fn harness() -> Embedded {
+        Embedded::with(EmbeddedOptions {
+            layer_bytes: 2048,
+            ..options()
+        })
+    }
+
+    contract!(harness());
+    durable_contract!(harness());
+}
