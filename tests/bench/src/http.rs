@@ -3,6 +3,7 @@
 //! what it measures, which is why it is no general client.
 
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use serde_json::Value;
@@ -14,6 +15,9 @@ const MAX_HEAD: usize = 16 << 10;
 
 /// Longest body of an answer, in bytes.
 const MAX_BODY: usize = 32 << 20;
+
+/// A connection that was silent for longer is made anew: a host closes such.
+const IDLE_MAX: Duration = Duration::from_secs(5);
 
 /// A whole request, prepared once and sent as often as wanted.
 pub(crate) fn request(method: &str, path: &str, content_type: &str, body: &[u8]) -> Vec<u8> {
@@ -29,6 +33,9 @@ pub(crate) fn request(method: &str, path: &str, content_type: &str, body: &[u8])
 
 pub(crate) struct Client {
     stream: TcpStream,
+    address: SocketAddr,
+    /// When [`Self::json`] was last called.
+    used: Instant,
     /// What came in: an answer, whole.
     read: Vec<u8>,
     /// Where its body starts.
@@ -41,6 +48,8 @@ impl Client {
         stream.set_nodelay(true)?;
         Ok(Self {
             stream,
+            address,
+            used: Instant::now(),
             read: Vec::with_capacity(MAX_HEAD),
             body: 0,
         })
@@ -100,6 +109,9 @@ impl Client {
         path: &str,
         body: &Value,
     ) -> anyhow::Result<Value> {
+        if std::mem::replace(&mut self.used, Instant::now()).elapsed() > IDLE_MAX {
+            *self = Self::connect(self.address).await?;
+        }
         let text = match body {
             Value::Null => String::new(),
             body => body.to_string(),

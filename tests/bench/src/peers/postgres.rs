@@ -13,7 +13,10 @@ use super::server::{Server, command, done, find, free_port, give, is_root, versi
 use super::{Contender, Progress, Queue, body};
 use crate::callers::{Called, Caller};
 
-/// The user that the server must run as where this program is root.
+/// Who the server runs as where this program is root: nobody.
+const NOBODY: &str = "65534";
+
+/// The database's own user.
 const USER: &str = "postgres";
 
 /// Consumers, and how long one waits that found nothing.
@@ -44,7 +47,7 @@ impl Postgres {
             return Ok(None);
         };
         std::fs::create_dir_all(home)?;
-        let user = is_root().then_some(USER);
+        let user = is_root().then_some(NOBODY);
         if let Some(user) = user {
             give(home, user)?;
         }

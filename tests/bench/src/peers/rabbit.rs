@@ -1,7 +1,6 @@
 //! RabbitMQ: durable queues, publisher confirms.
 
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -13,7 +12,7 @@ use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Channel, Connection, ConnectionProperties};
 use tokio::task::JoinSet;
 
-use super::server::{Server, command, find, free_port};
+use super::server::{Server, command, find, free_port, prefix};
 use super::{CONNECTIONS, Contender, IN_FLIGHT, Progress, Queue, body, next};
 use crate::callers::{Called, Caller};
 
@@ -91,17 +90,16 @@ impl Node {
             .env("RABBITMQ_ENABLED_PLUGINS_FILE", plugins)
             .current_dir(home);
         let server = Server::start(start, home, port, "-KILL")?;
-        let installed = Command::new("dpkg-query")
-            .args(["-W", "rabbitmq-server"])
-            .output();
-        let installed = installed.map(|answer| answer.stdout).unwrap_or_default();
+        let parts = std::fs::read_dir(prefix().join("lib/rabbitmq/plugins"))
+            .into_iter()
+            .flatten();
+        let mut names = parts.filter_map(|part| part.ok()?.file_name().into_string().ok());
+        let version = names.find(|name| name.starts_with("rabbit-"));
         Ok(Some(Arc::new(Self {
             _server: server,
             _names: names_server,
             url: format!("amqp://guest:guest@127.0.0.1:{port}/%2f"),
-            version: String::from_utf8_lossy(&installed)
-                .trim()
-                .replace('\t', " "),
+            version: version.unwrap_or_else(|| "of unknown version".to_owned()),
         })))
     }
 

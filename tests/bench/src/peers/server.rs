@@ -15,21 +15,25 @@ use crate::server::{Process, START_TIME};
 /// How often a server that starts is looked at.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Where programs are that no PATH names.
-const MORE_PLACES: [&str; 5] = [
-    "/usr/lib/postgresql/17/bin",
-    "/usr/lib/postgresql/16/bin",
-    "/usr/lib/postgresql/15/bin",
-    "/usr/lib/rabbitmq/bin",
-    "/usr/sbin",
-];
+/// Where `install-peers` puts the servers.
+pub(super) fn prefix() -> PathBuf {
+    let usual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/peers");
+    std::env::var_os("ONCUE_BENCH_PEERS").map_or_else(|| usual.into(), PathBuf::from)
+}
+
+/// Where programs are looked for, by us and by the servers' scripts.
+fn places() -> Vec<PathBuf> {
+    let mut places = vec![prefix().join("lib/rabbitmq/sbin"), prefix().join("bin")];
+    places.extend(std::env::split_paths(
+        &std::env::var_os("PATH").unwrap_or_default(),
+    ));
+    places
+}
 
 /// A program, if it is installed.
 pub(super) fn find(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let places = MORE_PLACES.iter().map(PathBuf::from);
-    places
-        .chain(std::env::split_paths(&path))
+    places()
+        .iter()
         .map(|place| place.join(program))
         .find(|file| file.is_file())
 }
@@ -62,6 +66,7 @@ pub(super) fn command(program: &Path, user: Option<&str>) -> Command {
         }
         None => Command::new(program),
     };
+    command.env("PATH", std::env::join_paths(places()).unwrap_or_default());
     command.stdin(Stdio::null()).process_group(0);
     command
 }

@@ -13,6 +13,7 @@ mod puts;
 mod reload;
 mod smoke;
 mod soak;
+mod store;
 mod trigger;
 mod waiting;
 
@@ -31,6 +32,7 @@ pub(crate) struct Scenario {
 pub(crate) const SCENARIOS: &[Scenario] = &[
     smoke::SCENARIO,
     floor::SCENARIO,
+    store::SCENARIO,
     trigger::SCENARIO,
     latency::SCENARIO,
     puts::SCENARIO,
