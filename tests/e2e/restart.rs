@@ -360,7 +360,7 @@ fn a84_a_newer_format_is_refused_with_the_way_forward_and_is_not_touched() {
     let before = contents(&home.data());
     let log = home.try_start(&[], &[]).err().expect("refused");
     for part in [
-        "has format 3 and this version knows 2",
+        "has format 4 and this version knows 3",
         "or a later one",
         "[store-version]",
     ] {

@@ -25,6 +25,8 @@ pub(crate) const CLAIM_ABORT: &str = "log.claim.abort";
 pub(crate) const FOLD_ABORT: &str = "fold.keyspace.abort";
 /// Ends the process after a step of making tables, new ones or from an older format.
 pub(crate) const UPGRADE_ABORT: &str = "upgrade.step.abort";
+/// Ends the process after a step of replacing a damaged tree.
+pub(crate) const SALVAGE_ABORT: &str = "salvage.step.abort";
 /// A sync of a written batch fails.
 pub(crate) const SYNC_FAIL: &str = "commit.sync.fail";
 /// Ends the process while a task holds messages: at the end of a take that found some.

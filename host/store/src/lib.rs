@@ -395,8 +395,8 @@ pub enum StoreError {
     BadCursor,
     /// A record on disk is not what was written.
     #[error(
-        "the store is damaged: {0}; keep the directory, start with a copy or with \
-         --accept-loss [store-corrupt]"
+        "the store is damaged: {0}; stop the host, then restore a backup or run: \
+         oncue repair --accept-loss [store-corrupt]"
     )]
     Corrupt(String),
     /// The engine failed.

@@ -76,6 +76,11 @@ impl Record {
     }
 }
 
+/// Whether a row was written under this key in this keyspace.
+pub(super) fn is_genuine(space: Space, key: &[u8], row: &Row) -> bool {
+    Record::open(space, key, row.clone()).is_ok()
+}
+
 /// The error for a row that is not what was written.
 pub(super) fn corrupt(space: Space, key: &[u8], what: &str) -> StoreError {
     use std::fmt::Write as _;

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::archive;
+use super::archive::{self, Archive};
 use super::options::{EmbeddedOptions, OpenError};
 use crate::disk::{Directory, Disk, is_damage, sync_folder, unless_missing};
 use crate::log::{HIGH_WATER_FILE, is_segment};
@@ -63,7 +63,8 @@ pub(super) struct DataDir {
     path: PathBuf,
     pub(super) disk: Arc<dyn Disk>,
     /// False when `disk` is all there is: no path, no lock, no ballast.
-    pub(super) is_real: bool,
+    is_real: bool,
+    pub(super) archive: Archive,
     /// It had a format file when it was entered.
     pub(super) has_format: bool,
     /// Held for its lock, until the end.
@@ -103,6 +104,7 @@ impl DataDir {
         Ok(Self {
             path: path.to_owned(),
             is_real: true,
+            archive: Archive::within(path),
             has_format,
             lock: Mutex::new(Some(lock)),
             ballast_bytes: options.ballast_bytes,
@@ -116,6 +118,7 @@ impl DataDir {
             path: PathBuf::new(),
             disk,
             is_real: false,
+            archive: Archive::default(),
             has_format: false,
             lock: Mutex::default(),
             ballast_bytes: 0,
@@ -265,13 +268,24 @@ impl DataDir {
         }
     }
 
-    pub(super) fn refuse(&self, flaw: Option<Flaw>) -> Result<(), OpenError> {
+    /// Damage that accepting a loss repairs.
+    pub(super) fn damaged(&self, what: String) -> OpenError {
+        OpenError::Damaged {
+            path: self.path.clone(),
+            what,
+        }
+    }
+
+    /// What is broken. A stray file is an error, as only a person knows what to do with it.
+    pub(super) fn describe(&self, flaw: Option<Flaw>) -> Result<Option<String>, OpenError> {
         match flaw {
-            None => Ok(()),
+            None => Ok(None),
             Some(Flaw::Stray(path)) => Err(OpenError::Stray { path }),
             Some(Flaw::Broken(file)) => {
-                let file = file.strip_prefix(&self.path).unwrap_or(&file).display();
-                Err(self.beyond_repair(format!("\"{file}\" is missing or damaged")))
+                let [file, store] =
+                    [&file, &self.path].map(|it| std::path::absolute(it).unwrap_or_default());
+                let file = file.strip_prefix(store).unwrap_or(&file).display();
+                Ok(Some(format!("\"{file}\" is missing or damaged")))
             }
         }
     }

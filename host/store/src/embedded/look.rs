@@ -138,7 +138,7 @@ pub(super) fn read_body_row(
 }
 
 /// Where a persistent message that nobody has taken stands; `None` when it is not in that queue.
-fn read_placement(
+pub(super) fn read_placement(
     engine: &Engine,
     view: &View,
     facts: &Facts,

@@ -12,7 +12,7 @@
 //! | `check`, `plan`, `group_plan`, `forget` | units of work become one batch |
 //! | `committer`, `prepared`, `apply` | the batch becomes durable, then visible |
 //! | `opening`, `recovery`, `loading` | opening |
-//! | `rebuild`, `archive`, `legacy` | opening after a loss, or an older format |
+//! | `verify`, `rebuild`, `archive`, `legacy` | finding damage, going on after it; older formats |
 //! | `data_dir`, `disk_guard`, `shared`, `options` | the directory, the disk's room, the threads |
 //!
 //! A persistent message is on disk before its commit is answered. One that is not lives in memory,
@@ -67,6 +67,7 @@ mod store;
 mod task_plan;
 mod uncommitted;
 mod upkeep;
+mod verify;
 mod view;
 mod window;
 
@@ -80,6 +81,7 @@ use oncue_core::unit_of_work::{Chain, OwnerId};
 use parking_lot::Mutex;
 
 pub use self::options::{EmbeddedOptions, OpenError};
+pub use self::verify::Verdict;
 
 use self::committer::Committer;
 use self::data_dir::{DataDir, Marker};

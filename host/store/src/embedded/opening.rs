@@ -2,15 +2,21 @@
 //! format. New tables are prepared under another name, so the folder is complete or missing.
 
 use std::fs;
+use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
-use super::data_dir::{DataDir, ENGINE_FOLDER, NEW_TABLES_FOLDER, TABLES_FOLDER};
-use super::legacy;
+use super::codec::is_genuine;
+use super::data_dir::{DataDir, ENGINE_FOLDER, Marker, NEW_TABLES_FOLDER, TABLES_FOLDER};
 use super::options::{EmbeddedOptions, OpenError};
-use crate::disk::unless_missing;
+use super::{legacy, rebuild};
+use crate::disk::{is_damage, sync_folder, unless_missing};
 use crate::fail_point;
 use crate::log::FileLog;
-use crate::tables::{LsmTables, Space, files};
+use crate::tables::{self, LsmTables, Space, files};
+
+/// Of each keyspace so many bytes of files are checked whole at every start.
+const INSPECTED_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 pub(super) fn open_tables(
     dir: &DataDir,
@@ -24,18 +30,19 @@ pub(super) fn open_tables(
         dir.path().join(TABLES_FOLDER),
         dir.path().join(ENGINE_FOLDER),
     );
-    let is_unused = FileLog::is_unused(dir.disk.as_ref()).map_err(disk)?;
-    if !is_unused && engine.exists() {
-        // A copy of the older format was put over this store: neither may replace the other.
-        return Err(OpenError::Stray { path: engine });
-    }
+    let is_unused = is_log_unused(dir)?;
     if is_unused && !folder.try_exists().map_err(disk)? {
         make_tables(dir, options)?;
     }
-    for space in Space::ALL {
-        dir.refuse(files::check(&folder.join(space.name())).map_err(disk)?)?;
+    if !folder.join(Space::Meta.name()).exists() && !dir.has(Marker::Rebuilding).map_err(disk)? {
+        return Err(dir.beyond_repair("\"tables/meta\" is missing".to_owned()));
     }
-    let tables = LsmTables::open(&folder, options.cache_bytes).map_err(|it| dir.read_error(it))?;
+    if options.accept_loss || dir.has(Marker::Rebuilding).map_err(disk)? {
+        for space in Space::ALL {
+            salvage_if_damaged(dir, &folder, space)?;
+        }
+    }
+    let tables = open_checked(dir, &folder, options)?;
     dir.write_format().map_err(disk)?;
     if is_unused {
         dir.disk.sync_directory().map_err(disk)?;
@@ -43,6 +50,82 @@ pub(super) fn open_tables(
         fail_point::abort_at(fail_point::UPGRADE_ABORT);
     }
     Ok(Arc::new(tables))
+}
+
+pub(super) fn is_log_unused(dir: &DataDir) -> Result<bool, OpenError> {
+    let is_unused = FileLog::is_unused(dir.disk.as_ref()).map_err(|error| dir.disk_error(error))?;
+    let engine = dir.path().join(ENGINE_FOLDER);
+    if !is_unused && engine.exists() {
+        // A copy of the older format was put over this store: neither may replace the other.
+        return Err(OpenError::Stray { path: engine });
+    }
+    Ok(is_unused)
+}
+
+fn open_checked(
+    dir: &DataDir,
+    folder: &Path,
+    options: &EmbeddedOptions,
+) -> Result<LsmTables, OpenError> {
+    let unreadable = |error: io::Error| match is_damage(&error) {
+        true => dir.damaged(error.to_string()),
+        false => dir.disk_error(error),
+    };
+    let refuse = |flaw| {
+        dir.describe(flaw)?
+            .map_or(Ok(()), |what| Err(dir.damaged(what)))
+    };
+    for space in Space::ALL {
+        refuse(files::check(&folder.join(space.name())).map_err(unreadable)?)?;
+    }
+    let tables = LsmTables::open(folder, options.cache_bytes).map_err(unreadable)?;
+    for space in Space::ALL {
+        // These are the large ones, and a row that they lack is noticed when it is needed.
+        let is_counted = matches!(space, Space::Body | Space::Ready);
+        let bytes_max = if is_counted { 0 } else { INSPECTED_BYTES_MAX };
+        refuse(
+            tables
+                .inspect(space, is_genuine, bytes_max)
+                .map_err(unreadable)?,
+        )?;
+    }
+    Ok(tables)
+}
+
+/// Replaces a damaged tree by one with its readable rows, and moves it to the archive.
+fn salvage_if_damaged(dir: &DataDir, folder: &Path, space: Space) -> Result<(), OpenError> {
+    let disk = |error| dir.disk_error(error);
+    let tree = folder.join(space.name());
+    let new = tree.with_extension("new");
+    if !tree.exists() && new.exists() {
+        // An earlier try has died between its two renames.
+        fs::rename(&new, &tree).map_err(disk)?;
+    }
+    let Some(what) = dir.describe(tables::inspect(&tree, space, is_genuine).map_err(disk)?)? else {
+        return Ok(());
+    };
+    let replace = || {
+        unless_missing(fs::remove_dir_all(&new))?;
+        fs::create_dir_all(&tree)?;
+        let rows = tables::salvage(&tree, &new, space, is_genuine).inspect_err(|_| {
+            // It may have filled the disk.
+            let _ = fs::remove_dir_all(&new);
+        })?;
+        sync_folder(folder)?;
+        fail_point::abort_at(fail_point::SALVAGE_ABORT);
+        dir.archive
+            .report(&[match rebuild::DERIVED.contains(&space) {
+                true => format!("{what}; this index is made anew, without a loss"),
+                false => format!("{what}; {rows} rows of \"{}\" could be read", space.name()),
+            }])?;
+        dir.set(Marker::Rebuilding)?;
+        dir.archive.keep(space.name(), |to| fs::rename(&tree, to))?;
+        fail_point::abort_at(fail_point::SALVAGE_ABORT);
+        fs::rename(&new, &tree)?;
+        fail_point::abort_at(fail_point::SALVAGE_ABORT);
+        sync_folder(folder)
+    };
+    replace().map_err(disk)
 }
 
 fn make_tables(dir: &DataDir, options: &EmbeddedOptions) -> Result<(), OpenError> {

@@ -100,8 +100,8 @@ pub enum OpenError {
     },
     /// Acknowledged commits are gone.
     #[error(
-        "data directory \"{}\" has lost acknowledged commits: {what}; restore a copy, \
-         or open with --accept-loss to go on without them [store-corrupt]",
+        "data directory \"{}\" has lost acknowledged commits: {what}; restore a backup, \
+         or go on without them: oncue repair --accept-loss [store-corrupt]",
         path.display()
     )]
     Lost {
@@ -111,8 +111,8 @@ pub enum OpenError {
     },
     /// A row or a file is damaged.
     #[error(
-        "data directory \"{}\" is damaged: {what}; keep it, and restore a copy or open \
-         with --accept-loss [store-corrupt]",
+        "data directory \"{}\" is damaged: {what}; restore a backup, or keep what can be read: \
+         oncue repair --accept-loss [store-corrupt]",
         path.display()
     )]
     Damaged {
@@ -122,7 +122,7 @@ pub enum OpenError {
     },
     /// The damage is of a kind that accepting a loss does not repair.
     #[error(
-        "data directory \"{}\" is damaged beyond repair: {what}; keep it, and restore a copy \
+        "data directory \"{}\" is damaged beyond repair: {what}; keep it, and restore a backup \
          into an empty directory [store-corrupt]",
         path.display()
     )]

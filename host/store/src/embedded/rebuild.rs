@@ -2,13 +2,16 @@
 //!
 //! A body says in which queue its message was put; a place row says where it stands when that is
 //! not simply there and ready. A message whose removal was lost with the rest comes again; one
-//! whose body was lost does not. Takes time with the number of messages: nothing else in the store
-//! does.
+//! whose body was lost does not. One whose queue was lost stands in `recovered-N`. Takes time with
+//! the number of messages: nothing else in the store does.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 
-use oncue_core::message::{Attempts, MAX_PRIORITY};
+use oncue_core::message::Attempts;
+use oncue_core::names::QueueName;
+use oncue_core::queue::Counts;
+use oncue_core::unit_of_work::RecordKind;
 
 use super::body_row::BodyRow;
 use super::codec::{BoundsRow, GroupCountsRow, Location, PlaceRow, ProgressRow, QueueRow};
@@ -28,7 +31,7 @@ const CHUNK: usize = 4096;
 const LOST_COMMITS_MAX: u64 = 1 << 32;
 
 /// Keyspaces that hold nothing but what follows from bodies and places.
-const DERIVED: [Space; 7] = [
+pub(super) const DERIVED: [Space; 7] = [
     Space::Ready,
     Space::Requeued,
     Space::Group,
@@ -45,13 +48,6 @@ struct Rebuild<'a> {
     counts_by_group: HashMap<Key, GroupCountsRow>,
 }
 
-/// Fails, before anything is changed, on a damaged table of bodies: it cannot be passed over.
-pub(super) fn check(engine: &Engine) -> Result<(), StoreError> {
-    engine
-        .keys(&engine.view(), Space::Body)
-        .try_for_each(|key| key.map(drop))
-}
-
 /// Makes everything anew.
 /// Describes each queue whose depth is not what it was counted as, and what was left out.
 ///
@@ -61,9 +57,10 @@ pub(super) fn rebuild(engine: &Engine) -> Result<Vec<String>, StoreError> {
     engine.fold(Extent::All, u64::MAX)?;
     let view = engine.frozen();
     let mut queues = read_queues(engine, &view)?;
-    let mut depths = Vec::with_capacity(queues.len());
-    for row in queues.values_mut() {
-        depths.push(std::mem::take(&mut row.counts).depth());
+    rename_twins(&mut queues);
+    let mut depths = BTreeMap::new();
+    for (number, row) in &mut queues {
+        depths.insert(*number, std::mem::take(&mut row.counts).depth());
         row.cursors.clear();
     }
     let mut rebuild = Rebuild {
@@ -84,15 +81,13 @@ pub(super) fn rebuild(engine: &Engine) -> Result<Vec<String>, StoreError> {
         };
         let body = match read_whole(engine, &view, sequence) {
             Err(StoreError::Corrupt(_) | StoreError::Gone) => {
-                rebuild.drop_place(sequence)?;
+                rebuild.drop_body(&view, sequence)?;
                 lost += 1;
                 continue;
             }
             read => read?,
         };
-        if !rebuild.plan(&mut batch, &view, &body)? {
-            lost += 1;
-        }
+        rebuild.plan(&mut batch, &view, &body)?;
         planned += 1;
         if planned % CHUNK == 0 {
             rebuild.write(std::mem::replace(
@@ -102,10 +97,13 @@ pub(super) fn rebuild(engine: &Engine) -> Result<Vec<String>, StoreError> {
         }
     }
     rebuild.write(batch)?;
+    rebuild.drop_stale_places(&view)?;
+    rebuild.add_defined_queues(&view)?;
     rebuild.finish(&view)?;
     engine.fold(Extent::All, u64::MAX)?;
     let mut changes = Vec::new();
-    for (row, counted) in rebuild.queues.values().zip(depths) {
+    for (number, row) in &rebuild.queues {
+        let counted = depths.get(number).copied().unwrap_or(0);
         let (name, depth) = (&row.name, row.counts.depth());
         if depth != counted {
             changes.push(format!(
@@ -114,11 +112,27 @@ pub(super) fn rebuild(engine: &Engine) -> Result<Vec<String>, StoreError> {
         }
     }
     if lost > 0 {
-        changes.push(format!(
-            "messages left out, being unreadable or of queues that are gone: {lost}"
-        ));
+        changes.push(format!("messages left out as unreadable: {lost}"));
     }
     Ok(changes)
+}
+
+fn empty_queue(name: String) -> QueueRow {
+    QueueRow {
+        name,
+        counts: Counts::default(),
+        cursors: Vec::new(),
+    }
+}
+
+/// A queue whose deletion was lost has the name of the one that was defined after it.
+fn rename_twins(queues: &mut BTreeMap<QueueNo, QueueRow>) {
+    let mut names = BTreeSet::new();
+    for (number, row) in queues.iter_mut().rev() {
+        if !names.insert(row.name.clone()) {
+            row.name = format!("recovered-{number}");
+        }
+    }
 }
 
 /// The rows of a range, but for damaged ones. A read that fails is no reason to give a row up.
@@ -139,7 +153,7 @@ fn read_rows<T: serde::de::DeserializeOwned>(
     Ok(())
 }
 
-fn read_places(
+pub(super) fn read_places(
     engine: &Engine,
     view: &View,
 ) -> Result<HashMap<u64, (QueueNo, PlaceRow)>, StoreError> {
@@ -152,7 +166,10 @@ fn read_places(
     Ok(places)
 }
 
-fn read_queues(engine: &Engine, view: &View) -> Result<BTreeMap<QueueNo, QueueRow>, StoreError> {
+pub(super) fn read_queues(
+    engine: &Engine,
+    view: &View,
+) -> Result<BTreeMap<QueueNo, QueueRow>, StoreError> {
     let all = layout::queues_prefix()..layout::after_prefix(&layout::queues_prefix());
     let mut queues = BTreeMap::new();
     read_rows(engine, view, Space::Meta, all, |key, row| {
@@ -162,7 +179,11 @@ fn read_queues(engine: &Engine, view: &View) -> Result<BTreeMap<QueueNo, QueueRo
 }
 
 /// The row of a body all of whose parts can be read.
-fn read_whole(engine: &Engine, view: &View, sequence: u64) -> Result<BodyRow, StoreError> {
+pub(super) fn read_whole(
+    engine: &Engine,
+    view: &View,
+    sequence: u64,
+) -> Result<BodyRow, StoreError> {
     let row = read_body_row(engine, view, sequence)?.ok_or(StoreError::Gone)?;
     for part in 0..u64::from(row.parts) {
         read_parts(engine, view, sequence, part * PART_BYTES, 1)?;
@@ -171,24 +192,62 @@ fn read_whole(engine: &Engine, view: &View, sequence: u64) -> Result<BodyRow, St
 }
 
 impl Rebuild<'_> {
-    /// Removes the place of a message that is left out, whose priority nobody can read.
-    fn drop_place(&self, sequence: u64) -> Result<(), StoreError> {
-        let Some((queue, _)) = self.places.get(&sequence) else {
-            return Ok(());
-        };
-        let keys = (0..=MAX_PRIORITY).map(|priority| layout::place(*queue, priority, sequence));
-        let rows = keys.map(|key| ((Space::Place, key.into()), None));
+    /// Removes what is left of a message that cannot be read.
+    fn drop_body(&self, view: &View, sequence: u64) -> Result<(), StoreError> {
+        let start = layout::body(sequence);
+        let pairs = view.scan(Space::Body, &start, &layout::after_prefix(&start));
+        let rows: Vec<_> = pairs
+            .flatten()
+            .map(|(key, _)| ((Space::Body, key), None))
+            .collect();
         Ok(self.engine.write(rows)?)
     }
 
-    /// Plans the indexes of one message. False when it belongs nowhere.
-    fn plan(&self, batch: &mut Batch, view: &View, body: &BodyRow) -> Result<bool, StoreError> {
+    /// Removes places whose messages are gone, or stand in another queue too.
+    fn drop_stale_places(&self, view: &View) -> Result<(), StoreError> {
+        let mut stale = Vec::new();
+        for key in self.engine.keys(view, Space::Place) {
+            let key = key?;
+            if let Some((queue, _, sequence)) = layout::split_place(&key)
+                && (self
+                    .places
+                    .get(&sequence)
+                    .is_none_or(|(chosen, _)| *chosen != queue)
+                    || read_body_row(self.engine, &self.engine.view(), sequence)?.is_none())
+            {
+                stale.push(((Space::Place, key.into()), None));
+            }
+        }
+        Ok(stale
+            .chunks(CHUNK)
+            .try_for_each(|rows| self.engine.write(rows.to_vec()))?)
+    }
+
+    /// A queue whose definition has outlived its row is there, and empty.
+    fn add_defined_queues(&mut self, view: &View) -> Result<(), StoreError> {
+        let known: BTreeSet<String> = self.queues.values().map(|row| row.name.clone()).collect();
+        let progress: ProgressRow = self.engine.meta(layout::PROGRESS_KEY).unwrap_or_default();
+        for key in self.engine.keys(view, Space::Meta) {
+            if let Some((RecordKind::Queue, name)) = layout::split_record(&key?)
+                && !known.contains(name)
+                && name.parse::<QueueName>().is_ok()
+            {
+                let next = self.queues.last_key_value().map_or(0, |(last, _)| last + 1);
+                self.queues
+                    .insert(next.max(progress.next_queue), empty_queue(name.to_owned()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Plans the indexes of one message.
+    fn plan(&mut self, batch: &mut Batch, view: &View, body: &BodyRow) -> Result<(), StoreError> {
         let sequence = body.header.id.sequence.0;
         let place = self.places.get(&sequence);
         let queue = place.map_or(body.queue, |(queue, _)| *queue);
-        if !self.queues.contains_key(&queue) {
-            return Ok(false);
-        }
+        self.queues
+            .entry(queue)
+            .or_insert_with(|| empty_queue(format!("recovered-{queue}")));
         let dead_record = layout::dead_letter(sequence);
         let dead = match self.engine.get(view, Space::Place, &dead_record) {
             Err(StoreError::Corrupt(_)) => false,
@@ -225,7 +284,7 @@ impl Rebuild<'_> {
             batch.set(Space::Correlation, key, Planned::Bare);
         }
         batch.plan_enter(&facts, &placement);
-        Ok(true)
+        Ok(())
     }
 
     fn write(&mut self, mut batch: Batch) -> Result<(), StoreError> {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 
-use super::archive::Archive;
 use super::codec::{FoldRow, FormatRow, Record, encode};
 use super::data_dir::{DataDir, FORMAT, Marker};
 use super::engine::{Engine, WriteFault};
@@ -45,9 +44,6 @@ pub(super) fn open(
     let disk = |error| dir.disk_error(error);
     let damaged = |error| dir.store_error(error);
     let (engine, findings) = replay(dir, tables, options)?;
-    let Some(FormatRow { origin, .. }) = stored(dir, engine.tables.as_ref(), FORMAT_KEY)? else {
-        return Err(dir.beyond_repair("\"tables/meta\" has no format row".to_owned()));
-    };
     let rebuilds = options.accept_loss || dir.has(Marker::Rebuilding).map_err(disk)?;
     dir.refuse_losses(&findings.losses, rebuilds)?;
     for remark in &findings.remarks {
@@ -57,6 +53,11 @@ pub(super) fn open(
     let opening = match rebuilds {
         true => accept_loss(dir, &engine, seen, &findings.losses)?,
         false => claim(dir, &engine, seen)?,
+    };
+    let origin = match stored(dir, engine.tables.as_ref(), FORMAT_KEY)? {
+        Some(FormatRow { origin, .. }) => origin,
+        // It went with a damaged table. Any origin will do that no other store has.
+        None => draw(options),
     };
     let unclean = dir.has(Marker::Running).map_err(disk)?;
     let mut recovered = Recovered {
@@ -95,8 +96,12 @@ pub(super) fn replay(
             "the log ends with batch {end}, and the tables know of batch {newest}"
         ));
     }
+    // A salvaged tree counts its versions anew, and its loss is reported already.
+    let is_salvaged = dir
+        .has(Marker::Rebuilding)
+        .map_err(|error| dir.disk_error(error))?;
     for (space, version) in Space::ALL.into_iter().zip(folded.versions) {
-        if engine.tables.version(space) < version {
+        if engine.tables.version(space) < version && !is_salvaged {
             findings.losses.push(format!(
                 "\"tables/{}\" is older than the other tables",
                 space.name()
@@ -196,24 +201,21 @@ fn accept_loss(
     losses: &[String],
 ) -> Result<u32, OpenError> {
     let disk = |error| dir.disk_error(error);
-    rebuild::check(engine).map_err(|error| dir.store_error(error))?;
     tracing::warn!("a loss is accepted; indexes and counts are made anew");
-    let mut archive = None;
-    report(dir, &mut archive, losses).map_err(disk)?;
-    if let Some(archive) = &archive {
-        for name in dir
-            .disk
-            .list()
-            .map_err(disk)?
-            .iter()
-            .filter(|name| is_segment(name))
-        {
-            archive.keep(&dir.path().join(name), name).map_err(disk)?;
-        }
-        archive.report(&[]).map_err(disk)?;
+    dir.archive.report(losses).map_err(disk)?;
+    for name in dir
+        .disk
+        .list()
+        .map_err(disk)?
+        .iter()
+        .filter(|name| is_segment(name))
+    {
+        dir.archive
+            .keep(name, |to| std::fs::hard_link(dir.path().join(name), to))
+            .map_err(disk)?;
     }
     dir.set(Marker::Rebuilding).map_err(disk)?;
-    let lost_openings = if losses.is_empty() {
+    let lost_openings = if dir.archive.lines().is_empty() {
         0
     } else {
         LOST_OPENINGS_MAX
@@ -221,25 +223,12 @@ fn accept_loss(
     let opening = claim(dir, engine, seen.saturating_add(lost_openings))?;
     let changes = rebuild::rebuild(engine).map_err(|error| dir.store_error(error))?;
     engine.forget_damage();
-    report(dir, &mut archive, &changes).map_err(disk)?;
-    if losses.is_empty() && changes.is_empty() {
+    dir.archive.report(&changes).map_err(disk)?;
+    if dir.archive.lines().is_empty() {
         tracing::warn!("every message that was counted is there; leave --accept-loss out again");
     }
     dir.clear(Marker::Rebuilding).map_err(disk)?;
     Ok(opening)
-}
-
-/// Tells of losses in the host's log and in the archive, which the first of them makes.
-fn report(dir: &DataDir, archive: &mut Option<Archive>, losses: &[String]) -> io::Result<()> {
-    for loss in losses {
-        tracing::error!("{loss}");
-    }
-    if archive.is_none() && !losses.is_empty() && dir.is_real {
-        *archive = Some(Archive::create(dir.path())?);
-    }
-    archive
-        .as_ref()
-        .map_or(Ok(()), |archive| archive.report(losses))
 }
 
 /// A number that two stores share with a chance of one in four thousand million.

@@ -11,7 +11,9 @@ use lsm_tree::compaction::Leveled;
 use lsm_tree::{AbstractTree, AnyTree, Guard, InternalValue, IterGuardImpl, SeqNo, ValueType};
 use parking_lot::{Mutex, RwLock};
 
+use super::inspection::{files_of, inspect_open};
 use super::lsm_config::{Shared, to_io};
+use super::salvage::IsGenuine;
 use super::{Pair, Pairs, Rows, Size, Slice, Space, Tables, files};
 use crate::disk::{is_damage, sync_folder, unless_missing};
 
@@ -49,12 +51,6 @@ impl LsmTables {
         let mut trees = Vec::new();
         for space in Space::ALL {
             let folder = std::path::absolute(folder.join(space.name()))?;
-            // Opening deletes what the newest manifest replaced, so that one has to last.
-            unless_missing(sync_folder(&folder))?;
-            if space == Space::Body {
-                // Without it the tree does not look whether blob files are missing.
-                std::fs::create_dir_all(folder.join(files::BLOBS))?;
-            }
             let rows = shared
                 .open(&folder, space)
                 .map_err(|error| named(space, error))?;
@@ -75,10 +71,14 @@ impl LsmTables {
         })))
     }
 
-    /// The files that hold a keyspace's rows, with the checksums that they should have.
-    #[must_use]
-    pub fn files(&self, space: Space) -> Vec<(PathBuf, u128)> {
-        self.0.tree(space).files()
+    /// The first flaw among those files of a keyspace that fit into `bytes_max` together.
+    pub(crate) fn inspect(
+        &self,
+        space: Space,
+        is_genuine: IsGenuine,
+        bytes_max: u64,
+    ) -> io::Result<Option<files::Flaw>> {
+        inspect_open(&self.0.tree(space).rows, space, is_genuine, bytes_max)
     }
 }
 
@@ -93,21 +93,6 @@ fn named(space: Space, error: io::Error) -> io::Error {
 }
 
 impl Tree {
-    fn files(&self) -> Vec<(PathBuf, u128)> {
-        let version = self.rows.current_version();
-        let tables = version
-            .iter_tables()
-            .map(|it| (it.path.to_path_buf(), it.checksum()));
-        let blobs = version
-            .blob_files
-            .iter()
-            .map(|it| (it.path().to_owned(), it.checksum()));
-        tables
-            .chain(blobs)
-            .map(|(path, checksum)| (path, checksum.into_u128()))
-            .collect()
-    }
-
     fn version(&self) -> u64 {
         self.rows.current_version().id()
     }
@@ -132,7 +117,7 @@ impl Tree {
                 "a manifest was written in part: {error}"
             )));
         }
-        let used = self.files();
+        let used = files_of(&self.rows);
         for path in files::of_rows(&self.folder)? {
             if !before.contains(&path) && used.iter().all(|(used, _)| *used != path) {
                 unless_missing(std::fs::remove_file(path))?;

@@ -11,7 +11,8 @@ use lsm_tree::{
     AnyTree, Cache, Config, DescriptorTable, KvSeparationOptions, SequenceNumberCounter,
 };
 
-use super::Space;
+use super::{Space, files};
+use crate::disk::{sync_folder, unless_missing};
 
 /// Bodies from this length on are kept apart from their keys, so that compaction does not move
 /// them, in bytes.
@@ -43,6 +44,12 @@ impl Shared {
 
     /// Opens a tree, or makes it where there is none.
     pub(super) fn open(&self, folder: &Path, space: Space) -> io::Result<AnyTree> {
+        // Opening deletes what the newest manifest replaced, so that one has to last.
+        unless_missing(sync_folder(folder))?;
+        if space == Space::Body {
+            // Without it the tree does not look whether blob files are missing.
+            std::fs::create_dir_all(folder.join(files::BLOBS))?;
+        }
         let separation = KvSeparationOptions::default().separation_threshold(SEPARATION_BYTES);
         Config::new(folder, self.next.clone(), self.visible.clone())
             .use_cache(self.cache.clone())

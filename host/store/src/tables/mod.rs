@@ -4,9 +4,11 @@
 //! Damage is an error of the kind `InvalidData`.
 
 pub(crate) mod files;
+mod inspection;
 mod lsm;
 mod lsm_config;
 mod map;
+mod salvage;
 mod space;
 
 use std::io;
@@ -14,9 +16,11 @@ use std::sync::Arc;
 
 pub use lsm_tree::Slice;
 
+pub(crate) use self::inspection::inspect;
 pub use self::lsm::LsmTables;
 pub(crate) use self::lsm_config::to_io;
 pub use self::map::MapTables;
+pub(crate) use self::salvage::salvage;
 pub use self::space::Space;
 
 /// A key and its row. A large row stands apart from its key, and may be unreadable alone.

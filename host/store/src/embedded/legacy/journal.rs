@@ -79,7 +79,9 @@ impl JournalBackup {
     /// Keeps the originals for a person to look at.
     pub(super) fn archive(&self, archive: &Archive) -> io::Result<()> {
         for path in files(&self.folder, KEPT)? {
-            archive.keep(&path, name(&path.with_extension(JOURNAL)))?;
+            archive.keep(name(&path.with_extension(JOURNAL)), |to| {
+                std::fs::hard_link(&path, to)
+            })?;
         }
         Ok(())
     }

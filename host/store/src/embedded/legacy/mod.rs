@@ -20,7 +20,6 @@ use serde::de::DeserializeOwned;
 
 use self::journal::JournalBackup;
 use self::marks::{MARK_KEY, MarkRow, MetaMarkRow};
-use super::archive::Archive;
 use super::codec::{BoundsRow, FormatRow, ProgressRow, Record, encode};
 use super::data_dir::{DataDir, ENGINE_FOLDER, Marker};
 use super::layout::{self, FORMAT_KEY, OPENING_KEY, PROGRESS_KEY};
@@ -44,6 +43,21 @@ pub(super) fn is_there(dir: &DataDir) -> io::Result<bool> {
             || journal_check::may_hold_commits(&engine)?))
 }
 
+/// What the journals have lost. Changes nothing.
+pub(super) fn find_loss(dir: &DataDir) -> Result<Option<String>, OpenError> {
+    let path = dir.path().join(ENGINE_FOLDER);
+    check_files(dir, &path)?;
+    Ok(journal_check::check(&path)
+        .map_err(|error| dir.disk_error(error))?
+        .loss())
+}
+
+fn check_files(dir: &DataDir, engine: &Path) -> Result<(), OpenError> {
+    let flaw = engine_files::check(engine).map_err(|error| dir.disk_error(error))?;
+    dir.describe(flaw)?
+        .map_or(Ok(()), |what| Err(dir.beyond_repair(what)))
+}
+
 /// Makes tables in `folder` that hold all that the engine does.
 pub(super) fn take_over(
     dir: &DataDir,
@@ -52,7 +66,7 @@ pub(super) fn take_over(
 ) -> Result<(), OpenError> {
     let disk = |error| dir.disk_error(error);
     let path = dir.path().join(ENGINE_FOLDER);
-    dir.refuse(engine_files::check(&path).map_err(disk)?)?;
+    check_files(dir, &path)?;
     tracing::info!("the store is upgraded to format 3, which older versions do not open");
     let kept = JournalBackup::set_aside(&path).map_err(disk)?;
     fail_point::abort_at(fail_point::UPGRADE_ABORT);
@@ -92,10 +106,8 @@ fn open_checked(
         .map_err(disk)?;
     dir.refuse_losses(&losses, accepts)?;
     if !losses.is_empty() {
-        tracing::error!("{}", losses.join("; "));
-        let archive = Archive::create(dir.path()).map_err(disk)?;
-        kept.archive(&archive).map_err(disk)?;
-        archive.report(&losses).map_err(disk)?;
+        dir.archive.report(&losses).map_err(disk)?;
+        kept.archive(&dir.archive).map_err(disk)?;
         dir.set(Marker::Rebuilding).map_err(disk)?;
     }
     Ok((engine, meta))

@@ -10,6 +10,7 @@ use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
 use oncue_store::tables::{LsmTables, Rows, Space, Tables};
 use oncue_store::{Store, StoreError, Take};
 
+use super::upgrade::open_elsewhere;
 use super::{At, Embedded, StoreDir, copy, new_home, open, options};
 use crate::rig::{Rig, ids, next, queue};
 
@@ -105,7 +106,14 @@ pub(super) fn assert_sound(store: &EmbeddedStore, messages: usize) {
 }
 
 fn assert_repaired(home: &Path, messages: usize) {
+    let verify = || EmbeddedStore::verify(home, &options()).unwrap();
+    assert!(!verify().faults.is_empty());
     assert_sound(&try_open(home, true).unwrap(), messages);
+    let verdict = verify();
+    assert_eq!(
+        (verdict.faults, verdict.messages),
+        (vec![], messages as u64)
+    );
     assert_sound(&open(home), messages);
 }
 
@@ -129,14 +137,16 @@ fn a_missing_damaged_or_stray_file_is_named_and_the_refusal_changes_nothing() {
             None => fs::remove_file(file).unwrap(),
         }
         let before = contents(home.path());
-        for accept_loss in [false, true] {
-            let text = try_open(home.path(), accept_loss)
-                .err()
-                .unwrap()
-                .to_string();
-            assert!(text.contains(&format!("tables/{name}\"")), "{text}");
-            assert!(!text.contains("--accept-loss"), "{text}");
-            assert!(contents(home.path()) == before, "{name}");
+        let text = try_open(home.path(), false).err().unwrap().to_string();
+        assert!(text.contains(&format!("tables/{name}\"")), "{text}");
+        assert!(contents(home.path()) == before, "{name}");
+        if name.ends_with(".nfs001") {
+            assert!(matches!(
+                try_open(home.path(), true),
+                Err(OpenError::Stray { .. })
+            ));
+        } else {
+            assert_repaired(home.path(), MESSAGES);
         }
     }
 }
@@ -174,10 +184,7 @@ fn tables_of_an_earlier_time_are_noticed() {
         Rig::new(At(home.to_owned(), options())).put(&queue("q"));
         fold(home);
         fs::remove_dir_all(home.join(folder)).unwrap();
-        assert!(matches!(
-            try_open(home, false),
-            Err(OpenError::BeyondRepair { .. })
-        ));
+        assert!(try_open(home, false).is_err());
         copy(&earlier.join(folder), &home.join(folder));
         let text = try_open(home, false).err().unwrap().to_string();
         assert!(text.contains(cause), "{text}");
@@ -195,21 +202,74 @@ fn damage_that_a_take_meets_is_reported_and_an_accepted_loss_repairs_it() {
         assert!(store.damage().is_some());
         store.close();
         assert_repaired(&home, left);
-        assert_eq!(home.join("damaged-1").exists(), left < MESSAGES);
+        assert!(home.join("damaged-1").join(folder).exists());
     }
 }
 
 #[test]
-fn a_damaged_table_of_bodies_is_refused_before_a_rebuild_begins() {
+fn a_damaged_table_of_bodies_costs_one_block_wherever_its_repair_is_killed() {
+    let original = flushed();
+    flip_a_bit_in(&original, "body/tables");
+    let left_after = |point: &str| {
+        let home = new_home();
+        copy(&original, home.path());
+        assert_eq!(
+            open_elsewhere(home.path(), point, true),
+            point.is_empty(),
+            "{point}"
+        );
+        messages(&try_open(home.path(), true).unwrap())
+    };
+    let left = left_after("");
+    assert!(
+        (MESSAGES - 100..MESSAGES).contains(&left.len()),
+        "{}",
+        left.len()
+    );
+    for point in [
+        "salvage.step.abort",
+        "fold.keyspace.abort",
+        "commit.after-sync.abort",
+    ] {
+        for count in 1..=3 {
+            assert_eq!(left_after(&format!("{point}:{count}")), left);
+        }
+    }
+}
+
+#[test]
+fn a_table_or_a_folder_of_another_keyspace_is_not_taken_for_missing_rows() {
+    for part in ["tables", ""] {
+        let (mut rig, home) = Embedded::rig(options());
+        let q = rig.define("q");
+        rig.draft(&q)
+            .correlation("c")
+            .expires(crate::rig::END)
+            .send();
+        rig.store().close();
+        fold(&home);
+        copy(
+            &home.join("tables/expiry").join(part),
+            &home.join("tables/correlation").join(part),
+        );
+        let text = try_open(&home, false).err().unwrap().to_string();
+        assert!(text.contains("\"tables/correlation"), "{text}");
+        assert_repaired(&home, 1);
+    }
+}
+
+#[test]
+fn messages_whose_queue_is_lost_get_one_of_their_own() {
     let home = flushed();
-    flip_a_bit_in(&home, "body/tables");
-    let before = contents(&home);
-    assert!(matches!(
-        try_open(&home, true),
-        Err(OpenError::BeyondRepair { .. })
-    ));
-    assert!(contents(&home) == before);
-    open(&home);
+    tamper(&home, Space::Meta, |row| {
+        row[4..].starts_with(b"\x01q").then_some(None)
+    });
+    let counts = try_open(&home, true).unwrap().recovered().counts;
+    let found: Vec<_> = counts
+        .iter()
+        .map(|(name, counts)| (name.as_str(), counts.depth()))
+        .collect();
+    assert_eq!(found, [("recovered-0", MESSAGES as i64), ("q", 0)]);
 }
 
 fn without_one_index_row() -> StoreDir {

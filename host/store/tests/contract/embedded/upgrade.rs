@@ -14,6 +14,7 @@ mod journals;
 
 /// Says to [`the_process_that_opens`] where its store is.
 const HOME: &str = "ONCUE_CONTRACT_UPGRADE_HOME";
+const ACCEPTS: &str = "ONCUE_CONTRACT_ACCEPTS_LOSS";
 
 /// One of the fixture's stores.
 fn unpack(folder: &str) -> TempDir {
@@ -35,8 +36,21 @@ fn unpack(folder: &str) -> TempDir {
 #[test]
 fn the_process_that_opens() {
     if let Some(home) = std::env::var_os(HOME) {
-        open(home.as_ref());
+        try_open(home.as_ref(), std::env::var_os(ACCEPTS).is_some()).unwrap();
     }
+}
+
+/// Whether a process that opens the store has outlived the fail point.
+pub(super) fn open_elsewhere(home: &std::path::Path, fail_point: &str, accept_loss: bool) -> bool {
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", "embedded::upgrade::the_process_that_opens"])
+        .env(HOME, home)
+        .env("ONCUE_FAIL_POINT", fail_point)
+        .envs(accept_loss.then_some((ACCEPTS, "1")))
+        .output()
+        .unwrap();
+    assert!(matches!(output.status.code(), None | Some(0)), "{output:?}");
+    output.status.success()
 }
 
 #[test]
@@ -49,19 +63,13 @@ fn a84_an_upgrade_or_a_first_opening_that_dies_at_any_step_is_finished_by_the_ne
         let survived = (1..).find(|step| {
             let home = new_home();
             copy(original.path(), home.path());
-            let output = Command::new(std::env::current_exe().unwrap())
-                .args(["--exact", "embedded::upgrade::the_process_that_opens"])
-                .env(HOME, home.path())
-                .env("ONCUE_FAIL_POINT", format!("upgrade.step.abort:{step}"))
-                .output()
-                .unwrap();
-            assert!(matches!(output.status.code(), None | Some(0)), "{output:?}");
+            let survived =
+                open_elsewhere(home.path(), &format!("upgrade.step.abort:{step}"), false);
             let store = open(home.path());
             if messages > 0 {
                 assert_sound(&store, messages);
             }
             assert!(!home.path().join("engine").exists());
-            let survived = output.status.success();
             assert_eq!(
                 store.recovered().unclean,
                 survived || original.path().join("running").exists()

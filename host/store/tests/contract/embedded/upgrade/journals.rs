@@ -106,8 +106,7 @@ fn refuse_then_accept(home: &TempDir, cause: &str) -> (Vec<MessageId>, String) {
     let left = messages(&EmbeddedStore::open(home, accepting).unwrap());
     assert_eq!(messages(&open(home)), left);
     assert!(journals_in(home.join("damaged-1")) == originals);
-    let report = |folder: &str| fs::read_to_string(home.join(folder).join("report.txt"));
-    let report = report("damaged-1").unwrap() + &report("damaged-2").unwrap_or_default();
+    let report = fs::read_to_string(home.join("damaged-1/report.txt")).unwrap();
     assert!(report.contains(cause), "{report}");
     (left, report)
 }

@@ -1,0 +1,90 @@
+//! Whether the files of a tree are those that its manifest names. Reads check only the blocks that
+//! they touch, and a well-formed file of another tree would simply lack their rows.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::path::{Path, PathBuf};
+
+use lsm_tree::{AbstractTree, AnyTree, ValueType};
+use xxhash_rust::xxh3::Xxh3Default;
+
+use super::Space;
+use super::files::{self, Flaw};
+use super::lsm_config::Shared;
+use super::salvage::IsGenuine;
+use crate::disk::is_damage;
+
+/// Bytes read at once.
+const READ_BYTES: usize = 256 * 1024;
+
+/// Rows at the front of a table among which one is looked for that tells its keyspace.
+const SAMPLE_ROWS: usize = 64;
+
+/// The first flaw of a closed tree, all of whose bytes are read.
+pub(crate) fn inspect(
+    folder: &Path,
+    space: Space,
+    is_genuine: IsGenuine,
+) -> io::Result<Option<Flaw>> {
+    if let Some(flaw) = files::check(folder)? {
+        return Ok(Some(flaw));
+    }
+    match Shared::new(0).open(folder, space) {
+        Err(error) if is_damage(&error) => Ok(Some(Flaw::Broken(folder.to_owned()))),
+        tree => inspect_open(&tree?, space, is_genuine, u64::MAX),
+    }
+}
+
+/// The first flaw among those files of an open tree that fit into `bytes_max` together.
+pub(super) fn inspect_open(
+    tree: &AnyTree,
+    space: Space,
+    is_genuine: IsGenuine,
+    mut bytes_max: u64,
+) -> io::Result<Option<Flaw>> {
+    for (path, expected) in files_of(tree) {
+        if let Some(left) = bytes_max.checked_sub(path.metadata()?.len()) {
+            bytes_max = left;
+            if checksum(&path)? != expected {
+                return Ok(Some(Flaw::Broken(path)));
+            }
+        }
+    }
+    let version = tree.current_version();
+    let samples = version
+        .iter_tables()
+        .flat_map(|table| table.iter().take(SAMPLE_ROWS).map_while(Result::ok));
+    let mut samples = samples
+        .filter(|row| row.key.value_type == ValueType::Value)
+        .take(SAMPLE_ROWS)
+        .peekable();
+    let is_foreign = samples.peek().is_some()
+        && !samples.any(|row| is_genuine(space, &row.key.user_key, &row.value));
+    Ok(is_foreign.then(|| Flaw::Broken(tree.tree_config().path.clone())))
+}
+
+/// The files that hold a tree's rows, with the checksums that they should have.
+pub(super) fn files_of(tree: &AnyTree) -> Vec<(PathBuf, u128)> {
+    let version = tree.current_version();
+    let tables = version
+        .iter_tables()
+        .map(|it| (it.path.to_path_buf(), it.checksum()));
+    let blobs = version
+        .blob_files
+        .iter()
+        .map(|it| (it.path().to_owned(), it.checksum()));
+    tables
+        .chain(blobs)
+        .map(|(path, checksum)| (path, checksum.into_u128()))
+        .collect()
+}
+
+fn checksum(path: &Path) -> io::Result<u128> {
+    let mut file = BufReader::with_capacity(READ_BYTES, File::open(path)?);
+    let mut hash = Xxh3Default::new();
+    while !file.fill_buf()?.is_empty() {
+        hash.update(file.buffer());
+        file.consume(file.buffer().len());
+    }
+    Ok(hash.digest128())
+}
