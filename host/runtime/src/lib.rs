@@ -19,6 +19,7 @@ pub mod watch;
 
 mod classify;
 mod interfaces;
+mod last_words;
 mod limiter;
 mod loaded;
 mod repair;

@@ -28,18 +28,6 @@ const PERMIT: usize = 64 << 10;
 /// output.
 const ERROR_TAIL: usize = 2 << 10;
 
-/// Bytes of standard error that go into the sentence about a trap.
-const MAX_LAST_WORDS: usize = 300;
-
-/// A line of Rust's panic message that helps nobody who reads a task record.
-const BACKTRACE_HINT: &str = "note: run with `RUST_BACKTRACE";
-
-/// How Python begins to say what was raised.
-const TRACEBACK: &str = "Traceback (most recent call last):";
-
-/// How Rust begins to say why it panics, behind the thread's name.
-const PANIC: &str = " panicked at ";
-
 /// The tail of what one task wrote. Cloning shares it.
 #[derive(Clone, Debug)]
 pub(crate) struct Log(Arc<Mutex<LogBuffer>>, Arc<TaskSecrets>);
@@ -83,20 +71,6 @@ impl Tail {
         let half = if self.cut == 0 { 0 } else { halved(&bytes) };
         String::from_utf8_lossy(&bytes[half..]).into_owned()
     }
-}
-
-/// The line that names the exception, below the last traceback as Python writes it: the first that
-/// is not indented. What stands below it is its interpreter's own panic, the same every time; a
-/// second panic there is another message's, and the traceback is not the last word.
-fn exception(text: &str) -> Option<&str> {
-    let (_, traceback) = text.rsplit_once(TRACEBACK)?;
-    if traceback.matches(PANIC).count() > 1 {
-        return None;
-    }
-    let mut lines = traceback.lines().skip(1);
-    let named = lines.find(|line| !line.starts_with(' ') && !line.is_empty())?;
-    let is_named = named.contains("Error") || named.contains("Exception");
-    is_named.then_some(named)
 }
 
 /// How many bytes at the beginning continue a UTF-8 character.
@@ -184,22 +158,9 @@ impl Log {
         self.1.redact_tail(text)
     }
 
-    /// The exception of a last traceback, else the last two lines of standard error as one, for the
-    /// sentence about a trap. Empty when there are none.
+    /// The cause that standard error names, for the sentence about a trap; empty without one.
     pub(crate) fn last_words(&self) -> String {
-        let text = self.error_tail();
-        if let Some(exception) = exception(&text) {
-            return cut(exception, MAX_LAST_WORDS);
-        }
-        let mut lines: Vec<&str> = text
-            .lines()
-            .rev()
-            .map(str::trim)
-            .filter(|line| !line.is_empty() && !line.starts_with(BACKTRACE_HINT))
-            .take(2)
-            .collect();
-        lines.reverse();
-        cut(&lines.join(" "), MAX_LAST_WORDS)
+        crate::last_words::of(&self.error_tail())
     }
 
     /// Standard output of a guest.
@@ -376,7 +337,7 @@ mod tests {
         let panic = "thread 'x' panicked at lib.rs:1:2:\nPython function threw\n";
         check(
             &format!("{traceback}KeyError: 1\n{traceback}ValueError: boom\n\n{panic}"),
-            "ValueError: boom",
+            "ValueError: boom (app.py:7)",
         );
         // The second panic is that of another message.
         let second = "thread 'x' panicked at lib.rs:3:4:\nunwrap\n";

@@ -1,0 +1,124 @@
+//! The cause of a trap, read from the end of standard error: the author's own words, and the file
+//! and line of the author's own code where the language prints them.
+
+use crate::sink::cut;
+
+/// Bytes of the words, and of their place.
+const MAX_WORDS: usize = 300;
+const MAX_PLACE: usize = 120;
+
+/// A line of Rust's panic message that helps nobody who reads a task record.
+const BACKTRACE_HINT: &str = "note: run with `RUST_BACKTRACE";
+
+/// How Python begins to say what was raised.
+const TRACEBACK: &str = "Traceback (most recent call last):";
+
+/// How Rust begins to say why it panics, behind the thread's name.
+const PANIC: &str = " panicked at ";
+
+/// Files of a project that are not its author's.
+const NOT_OWN: [&str; 5] = [
+    "oncue/",
+    "oncue_entry/",
+    ".venv/",
+    "node_modules/",
+    "out/bundle.js",
+];
+
+/// What was said, and where.
+type Cause = (String, Option<String>);
+
+/// The exception or panic of a known language, else the last two lines as one.
+pub(crate) fn of(text: &str) -> String {
+    let cause = python(text).or_else(|| quickjs(text)).or_else(|| go(text));
+    let (words, place) = cause.unwrap_or_else(|| (last_lines(text), None));
+    let words = cut(&words, MAX_WORDS);
+    match place {
+        Some(place) => format!("{words} ({})", cut(&place, MAX_PLACE)),
+        None => words,
+    }
+}
+
+fn last_lines(text: &str) -> String {
+    let lines = text.lines().rev().map(str::trim);
+    let lines = lines.filter(|line| !line.is_empty() && !line.starts_with(BACKTRACE_HINT));
+    let mut lines: Vec<&str> = lines.take(2).collect();
+    lines.reverse();
+    lines.join(" ")
+}
+
+fn is_own(file: &str) -> bool {
+    !NOT_OWN.iter().any(|folder| file.starts_with(folder))
+}
+
+/// The exception is the first line below the last traceback that is not indented. What stands below
+/// it is its interpreter's own panic, the same every time; a second panic there is another
+/// message's, and the traceback is not the last word.
+fn python(text: &str) -> Option<Cause> {
+    let (_, traceback) = text.rsplit_once(TRACEBACK)?;
+    if traceback.matches(PANIC).count() > 1 {
+        return None;
+    }
+    let mut lines = traceback.lines().skip(1);
+    let named = lines.find(|line| !line.starts_with(' ') && !line.is_empty())?;
+    let class = named.split(':').next()?;
+    let place = traceback.lines().rev().find_map(|frame| {
+        // The build sees the project's folder as `/0`.
+        let (file, rest) = frame
+            .strip_prefix("  File \"/0/")?
+            .split_once("\", line ")?;
+        let line = rest.split(',').next()?;
+        is_own(file).then(|| format!("{file}:{line}"))
+    });
+    (!class.contains(' ')).then(|| (named.to_owned(), place))
+}
+
+/// The engine's binding prints the exception in Rust's debug form.
+fn quickjs(text: &str) -> Option<Cause> {
+    let (_, exception) = text.rsplit_once("Exception { message: Some(\"")?;
+    let (message, stack) = exception.split_once("\"), stack: ")?;
+    let place = stack.split("\\n").find_map(|frame| {
+        let place = frame.strip_suffix(')')?.rsplit_once('(')?.1;
+        let place = place.trim_start_matches('/');
+        (place.contains(':') && is_own(place)).then(|| place.to_owned())
+    });
+    let plain = |part: &str| part.replace("\\\"", "\"").replace("\\n", " ");
+    let parts: Vec<String> = message.split("\\\\").map(plain).collect();
+    Some((parts.join("\\"), place))
+}
+
+/// Each frame is two lines: the function, then its file. The author's files lie in and below the
+/// folder of package `main`.
+fn go(text: &str) -> Option<Cause> {
+    let (before, stack) = text.split_once("\n\ngoroutine ")?;
+    let is_cause = |line: &&str| line.starts_with("panic: ") || line.starts_with("fatal error: ");
+    let words = before.lines().rfind(is_cause)?;
+    let place = || {
+        let of_main = stack.split_once("\nmain.")?.1.lines().nth(1)?;
+        let folder = &of_main[..=of_main.rfind('/')?];
+        let own = stack.lines().find_map(|line| line.strip_prefix(folder))?;
+        own.split(' ').next().map(str::to_owned)
+    };
+    Some((words.to_owned(), place()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_place_is_the_innermost_in_the_authors_own_files() {
+        let python = "Traceback (most recent call last):\n  File \"/0/app.py\", line 7, in f\n  \
+                      File \"/0/stock.py\", line 3, in g\n  \
+                      File \"/0/oncue/state.py\", line 9, in h\nstock.SoldOut: no tea\n";
+        assert_eq!(of(python), "stock.SoldOut: no tea (stock.py:3)");
+        let quickjs = concat!(
+            r#"Exception { message: Some("Error: no \"a\\n\""), stack: Some("at map (native)\n"#,
+            r#"at put (oncue/kit.ts:1)\n at f (handler.js:8)\n at g (handler.js:2)\n") })"#
+        );
+        assert_eq!(of(quickjs), r#"Error: no "a\n" (handler.js:8)"#);
+        let go = "panic: no tea\n\ngoroutine 1 [running]:\nstrings.Repeat()\n\tstrings/s.go:1\n\
+                  shop/stock.Take()\n\tshop/stock/take.go:4 +0x1\nmain.f()\n\tshop/main.go:9\n";
+        assert_eq!(of(go), "panic: no tea (stock/take.go:4)");
+    }
+}
