@@ -145,6 +145,47 @@ fn a_project_is_built_served_and_built_again_when_it_changes() {
 }
 
 #[test]
+fn a_module_beside_the_watched_file_builds_and_outputs_do_not() {
+    let folder = Folder::new(BUILD);
+    folder.prebuilt("echo");
+    let settings = std::fs::read_to_string(folder.path().join("oncue-project.toml"));
+    let settings = settings.expect("read") + "watch = ['handler.js']\nignore = ['made.js']";
+    folder.write("oncue-project.toml", settings.as_bytes());
+    for name in ["out", "lib"] {
+        std::fs::create_dir(folder.path().join(name)).expect("a folder");
+    }
+    let host = folder.dev(&[]);
+    says(&host, "plugin work: ready");
+    for name in ["out/bundle.js", "made.js", "build.log", "lib/prices.js"] {
+        folder.write(name, b"1");
+    }
+    says(&host, "the same plugin as before");
+    let said = host.out();
+    assert!(said.contains("changed: lib/prices.js\n"), "{said}");
+    assert_eq!(said.matches("changed").count(), 1, "{said}");
+    interrupt(host);
+}
+
+#[test]
+fn output_queues_follow_the_manifest_and_wait_for_no_handler() {
+    let folder = Folder::new(BUILD);
+    folder.prebuilt("echo");
+    let host = folder.dev(&[]);
+    says(&host, "queue \"settled\" was made");
+    put(&host, "one");
+    says(&host, "put echo.out: one");
+    let queue = host.get("/v1/queues/echo.out").json();
+    assert_eq!(queue["reason"], "trigger-type-none", "{queue}");
+
+    let manifest = MANIFEST.replace("settled", "audit") + "[queue.settled]";
+    folder.write("work.toml", manifest.as_bytes());
+    says(&host, "queue \"audit\" was made");
+    host.put("settled", b"two");
+    says(&host, "put echo.out: two");
+    interrupt(host);
+}
+
+#[test]
 fn the_golden_cases_run_after_each_build() {
     let folder = Folder::new(BUILD);
     folder.prebuilt("batch-settle");

@@ -5,5 +5,6 @@ pub mod args;
 pub mod commands;
 pub mod handler_tests;
 pub mod project;
+pub mod sources;
 mod templates;
 mod wit;

@@ -25,7 +25,15 @@ const MAX_WATCHED: usize = 256;
 const TABLE: &str = "project";
 
 /// What the table may hold.
-const KNOWN: &[&str] = &["name", "build", "component", "manifest", "cases", "watch"];
+const KNOWN: &[&str] = &[
+    "name",
+    "build",
+    "component",
+    "manifest",
+    "cases",
+    "watch",
+    "ignore",
+];
 
 /// A handler's project.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,8 +51,10 @@ pub struct Project {
     pub manifest: Option<PathBuf>,
     /// The folder of golden cases.
     pub cases: Option<PathBuf>,
-    /// What is watched; everything when it is empty.
+    /// What is watched beside the folder's source code; all of the folder when it is empty.
     pub watch: Vec<PathBuf>,
+    /// Files and folders that are not watched, such as those that the build writes.
+    pub ignore: Vec<PathBuf>,
 }
 
 impl Project {
@@ -156,6 +166,7 @@ fn parse(folder: &Path, text: &str) -> Result<Project, Vec<String>> {
     let manifest = reader.path(folder, "manifest");
     let cases = reader.path(folder, "cases");
     let watch = reader.paths(folder, "watch");
+    let ignore = reader.paths(folder, "ignore");
     let mut faults = reader.faults;
     for (what, is_missing) in [("name", name.is_none()), ("component", component.is_none())] {
         if is_missing && !faults.iter().any(|fault| fault.contains(what)) {
@@ -178,6 +189,7 @@ fn parse(folder: &Path, text: &str) -> Result<Project, Vec<String>> {
             manifest,
             cases,
             watch,
+            ignore,
         }),
         _ => Err(faults),
     }

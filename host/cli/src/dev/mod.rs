@@ -7,6 +7,7 @@
 
 mod child;
 mod news;
+mod outputs;
 mod place;
 mod tree;
 mod watcher;
@@ -313,7 +314,7 @@ impl Desk<'_> {
         if self.chain >= MAX_CHAIN {
             self.dirty = false;
             let line = "files changed while it was built, again and again: the next build waits \
-                        for another change; name in watch only what the build does not write";
+                        for another change; list what the build writes under ignore";
             return self.news.say("waiting", line, json!({}));
         }
         self.build().await

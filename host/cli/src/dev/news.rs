@@ -4,7 +4,7 @@
 //! It asks the manager for what an event only names, and decides nothing.
 
 use oncue_core::message::Message;
-use oncue_core::names::{PluginName, QueueName};
+use oncue_core::names::PluginName;
 use oncue_core::outcome::Outcome;
 use oncue_manager::Handle;
 use oncue_manager::contract::status::HostEvent;
@@ -77,13 +77,14 @@ impl<'a> News<'a> {
         self.screen.flush()
     }
 
-    /// Says what an event tells, if it is news for an author. Answers true when the plugin serves
-    /// another version than before.
+    /// Says what an event tells, if it is news for an author. Answers true when the plugin or
+    /// its manifest may have changed.
     pub(super) async fn event(&mut self, event: HostEvent) -> Result<bool, Failure> {
         match event {
             HostEvent::TaskEnded { task, .. } => self.task(task).await?,
             HostEvent::Plugin { name, .. } if name == self.plugin.as_str() => {
-                return self.plugin_state().await;
+                self.plugin_state().await?;
+                return Ok(true);
             }
             HostEvent::Parked { queue, message, .. } => {
                 let line = format!("message {message} of queue \"{queue}\" is parked: {PARKED}");
@@ -99,10 +100,10 @@ impl<'a> News<'a> {
         Ok(false)
     }
 
-    /// Says the plugin's state, if it is another one. Answers true when another version serves.
-    pub(super) async fn plugin_state(&mut self) -> Result<bool, Failure> {
+    /// Says the plugin's state, if it is another one.
+    pub(super) async fn plugin_state(&mut self) -> Result<(), Failure> {
         let Ok(view) = self.handle.plugin(self.plugin.clone()).await else {
-            return Ok(false);
+            return Ok(());
         };
         let state = match &view.reason {
             Some(reason) => format!("{}: {reason}", view.state),
@@ -111,9 +112,9 @@ impl<'a> News<'a> {
         };
         let now = (state.clone(), view.digest.clone());
         if self.last.as_ref() == Some(&now) {
-            return Ok(false);
+            return Ok(());
         }
-        let before = self.last.replace(now);
+        self.last = Some(now);
         let serves = view.digest.as_deref().map(|digest| {
             let style = view.style.map(|style| json!(style));
             let style = style.as_ref().and_then(Value::as_str).unwrap_or_default();
@@ -128,9 +129,7 @@ impl<'a> News<'a> {
             "plugin": self.plugin, "state": view.state, "reason": view.reason,
             "digest": view.digest,
         });
-        self.say("plugin", &line, fields)?;
-        let served = before.and_then(|(_, digest)| digest);
-        Ok(view.digest.is_some() && view.digest != served)
+        self.say("plugin", &line, fields)
     }
 
     async fn task(&self, id: TaskId) -> Result<(), Failure> {
@@ -163,6 +162,10 @@ impl<'a> News<'a> {
                 message.outcome.as_str(),
                 escape_line(last_words(detail))
             ));
+        }
+        // The task failed as a whole.
+        if let ([_headline], Some(detail)) = (lines.as_slice(), &record.detail) {
+            lines.push(format!("  {}", escape_line(last_words(detail))));
         }
         for put in &record.puts {
             lines.extend(self.puts(record, put));
@@ -229,21 +232,9 @@ impl<'a> News<'a> {
     /// Makes the queues that the handler may put to, so that a first message can be handled; says
     /// which.
     pub(super) async fn make_queues(&self) -> Result<(), Failure> {
-        let process = oncue_core::names::ProcessName::from(&self.plugin);
-        let Ok(view) = self.handle.process(process).await else {
-            return Ok(());
-        };
-        let granted = view.attributes.grants.put.iter();
-        let names = granted.filter_map(|pattern| QueueName::new(pattern.as_str()).ok());
-        for queue in names.chain(view.attributes.output.clone()) {
-            if queue.is_reserved() || self.handle.queue(queue.clone()).await.is_ok() {
-                continue;
-            }
-            let made = self.handle.define_queue(queue.clone(), Default::default());
-            if made.await.is_ok() {
-                let line = format!("queue \"{queue}\" was made: the handler may put to it");
-                self.say("queue", &line, json!({ "queue": queue }))?;
-            }
+        for queue in super::outputs::make(&self.handle, &self.plugin).await {
+            let line = format!("queue \"{queue}\" was made: the handler may put to it");
+            self.say("queue", &line, json!({ "queue": queue }))?;
         }
         Ok(())
     }

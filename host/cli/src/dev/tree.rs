@@ -13,9 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use oncue_authors::project::{PROJECT_FILE, Project};
-
-/// Folders that are never looked into, beside those whose names start with a dot.
-const IGNORED: &[&str] = &["target", "node_modules"];
+use oncue_authors::sources::is_code;
 
 /// Files of one look.
 const MAX_FILES: usize = 20_000;
@@ -72,6 +70,8 @@ impl TreeSnapshot {
 /// What to look at.
 #[derive(Clone, Debug)]
 pub(super) struct Tree {
+    project: Project,
+    /// Files and folders that are watched whole.
     roots: Vec<PathBuf>,
     /// What the build makes.
     made: Option<PathBuf>,
@@ -92,8 +92,8 @@ fn printed_to() -> Vec<Identity> {
 }
 
 impl Tree {
-    /// What a project wants watched: what it names, or all of its folder; its manifest and its own
-    /// file always, its cases when they are run.
+    /// What a project wants watched: what it names, or all of its folder; its source code, its
+    /// manifest and its own file always, its cases when they are run.
     pub(super) fn of(project: &Project, with_cases: bool) -> Self {
         let mut roots = if project.watch.is_empty() {
             vec![project.folder.clone()]
@@ -110,6 +110,7 @@ impl Tree {
             roots.push(project.component.clone());
         }
         Self {
+            project: project.clone(),
             roots,
             made,
             own: printed_to(),
@@ -121,19 +122,28 @@ impl Tree {
         let mut look = TreeSnapshot::default();
         for root in &self.roots {
             if root.is_dir() {
-                self.look_into(root, before, &mut look);
+                self.look_into(root, |_| true, before, &mut look);
             } else {
                 self.add(root, before, &mut look);
                 // An editor puts another file in its place: that shows in its folder.
                 look.folders.extend(root.parent().map(Path::to_path_buf));
             }
         }
+        if !self.project.watch.is_empty() {
+            self.look_into(&self.project.folder, is_code, before, &mut look);
+        }
         look.folders.sort();
         look.folders.dedup();
         look
     }
 
-    fn look_into(&self, root: &Path, before: &TreeSnapshot, look: &mut TreeSnapshot) {
+    fn look_into(
+        &self,
+        root: &Path,
+        wanted: fn(&Path) -> bool,
+        before: &TreeSnapshot,
+        look: &mut TreeSnapshot,
+    ) {
         let mut waiting = vec![root.to_path_buf()];
         while let Some(folder) = waiting.pop() {
             // One that cannot be read is seen once it can be.
@@ -145,17 +155,13 @@ impl Tree {
             }
             look.folders.push(folder);
             for entry in entries.flatten() {
-                let name = entry.file_name();
-                let name = name.to_string_lossy();
+                let path = entry.path();
                 // Links to folders are not followed: they may lead in circles.
-                match entry.file_type() {
-                    Ok(kind) if kind.is_dir() => {
-                        if !name.starts_with('.') && !IGNORED.contains(&&*name) {
-                            waiting.push(entry.path());
-                        }
-                    }
-                    Ok(_) => self.add(&entry.path(), before, look),
-                    Err(_) => {}
+                match entry.file_type().map(|kind| kind.is_dir()) {
+                    Ok(is_folder) if self.project.ignores(&path, is_folder) => {}
+                    Ok(true) => waiting.push(path),
+                    Ok(false) if wanted(&path) => self.add(&path, before, look),
+                    _ => {}
                 }
             }
         }
@@ -239,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_named_is_watched() {
+    fn beside_what_is_named_only_source_code_is_watched() {
         let place = tempfile::tempdir().expect("a folder");
         let at = |name: &str| place.path().join(name);
         let text = "[project]\nname = \"p\"\nbuild = \"true\"\ncomponent = \"p.wasm\"\n\
@@ -251,8 +257,9 @@ mod tests {
         let tree = Tree::of(&project, false);
         let first = tree.look(&TreeSnapshot::default());
         fs::write(at("other.js"), "2").expect("written");
+        fs::write(at("build.log"), "").expect("written");
         fs::write(at("p.toml"), "").expect("written");
         let second = tree.look(&first);
-        assert_eq!(names(&second.changed_since(&first)), ["p.toml"]);
+        assert_eq!(names(&second.changed_since(&first)), ["other.js", "p.toml"]);
     }
 }

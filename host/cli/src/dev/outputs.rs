@@ -1,0 +1,44 @@
+//! The queues that a handler may put to. `dev` makes them, so that a first message can be handled,
+//! and without a trigger, so that no alarm says that nothing serves them.
+
+use oncue_core::definition::{QueuePatch, Raw};
+use oncue_core::names::{PluginName, ProcessName, QueueName};
+use oncue_manager::Handle;
+
+/// The description by which `dev` knows its own queues, across restarts.
+const MADE_HERE: &str = "Made by oncue dev for the handler's puts";
+
+fn patch(trigger: Raw, description: Raw) -> QueuePatch {
+    let entries = [("trigger", trigger), ("description", description)];
+    let table = Raw::Table(entries.map(|(name, raw)| (name.to_owned(), raw)).into());
+    QueuePatch::parse(&table).expect("attributes that there are")
+}
+
+/// Makes those that are missing, and answers their names. One that the manifest has come to serve
+/// gets the manifest's trigger.
+pub(super) async fn make(handle: &Handle, plugin: &PluginName) -> Vec<QueueName> {
+    let served = handle.plugin(plugin.clone()).await.map(|view| view.queues);
+    for queue in served.unwrap_or_default() {
+        let view = handle.queue(queue.clone()).await;
+        if view.is_ok_and(|view| view.attributes.description == MADE_HERE) {
+            // If it is refused, `explain` says why the queue does not trigger.
+            let _ = handle.alter_queue(queue, patch(Raw::Null, Raw::Null)).await;
+        }
+    }
+    let Ok(view) = handle.process(ProcessName::from(plugin)).await else {
+        return Vec::new();
+    };
+    let granted = view.attributes.grants.put.iter();
+    let names = granted.filter_map(|pattern| QueueName::new(pattern.as_str()).ok());
+    let mut made = Vec::new();
+    for queue in names.chain(view.attributes.output.clone()) {
+        if queue.is_reserved() || handle.queue(queue.clone()).await.is_ok() {
+            continue;
+        }
+        let unserved = patch(Raw::Text("none".into()), Raw::Text(MADE_HERE.into()));
+        if handle.define_queue(queue.clone(), unserved).await.is_ok() {
+            made.push(queue);
+        }
+    }
+    made
+}
