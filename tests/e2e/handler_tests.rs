@@ -11,6 +11,7 @@ use crate::work::{manifest, sample};
 mod cases;
 mod faults;
 mod runs;
+mod slips;
 
 /// What a command said.
 struct Said {

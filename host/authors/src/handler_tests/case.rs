@@ -138,6 +138,10 @@ pub(super) struct Expected {
     /// The plugin's whole state afterwards.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) state: BTreeMap<String, Wanted>,
+    /// The calls that may be refused for want of a grant, such as `put invoices`. Without the
+    /// list a refusal is only warned of.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) refused: Option<Vec<String>>,
 }
 
 /// How a message must end.
@@ -164,8 +168,9 @@ pub(super) struct WantedPut {
 }
 
 impl Expected {
-    /// The same, with what another expects by value (`json`) by value.
+    /// The same, with what another expects by value (`json`) by value, and with its refusals.
     pub(super) fn like(mut self, wanted: &Self) -> Self {
+        self.refused.clone_from(&wanted.refused);
         let lists = [
             (&mut self.puts, &wanted.puts),
             (&mut self.requests, &wanted.requests),
@@ -217,6 +222,11 @@ impl Case {
             input,
             expected,
         })
+    }
+
+    /// The refusals that it allows, if it has a list of them.
+    pub(super) fn refused(&self) -> Option<&[String]> {
+        self.expected.as_ref()?.refused.as_deref()
     }
 
     /// Writes what is expected from now on.

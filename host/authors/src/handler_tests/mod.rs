@@ -12,6 +12,7 @@
 //! | `bench`, `ledger`, `probe` | one run, what became durable in it, and the calls of its guest |
 //! | `observed` | what came of a run |
 //! | `diff` | where that differs from what was expected |
+//! | `refusals` | wrong queue names and missing grants |
 //! | `faults`, `fuel`, `verdict` | runs in which something goes wrong, and what they must come to |
 //! | `one_shot`, `suite` | `oncue run`, `oncue test` |
 //! | `trial`, `report`, `junit` | results, what is printed, and what CI systems read |
@@ -30,6 +31,7 @@ mod observed;
 mod one_shot;
 mod plugin;
 mod probe;
+mod refusals;
 mod report;
 mod suite;
 mod trial;

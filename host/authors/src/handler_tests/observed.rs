@@ -145,6 +145,7 @@ impl Observed {
     pub(super) fn expected(&self) -> Expected {
         let state = self.state.iter();
         Expected {
+            refused: None,
             messages: self.messages.iter().map(|it| self.message(it)).collect(),
             puts: self.puts.iter().map(|put| self.put(put)).collect(),
             requests: self.requests.iter().map(|put| self.put(put)).collect(),

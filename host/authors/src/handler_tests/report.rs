@@ -20,7 +20,7 @@ const MAX_SHOWN: usize = 200;
 const MAX_HEX: usize = 64;
 
 /// Log lines that are shown of a task in a failed case: the last ones.
-const MAX_LOG_LINES: usize = 10;
+const MAX_LOG_LINES: usize = 20;
 
 /// Costs of all tasks of a run.
 #[derive(Clone, Copy, Debug, Default)]

@@ -15,7 +15,7 @@ use super::job::{Job, TEST_TIME};
 use super::observed::Observed;
 use super::probe::FaultOrder;
 use super::trial::{CaseReport, Trial, told};
-use super::{faults, junit, plugin, report};
+use super::{faults, junit, plugin, refusals, report};
 use crate::args::handler_tests::TestArgs;
 use crate::project::Project;
 
@@ -27,7 +27,7 @@ struct Subject {
 }
 
 impl Subject {
-    fn find(args: &TestArgs) -> Result<Self, Failure> {
+    fn find(screen: &Screen, args: &TestArgs) -> Result<Self, Failure> {
         let project = match args.plugin.is_dir() {
             true => Some(Project::read(&args.plugin)?),
             false => None,
@@ -54,6 +54,13 @@ impl Subject {
             );
             return Err(Failure::new(Exit::NotFound, message));
         }
+        if let (Some(build), Some(source)) = (&project.build, project.newer_source()) {
+            screen.say(&format!(
+                "warning: \"{}\" is newer than the component that is tested; in the project's \
+                 folder run: {build}",
+                source.display()
+            ));
+        }
         Ok(Self {
             plugin: project.component,
             manifest: args.manifest.clone().or(project.manifest),
@@ -67,7 +74,7 @@ impl Subject {
 /// # Errors
 /// Refused when the plugin is; usage when a case has faults; failed when a case did not pass.
 pub fn test(screen: &Screen, args: &TestArgs) -> Result<(), Failure> {
-    let subject = Subject::find(args)?;
+    let subject = Subject::find(screen, args)?;
     let cases = case::find(&subject.cases)?;
     let bench = plugin::load(screen, &subject.plugin, subject.manifest.as_deref())?;
     check(&cases, &bench)?;
@@ -75,7 +82,8 @@ pub fn test(screen: &Screen, args: &TestArgs) -> Result<(), Failure> {
     for case in &cases {
         screen.progress(|| format!("case \"{}\" ...", case.name));
         let begun = Instant::now();
-        let (trials, blessed) = run_case(&bench, case, args)?;
+        let mut warnings = Vec::from_iter(refusals::unserved(&bench.plugin, case));
+        let (trials, blessed) = run_case(&bench, case, args, &mut warnings)?;
         let report = CaseReport {
             name: case.name.clone(),
             trials,
@@ -85,6 +93,9 @@ pub fn test(screen: &Screen, args: &TestArgs) -> Result<(), Failure> {
         screen.end_progress();
         if !screen.is_json() {
             report::case_text(screen, &report)?;
+        }
+        for warning in warnings {
+            screen.say(&format!("warning: case \"{}\": {warning}", case.name));
         }
         reports.push(report);
     }
@@ -123,7 +134,12 @@ fn check(cases: &[Case], bench: &Bench) -> Result<(), Failure> {
 }
 
 /// Runs a case as it is, then under the faults that are wanted of it.
-fn run_case(bench: &Bench, case: &Case, args: &TestArgs) -> Result<(Vec<Trial>, bool), Failure> {
+fn run_case(
+    bench: &Bench,
+    case: &Case,
+    args: &TestArgs,
+    warnings: &mut Vec<String>,
+) -> Result<(Vec<Trial>, bool), Failure> {
     let mut plain = Trial {
         fault: None,
         note: String::new(),
@@ -138,6 +154,18 @@ fn run_case(bench: &Bench, case: &Case, args: &TestArgs) -> Result<(Vec<Trial>, 
     };
     let seen = observe(bench, &mut job)?;
     plain.note = report::note(&seen);
+    let refused = refusals::unexpected(&bench.plugin, case, &seen);
+    if !refused.is_empty() {
+        let found = case
+            .expected
+            .as_ref()
+            .map(|expected| differences(expected, &seen.expected()));
+        if case.refused().is_some() || !found.as_ref().is_some_and(Vec::is_empty) {
+            plain.wrong = [refused, told(&found.unwrap_or_default(), &seen)].concat();
+            return Ok((vec![plain], false));
+        }
+        warnings.extend(refused);
+    }
     let mut blessed = false;
     let expected = match (&case.expected, args.bless) {
         (expected, true) => match bless(bench, case, &mut job, &seen)? {
@@ -188,7 +216,7 @@ fn bless(
         Some(before) => got.like(before),
         None => got,
     };
-    let (first, again) = (like(seen.expected()), like(observe(bench, job)?.expected()));
+    let (mut first, again) = (like(seen.expected()), like(observe(bench, job)?.expected()));
     let changing = differences(&first, &again);
     if !changing.is_empty() {
         let mut wrong = vec![
@@ -199,6 +227,9 @@ fn bless(
         return Ok(Err(wrong));
     }
     if case.expected.as_ref() != Some(&first) {
+        if refusals::unexpected(&bench.plugin, case, seen).is_empty() {
+            first.refused.get_or_insert_default();
+        }
         case.bless(&first)?;
     }
     Ok(Ok(first))

@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use oncue_terminal::render::text::last_words;
+
 use super::diff::{Difference, MAX_TOLD};
 use super::fault_kind::FaultKind;
 use super::observed::Observed;
@@ -36,9 +38,20 @@ impl CaseReport {
     }
 }
 
-/// Differences in lines, and what a failed handler wrote.
+/// Why messages failed that were to end otherwise.
+fn causes(found: &[Difference], seen: &Observed) -> Vec<String> {
+    let causes = seen.messages.iter().enumerate().filter_map(|(at, given)| {
+        let path = format!("messages[{at}].outcome");
+        found.iter().find(|difference| difference.path == path)?;
+        let words = last_words(given.detail.as_deref()?);
+        Some(format!("message {}: {}: {words}", at + 1, given.word()))
+    });
+    causes.take(MAX_TOLD).collect()
+}
+
+/// The causes, then the differences, then what a failed handler wrote.
 pub(crate) fn told(found: &[Difference], seen: &Observed) -> Vec<String> {
-    let mut lines: Vec<String> = Vec::new();
+    let mut lines = causes(found, seen);
     for difference in found.iter().take(MAX_TOLD) {
         lines.extend(difference.lines());
     }

@@ -1,0 +1,66 @@
+//! Wrong queue names and missing grants: calls that a host would refuse every time. They fail a
+//! case even when the handler catches the error, unless `refused` in its `expected.json` lists
+//! them.
+
+use std::collections::BTreeMap;
+
+use oncue_core::definition::nearest;
+use oncue_runtime::plugin::SinglePlugin;
+
+use super::case::{Case, EXPECTED};
+use super::observed::Observed;
+
+/// A text that cannot be a queue's name is refused before any grant is looked at, so it shows only
+/// in the reason of a failure.
+const INVALID_NAME: &str = "invalid-name";
+
+/// One line, with the cure, for each refusal of a run that the case does not list.
+pub(super) fn unexpected(plugin: &SinglePlugin, case: &Case, seen: &Observed) -> Vec<String> {
+    let refused = seen.tasks.iter().flat_map(|task| &task.cost.refused);
+    let mut found: BTreeMap<&str, String> = refused
+        .map(|refusal| refusal.what.as_str())
+        .map(|what| (what, format!("not granted: {what}; {}", cure(plugin, what))))
+        .collect();
+    let mut reasons = seen.messages.iter().filter_map(|it| it.detail.as_ref());
+    let invalid = reasons.find(|reason| reason.contains(&format!("[{INVALID_NAME}]")));
+    found.extend(invalid.map(|reason| (INVALID_NAME, reason.clone())));
+    for listed in case.refused().unwrap_or_default() {
+        found.remove(listed.as_str());
+    }
+    let calls: Vec<&str> = found.keys().copied().collect();
+    let mut lines: Vec<String> = found.into_values().collect();
+    if !lines.is_empty() {
+        let calls = serde_json::json!(calls);
+        lines.push(format!(
+            "if that is intended, add \"refused\": {calls} to {EXPECTED}"
+        ));
+    }
+    lines
+}
+
+fn cure(plugin: &SinglePlugin, what: &str) -> String {
+    let grants = &plugin.attributes.grants;
+    let (verb, target) = what.split_once(' ').unwrap_or((what, ""));
+    let granted = match verb {
+        "put" => &grants.put,
+        "get" => &grants.get,
+        "browse" => &grants.browse,
+        "request" => return "add that origin to grants.http in the manifest".to_owned(),
+        _ => return "see [process.grants] in the manifest".to_owned(),
+    };
+    let add = format!("add \"{target}\" to grants.{verb} in the manifest");
+    match nearest(target, granted.iter().map(|pattern| pattern.as_str())) {
+        Some(meant) => format!("did you mean \"{meant}\"? If not, {add}"),
+        None => add,
+    }
+}
+
+/// Says so when a case's queue is none of the manifest's: the bench serves it, a host would not.
+pub(super) fn unserved(plugin: &SinglePlugin, case: &Case) -> Option<String> {
+    let queue = case.input.queue.as_ref()?.as_str();
+    let served = plugin.definitions.queues.iter();
+    let served: Vec<&str> = served.map(|(name, _)| name.as_str()).collect();
+    (!served.contains(&queue)).then(|| {
+        format!("the manifest serves {served:?}, not \"{queue}\"; correct one of the two names")
+    })
+}
