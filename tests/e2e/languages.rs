@@ -5,6 +5,7 @@
 
 mod cases;
 mod failures;
+mod kits;
 mod matrix;
 mod native;
 mod project;

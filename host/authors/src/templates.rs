@@ -30,8 +30,6 @@ pub(crate) struct Template {
     pub(crate) also: &'static [&'static str],
     /// What it is and what its author needs, in a line.
     pub(crate) about: &'static str,
-    /// Whether the handler is written against `wit/`, and gets a copy of it.
-    pub(crate) wit: bool,
     /// Its files, those of [`SHARED`] apart.
     pub(crate) files: &'static [File],
 }
@@ -60,6 +58,10 @@ macro_rules! bytes {
 pub(crate) const SHARED: &[File] = &[
     text!(".gitignore", "shared/gitignore"),
     text!("cases/greets/input.json", "shared/cases/greets/input.json"),
+    text!(
+        "cases/greets/expected.json",
+        "shared/cases/greets/expected.json"
+    ),
     text!("cases/empty/input.json", "shared/cases/empty/input.json"),
     text!(
         "cases/empty/expected.json",
@@ -75,14 +77,8 @@ pub(crate) const SHARED: &[File] = &[
     ),
 ];
 
-/// The manifest of a handler that puts by itself.
+/// The manifest of every language but Go, whose project may be a plain program too.
 const MANIFEST: File = text!("{{name}}.toml", "shared/manifest.toml");
-
-/// What its golden case expects of it; a command's message has a correlation id by itself.
-const GREETED: File = text!(
-    "cases/greets/expected.json",
-    "shared/cases/greets/expected.json"
-);
 
 /// A project for QuickJS: its own files, and those that run a handler there.
 macro_rules! with_quickjs {
@@ -94,13 +90,16 @@ macro_rules! with_quickjs {
             text!("oncue/componentize.js", "quickjs/componentize.js"),
             text!("oncue/entry.js", "quickjs/entry.js"),
             text!("oncue/fetch.js", "quickjs/fetch.js"),
+            text!("oncue/globals.d.ts", "ts/globals.d.ts"),
             text!("oncue/globals.js", "quickjs/globals.js"),
             text!("oncue/interfaces.js", "quickjs/interfaces.js"),
+            text!("oncue/kit.ts", "quickjs/kit.ts"),
             text!("oncue/loop.js", "quickjs/loop.js"),
             text!("oncue/promise.js", "quickjs/promise.js"),
             text!("oncue/show.js", "quickjs/show.js"),
             text!("oncue/snapshot.js", "quickjs/snapshot.js"),
             text!("oncue/text.js", "quickjs/text.js"),
+            text!("oncue/url.js", "quickjs/url.js"),
             text!("oncue/values.js", "quickjs/values.js"),
         ]
     };
@@ -112,12 +111,17 @@ pub(crate) const TEMPLATES: &[Template] = &[
         lang: "rust",
         also: &["rs"],
         about: "Rust; needs cargo and the target wasm32-wasip2",
-        wit: true,
         files: &[
             MANIFEST,
-            GREETED,
             text!("Cargo.toml", "rust/Cargo.toml.template"),
             text!("Cargo.lock", "rust/Cargo.lock"),
+            text!("oncue/Cargo.toml", "rust/oncue/Cargo.toml.template"),
+            text!("oncue/src/failure.rs", "rust/oncue/src/failure.rs"),
+            text!("oncue/src/http.rs", "rust/oncue/src/http.rs"),
+            text!("oncue/src/lib.rs", "rust/oncue/src/lib.rs"),
+            text!("oncue/src/message.rs", "rust/oncue/src/message.rs"),
+            text!("oncue/src/queues.rs", "rust/oncue/src/queues.rs"),
+            text!("oncue/src/state.rs", "rust/oncue/src/state.rs"),
             text!("src/lib.rs", "rust/src/lib.rs"),
             text!("oncue-project.toml", "rust/oncue-project.toml"),
             text!("README.md", "rust/README.md"),
@@ -127,12 +131,12 @@ pub(crate) const TEMPLATES: &[Template] = &[
         lang: "js",
         also: &["javascript"],
         about: "JavaScript, run by QuickJS; needs Node",
-        wit: true,
         files: with_quickjs![
             MANIFEST,
-            GREETED,
             text!("package.json", "js/package.json"),
             text!("package-lock.json", "js/package-lock.json"),
+            text!("jsconfig.json", "js/jsconfig.json"),
+            text!("oncue/wit.d.ts", "ts/oncue.d.ts"),
             text!("handler.js", "js/handler.js"),
             text!("oncue-project.toml", "js/oncue-project.toml"),
             text!("README.md", "js/README.md"),
@@ -142,15 +146,12 @@ pub(crate) const TEMPLATES: &[Template] = &[
         lang: "ts",
         also: &["typescript"],
         about: "TypeScript, run by QuickJS; needs Node",
-        wit: true,
         files: with_quickjs![
             MANIFEST,
-            GREETED,
             text!("package.json", "ts/package.json"),
             text!("package-lock.json", "ts/package-lock.json"),
             text!("tsconfig.json", "ts/tsconfig.json"),
             text!("oncue.d.ts", "ts/oncue.d.ts"),
-            text!("oncue/globals.d.ts", "ts/globals.d.ts"),
             text!("handler.ts", "ts/handler.ts"),
             text!("oncue-project.toml", "ts/oncue-project.toml"),
             text!("README.md", "ts/README.md"),
@@ -160,12 +161,15 @@ pub(crate) const TEMPLATES: &[Template] = &[
         lang: "python",
         also: &["py"],
         about: "Python, all of CPython in the component; needs Python",
-        wit: true,
         files: &[
             MANIFEST,
-            GREETED,
             text!("app.py", "python/app.py"),
             text!("build.sh", "python/build.sh"),
+            text!("oncue/__init__.py", "python/oncue/__init__.py"),
+            text!("oncue/_failures.py", "python/oncue/_failures.py"),
+            text!("oncue/_messages.py", "python/oncue/_messages.py"),
+            text!("oncue/_values.py", "python/oncue/_values.py"),
+            text!("oncue/state.py", "python/oncue/state.py"),
             text!("oncue_entry/__init__.py", "python/oncue_entry/__init__.py"),
             text!(
                 "oncue_entry/event_loop.py",
@@ -176,6 +180,14 @@ pub(crate) const TEMPLATES: &[Template] = &[
                 "python/oncue_entry/http_client.py"
             ),
             text!("oncue_entry/imports.py", "python/oncue_entry/imports.py"),
+            text!(
+                "oncue_entry/log_level.py",
+                "python/oncue_entry/log_level.py"
+            ),
+            text!(
+                "oncue_entry/time_zones.py",
+                "python/oncue_entry/time_zones.py"
+            ),
             text!("oncue_entry/snapshot.py", "python/oncue_entry/snapshot.py"),
             text!(
                 "oncue_entry/unfinished.py",
@@ -192,13 +204,14 @@ pub(crate) const TEMPLATES: &[Template] = &[
         lang: "c",
         also: &[],
         about: "C; needs clang and wasi-libc, bindings are in it",
-        wit: true,
         files: &[
             MANIFEST,
-            GREETED,
             text!("handler.c", "c/handler.c"),
             text!("oncue/http.c", "c/http.c"),
             text!("oncue/http.h", "c/http.h"),
+            text!("oncue/json.c", "c/json.c"),
+            text!("oncue/oncue.c", "c/oncue.c"),
+            text!("oncue/oncue.h", "c/oncue.h"),
             text!("oncue/seed.c", "c/seed.c"),
             text!("wit/project.wit", "c/project.wit"),
             text!("bindings/README.md", "c/bindings/README.md"),
@@ -216,11 +229,23 @@ pub(crate) const TEMPLATES: &[Template] = &[
     Template {
         lang: "go",
         also: &["golang"],
-        about: "Go, as a program: a message in, a message out; needs go 1.25",
-        wit: false,
+        about: "Go, with the standard compiler; needs go 1.25",
         files: &[
             text!("{{name}}.toml", "go/manifest.toml"),
-            text!("cases/greets/expected.json", "go/greeted.json"),
+            text!("oncue/config.go", "go/oncue/config.go"),
+            text!("oncue/go.mod", "go/oncue/go.mod"),
+            text!("oncue/handler.go", "go/oncue/handler.go"),
+            text!("oncue/internal/abi/abi.go", "go/oncue/internal/abi/abi.go"),
+            text!("oncue/message.go", "go/oncue/message.go"),
+            text!("oncue/queues.go", "go/oncue/queues.go"),
+            text!("oncue/state/state.go", "go/oncue/state/state.go"),
+            text!(
+                "oncue/transport/transport.go",
+                "go/oncue/transport/transport.go"
+            ),
+            text!("oncue/transport/wasi.go", "go/oncue/transport/wasi.go"),
+            text!("wit/project.wit", "go/project.wit"),
+            text!("build.sh", "go/build.sh"),
             text!("go.mod", "go/go.mod"),
             text!("main.go", "go/main.go"),
             text!("memory.go", "go/memory.go"),

@@ -23,6 +23,7 @@ macro_rules! files {
 pub(crate) const FILES: &[(&str, &str)] = files![
     "README.md",
     "handlers.wit",
+    "kits.md",
     "languages.md",
     "queues.wit",
     "testing.md",

@@ -54,18 +54,23 @@ impl Project {
         home.copy(&self.component, &format!("{}.wasm", self.name));
     }
 
-    /// Runs golden cases with no host, by `oncue test` in a folder of its own; all must pass.
-    pub fn passes(&self, cases: &Path) {
-        let output = Command::new(env!("CARGO_BIN_EXE_oncue"))
+    /// `oncue test` with these cases.
+    pub fn test(&self, cases: &Path) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_oncue"));
+        command
             .arg("test")
             .arg(&self.component)
             .arg("--case")
-            .arg(cases)
-            // Compiled once for all runs of the tests.
-            .env("XDG_CACHE_HOME", guests().join("cache"))
-            .stdin(Stdio::null())
-            .output()
-            .expect("the binary runs");
+            .arg(cases);
+        // Compiled once for all runs of the tests.
+        command.env("XDG_CACHE_HOME", guests().join("cache"));
+        command.stdin(Stdio::null());
+        command
+    }
+
+    /// Runs golden cases with no host; all must pass.
+    pub fn passes(&self, cases: &Path) {
+        let output = self.test(cases).output().expect("the binary runs");
         assert!(
             output.status.success(),
             "{}: {}\n{}{}",

@@ -62,3 +62,12 @@ fn a_variable_that_is_missing_at_build_time_names_the_cure() {
         is_refused("os.environ['RATES_REGION']", "use os.getenv");
     }
 }
+
+#[test]
+fn a_failed_import_names_the_authors_file_and_line() {
+    if has(&["python3"]) {
+        is_refused("import absent", "error: app.py:2: ModuleNotFoundError");
+        is_refused("import absent", "help: packages go in requirements.txt");
+        is_refused("def", "error: app.py:2: SyntaxError");
+    }
+}

@@ -1,5 +1,6 @@
 //! The templates of `oncue new`, as an author meets them: new, build, test, drop, put, committed.
 
+use std::os::unix::fs::symlink;
 use std::process::{Command, Stdio};
 
 use serde_json::json;
@@ -20,13 +21,21 @@ fn check(lang: &str, tools: &[&str]) {
     let place = tempfile::tempdir().expect("a temporary directory");
     let folder = new_project(place.path(), "greeter", lang);
     let project = build_from(&folder, &format!("template-{lang}"));
-    project.passes(&project.folder.join("cases"));
 
     let home = Dirs::new();
     project.drop_into(&home);
     let host = home.start();
     host.define("greeter.out", json!({"trigger": "none"}));
     large_plugin(&host, "greeter");
+    // `oncue test` takes what the host has compiled.
+    let cache = place.path().join("oncue");
+    std::fs::create_dir(&cache).expect("a folder");
+    symlink(home.data().join("plugins-cache"), cache.join("compiled")).expect("a link");
+    let mut test = project.test(&project.folder.join("cases"));
+    let output = test.env("XDG_CACHE_HOME", place.path()).output();
+    let output = output.expect("the binary runs");
+    assert!(output.status.success(), "{output:?}");
+
     let id = host.put("greeter", b"Ada");
     let record = host.record_of("greeter", &id);
     assert_eq!(outcome_of(&record, &id), "committed", "{record}");
@@ -43,7 +52,7 @@ fn check(lang: &str, tools: &[&str]) {
     // What can never succeed goes with the handler's own words.
     let letter = host.dead_letter(&host.put("greeter", b"\xff"));
     assert_eq!(letter["reason"], "rejected", "{letter}");
-    assert_eq!(letter["detail"], "the name is not UTF-8", "{letter}");
+    assert_eq!(letter["detail"], "the body is not UTF-8", "{letter}");
 }
 
 #[test]
@@ -74,6 +83,26 @@ fn the_c_template_greets() {
 #[test]
 fn the_go_template_greets() {
     check("go", &["go"]);
+}
+
+#[test]
+fn a_first_handler_has_ten_lines_of_code() {
+    let files = [
+        "src/lib.rs",
+        "handler.js",
+        "handler.ts",
+        "app.py",
+        "handler.c",
+        "main.go",
+    ];
+    for (lang, file) in LANGUAGES.iter().zip(files) {
+        let place = tempfile::tempdir().expect("a temporary directory");
+        let path = new_project(place.path(), "greeter", lang).join(file);
+        let text = std::fs::read_to_string(path).expect("the handler");
+        // The first line is a comment.
+        let code = text.lines().skip(1).filter(|line| !line.is_empty());
+        assert!(code.count() <= 10, "{text}");
+    }
 }
 
 #[test]

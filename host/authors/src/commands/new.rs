@@ -55,6 +55,8 @@ const NOT_FOR_CRATES: &[&str] = &[
     "mod",
     "move",
     "mut",
+    "oncue",
+    "oncue_kit",
     "override",
     "priv",
     "proc_macro",
@@ -62,6 +64,8 @@ const NOT_FOR_CRATES: &[&str] = &[
     "ref",
     "return",
     "self",
+    "serde",
+    "serde_json",
     "static",
     "std",
     "struct",
@@ -93,10 +97,7 @@ pub fn run(screen: &Screen, args: &NewArgs) -> Result<(), Failure> {
     for file in SHARED.iter().chain(template.files) {
         write(&folder, file, &words)?;
     }
-    if template.wit {
-        let place = folder.join("wit");
-        wit::write(&place)?;
-    }
+    wit::write(&folder.join("wit"))?;
     let next = next(&folder, &words);
     if screen.is_json() {
         return screen.json(&json!({
@@ -341,10 +342,9 @@ mod tests {
             let project = &table["project"];
             assert_eq!(project["name"].as_str(), Some("greeter"));
             assert_eq!(project["component"].as_str(), Some("greeter.wasm"));
-            let watched = project["watch"].as_array().expect("a list").iter();
-            let named = watched.chain([&project["manifest"], &project["cases"]]);
+            let named = [&project["manifest"], &project["cases"]];
             for path in named.map(|path| path.as_str().expect("a path")) {
-                let there = place.path().join(path).exists() || (template.wit && path == "wit");
+                let there = place.path().join(path).exists();
                 assert!(there, "{}: no {path}", template.lang);
             }
         }

@@ -10,7 +10,8 @@ set -- ./*.c oncue/*.c bindings/*.c bindings/*.o
 for file in vendor/*.c vendor/*/*.c; do
     [ ! -f "$file" ] || set -- "$@" "$file"
 done
+mkdir -p out
 "${CC:-clang-19}" --target=wasm32-wasi -mexec-model=reactor -std=c11 -Os -Wall -Wextra \
-    -Wl,--strip-debug -Wl,--stack-first -Wl,-z,stack-size=1048576 -Ivendor "$@" -o core.wasm
-oncue plugin componentize core.wasm --wit wit --world project -O {{name}}.wasm
-rm core.wasm
+    -Werror=return-type \
+    -Wl,--strip-debug -Wl,--stack-first -Wl,-z,stack-size=1048576 -Ivendor "$@" -o out/core.wasm
+oncue plugin componentize out/core.wasm --wit wit --world project -O {{name}}.wasm

@@ -17,7 +17,15 @@ if [ -d .venv ]; then
     export VIRTUAL_ENV="$PWD/.venv"
 fi
 
+python3 oncue_entry/time_zones.py
+
 [ $# -gt 0 ] || set -- componentize oncue_entry -o {{name}}.wasm
-componentize-py -d wit -w project \
+RUST_BACKTRACE=0 componentize-py -d wit -w project \
     --import-interface-name oncue:handler/types@0.1.0=types \
-    --import-interface-name wasi:http/types@0.2.12=http_types "$@"
+    --import-interface-name wasi:http/types@0.2.12=http_types "$@" 2>out/build.log && exit
+if grep -E '^(error|help): ' out/build.log >&2; then
+    echo "the whole traceback is in out/build.log" >&2
+else
+    cat out/build.log >&2
+fi
+exit 1

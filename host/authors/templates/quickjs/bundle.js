@@ -12,6 +12,7 @@ const { outputFiles, metafile } = await build({
   // The body of a function, so that entry.js decides when the modules are evaluated.
   format: "cjs",
   platform: "browser",
+  alias: { oncue: "./oncue/kit.ts" },
   external: ["oncue:*", "wasi:*"],
   target: "es2022",
   // These use the engine's own promises, which nobody runs. Rewritten, they use promise.js.
@@ -23,6 +24,9 @@ const { outputFiles, metafile } = await build({
 }).catch((error) => {
   // esbuild has printed the faults of the sources.
   if (!error.errors) throw error;
+  if (error.errors.some(({ notes }) => notes.some(({ text }) => /built into node/.test(text)))) {
+    console.error("A handler has none of Node's modules; choose a package that runs in browsers.");
+  }
   process.exit(1);
 });
 
@@ -36,12 +40,19 @@ const origins = code.split("\n").map((text, line) => {
 const imports = metafile.outputs["bundle.js"].imports.map(({ path }) => JSON.stringify(path));
 const interfaces = [...new Set(imports)].filter((name) => /^"(oncue|wasi):/.test(name));
 
+// Bundled apart, so that it is in the snapshot even when the handler's modules are not.
+const needsUrl = /\bURL(SearchParams)?\b/.test(code);
+if (needsUrl) {
+  await build({ entryPoints: ["oncue/url.js"], outfile: "out/url.js", bundle: true, minify: true });
+}
+
 // The code begins on the first line, so that its line numbers are those of the source map.
 mkdirSync("out", { recursive: true });
 writeFileSync(
   "out/bundle.js",
   `function evaluate(module, exports, require) { ${code}}
 import { start as oncue$start } from "../oncue/entry.js";
+${needsUrl ? 'import "./url.js";' : ""}
 ${interfaces.map((name, at) => `import * as oncue$${at} from ${name};`).join("\n")}
 export const { onOwnedMessage, onTrigger } = oncue$start(
   evaluate,

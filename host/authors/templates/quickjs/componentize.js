@@ -30,7 +30,7 @@ const { component } = await componentize({
   moduleRoot: ".",
   sync: true,
 }).catch((error) => {
-  console.error(error.message);
+  console.error(error.message.replace(/^.*module evaluation: Error: /, "").trimEnd());
   process.exit(1);
 });
 const renamed = component.toString("latin1").replace(/stub:(?=[a-z/-]+@0\.2\.11)/g, "wasi:");

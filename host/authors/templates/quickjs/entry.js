@@ -11,6 +11,11 @@ import { milliseconds, record } from "./values.js";
 
 const EXPORTS = ["onOwnedMessage", "onTrigger"];
 
+/** The most frames of a stack that are shown, and those that are left out. */
+const FRAMES = 10;
+const NOT_OWN = /\((native\)|\/?oncue\/|\/out\/)/;
+Error.stackTraceLimit = 3 * FRAMES;
+
 const isFailure = (value) => ["retry", "reject", "defer"].includes(value?.tag);
 
 /**
@@ -21,10 +26,11 @@ export function start(evaluate, interfaces, origins) {
   const load = () => {
     const module = { exports: {} };
     evaluate(module, module.exports, (name) => hostInterface(interfaces, name));
-    if (!EXPORTS.some((name) => typeof module.exports[name]?.handle === "function")) {
-      throw new Error("no handler; write: export const onOwnedMessage = { handle(message) {} }");
+    const found = { onOwnedMessage: module.exports.default, ...module.exports };
+    if (!EXPORTS.some((name) => typeof found[name]?.handle === "function")) {
+      throw new Error('no handler; write: export default handler((message) => {}), of "oncue"');
     }
-    return module.exports;
+    return found;
   };
   const reporting = (work) => {
     try {
@@ -60,14 +66,23 @@ function finish(returned) {
   if (!isDone) throw new Error("handle waits for a promise that nothing is left to settle");
 }
 
+/** A slip in a retry must not hide why the handler failed: it is told after the reason. */
+function retry(fields) {
+  const reason = show(fields?.reason ?? "no reason given");
+  try {
+    return { reason, ...record(fields, "retry", { reason: show, after: milliseconds }) };
+  } catch (slip) {
+    return { reason: `${reason} (in this retry, ${slip.message})` };
+  }
+}
+
 /** A failure in the exact types that the binding needs, or the error that says what is wrong. */
 function checked({ tag, val }) {
   try {
     if (tag === "defer") return { tag, val: milliseconds(val, "defer") };
     if (tag === "reject") return { tag, val: show(val) };
-    const retry = typeof val === "object" && !(val instanceof Error) ? val : { reason: val };
-    const fields = record(retry, "retry", { reason: show, after: milliseconds });
-    return { tag, val: { reason: "no reason given", ...fields } };
+    const isRecord = typeof val === "object" && !(val instanceof Error);
+    return { tag, val: retry(isRecord ? val : { reason: val }) };
   } catch (error) {
     return error;
   }
@@ -86,9 +101,11 @@ function forTheHost(thrown, origins) {
   }
   const lines = origins.split("\n");
   const error = new Error(show(thrown));
-  error.stack = String(thrown.stack).replace(
+  const stack = String(thrown.stack).replace(
     /\/out\/bundle\.js:(\d+):\d+/g,
     (place, line) => lines[line - 1] || place,
   );
+  const frames = stack.split("\n").filter((frame) => frame !== "" && !NOT_OWN.test(frame));
+  error.stack = `${frames.slice(0, FRAMES).join("\n")}\n`;
   return error;
 }

@@ -71,7 +71,9 @@ function send(url, { method = "GET", headers = {}, body = null, signal, ...unkno
   if (option) throw new Error(`it takes method, headers, body and signal here, not ${option}`);
   const [, scheme, authority, path] = /^(https?):\/\/([^/?#]+)\/?([^#]*)/i.exec(url) ?? [];
   if (!scheme) throw new Error("the URL must begin with http:// or https:// and a host");
-  const bytes = typeof body === "string" || body === null ? encode(body ?? "") : bytesOf(body);
+  const isForm = body?.[Symbol.toStringTag] === "URLSearchParams";
+  const isText = isForm || typeof body === "string";
+  const bytes = isText || body === null ? encode(body ?? "") : bytesOf(body);
 
   const fields = own(new Fields());
   const pairs = Symbol.iterator in headers ? headers : Object.entries(headers);
@@ -81,8 +83,9 @@ function send(url, { method = "GET", headers = {}, body = null, signal, ...unkno
   if (body !== null || /^(post|put|patch)$/i.test(method)) {
     fields.set("content-length", [encode(bytes.length)]);
   }
-  if (typeof body === "string" && !fields.has("content-type")) {
-    fields.append("content-type", encode("text/plain;charset=UTF-8"));
+  if (isText && !fields.has("content-type")) {
+    const type = isForm ? "application/x-www-form-urlencoded" : "text/plain";
+    fields.append("content-type", encode(`${type};charset=UTF-8`));
   }
   const request = own(new OutgoingRequest(fields));
   request.setMethod({ tag: "other", val: method.toUpperCase() });

@@ -39,11 +39,45 @@ declare class AbortSignal {
   throwIfAborted(): void;
 }
 
+declare class URL {
+  constructor(url: string | URL, base?: string | URL);
+  static canParse(url: string | URL, base?: string | URL): boolean;
+  readonly origin: string;
+  readonly searchParams: URLSearchParams;
+  href: string;
+  protocol: string;
+  username: string;
+  password: string;
+  host: string;
+  hostname: string;
+  port: string;
+  pathname: string;
+  search: string;
+  hash: string;
+}
+
+declare class URLSearchParams {
+  constructor(from?: string | Record<string, string> | Iterable<[string, string]>);
+  readonly size: number;
+  get(name: string): string | null;
+  getAll(name: string): string[];
+  has(name: string, value?: string): boolean;
+  set(name: string, value: string): void;
+  append(name: string, value: string): void;
+  delete(name: string, value?: string): void;
+  sort(): void;
+  forEach(visit: (value: string, name: string) => void): void;
+  keys(): IterableIterator<string>;
+  values(): IterableIterator<string>;
+  entries(): IterableIterator<[string, string]>;
+  [Symbol.iterator](): IterableIterator<[string, string]>;
+}
+
 interface RequestInit {
   signal?: AbortSignal | null;
   method?: string;
   headers?: Record<string, string> | Iterable<[string, string]>;
-  body?: string | ArrayBuffer | ArrayBufferView | null;
+  body?: string | URLSearchParams | ArrayBuffer | ArrayBufferView | null;
 }
 
 interface Response {
@@ -57,4 +91,4 @@ interface Response {
 }
 
 /** Asks an origin of the manifest's `grants.http`. No redirect is followed. */
-declare function fetch(url: string, options?: RequestInit): Promise<Response>;
+declare function fetch(url: string | URL, options?: RequestInit): Promise<Response>;

@@ -9,6 +9,8 @@ from typing import Any, get_args
 from componentize_py_types import Err, Ok
 from wit_world.imports.types import Failure, Failure_Defer, Failure_Reject, Failure_Retry, Retry
 
+import oncue
+
 from . import imports, unfinished
 from .snapshot import Snapshot
 
@@ -60,6 +62,12 @@ def _failure(error: BaseException) -> Failure:
         case BaseExceptionGroup():
             first, *_ = map(_failure, error.exceptions)
             return first
+        case oncue.Reject():
+            return Failure_Reject(_text(error))
+        case oncue.Retry():
+            return Failure_Retry(Retry(_text(error), error.milliseconds))
+        case oncue.Defer():
+            return Failure_Defer(_milliseconds(error.milliseconds, "defer"))
         case Err(Failure_Reject(reason)):
             return Failure_Reject(_text(reason))
         case Err(Failure_Defer(delay)):
@@ -88,7 +96,7 @@ class _Export:
                 while isinstance(answer, Coroutine):
                     answer = _run(answer)
                 _accept(answer)
-        except (Err, BaseExceptionGroup) as error:
+        except (Err, BaseExceptionGroup, oncue.Reject, oncue.Retry, oncue.Defer) as error:
             raise Err(_failure(error)) from None
         finally:
             sys.stdout.flush()

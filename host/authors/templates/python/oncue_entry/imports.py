@@ -12,8 +12,13 @@ from types import CodeType, ModuleType
 PROJECT = dirname(dirname(__file__)) + "/"
 
 # Modules of the standard library that need help here, and the module that gives it. Each costs
-# megabytes, so only a handler that imports one has it.
-ADAPTED = {"asyncio": ".event_loop", "urllib.request": ".http_client"}
+# memory, so only a handler that imports one has it.
+ADAPTED = {
+    "asyncio": ".event_loop",
+    "logging": ".log_level",
+    "urllib.request": ".http_client",
+    "zoneinfo": ".time_zones",
+}
 
 # What the standard library imports when it is first used, by a name in the code that leads there.
 ON_FIRST_USE = {"strptime": "_strptime"}

@@ -32,6 +32,19 @@ def _importing(frame: FrameType | None) -> str:
     return "app" if frame is None else frame.f_globals.get("__name__", "")
 
 
+def _cause(error: Exception) -> str:
+    """An error in one line, after the innermost place in the project's own modules."""
+    place, trace = "", error.__traceback__
+    while trace is not None:
+        if trace.tb_frame.f_globals.get("__name__") in imports.own:
+            place = f"{trace.tb_frame.f_code.co_filename}:{trace.tb_lineno}: "
+        trace = trace.tb_next
+    words = str(error)
+    if isinstance(error, SyntaxError) and error.filename:
+        place, words = f"{error.filename}:{error.lineno}: ", error.msg
+    return f"{place.removeprefix(imports.PROJECT)}{type(error).__name__}: {words}"
+
+
 class Snapshot:
     """The handlers: made at build time, and made fit for an instance at its first call."""
 
@@ -56,10 +69,14 @@ class Snapshot:
             self._make(class_name)
             imports.import_late_modules()
         except Exception as error:
-            if self._varies:
+            # build.sh shows the lines that begin with "error:" or "help:".
+            error.add_note(f"error: {_cause(error)}")
+            if isinstance(error, ModuleNotFoundError):
+                error.add_note("help: packages go in requirements.txt, and must be pure Python")
+            elif self._varies:
                 error.add_note(
-                    "The build imports the project without grants.environment. If a variable is "
-                    "missing, use os.getenv(NAME, DEFAULT): each instance reads it again."
+                    "help: the build imports the project without grants.environment. If a variable "
+                    "is missing, use os.getenv(NAME, DEFAULT): each instance reads it again."
                 )
             raise
         finally:
@@ -88,7 +105,10 @@ class Snapshot:
             )
 
     def _make(self, class_name: str) -> None:
-        self._handlers[class_name] = getattr(importlib.import_module("app"), class_name)()
+        app = importlib.import_module("app")
+        if not hasattr(app, class_name):
+            raise RuntimeError(f"app.py has no handler; use @oncue.handler or a class {class_name}")
+        self._handlers[class_name] = getattr(app, class_name)()
 
     def _observe(self, frame: FrameType, event: str, called: Any) -> None:
         if event == "call" and frame.f_code is SEED:

@@ -1,0 +1,3 @@
+module oncue
+
+go 1.25

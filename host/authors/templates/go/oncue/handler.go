@@ -1,0 +1,125 @@
+// Package oncue is the kit for handlers. All that a handler puts and stores takes effect together
+// when it returns nil. Any error undoes it, and the message is tried again unless the error is one
+// of [Reject].
+//
+// Package oncue/state keeps values between messages, and oncue/transport makes net/http work.
+// What log, log/slog and fmt print goes to the task's log.
+package oncue
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+	_ "time/tzdata" // A handler has no files.
+	"unsafe"
+
+	"oncue/internal/abi"
+)
+
+var handler func(*Message) error
+
+// Handle names the function that handles each message. Call it once, from main, which runs before
+// an instance's first message. As in main, wait for your goroutines before you return.
+func Handle(handle func(*Message) error) {
+	if handler != nil {
+		panic("a plugin has one handler; call oncue.Handle once")
+	}
+	handler = handle
+}
+
+// HandleText is [Handle] for a function that needs only [Message.Text].
+func HandleText(handle func(string) error) {
+	Handle(func(message *Message) error {
+		text, err := message.Text()
+		if err != nil {
+			return err
+		}
+		return handle(text)
+	})
+}
+
+// HandleJSON is [Handle] for a function that needs only [Message.JSON].
+func HandleJSON[T any](handle func(T) error) {
+	Handle(func(message *Message) error {
+		var value T
+		if err := message.JSON(&value); err != nil {
+			return err
+		}
+		return handle(value)
+	})
+}
+
+// The cases of `failure` in wit/types.wit.
+const (
+	retried = iota
+	rejected
+	deferred
+)
+
+type failure struct {
+	error
+	kind  uint64
+	after abi.Option[uint64]
+}
+
+func (f *failure) Unwrap() error { return f.error }
+
+// Reject is the error for a message that can never succeed: it is not tried again, and an operator
+// reads the reason. It formats as [fmt.Errorf] does, and may be wrapped.
+func Reject(format string, values ...any) error {
+	return &failure{error: fmt.Errorf(format, values...), kind: rejected}
+}
+
+// RetryAfter is an error that sets the time until the next attempt, in place of the queue's.
+func RetryAfter(after time.Duration, format string, values ...any) error {
+	return &failure{fmt.Errorf(format, values...), retried, milliseconds(after, true)}
+}
+
+// Defer is the error for "not now": the message comes again, and no attempt is counted.
+func Defer(after time.Duration) error {
+	return &failure{fmt.Errorf("deferred for %v", after), deferred, milliseconds(after, true)}
+}
+
+func milliseconds(length time.Duration, isSome bool) abi.Option[uint64] {
+	return abi.Option[uint64]{IsSome: isSome, Value: (uint64(max(length, 0)) + 999_999) / 1_000_000}
+}
+
+// A component is built as a library, whose main nobody else calls.
+//
+//go:linkname runMain main.main
+func runMain()
+
+//go:wasmexport oncue:handler/on-message@0.1.0#handle
+func onMessage(handle uint32) (address uint32) {
+	if handler == nil {
+		runMain()
+	}
+	if handler == nil {
+		panic("no handler; call oncue.Handle in main")
+	}
+	err := handler(&Message{handle})
+	messageDrop(handle)
+
+	var result struct {
+		failed, kind uint64
+		reason       abi.List
+		after        abi.Option[uint64]
+	}
+	var reason string
+	if err != nil {
+		end := &failure{kind: retried}
+		errors.As(err, &end)
+		result.failed, result.kind, result.after = 1, end.kind, end.after
+		reason = strings.ToValidUTF8(err.Error(), "\uFFFD")
+	}
+	abi.Call(func() {
+		result.reason = abi.Text(reason)
+		if result.kind == deferred {
+			// That case has its time where the others have their reason.
+			*(*uint64)(unsafe.Pointer(&result.reason)) = result.after.Value
+		}
+		address = abi.Address(&result)
+	})
+	return address
+}

@@ -1,0 +1,207 @@
+// Package transport sends the requests of net/http through the host, to the origins of the
+// manifest's grants.http. Import it for its effect:
+//
+//	import _ "oncue/transport"
+//
+// Bodies are read whole, and no goroutine runs during a request. The time until a context's
+// deadline applies to connecting, to the first byte and to each pause.
+package transport
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"oncue/internal/abi"
+)
+
+// The most bytes of one blocking write, as WASI has it, and of one read.
+const writeSize, readSize = 4096, 65536
+
+// Transport is the [http.DefaultTransport] of a handler.
+type Transport struct{}
+
+func init() { http.DefaultTransport = Transport{} }
+
+// RoundTrip implements [http.RoundTripper].
+func (Transport) RoundTrip(request *http.Request) (response *http.Response, err error) {
+	var body []byte
+	if request.Body != nil {
+		defer request.Body.Close()
+		if body, err = io.ReadAll(request.Body); err != nil {
+			return nil, err
+		}
+	}
+	if err := request.Context().Err(); err != nil {
+		return nil, err
+	}
+	outgoing, err := prepare(request, len(body))
+	if err != nil {
+		return nil, err
+	}
+	options := timeouts(request)
+	sink := part(requestBody, outgoing)
+	var future httpResult
+	abi.Call(func() { send(outgoing, true, options, abi.Address(&future)) })
+	if future.failed != 0 {
+		dropOutgoingBody(sink)
+		return nil, cause(future.value)
+	}
+	defer dropFuture(future.value)
+	writeBody(sink, string(body))
+	return receive(future.value, request)
+}
+
+// result<handle, error-code>: the value is the handle or the error's case.
+type httpResult struct {
+	failed uint64
+	value  uint32
+	_      [3]uint64
+}
+
+func cause(code uint32) error {
+	switch name := errorCodes[code]; {
+	case name == "HTTP-request-denied":
+		return errors.New("the request is denied; add its origin to grants.http")
+	case strings.HasSuffix(name, "timeout"):
+		return os.ErrDeadlineExceeded
+	default:
+		return errors.New(name)
+	}
+}
+
+// part is the body or the stream of a resource, which it gives without fail the first time.
+func part(take func(whole, result uint32), whole uint32) uint32 {
+	var result abi.Result[uint32]
+	abi.Call(func() { take(whole, abi.Address(&result)) })
+	return result.Value
+}
+
+func prepare(request *http.Request, length int) (uint32, error) {
+	const otherMethod = 9
+	url, method, header := request.URL, cmp.Or(request.Method, "GET"), request.Header.Clone()
+	if url.Scheme != "http" && url.Scheme != "https" {
+		return 0, errors.New("the URL must begin with http:// or https://")
+	}
+	for _, ofHost := range []string{"Host", "Connection", "Keep-Alive", "Transfer-Encoding"} {
+		header.Del(ofHost)
+	}
+	if length > 0 || method == "POST" || method == "PUT" || method == "PATCH" {
+		header.Set("Content-Length", strconv.Itoa(length))
+	}
+	fields := newFields()
+	for name, values := range header {
+		for _, value := range values {
+			var result abi.Result[uint32]
+			abi.Call(func() { appendField(fields, name, value, abi.Address(&result)) })
+			if result.Failed {
+				dropFields(fields)
+				return 0, fmt.Errorf("header %q is not valid or not allowed", name)
+			}
+		}
+	}
+	made := newRequest(fields)
+	if setMethod(made, otherMethod, method) || setScheme(made, true, url.Scheme == "https", "") ||
+		setAuthority(made, true, url.Host) || setPath(made, true, url.RequestURI()) {
+		dropRequest(made)
+		return 0, errors.New("the method or the URL is not valid")
+	}
+	return made, nil
+}
+
+func timeouts(request *http.Request) uint32 {
+	options := newOptions()
+	if deadline, ok := request.Context().Deadline(); ok {
+		left := int64(max(time.Until(deadline), 1))
+		setConnectTimeout(options, true, left)
+		setFirstByteTimeout(options, true, left)
+		setBetweenBytesTimeout(options, true, left)
+	}
+	return options
+}
+
+// When the other side stops reading, the response, or its error, says why.
+func writeBody(sink uint32, body string) {
+	stream := part(outputStream, sink)
+	abi.Call(func() {
+		var written abi.Result[uint32]
+		for at := 0; at < len(body) && !written.Failed; at += writeSize {
+			write(stream, body[at:min(at+writeSize, len(body))], abi.Address(&written))
+		}
+		dropOutputStream(stream)
+		finish(sink, false, 0, abi.Address(&httpResult{}))
+	})
+}
+
+func receive(future uint32, request *http.Request) (*http.Response, error) {
+	pollable := subscribe(future)
+	block(pollable)
+	dropPollable(pollable)
+	var awaited struct {
+		_, _ uint64 // It is ready, and was not taken before.
+		httpResult
+	}
+	abi.Call(func() { getResponse(future, abi.Address(&awaited)) })
+	if awaited.failed != 0 {
+		return nil, cause(awaited.value)
+	}
+	defer dropResponse(awaited.value)
+	body, err := readBody(awaited.value)
+	if err != nil {
+		return nil, err
+	}
+	code := int(status(awaited.value))
+	return &http.Response{
+		Status:        fmt.Sprintf("%d %s", code, http.StatusText(code)),
+		StatusCode:    code,
+		Proto:         "HTTP/1.1",
+		ProtoMajor:    1,
+		ProtoMinor:    1,
+		Header:        readHeader(awaited.value),
+		Body:          io.NopCloser(bytes.NewReader(body)),
+		ContentLength: int64(len(body)),
+		Request:       request,
+	}, nil
+}
+
+func readHeader(response uint32) http.Header {
+	fields, header := responseFields(response), http.Header{}
+	defer dropFields(fields)
+	abi.Call(func() {
+		var list abi.List
+		entries(fields, abi.Address(&list))
+		for _, pair := range abi.Items[abi.Pair](list) {
+			header.Add(pair.Name.String(), pair.Value.String())
+		}
+	})
+	return header
+}
+
+func readBody(response uint32) (body []byte, err error) {
+	const closed = 1
+	source := part(responseBody, response)
+	defer dropIncomingBody(source)
+	stream := part(inputStream, source)
+	defer dropInputStream(stream)
+	var result abi.Result[abi.List]
+	for !result.Failed {
+		var piece []byte
+		abi.Call(func() {
+			if read(stream, readSize, abi.Address(&result)); !result.Failed {
+				piece = abi.Items[byte](result.Value)
+			}
+		})
+		body = append(body, piece...)
+	}
+	if result.Cause().Case != closed {
+		return nil, errors.New("the body of the response broke off")
+	}
+	return body, nil
+}

@@ -1,0 +1,56 @@
+//! The kit for handlers. All that a handler puts and stores takes effect together when it returns
+//! `Ok`; a [`Failure`] undoes it. What `println!` and `eprintln!` write goes to the task's log.
+
+#![warn(missing_docs)]
+
+mod failure;
+pub mod http;
+mod message;
+mod queues;
+pub mod state;
+
+pub use failure::{Failure, Refusal, Result, defer, reject, retry, retry_after};
+pub use message::Message;
+pub use queues::{Body, Json, PutOptions, put, put_with};
+pub use serde_json::{Value, json};
+pub use wit::oncue::handler::types::Metadata;
+
+/// The plain interfaces of `wit/`, for what the kit leaves out.
+#[allow(missing_docs)]
+pub mod wit {
+    wit_bindgen::generate!({
+        path: "../wit",
+        inline: "package oncue:kit;
+            world kit {
+                include oncue:handler/message-handler@0.1.0;
+                import wasi:http/outgoing-handler@0.2.12;
+            }",
+        generate_all,
+        pub_export_macro: true,
+        default_bindings_module: "::oncue_kit::wit",
+    });
+}
+
+/// Names the function that handles each message: a `fn(&Message) -> Result`.
+#[macro_export]
+macro_rules! handler {
+    ($handle:expr) => {
+        const ONCUE_HANDLER: fn(&$crate::Message) -> $crate::Result = $handle;
+        const _: () = {
+            use $crate::wit::oncue::handler::types as plain;
+            struct Export;
+            impl $crate::wit::exports::oncue::handler::on_message::Guest for Export {
+                fn handle(message: &plain::Message) -> ::std::result::Result<(), plain::Failure> {
+                    ONCUE_HANDLER(&$crate::Message(message)).map_err($crate::Failure::report)
+                }
+            }
+            $crate::wit::export!(Export);
+        };
+    };
+}
+
+/// A value of the manifest's `[process.config]`, or a granted secret.
+pub fn config(name: &str) -> Result<Option<String>, Refusal> {
+    use wit::wasi::config::store::{Error, get};
+    get(name).map_err(|(Error::Upstream(reason) | Error::Io(reason))| Refusal::other(reason))
+}

@@ -1,0 +1,111 @@
+//! Putting messages.
+
+use std::time::Duration;
+
+use serde::Serialize;
+
+use crate::failure::milliseconds;
+use crate::wit::oncue::handler::{queues, types};
+use crate::{Refusal, Value};
+
+/// What can be sent: text, bytes, `json!(...)`, or any serializable value in a [`Json`].
+#[diagnostic::on_unimplemented(note = "to send it as JSON, write `oncue_kit::Json(value)`")]
+pub trait Body {
+    /// The media type, unless the caller names one.
+    const CONTENT_TYPE: Option<&'static str> = None;
+
+    /// The bytes that are sent.
+    fn encode(self) -> Result<Vec<u8>, Refusal>;
+}
+
+/// A value that is sent as JSON.
+#[derive(Debug)]
+pub struct Json<T>(pub T);
+
+impl<T: Serialize> Body for Json<T> {
+    const CONTENT_TYPE: Option<&'static str> = Some("application/json");
+
+    fn encode(self) -> Result<Vec<u8>, Refusal> {
+        serde_json::to_vec(&self.0)
+            .map_err(|error| Refusal::other(format!("the value has no JSON form: {error}")))
+    }
+}
+
+impl Body for Value {
+    const CONTENT_TYPE: Option<&'static str> = Json::<Self>::CONTENT_TYPE;
+
+    fn encode(self) -> Result<Vec<u8>, Refusal> {
+        Json(self).encode()
+    }
+}
+
+macro_rules! sent_as_it_is {
+    ($($kind:ty),*) => {$(
+        impl Body for $kind {
+            fn encode(self) -> Result<Vec<u8>, Refusal> {
+                Ok(self.into())
+            }
+        }
+    )*};
+}
+
+sent_as_it_is!(&str, String, &[u8], Vec<u8>);
+
+impl Body for &String {
+    fn encode(self) -> Result<Vec<u8>, Refusal> {
+        self.as_str().encode()
+    }
+}
+
+/// What may be said about a message to be put. `..PutOptions::default()` leaves the rest to the
+/// queue.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct PutOptions<'a> {
+    /// Ties an answer to its question.
+    pub correlation_id: Option<&'a str>,
+    /// The queue for answers.
+    pub reply_to: Option<&'a str>,
+    /// Its members are handled in order, one at a time.
+    pub group: Option<&'a str>,
+    /// A position in the group, for the reader's information.
+    pub group_sequence: Option<u32>,
+    /// From 0 to 9; higher ones are got first.
+    pub priority: Option<u8>,
+    /// Whether it survives a restart.
+    pub persistent: Option<bool>,
+    /// The media type of the body.
+    pub content_type: Option<&'a str>,
+    /// Names and values of your own.
+    pub properties: &'a [(&'a str, &'a str)],
+    /// From the commit until it may be got.
+    pub delay: Option<Duration>,
+    /// From the commit until it is dropped.
+    pub expiry: Option<Duration>,
+    /// A repeat within the queue's `idempotency-window` puts nothing.
+    pub idempotency_key: Option<&'a str>,
+}
+
+/// Puts a message to a queue of the manifest's `grants.put`, and returns its id.
+pub fn put(queue: &str, body: impl Body) -> Result<String, Refusal> {
+    put_with(queue, body, PutOptions::default())
+}
+
+/// A [`put`] with options.
+pub fn put_with<B: Body>(queue: &str, body: B, options: PutOptions) -> Result<String, Refusal> {
+    let owned = |&(name, value): &(&str, &str)| (name.to_owned(), value.to_owned());
+    let options = types::PutOptions {
+        correlation_id: options.correlation_id.map(String::from),
+        reply_to: options.reply_to.map(String::from),
+        group: options.group.map(String::from),
+        group_sequence: options.group_sequence,
+        priority: options.priority,
+        persistent: options.persistent,
+        content_type: options.content_type.or(B::CONTENT_TYPE).map(String::from),
+        properties: options.properties.iter().map(owned).collect(),
+        delay: options.delay.map(milliseconds),
+        expiry: options.expiry.map(milliseconds),
+        idempotency_key: options.idempotency_key.map(String::from),
+    };
+    let content = types::Content::Bytes(body.encode()?);
+    Ok(queues::put(queue, &content, &options)?)
+}

@@ -1,0 +1,45 @@
+//! Values kept between messages, for all versions of a plugin. Changes commit with the message.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::wit::wasi::keyvalue::store::{self, Bucket, Error};
+use crate::{Body as _, Json, Refusal};
+
+fn with_bucket<T>(call: impl FnOnce(Bucket) -> Result<T, Error>) -> Result<T, Refusal> {
+    let result = store::open("default").and_then(call);
+    result.map_err(|error| match error {
+        Error::Other(reason) => Refusal::other(reason),
+        Error::NoSuchStore | Error::AccessDenied => Refusal::other("access to the state is denied"),
+    })
+}
+
+/// The text of a key, if it is there.
+pub fn text(key: &str) -> Result<Option<String>, Refusal> {
+    let text = with_bucket(|bucket| bucket.get(key))?.map(String::from_utf8);
+    text.transpose()
+        .map_err(|_| Refusal::other(format!("state key {key:?} is not UTF-8")))
+}
+
+/// Stores a text.
+pub fn set_text(key: &str, text: &str) -> Result<(), Refusal> {
+    with_bucket(|bucket| bucket.set(key, text.as_bytes()))
+}
+
+/// The value of a key that holds JSON, if it is there.
+pub fn json<T: DeserializeOwned>(key: &str) -> Result<Option<T>, Refusal> {
+    let value = text(key)?.map(|text| serde_json::from_str(&text));
+    let misfit = |error| format!("state key {key:?} is not the expected JSON: {error}");
+    value.transpose().map_err(misfit).map_err(Refusal::other)
+}
+
+/// Stores a value as JSON.
+pub fn set_json(key: &str, value: impl Serialize) -> Result<(), Refusal> {
+    let bytes = Json(value).encode()?;
+    with_bucket(|bucket| bucket.set(key, &bytes))
+}
+
+/// Removes a key, if it is there.
+pub fn delete(key: &str) -> Result<(), Refusal> {
+    with_bucket(|bucket| bucket.delete(key))
+}

@@ -1,0 +1,152 @@
+//! The kits of `oncue new` behave alike in every language. A handler of `tests/fixtures/kits` is
+//! built in a fresh project and judged by `oncue test`, with the golden cases beside it.
+//! JavaScript and TypeScript share one kit.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use super::project::{Project, build_from, copy_into, has, new_project};
+use crate::web::Web;
+
+struct Kit {
+    project: Project,
+    web: Web,
+}
+
+impl Kit {
+    /// Builds the handler of a language, which is in `file`, and tries what all kits can do.
+    fn check(lang: &str, file: &str) -> Self {
+        let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/kits");
+        let place = tempfile::tempdir().expect("a temporary directory");
+        let folder = new_project(place.path(), "kit", lang);
+        copy_into(&fixtures.join(lang), &folder);
+        let kit = Self {
+            project: build_from(&folder, &format!("kit-{lang}")),
+            web: Web::start(),
+        };
+        kit.project.passes(&fixtures.join("cases"));
+        kit.fails("add", "{\"name\":", "rejected: the body is not JSON: ");
+        kit.puts("http", &format!("{}/echo", kit.web.origin()), "200 ping");
+        kit.fails("http", &Web::start().origin(), "to grants.http");
+        kit.fails("catch", "kit.otu", "did you mean \"kit.out\"?");
+
+        let source = fs::read_to_string(folder.join(file)).expect("the handler");
+        let line = source.lines().position(|it| it.contains("no such case"));
+        let line = (line.expect("it fails somewhere") + 1).to_string();
+        let told = kit.fails("unknown", "", "no such case");
+        let cause = told[0].as_str().expect("a line");
+        assert!(cause.contains(file) && cause.contains(&line), "{told:#}");
+        assert!(cause.len() < 100, "{cause}");
+        assert!(told.to_string().contains("about to fail"), "{told:#}");
+        kit
+    }
+
+    /// What `oncue test` finds wrong with one message that should commit with these puts.
+    fn wrong(&self, case: &str, text: &str, puts: Value) -> Value {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let write = |name: &str, text: String| {
+            fs::write(folder.path().join(name), text).expect("written");
+        };
+        let input = json!({"messages": [{"text": text, "properties": {"case": case}}]});
+        let expected = json!({"messages": [{"outcome": "committed"}], "puts": puts});
+        write("input.json", input.to_string());
+        write("expected.json", expected.to_string());
+        let grants = format!("put = ['kit.out']\nhttp = ['{}']", self.web.origin());
+        write(
+            "kit.toml",
+            format!("[process.grants]\n{grants}\n[queue.kit]"),
+        );
+        let mut test = self.project.test(folder.path());
+        test.args(["--faults", "none", "-o", "json", "--manifest"]);
+        let output = test.arg(folder.path().join("kit.toml")).output();
+        let output = output.expect("the binary runs");
+        let report = serde_json::from_slice::<Value>(&output.stdout);
+        report.unwrap_or_else(|_| panic!("{output:?}"))["cases"][0]["trials"][0]["wrong"].take()
+    }
+
+    #[track_caller]
+    fn puts(&self, case: &str, text: &str, put: &str) {
+        let puts = json!([{"queue": "kit.out", "text": put}]);
+        assert_eq!(self.wrong(case, text, puts), json!([]));
+    }
+
+    /// Demands these words in the first line of the report.
+    #[track_caller]
+    fn fails(&self, case: &str, text: &str, words: &str) -> Value {
+        let told = self.wrong(case, text, json!([]));
+        let first = told[0].as_str().unwrap_or_default();
+        assert!(first.contains(words), "no {words:?} first in {told:#}");
+        told
+    }
+}
+
+#[test]
+fn the_rust_kit_does_a_handlers_usual_work() {
+    if has(&["cargo"]) {
+        let kit = Kit::check("rust", "src/lib.rs");
+        kit.fails("add", "{}", "not the expected JSON: missing field `name`");
+        kit.fails("forward", "kit out", "[invalid-name]");
+        let told = kit.fails("options", "", "retry: no region").to_string();
+        assert!(told.contains("src/lib.rs:"), "{told}");
+    }
+}
+
+#[test]
+fn the_javascript_kit_does_a_handlers_usual_work() {
+    if has(&["npm", "tsc", "componentize-qjs"]) {
+        let kit = Kit::check("ts", "handler.ts");
+        let url = "https://xn--bcher-kva.example/b?x=1&to=Zo%C3%AB+%26+co";
+        kit.puts("url", "HTTPS://bücher.example:443/a/", url);
+        kit.fails(
+            "misspelt-retry",
+            "busy",
+            "retry: busy (in this retry, \"delay\"",
+        );
+        kit.fails("unawaited", "", "a promise; await it (handler.ts:");
+        kit.fails(
+            "given-options",
+            r#"{"delay":"1s"}"#,
+            "(string) (handler.ts:",
+        );
+    }
+}
+
+#[test]
+fn the_python_kit_does_a_handlers_usual_work() {
+    if has(&["python3", "componentize-py"]) {
+        let kit = Kit::check("python", "app.py");
+        kit.puts("zone", "Asia/Kolkata", "05:30");
+        kit.fails("zone", "Asia/Atlantis", "no time zone Asia/Atlantis");
+        kit.fails(
+            "given-options",
+            r#"{"delay":5}"#,
+            "delay must be timedelta, not int (app.py:",
+        );
+    }
+}
+
+#[test]
+fn the_go_kit_does_a_handlers_usual_work() {
+    if has(&["go"]) {
+        let kit = Kit::check("go", "main.go");
+        kit.puts("zone", "Asia/Kolkata", "05:30");
+        kit.fails("add", "[]", "rejected: the body is not the expected JSON");
+        assert_eq!(kit.wrong("churn", "abc", json!([])), json!([]));
+    }
+}
+
+#[test]
+fn the_c_kit_does_a_handlers_usual_work() {
+    if has(&["clang-19"]) {
+        let kit = Kit::check("c", "handler.c");
+        kit.fails(
+            "add",
+            r#"{"name":"","amount":1.5}"#,
+            "must be a whole number",
+        );
+        kit.fails("add", &"[".repeat(100_000), "at byte 129");
+        kit.fails("add", "{}\0", "a zero byte");
+    }
+}
