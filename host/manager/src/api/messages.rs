@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use oncue_core::code::Code;
+use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{Body, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, PutAnswer, Settle, Unit};
@@ -74,7 +75,7 @@ impl Handle {
         let mut queue_states = QueueStates::default();
         for mut request in puts {
             let queue = self.queue_state(&request.queue)?;
-            let attributes = queue.attributes.load_full();
+            let attributes = self.attributes_for(&request, &queue)?;
             if !attributes.put {
                 return Err(ApiError::new(
                     Code::PutDisabled,
@@ -117,6 +118,29 @@ impl Handle {
         }
         self.emit_put_spans(traced, began, &answer);
         answer
+    }
+
+    /// The attributes that a put is held to. A repeat that the queue's would refuse is let through
+    /// to the store, which has the first answer, with no room to become a message.
+    fn attributes_for(
+        &self,
+        request: &PutRequest,
+        queue: &QueueState,
+    ) -> Result<Arc<QueueAttributes>, ApiError> {
+        let attributes = queue.attributes.load_full();
+        let store = &self.shared.store;
+        if let Some(key) = &request.options.idempotency_key
+            && key.len() <= put::MAX_TEXT
+            && put::is_refused_by(request, &attributes)
+            && store.key(&queue.name, key, self.shared.now())?.is_some()
+        {
+            return Ok(Arc::new(QueueAttributes {
+                max_message_length: u64::MAX,
+                max_depth: 0,
+                ..QueueAttributes::default()
+            }));
+        }
+        Ok(attributes)
     }
 
     /// Reports puts in their traces, those that are recorded.

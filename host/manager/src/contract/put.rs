@@ -86,6 +86,14 @@ pub fn build(
     })
 }
 
+/// Whether the queue's definition refuses the put. A repeat is answered all the same: the first put
+/// may have met another definition.
+pub(crate) fn is_refused_by(request: &PutRequest, attributes: &QueueAttributes) -> bool {
+    !attributes.put
+        || request.body.len() as u64 > attributes.max_message_length
+        || expires_unseen(&request.options, attributes).is_some()
+}
+
 /// The fault of a message that would expire before its delay is over.
 fn expires_unseen(options: &PutOptions, attributes: &QueueAttributes) -> Option<Fault> {
     let delay = options.delay.filter(|delay| *delay > 0)?;

@@ -10,13 +10,14 @@ use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{DeadLetter, DeadLetterReason, Header, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::Put;
+use oncue_core::unit_of_work::{IdempotencyKey, Put};
 
 use super::open_unit::OpenUnit;
 use super::session::TaskSession;
+use crate::contract::idempotency::key_for;
 use crate::contract::port::{PortError, PutRequest};
 use crate::contract::probe::SessionCall;
-use crate::contract::put::property_bytes;
+use crate::contract::put::{MAX_TEXT, is_refused_by, property_bytes};
 use crate::contract::task::Delivered;
 use crate::observe::traces::Sending;
 use crate::queues::QueueState;
@@ -65,14 +66,22 @@ impl TaskSession {
             )));
         }
         let attributes = queue_state.attributes.load();
-        takes(&queue_state, &attributes, size)?;
-        self.admit_output(&unit, size + property_bytes(&request.options.properties))?;
         let own = unit
             .puts
             .iter()
             .filter(|put| put.queue == queue_state.name)
             .count() as u64;
         let depth = queue_state.depth() + own;
+        // A repeat needs no room, and the queue may have been altered since the first put.
+        if (request.options.idempotency_key.as_ref()).is_some_and(|key| key.len() <= MAX_TEXT)
+            && (depth >= attributes.max_depth || is_refused_by(&request, &attributes))
+            && let Some(key) = key_for(&request, attributes.idempotency_window, self.shared.now())
+            && let Some(known) = self.known_key(&unit, &request.queue, &key)?
+        {
+            return Ok(known);
+        }
+        takes(&queue_state, &attributes, size)?;
+        self.admit_output(&unit, size + property_bytes(&request.options.properties))?;
         if depth >= attributes.max_depth {
             self.shared.refused_for_room(&queue_state.name);
             return Err(PortError::Full(format!(
@@ -87,7 +96,9 @@ impl TaskSession {
             // has the last word. A dead letter past the hop limit is always taken.
             put.max_depth = Some(attributes.max_depth);
         }
-        if let Some(known) = self.known_key(&unit, &put)? {
+        if let Some(key) = &put.key
+            && let Some(known) = self.known_key(&unit, &put.queue, key)?
+        {
             return Ok(known);
         }
         let id = put.header.id;
@@ -153,8 +164,12 @@ impl TaskSession {
     }
 
     /// What a put's idempotency key already stands for, in this unit or in the store.
-    fn known_key(&self, unit: &OpenUnit, put: &Put) -> Result<Option<MessageId>, PortError> {
-        let Some(key) = &put.key else { return Ok(None) };
+    fn known_key(
+        &self,
+        unit: &OpenUnit,
+        queue: &QueueName,
+        key: &IdempotencyKey,
+    ) -> Result<Option<MessageId>, PortError> {
         let same = |digest: &Option<[u8; 32]>, id: MessageId| {
             if *digest == key.body_digest {
                 return Ok(Some(id));
@@ -162,11 +177,11 @@ impl TaskSession {
             Err(PortError::Other(format!(
                 "idempotency key \"{}\" was used in queue \"{}\" for another message; use a new \
                  key [duplicate-key]",
-                key.key, put.queue
+                key.key, queue
             )))
         };
         let earlier = unit.puts.iter().find(|other| {
-            other.queue == put.queue && other.key.as_ref().is_some_and(|k| k.key == key.key)
+            other.queue == *queue && other.key.as_ref().is_some_and(|k| k.key == key.key)
         });
         if let Some(other) = earlier {
             let digest = other.key.as_ref().and_then(|k| k.body_digest);
@@ -175,7 +190,7 @@ impl TaskSession {
         let known = self
             .shared
             .store
-            .key(&put.queue, &key.key, self.shared.now())
+            .key(queue, &key.key, self.shared.now())
             .map_err(|error| PortError::Other(error.to_string()))?;
         known.map_or(Ok(None), |known| same(&known.body_digest, known.id))
     }

@@ -144,7 +144,6 @@ impl TaskSession {
         mut request: PutRequest,
     ) -> Result<(Put, Option<Sending>), PortError> {
         let attributes = queue_state.attributes.load_full();
-        takes(queue_state, &attributes, request.body.len() as u64)?;
         request.options.reply_to = Some(QueueName::replies());
         request.options.idempotency_key = None;
         let mut unit = self.unit.lock();
@@ -167,6 +166,11 @@ impl TaskSession {
                 format!("request/task/{}/{ordinal}", self.spec.id)
             }
         };
+        if let Err(refusal) = takes(queue_state, &attributes, put.header.size) {
+            // An earlier attempt may have made it before the queue was altered.
+            let known = self.shared.store.key(&put.queue, &key, self.shared.now());
+            known.ok().flatten().ok_or(refusal)?;
+        }
         put.key = Some(IdempotencyKey {
             key,
             body_digest: None,

@@ -31,6 +31,7 @@ mod pipelines;
 mod plugins;
 mod properties;
 mod recovery;
+mod repeats;
 mod requests;
 mod retention;
 mod rig;

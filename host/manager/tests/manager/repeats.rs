@@ -1,0 +1,86 @@
+//! A repeat under an idempotency key gets the first answer, however the queue was altered since.
+
+use oncue_core::code::Code;
+use oncue_manager::ManagerConfig;
+use oncue_manager::contract::port::{PortError, PutOptions, PutRequest};
+
+use crate::rig::Rig;
+use crate::values::{on_disk, plain, request, retry};
+
+const CHANGES: [(&str, &str, Code); 4] = [
+    ("put", "disabled", Code::PutDisabled),
+    ("max-message-length", "1", Code::TooLarge),
+    ("default-expiry", "1s", Code::InvalidMessage),
+    ("max-depth", "1", Code::QueueFull),
+];
+
+fn keyed(key: &str, body: &str) -> PutRequest {
+    let options = PutOptions {
+        idempotency_key: Some(key.to_owned()),
+        delay: Some(5_000),
+        ..PutOptions::default()
+    };
+    request("q", body, options)
+}
+
+#[test]
+fn an_applications_repeat_gets_the_first_answer_from_an_altered_queue() {
+    for (attribute, value, refusal) in CHANGES {
+        let in_memory = Rig::new();
+        let (_home, store) = on_disk();
+        let (memory, clock) = (in_memory.memory.clone(), in_memory.clock.clone());
+        for mut rig in [
+            in_memory,
+            Rig::over(ManagerConfig::default(), store, memory, clock),
+        ] {
+            rig.define("q", &[]);
+            let first = rig.put_all(vec![keyed("k", "body")]).unwrap();
+            rig.define("q", &[(attribute, value)]);
+            assert_eq!(rig.put_all(vec![keyed("k", "body")]).unwrap(), first);
+            let mut refused = |put| rig.put_all(vec![put]).unwrap_err().code;
+            assert_eq!(refused(keyed("k", "other")), Code::DuplicateKey);
+            assert_eq!(refused(keyed("new", "body")), refusal);
+            assert_eq!(rig.depth("q"), 1);
+            let beside_a_new_one = rig.put_all(vec![plain("q", "x"), keyed("k", "body")]);
+            let takes_it = matches!(refusal, Code::TooLarge | Code::InvalidMessage);
+            assert_eq!(beside_a_new_one.is_ok(), takes_it, "{attribute}");
+        }
+    }
+}
+
+fn with_handler() -> Rig {
+    let mut rig = Rig::new();
+    rig.define("q", &[]);
+    rig.trigger_plugin("in", &[("output", "q")], &[("in", &[])]);
+    rig.put("in", "m");
+    rig
+}
+
+#[test]
+fn a_handlers_repeat_gets_the_first_answer_from_an_altered_queue() {
+    for (attribute, value, _) in CHANGES {
+        let mut rig = with_handler();
+        let first = rig.put_all(vec![keyed("k", "body")]).unwrap();
+        rig.define("q", &[(attribute, value)]);
+        let task = rig.next_task();
+        assert_eq!(task.put(keyed("k", "body")).unwrap().to_string(), first[0]);
+        assert!(task.put(keyed("new", "body")).is_err());
+    }
+}
+
+#[test]
+fn a_retried_handler_meets_its_request_although_put_is_disabled() {
+    let mut rig = with_handler();
+    for _ in 0..2 {
+        let task = rig.next_task();
+        rig.got(&task);
+        let answer = rig.ask(task.request(plain("q", "question"), 1));
+        assert!(matches!(answer, Err(PortError::NoReply(_))), "{answer:?}");
+        rig.define("q", &[("put", "disabled")]);
+        let answer = rig.ask(task.request(plain("q", "another"), 1));
+        assert!(matches!(answer, Err(PortError::Other(_))), "{answer:?}");
+        rig.end(&task, retry());
+        rig.advance(2_000);
+    }
+    assert_eq!(rig.bodies("q"), ["question"]);
+}
