@@ -41,6 +41,7 @@ mod samples;
 mod sandbox;
 mod shutdown;
 mod signals;
+mod targets;
 mod text_files;
 mod traces;
 mod users;

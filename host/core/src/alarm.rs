@@ -13,6 +13,8 @@ use crate::trigger::gate::Control;
 use crate::trigger::hold::HoldReason;
 use crate::trigger::rule::{Facts, open_for_input, unsigned};
 
+pub mod outbox;
+
 /// How long a start may be held for a reason that is an error before it is an alarm, milliseconds:
 /// what comes and goes while plugins are replaced is none.
 pub const ERROR_GRACE: Millis = 10_000;
@@ -97,6 +99,10 @@ alarms! {
     ScheduleUnserved = "schedule-unserved",
         "ask oncue explain {name}; bind a process, or set trigger to none if applications get \
          its messages";
+    /// Most messages for a target fail, and its queues wait.
+    CircuitOpen = "circuit-open",
+        "see why (oncue tasks --failed); it ends when a probe succeeds, and oncue target probe \
+         {name} tries now";
 }
 
 /// In the text of a cure, the queue or the plugin that the alarm is about.

@@ -207,6 +207,32 @@ pub fn after_failure(case: &Case<'_>, trouble: &Trouble) -> Decision {
     }
 }
 
+/// Where a message goes whose failure is not held against it: it waits as for a retry, at least for
+/// `pause`, and keeps its attempts.
+#[must_use]
+pub fn uncharged(
+    case: &Case<'_>,
+    trouble: &Trouble,
+    pause: Millis,
+    attempts: Attempts,
+) -> Disposition {
+    let wait = match trouble {
+        Trouble::Failed {
+            after: Some(after), ..
+        } => case.attributes.defer_max_age.min(*after),
+        _ => retry_delay(
+            case.attributes.retry,
+            case.attempts.backout_count,
+            case.random,
+        ),
+    };
+    Disposition::Later {
+        until: case.now.after(wait.max(pause)),
+        wait: Wait::Retry,
+        attempts,
+    }
+}
+
 /// Where a parked message goes, now that there may be room: it was charged and decided before.
 /// `None` when still nothing can take it.
 #[must_use]

@@ -131,6 +131,8 @@ codes! {
     NotSupported = "not-supported", Refused;
     /// No process definition of that name exists.
     UnknownProcess = "unknown-process", Absent;
+    /// No queue has a target of that name.
+    UnknownTarget = "unknown-target", Absent;
     /// Queues are bound to the process, or it is running.
     ProcessInUse = "process-in-use", Conflict;
     /// The queue names no process that could be started.

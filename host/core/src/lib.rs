@@ -25,6 +25,7 @@ pub mod queue;
 pub mod queue_table;
 pub mod quick_hash;
 pub mod schedule;
+pub mod target;
 pub mod text;
 pub mod time;
 pub mod trace;

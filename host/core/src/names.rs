@@ -205,6 +205,17 @@ name_type!(
     PluginName,
     "plugin"
 );
+name_type!(
+    /// The name of what the handlers of some queues call.
+    TargetName,
+    "target"
+);
+
+impl From<&QueueName> for TargetName {
+    fn from(queue: &QueueName) -> Self {
+        Self(queue.0.clone())
+    }
+}
 
 /// Where replies to handlers' requests go when the request names no reply queue.
 const REPLIES: &str = "oncue.replies";

@@ -190,6 +190,8 @@ impl Manager {
             next_task: TaskId(1),
             sweep: Sweep::new(config.sweep_period, now),
             alarms: crate::scheduler::alarms::Alarms::after(alarms),
+            alarm_queues: crate::scheduler::alarm_queues::AlarmQueues::default(),
+            targets: crate::scheduler::targets::Targets::default(),
             schedules: crate::scheduler::schedules::Schedules::default(),
             next_checkpoint: now,
             retention: config.retention,

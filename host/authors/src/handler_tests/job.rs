@@ -179,6 +179,10 @@ impl Job {
         }
         // One task at a time, so that the order of puts is the same in every run.
         self.set_queue("max-tasks", "1");
+        // A case is about the handler: it gets the case's messages, all of them and no others.
+        self.set_queue("target.rate", "unlimited");
+        self.set_queue("target.breaker", "off");
+        self.set_queue("receives-alarms", "off");
         if self.attributes().trigger == TriggerType::None {
             self.set_queue("trigger", "first");
         }

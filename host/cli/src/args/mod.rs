@@ -17,6 +17,7 @@ pub(crate) mod mqsc;
 pub(crate) mod operations;
 pub(crate) mod serve;
 pub(crate) mod shell;
+pub(crate) mod target;
 pub(crate) mod tips;
 pub(crate) mod token;
 pub(crate) mod top;
@@ -220,6 +221,9 @@ pub(crate) enum Command {
     Top(top::TopArgs),
     /// Show what the host has reserved for tasks, and what is left
     Ledger,
+    /// Show shared limits and circuit breakers; probe or close a circuit
+    #[command(subcommand, after_long_help = target::EXAMPLES)]
+    Target(target::TargetCommand),
     /// Answer a monitoring system: one line, and its own exit codes
     #[command(subcommand, after_long_help = check::CHECK)]
     Check(check::CheckCommand),

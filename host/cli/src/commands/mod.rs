@@ -26,6 +26,7 @@ mod put;
 mod queue;
 mod shell;
 mod status;
+mod target;
 mod task;
 mod token;
 mod top;
@@ -106,6 +107,7 @@ fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
         Command::Token(command) => token::run(context, cli, command),
         Command::Audit(args) => audit::run(context, args),
         Command::Ledger => status::ledger(context),
+        Command::Target(command) => target::run(context, command),
         Command::Check(command) => check::run(context, command),
         Command::Doctor(args) => doctor::run(context, cli, args),
         Command::Alarms => alarms::run(context),

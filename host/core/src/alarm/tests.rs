@@ -91,6 +91,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "tokens-unusable",
             "clock-stepped",
             "schedule-unserved",
+            "circuit-open",
         ]
     );
     for alarm in Alarm::ALL {

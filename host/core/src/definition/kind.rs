@@ -386,7 +386,7 @@ impl ValueKind<String> for FileName {
 /// A name, or empty for none.
 pub(super) struct OptionalName;
 
-/// The two kinds of names that definitions hold.
+/// The kinds of names that definitions hold.
 pub(super) trait Name: Sized {
     /// Checks the text.
     fn check(text: &str) -> Result<Self, NameError>;

@@ -11,6 +11,10 @@ pub const MAX_DEPTH: u64 = 999_999_999;
 pub const MAX_MESSAGE_LENGTH: u64 = 1 << 30;
 /// Most tasks of one queue at a time.
 pub const MAX_TASKS: u64 = 1_000;
+/// Highest target.rate, messages in its period.
+pub const MAX_RATE: u64 = 1_000_000;
+/// Highest target.failures, messages.
+pub const MAX_CIRCUIT_FAILURES: u64 = 100;
 /// Highest backout-threshold, attempts.
 pub const MAX_BACKOUT_THRESHOLD: u64 = 1_000_000;
 /// Highest hop-limit, hops; the count is one byte in a message.

@@ -23,6 +23,7 @@ mod process;
 mod queue;
 mod raw;
 mod schedule;
+mod target;
 #[cfg(test)]
 mod tests;
 mod words;
@@ -36,4 +37,5 @@ pub use pool::Pool;
 pub use process::{Grants, PROCESS_ATTRIBUTES, ProcessAttributes, ProcessPatch};
 pub use queue::{Backoff, QUEUE_ATTRIBUTES, QueueAttributes, QueuePatch, Retry};
 pub use raw::Raw;
+pub use target::{Rate, TargetAttributes};
 pub use words::{Delivery, Rearm, Style, TriggerType, Usage};

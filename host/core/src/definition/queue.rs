@@ -7,13 +7,14 @@ use super::kind::{
     ValueKind, Word,
 };
 use super::limits::{
-    MAX_AGE, MAX_BACKOUT_THRESHOLD, MAX_DEPTH, MAX_HOP_LIMIT, MAX_INTERVAL, MAX_JITTER,
-    MAX_MESSAGE_LENGTH, MAX_PRIORITY, MAX_TASKS, MAX_TEXT, MAX_WINDOW,
+    MAX_AGE, MAX_BACKOUT_THRESHOLD, MAX_CIRCUIT_FAILURES, MAX_DEPTH, MAX_HOP_LIMIT, MAX_INTERVAL,
+    MAX_JITTER, MAX_MESSAGE_LENGTH, MAX_PRIORITY, MAX_TASKS, MAX_TEXT, MAX_WINDOW,
 };
 use super::raw::Raw;
 use super::schedule::OptionalSchedule;
+use super::target::{CountOrUnlimited, Rate, RateOrUnlimited, TargetAttributes};
 use super::words::{Delivery, Rearm, TriggerType, Usage};
-use crate::names::{ProcessName, QueueName};
+use crate::names::{ProcessName, QueueName, TargetName};
 use crate::quantity::{format_bytes, format_millis};
 use crate::schedule::Schedule;
 
@@ -94,6 +95,10 @@ pub struct QueueAttributes {
     pub alarm_depth_high: Option<u8>,
     /// The percent of max-depth down to which it lasts.
     pub alarm_depth_low: Option<u8>,
+    /// Whether the host puts a message for each alarm that is raised or cleared.
+    pub receives_alarms: bool,
+    /// What its handler calls, and how that is protected.
+    pub target: TargetAttributes,
     /// Whether gets are enabled.
     pub get: bool,
     /// Whether puts are enabled.
@@ -145,6 +150,8 @@ impl Default for QueueAttributes {
             alarm_oldest: Some(300_000),
             alarm_depth_high: Some(80),
             alarm_depth_low: Some(20),
+            receives_alarms: false,
+            target: TargetAttributes::default(),
             get: true,
             put: true,
             usage: Usage::Normal,
@@ -194,6 +201,14 @@ impl QueueAttributes {
             let message = format!("is {low}, not below alarm-depth-high {high}; lower it");
             faults.push(Fault::new("alarm-depth-low", message));
         }
+        if self.target.pause > self.target.max_pause {
+            let message = format!(
+                "is {}, past target.max-pause {}; lower it or raise max-pause",
+                format_millis(self.target.pause),
+                format_millis(self.target.max_pause)
+            );
+            faults.push(Fault::new("target.pause", message));
+        }
         if let Some(schedule) = &self.schedule
             && schedule.body.len() as u64 > self.max_message_length
         {
@@ -215,6 +230,10 @@ const PRIORITY: Integer = Integer {
 const ENABLED: Switch = Switch {
     yes: "enabled",
     no: "disabled",
+};
+const ON: Switch = Switch {
+    yes: "on",
+    no: "off",
 };
 const DELAY: Millis = Millis {
     min: 1,
@@ -301,6 +320,30 @@ attributes! {
     alarm_depth_low = alarm_depth_low: Option<u8>, "alarm-depth-low", PercentOrNever, "20",
         "The alarm of alarm-depth-high ends, and is told of, when the queue is down to so many \
          percent.";
+    receives_alarms = receives_alarms: bool, "receives-alarms", ON, "off",
+        "Whether the host puts a JSON message here for each alarm that is raised or cleared.";
+    target_name = target.name: Option<TargetName>, "target.name", OptionalName, "",
+        "What the handler calls. Queues that give the same name share the limits below, and the \
+         strictest value holds. If empty, a queue that sets a limit uses its own name.";
+    target_max_tasks = target.max_tasks: Option<u32>, "target.max-tasks",
+        CountOrUnlimited { max: MAX_TASKS }, "unlimited",
+        "How many tasks all queues of the target may run together.";
+    target_rate = target.rate: Option<Rate>, "target.rate", RateOrUnlimited, "unlimited",
+        "How many messages all queues of the target may hand to handlers, evenly spaced.";
+    target_breaker = target.breaker: bool, "target.breaker", ON, "off",
+        "The circuit breaker: when most messages fail, the target's queues wait and single \
+         messages probe it, uncharged.";
+    target_failures = target.failures: u32, "target.failures",
+        Integer { min: 2, max: MAX_CIRCUIT_FAILURES }, "5",
+        "The circuit opens when so many different messages have failed and are the majority of \
+         the latest: 5 means 5 of 9.";
+    target_pause = target.pause: u64, "target.pause", DELAY, "5s",
+        "The time until the first probe. It doubles with each probe that fails.";
+    target_max_pause = target.max_pause: u64, "target.max-pause", DELAY, "5m",
+        "The longest time between probes.";
+    target_grace = target.grace: u64, "target.grace", Millis { min: 0, max: MAX_WINDOW }, "1h",
+        "With the breaker on: how long a failing message keeps its last attempt while no other \
+         message shows whether the target works.";
     get = get: bool, "get", ENABLED, "enabled",
         "Whether messages can be got. Disabled, no task starts.";
     put = put: bool, "put", ENABLED, "enabled",

@@ -220,6 +220,9 @@ const PROMISED_QUEUE: &str = r#"{
     "max-message-length": "16 MiB", "delivery": "priority", "hop-limit": 16,
     "idempotency-window": "10m", "defer-max-age": "1d", "input-linger": "2s", "schedule": "",
     "service-interval": "0s", "alarm-oldest": "5m", "alarm-depth-high": 80, "alarm-depth-low": 20,
+    "receives-alarms": "off",
+    "target": {"name": "", "max-tasks": "unlimited", "rate": "unlimited", "breaker": "off",
+        "failures": 5, "pause": "5s", "max-pause": "5m", "grace": "1h"},
     "get": "enabled", "put": "enabled", "usage": "normal",
     "default-priority": 0, "default-persistence": "persistent", "default-expiry": "never"}"#;
 

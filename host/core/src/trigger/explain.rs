@@ -34,6 +34,8 @@ pub enum ConditionSource {
     Ledger,
     /// The host and its store.
     Host,
+    /// The target that the queue may share with others.
+    Target,
 }
 
 /// One condition of a start.
@@ -125,7 +127,7 @@ pub fn conditions(facts: &Facts<'_>, now: Timestamp) -> Vec<Condition> {
 }
 
 /// The condition that a reason belongs to.
-fn condition_of(reason: &HoldReason, trigger: TriggerType) -> &'static str {
+pub(crate) fn condition_of(reason: &HoldReason, trigger: TriggerType) -> &'static str {
     match reason {
         HoldReason::StoreStopped => "store-writes",
         HoldReason::Draining => "host-runs",
@@ -152,6 +154,9 @@ fn condition_of(reason: &HoldReason, trigger: TriggerType) -> &'static str {
         HoldReason::ConsumerOpen { .. } => "no-consumer-open",
         HoldReason::WaitingForDepth { .. } => "depth-reached",
         HoldReason::AtMaxTasks { .. } => "below-max-tasks",
+        HoldReason::CircuitOpen(_) => "circuit-closed",
+        HoldReason::TargetBusy(_) => "target-has-room",
+        HoldReason::RateLimited(_) => "within-rate",
         HoldReason::InsufficientMemory { .. }
         | HoldReason::InsufficientHostMemory { .. }
         | HoldReason::InsufficientFuel { .. }

@@ -177,6 +177,13 @@ impl Gate {
         true
     }
 
+    /// The task was sent away with messages left: a start that it served stays owed.
+    pub fn keep_owed(&mut self, task: TaskId) {
+        if let Some(entry) = self.indicator.get_mut(&task) {
+            entry.serves_owed = false;
+        }
+    }
+
     /// Clears the indicator of a task that a hold at 60 to 64 kept from starting.
     pub(crate) fn clear(&mut self, task: TaskId) -> Option<InProcess> {
         let entry = self.indicator.remove(&task)?;

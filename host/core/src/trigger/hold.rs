@@ -2,7 +2,7 @@
 //!
 //! The names are permanent: programs match on them. A reason is not an error: nobody is refused.
 
-use crate::names::ProcessName;
+use crate::names::{ProcessName, TargetName};
 
 /// What was paused by an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -136,6 +136,12 @@ pub enum HoldReason {
     StoreStopped,
     /// The host is stopping.
     Draining,
+    /// The queues of its target run as many tasks as they may together.
+    TargetBusy(TargetName),
+    /// Its target's rate allows no message yet.
+    RateLimited(TargetName),
+    /// Its target is taken to be down.
+    CircuitOpen(TargetName),
 }
 
 /// Makes the permanent names and their list from one list: a reason without a name does not
@@ -187,6 +193,9 @@ names! {
     Self::ParkedMessage(_) => "parked-message",
     Self::StoreStopped => "store-stopped",
     Self::Draining => "draining",
+    Self::TargetBusy(_) => "target-busy",
+    Self::RateLimited(_) => "rate-limited",
+    Self::CircuitOpen(_) => "circuit-open",
 }
 
 impl HoldReason {
@@ -197,6 +206,7 @@ impl HoldReason {
     pub const fn wakes_on_messages(&self, starting: bool) -> bool {
         match self {
             Self::AtMaxTasks { .. } | Self::TriggerTypeNone => false,
+            Self::TargetBusy(_) | Self::RateLimited(_) | Self::CircuitOpen(_) => false,
             Self::AlreadyInProcess => !starting,
             _ => true,
         }

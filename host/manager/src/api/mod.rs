@@ -35,6 +35,7 @@ mod leases;
 mod loading;
 mod messages;
 mod metrics;
+mod targets;
 mod tasks;
 
 pub use dead_letters::{DeadLetterFilter, DeadLettersDone, MAX_DEAD_LETTERS, MAX_REDRIVE};

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use oncue_core::definition::{ProcessPatch, QueuePatch};
-use oncue_core::names::{PluginName, ProcessName, QueueName};
+use oncue_core::names::{PluginName, ProcessName, QueueName, TargetName};
 use tokio::sync::oneshot;
 
 use super::definition_set::{DefinitionChange, DefinitionSet};
@@ -15,6 +15,7 @@ use super::status::{
     AlarmsView, Explanation, LedgerView, ProcessView, QueueFilter, QueuePage, QueueView,
     StatusView, VisibleQueues,
 };
+use super::target::{CircuitAction, TargetView, TargetsView};
 use super::task_record::TaskRecord;
 
 /// Where an answer goes. Dropped unanswered when the manager has ended.
@@ -90,6 +91,14 @@ pub enum Command {
     Metrics(Answer<LoopView>),
     /// What it wants to know of some queues.
     QueueMetrics(QueuesWanted, Answer<QueuesView>),
+    /// What handlers call.
+    Targets(Answer<TargetsView>),
+    /// Probe or close a circuit. Nothing of it is durable.
+    Circuit(
+        TargetName,
+        CircuitAction,
+        Answer<Result<TargetView, ApiError>>,
+    ),
     /// Alarms that are raised.
     Alarms(Answer<AlarmsView>),
     /// Answered when no task runs.
@@ -110,6 +119,7 @@ impl Command {
                 | Self::Apply(..)
                 | Self::Pause(..)
                 | Self::Trigger(..)
+                | Self::Circuit(..)
                 | Self::Plugin(..)
                 | Self::PluginsRead(..)
                 | Self::TokensFault(..)

@@ -12,6 +12,7 @@ pub mod port;
 pub mod probe;
 pub mod put;
 pub mod status;
+pub mod target;
 pub mod task;
 pub mod task_record;
 pub mod time;

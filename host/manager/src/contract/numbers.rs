@@ -10,6 +10,7 @@ use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Millis;
 
 use super::status::{LedgerView, StatusView};
+use super::target::TargetView;
 
 /// What tasks of one process definition did.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,6 +40,8 @@ pub struct LoopView {
     pub status: StatusView,
     /// What may run, and what runs.
     pub ledger: LedgerView,
+    /// What handlers call.
+    pub targets: Vec<TargetView>,
     /// Starts refused, by what they wanted.
     pub refused: RefusalCounts,
     /// Messages of all queues, by state.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use oncue_core::definition::{Origin, ProcessAttributes, QueueAttributes};
 use oncue_core::message::{Message, MessageId};
-use oncue_core::names::{ProcessName, QueueName};
+use oncue_core::names::{ProcessName, QueueName, TargetName};
 use oncue_core::outcome::Outcome;
 use oncue_core::queue::Counts;
 use oncue_core::time::{Millis, Timestamp};
@@ -378,6 +378,8 @@ pub struct AlarmView {
     pub queue: Option<QueueName>,
     /// The plugin, if it is about one.
     pub plugin: Option<String>,
+    /// The target, if it is about one.
+    pub target: Option<TargetName>,
     /// When it was raised.
     pub since: Timestamp,
     /// What is now, in a sentence.
@@ -469,6 +471,9 @@ pub enum HostEvent {
         queue: Option<QueueName>,
         /// The plugin, if it is about one.
         plugin: Option<String>,
+        /// The target, if it is about one.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        target: Option<TargetName>,
         /// When it was raised.
         since: Timestamp,
         /// What was last seen, in a sentence.

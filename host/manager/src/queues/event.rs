@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Wake;
 
-use oncue_core::names::QueueName;
+use oncue_core::names::{QueueName, TargetName};
 use oncue_core::time::Timestamp;
 use oncue_store::StopReason;
 use parking_lot::{Condvar, Mutex};
@@ -38,6 +38,8 @@ pub enum Event {
     /// It goes on as soon as it has a slot again, and is told so; nobody wants to be told when the
     /// call was ended.
     TaskResumes(TaskId, Option<Answer<()>>),
+    /// A task's call has opened or closed the circuit of that target.
+    CircuitChanged(TargetName),
     /// A task has ended, in any way.
     TaskEnded(Box<TaskEnd>),
     /// Units of a task that its host has lost, not yet answered.

@@ -3,12 +3,12 @@
 //! What an alarm is, core says ([`oncue_core::alarm`]). A queue is asked when its counts change in
 //! a way that may matter, and by the sweep. Every alarm is computed from what is there; only when
 //! it was raised is kept over a restart. Each is reported once: as an event, in the log, in the
-//! counts.
+//! counts, and to the queues that receive alarms.
 
 use std::collections::BTreeMap;
 
 use oncue_core::alarm::{Alarm, AlarmInput, Change, News, Now};
-use oncue_core::names::{PluginName, QueueName};
+use oncue_core::names::{PluginName, QueueName, TargetName};
 use oncue_core::time::{Millis, Timestamp};
 
 use super::main_loop::Manager;
@@ -30,15 +30,17 @@ pub(crate) enum Subject {
     Host,
     Queue(QueueName),
     Plugin(PluginName),
+    Target(TargetName),
 }
 
 impl Subject {
-    /// The name of the queue or plugin; empty for the host.
+    /// The name of the queue, plugin or target; empty for the host.
     fn name(&self) -> &str {
         match self {
             Self::Host => "",
             Self::Queue(queue) => queue.as_str(),
             Self::Plugin(plugin) => plugin.as_str(),
+            Self::Target(target) => target.as_str(),
         }
     }
 }
@@ -149,8 +151,26 @@ impl Manager {
     /// Forgets the alarms of the last run that have not come back in time.
     pub(crate) fn forget_past_alarms(&mut self, now: Timestamp) {
         if now.since(self.started) >= RAISED_AGAIN_WITHIN {
-            self.alarms.before.clear();
+            for (name, since) in std::mem::take(&mut self.alarms.before) {
+                if let Some(key) = Self::stored_alarm(&name) {
+                    let detail = format!("{name} has not come back since the host restarted");
+                    self.send_alarm(&self.alarm_view(&key, since, detail), true, now);
+                }
+            }
         }
+    }
+
+    /// The reverse of [`stored_name`].
+    fn stored_alarm(stored: &str) -> Option<(Subject, Alarm)> {
+        let (alarm, name) = stored.split_once('/')?;
+        let alarm = *Alarm::ALL.iter().find(|known| known.as_str() == alarm)?;
+        let subject = match alarm {
+            _ if name.is_empty() => Subject::Host,
+            Alarm::Quarantined => Subject::Plugin(name.parse().ok()?),
+            Alarm::CircuitOpen => Subject::Target(name.parse().ok()?),
+            _ => Subject::Queue(name.parse().ok()?),
+        };
+        Some((subject, alarm))
     }
 
     /// A plugin changed: whether it is quarantined.
@@ -247,48 +267,58 @@ impl Manager {
             }
         };
         log(alarm, &key.0, &detail, cleared);
-        let (queue, plugin) = parts(&key.0);
+        let view = self.alarm_view(&key, since, detail);
+        // It is never cleared, and the end of depth-high says the same.
+        if alarm != Alarm::DepthLow {
+            self.send_alarm(&view, cleared, now);
+        }
         self.shared.emit(|| HostEvent::Alarm {
             alarm: alarm.as_str(),
-            queue,
-            plugin,
+            queue: view.queue,
+            plugin: view.plugin,
+            target: view.target,
             since,
-            detail,
+            detail: view.detail,
             cleared,
             time: now,
         });
+    }
+
+    fn alarm_view(
+        &self,
+        (subject, alarm): &(Subject, Alarm),
+        since: Timestamp,
+        detail: String,
+    ) -> AlarmView {
+        let (queue, plugin, target) = match subject.clone() {
+            Subject::Host => (None, None, None),
+            Subject::Queue(queue) => (Some(queue), None, None),
+            Subject::Plugin(plugin) => (None, Some(plugin.to_string()), None),
+            Subject::Target(target) => (None, None, Some(target)),
+        };
+        AlarmView {
+            alarm: alarm.as_str(),
+            queue,
+            plugin,
+            target,
+            since: self.shared.to_wall(since),
+            detail,
+            cure: alarm.cure(subject.name()),
+            needs_a_person: alarm.needs_a_person(),
+        }
     }
 
     /// Raised alarms, the newest first.
     pub(crate) fn alarms_view(&self) -> AlarmsView {
         let listed = self.alarms.listed.iter();
         let mut alarms: Vec<AlarmView> = listed
-            .map(|((subject, alarm), listed)| {
-                let (queue, plugin) = parts(subject);
-                AlarmView {
-                    alarm: alarm.as_str(),
-                    queue,
-                    plugin,
-                    since: self.shared.to_wall(listed.since),
-                    detail: listed.detail.clone(),
-                    cure: alarm.cure(subject.name()),
-                    needs_a_person: alarm.needs_a_person(),
-                }
-            })
+            .map(|(key, listed)| self.alarm_view(key, listed.since, listed.detail.clone()))
             .collect();
         alarms.sort_by_key(|alarm| std::cmp::Reverse(alarm.since));
         AlarmsView {
             active: self.shared.alarm_counts.active(),
             alarms,
         }
-    }
-}
-
-fn parts(subject: &Subject) -> (Option<QueueName>, Option<String>) {
-    match subject {
-        Subject::Host => (None, None),
-        Subject::Queue(queue) => (Some(queue.clone()), None),
-        Subject::Plugin(plugin) => (None, Some(plugin.to_string())),
     }
 }
 

@@ -100,6 +100,8 @@ pub struct Manager {
     pub(crate) next_task: TaskId,
     pub(crate) sweep: Sweep,
     pub(crate) alarms: Alarms,
+    pub(crate) alarm_queues: super::alarm_queues::AlarmQueues,
+    pub(crate) targets: super::targets::Targets,
     pub(crate) schedules: Schedules,
     pub(crate) next_checkpoint: Timestamp,
     pub(crate) retention: Retention,
@@ -166,6 +168,7 @@ impl Manager {
             self.check_clock_alarm(now);
             self.check_damage_alarm(now);
             self.check_schedule_alarms(now);
+            self.sweep_targets(now);
             self.forget_past_alarms(now);
             self.checkpoint_if_due(now);
             self.lend_fuel_of_waiting();
@@ -173,6 +176,7 @@ impl Manager {
         while let Some(queue) = self.ready.next() {
             self.ask(&queue, now);
         }
+        self.put_alarms(now);
         self.end_quanta(swept);
         if self.host.draining {
             self.end_requests();
@@ -249,6 +253,7 @@ impl Manager {
                 self.pending.extend(units);
                 self.poll_commits();
             }
+            Event::CircuitChanged(target) => self.target_changed(&target, now),
             Event::TaskEnded(end) => self.task_ended(*end, now),
             Event::Command(command) => self.command(*command, now),
             Event::StoreStopped(why) => {

@@ -2,6 +2,7 @@
 //!
 //! [`main_loop`] has one turn; every other file is one job of that turn.
 
+pub(crate) mod alarm_queues;
 pub mod alarms;
 pub(crate) mod checkpoint;
 pub(crate) mod clock_steps;
@@ -22,6 +23,7 @@ pub mod schedules;
 mod staged;
 pub(crate) mod suspects;
 pub mod sweep;
+pub(crate) mod targets;
 pub(crate) mod task_ends;
 pub mod trigger_process;
 pub(crate) mod unserved;

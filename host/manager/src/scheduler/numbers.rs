@@ -20,6 +20,7 @@ impl Manager {
         let mut view = LoopView {
             status,
             ledger: self.ledger_view(),
+            targets: self.targets_view(self.now()).targets,
             refused: self.ledger.refused(),
             counts: Counts::NOTHING,
             counted: 0,

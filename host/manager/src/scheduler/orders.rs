@@ -117,6 +117,10 @@ impl Manager {
                 let _ = answer.send(());
                 return;
             }
+            Command::Circuit(target, action, answer) => {
+                let _ = answer.send(self.operate_circuit(&target, action, now));
+                return;
+            }
             question => return self.answer(question, now),
         };
         if staged.rows.is_empty() {

@@ -136,8 +136,9 @@ impl Manager {
             self.ready.push(&entry.name);
         }
         self.shared.add_queue_state(Arc::clone(&queue_state));
-        self.sweep.add(queue_state);
         self.queues.insert(entry);
+        self.update_memberships(&queue_state.name, self.started);
+        self.sweep.add(queue_state);
     }
 
     /// What must be there from the first start on, and the number of this start.

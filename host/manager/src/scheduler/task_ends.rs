@@ -53,6 +53,9 @@ impl Manager {
                 self.wait_if_behind_suspect(&running.queue);
             }
         }
+        if self.leave_target(record.id, &running.queue, now) {
+            gate_end.found_nothing |= outcome == Outcome::NoProgress;
+        }
         match self.queues.get_mut(&running.queue) {
             Some(entry) => {
                 trigger::finish(

@@ -1,4 +1,4 @@
-//! Steps 10 to 66 for one queue: the shell around core's [`trigger::run`]. It gives the facts,
+//! Steps 10 to 66 for one queue: the shell around core's `trigger::run`. It gives the facts,
 //! makes the session, has the task started, and writes down what must be durable.
 
 use std::sync::Arc;
@@ -9,8 +9,8 @@ use oncue_core::definition::TriggerType;
 use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
-use oncue_core::trigger::process::{Ask, End, Start};
-use oncue_core::trigger::{self, Step, TaskId, Trace};
+use oncue_core::trigger::process::{Ask, End};
+use oncue_core::trigger::{Step, TaskId, Trace};
 use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_store::Store;
 
@@ -57,7 +57,8 @@ impl Manager {
         };
         let queue_attributes = Arc::clone(&entry.attributes);
         let mut begun: Option<Arc<TaskSession>> = None;
-        let report = trigger::run(entry, ledger, &ask, |start: &Start<'_>| {
+        let (targets, ready) = (&mut self.targets, &mut self.ready);
+        let report = targets.run(entry, ledger, ready, &ask, |start, target| {
             let spec = TaskSpec {
                 id: start.task,
                 queue: queue.clone(),
@@ -71,6 +72,9 @@ impl Manager {
             if let Some(event) = notes.get(queue).and_then(|note| note.changed) {
                 session.begun_by(event);
             }
+            if let Some(target) = target {
+                session.target.get_or_init(|| Arc::clone(target));
+            }
             begun = Some(Arc::clone(&session));
             task_host.start(session).map_err(|error| error.to_string())
         });
@@ -82,12 +86,7 @@ impl Manager {
         if let (End::Held { .. }, Some(session)) = (&report.end, &begun) {
             session.abandon();
         }
-        // A start of type first waits for the one under way, however many messages there are.
-        let starting = entry.attributes.trigger == TriggerType::First;
-        let wakes = match &report.end {
-            End::NextQueue { reason, .. } => reason.wakes_on_messages(starting),
-            _ => true,
-        };
+        let wakes = wakes_on_messages(&report.end, entry.attributes.trigger);
         tracing::debug!(%queue, %trace, "asked");
         self.shared.set_wakes_on_messages(&queue_state, wakes);
         self.write_control(queue);
@@ -241,6 +240,15 @@ impl Manager {
             },
             None,
         );
+    }
+}
+
+/// Whether messages that become ready can change the answer.
+fn wakes_on_messages(end: &End, trigger: TriggerType) -> bool {
+    match end {
+        // A start of type first waits for the one under way, however many messages there are.
+        End::NextQueue { reason, .. } => reason.wakes_on_messages(trigger == TriggerType::First),
+        _ => true,
     }
 }
 

@@ -10,7 +10,7 @@ use oncue_core::outcome::Outcome;
 use oncue_core::process_table::{ComponentState, ProcessEntry};
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
-use oncue_core::trigger::{self, ConditionSource, HoldReason, Verdict};
+use oncue_core::trigger::{ConditionSource, HoldReason, Verdict};
 
 use super::definitions::unknown_process;
 use super::main_loop::Manager;
@@ -92,6 +92,7 @@ impl Manager {
             Command::Alarms(answer) => {
                 let _ = answer.send(self.alarms_view());
             }
+            Command::Targets(answer) => drop(answer.send(self.targets_view(now))),
             Command::UntilIdle(answer) => self.idle_waiters.push(answer),
             // Orders are done in `definitions`.
             _ => {}
@@ -172,9 +173,8 @@ impl Manager {
     }
 
     fn view_of(&self, entry: &QueueEntry, now: Timestamp) -> QueueView {
-        let facts = entry.facts(&self.host, &self.processes);
-        let verdict = trigger::explain(&facts, now).verdict;
-        let counted = facts.counted();
+        let verdict = self.explanation(entry, now).verdict;
+        let counted = entry.counted();
         let oldest = self.shared.store.oldest(&entry.name, 0);
         QueueView {
             name: entry.name.clone(),
@@ -255,8 +255,7 @@ impl Manager {
             .queues
             .get(name)
             .ok_or_else(|| self.shared.unknown_queue(name))?;
-        let facts = entry.facts(&self.host, &self.processes);
-        let explained = trigger::explain(&facts, now);
+        let explained = self.explanation(entry, now);
         let note = self.notes.get(name).cloned().unwrap_or_default();
         let conditions = explained
             .conditions
@@ -475,6 +474,7 @@ fn source(entry: &QueueEntry, source: ConditionSource) -> String {
         ConditionSource::Tasks => "tasks".to_owned(),
         ConditionSource::Process => "process table".to_owned(),
         ConditionSource::Ledger => "ledger".to_owned(),
+        ConditionSource::Target => "target".to_owned(),
         ConditionSource::Host => "host".to_owned(),
     }
 }

@@ -14,7 +14,7 @@ use oncue_core::message::Message;
 use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_core::time::Millis;
 use oncue_core::unit_of_work::Disposition;
-use oncue_store::{CommitError, Select};
+use oncue_store::CommitError;
 
 use super::Handler;
 use super::about_to_poll::give_way;
@@ -202,7 +202,7 @@ impl<H: Handler> Drain<'_, H> {
         }
         let taken =
             session.take_of_what_is_left(|| match one_by_one || !session.may_take_uncommitted() {
-                true => session.take(session.owner(), &session.queue_state, Select::Next, most),
+                true => session.take_next(most),
                 false => session.take_uncommitted(most),
             });
         session.first_get_answered();
@@ -279,10 +279,10 @@ impl<H: Handler> Drain<'_, H> {
             }
             match self.one_message(index).await? {
                 Settled::Well => continue,
-                Settled::Failed => calls.failed = true,
-                // The instance is gone and the rest of the batch has not been tried: it goes back
-                // uncharged.
-                Settled::Trapped => {
+                Settled::Failed if !self.session.is_circuit_open() => calls.failed = true,
+                // The instance or the target is gone and the rest of the batch has not been tried:
+                // it goes back uncharged.
+                Settled::Failed | Settled::Trapped => {
                     calls.failed = true;
                     break;
                 }
@@ -377,6 +377,7 @@ impl<H: Handler> Drain<'_, H> {
         session.called(&report, took);
         session.fuel.fetch_add(report.fuel, Ordering::Relaxed);
         if report.end == CallEnd::Ok {
+            session.tell_success(&delivered);
             let mut unit = session.unit.lock();
             // What the handler itself got in this call is part of the unit that it says is done.
             let since = unit.savepoint_taken(&savepoint);

@@ -27,6 +27,7 @@ pub mod seen;
 pub mod session;
 pub mod settle;
 pub mod state;
+pub(crate) mod target;
 mod traced;
 pub mod trigger_style;
 

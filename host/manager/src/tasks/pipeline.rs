@@ -88,12 +88,13 @@ impl Pipeline {
     }
 }
 
-/// Whether a task may submit a unit before the last one is durable. Never with a network grant:
-/// what has left the host cannot be undone. One start of `every` is one message.
+/// Whether a task may submit a unit before the last one is durable. Never with a network grant or a
+/// target: what has left the host cannot be undone. One start of `every` is one message.
 pub(crate) fn may_pipeline(shared: &ManagerState, spec: &TaskSpec) -> bool {
     !spec.component.style.works_the_queue()
         && spec.queue_attributes.trigger != TriggerType::Every
         && spec.attributes.grants.http.is_empty()
+        && !spec.queue_attributes.target.is_set()
         && shared.store.pipelines()
 }
 

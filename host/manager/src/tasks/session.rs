@@ -24,6 +24,7 @@ use super::memory::MemoryAccount;
 use super::open_unit::OpenUnit;
 use super::pipeline::{Pipeline, may_pipeline};
 use super::progress::Progress;
+use super::target::SharedTarget;
 use crate::contract::port::{GetOptions, Got, MAX_WAIT, PortError};
 use crate::contract::probe::SessionCall;
 use crate::contract::task::{Delivered, Refusal, TaskCost, TaskSpec};
@@ -78,6 +79,8 @@ pub struct TaskSession {
     refusals: Mutex<BTreeMap<String, u64>>,
     /// Texts that must not stand in the record, by their names.
     pub(super) hidden: OnceLock<Vec<(String, String)>>,
+    /// Its queue's target, if that has one; set before the task starts.
+    pub(crate) target: OnceLock<SharedTarget>,
     finished: AtomicBool,
     pub(crate) about_to_poll: AboutToPoll,
     pub(crate) memory: MemoryAccount,
@@ -134,6 +137,7 @@ impl TaskSession {
             giving_way: AtomicBool::new(false),
             refusals: Mutex::new(BTreeMap::new()),
             hidden: OnceLock::new(),
+            target: OnceLock::new(),
             finished: AtomicBool::new(false),
             about_to_poll: AboutToPoll::default(),
             memory: MemoryAccount::default(),
@@ -367,7 +371,9 @@ impl TaskSession {
             (None, Some(correlation)) => Select::Correlation(correlation.clone()),
             (None, None) => Select::Next,
         };
-        let mut taken = self.take(unit.owner, queue_state, select, 1)?;
+        let Some(mut taken) = self.take_for_get(&unit, queue_state, select)? else {
+            return Ok(Got::Stop);
+        };
         let Some(message) = taken.pop() else {
             return Ok(Got::Empty);
         };

@@ -106,6 +106,9 @@ impl TaskSession {
             now: self.shared.now(),
             random: self.shared.random.fork().u64(..),
         };
+        if let Some(uncharged) = self.tell_failure(members, &case, &trouble, outcome(&report.end)) {
+            return uncharged;
+        }
         let attempts: Vec<_> = members
             .iter()
             .map(|member| member.message.attempts)

@@ -29,6 +29,9 @@ impl TaskSession {
     async fn commit_rest(&self) -> Result<(), PortError> {
         {
             let mut unit = self.unit.lock();
+            if let Some(input) = self.first_input(&unit) {
+                self.tell_success(input);
+            }
             unit.settle_rest(&Disposition::Remove);
             if let Some(trace) = &mut unit.trace {
                 trace.end(self.trace_time(), Outcome::Committed, None, 0);

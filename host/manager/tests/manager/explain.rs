@@ -51,6 +51,14 @@ fn starved(config: ManagerConfig) -> Rig {
     rig
 }
 
+/// Another queue's task has what their target allows.
+fn behind_another(limit: (&str, &str)) -> Rig {
+    let mut rig = crate::targets::sharing(&[limit]);
+    rig.put("other", "x");
+    rig.put("q", "m");
+    rig
+}
+
 /// The queue's own first task has all that the capacity gives.
 fn second_task(config: ManagerConfig) -> Rig {
     let mut rig = Rig::with(config);
@@ -350,6 +358,21 @@ fn situations() -> Vec<(&'static str, &'static str, Rig)> {
         ),
         ("start-failed", "start-not-held", failed_start()),
         ("backing-off", "not-backing-off", idle()),
+        (
+            "target-busy",
+            "target-has-room",
+            behind_another(("target.max-tasks", "1")),
+        ),
+        (
+            "rate-limited",
+            "within-rate",
+            behind_another(("target.rate", "1/s")),
+        ),
+        (
+            "circuit-open",
+            "circuit-closed",
+            crate::circuits::outage(&[], 9),
+        ),
         ("store-stopped", "store-writes", host("store")),
         ("draining", "host-runs", host("draining")),
     ]

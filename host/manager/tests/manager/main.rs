@@ -8,9 +8,11 @@
 #![expect(clippy::unwrap_used, reason = "a test may")]
 
 mod about_to_poll;
+mod alarm_queues;
 mod alarms;
 mod batches;
 mod change;
+mod circuits;
 mod clearing;
 mod clock_steps;
 mod consumers;
@@ -39,6 +41,7 @@ mod scheduler;
 mod schedules;
 mod steps;
 mod stored_data;
+mod targets;
 mod threads;
 mod trigger_types;
 mod uncommitted;

@@ -82,10 +82,17 @@ impl Who {
     ) -> Result<(), Problem> {
         match (attribute, value) {
             ("process", _) => self.must(Right::Bind, queue),
+            // A target's limits and failures reach every queue that names it.
+            _ if attribute.split('.').next() == Some("target") => {
+                self.must_everywhere(Right::Define)
+            }
             (_, Raw::Null) => Ok(()),
             (_, Raw::Text(text)) if text.is_empty() => Ok(()),
             ("backout-queue", Raw::Text(other)) => {
                 self.must_any(&[Right::Put, Right::Define], &QueueName::new(other)?)
+            }
+            ("receives-alarms", Raw::Text(text)) if text == "on" => {
+                self.must_everywhere(Right::Observe)
             }
             ("schedule", _) => self.must(Right::Put, queue),
             _ => Ok(()),

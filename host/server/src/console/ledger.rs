@@ -7,6 +7,7 @@ use askama::Template;
 use axum::extract::State;
 use oncue_manager::api::TaskFilter;
 use oncue_manager::contract::status::{LedgerView, ResourcesView};
+use oncue_manager::contract::target::TargetView;
 use oncue_manager::contract::task_record::TaskRecord;
 
 use super::format;
@@ -60,6 +61,7 @@ struct LedgerPage {
     refused: u64,
     headroom: u64,
     processes: Vec<Process>,
+    targets: Vec<TargetView>,
     looked_at: usize,
     waiting: Vec<String>,
     more_waiting: usize,
@@ -84,6 +86,7 @@ pub(super) async fn show(State(app): State<App>, viewer: Viewer, params: Params)
         refused: ledger.refused,
         headroom: ledger.refusals.headroom,
         processes: processes(&ledger, &records, &limits),
+        targets: app.handle.targets().await?.targets,
         looked_at: records.iter().filter(|it| it.ended.is_some()).count(),
         waiting: waiting.map(ToString::to_string).collect(),
         more_waiting: ledger.waiting.len().saturating_sub(MAX_WAITING),

@@ -90,6 +90,7 @@ pub(super) fn tone_of(reason: &str) -> &'static str {
         | "component-quarantined"
         | "start-failed"
         | "parked-message"
+        | "circuit-open"
         | "store-stopped" => "bad",
         "trigger-off-by-operator"
         | "paused"

@@ -1,9 +1,10 @@
 //! The page about the whole host: sums over all queues. It has the same series however many queues
-//! there are; only process definitions have series of their own, a bounded number of them.
+//! there are; only processes and targets have series of their own, a bounded number of them.
 
 use std::fmt;
 
 use oncue_core::trigger::hold::ALL_NAMES;
+use oncue_manager::contract::target::TargetView;
 use oncue_manager::observe::alarm_counts::AlarmCount;
 use oncue_manager::observe::snapshot::{MessageCounts, MetricsView};
 use prometheus_client::collector::Collector;
@@ -41,6 +42,7 @@ impl Collector for HostPage {
         self.tasks(&mut page)?;
         self.processes(&mut page)?;
         self.ledger(&mut page)?;
+        self.targets(&mut page)?;
         self.store(&mut page)?;
         self.machine.encode(&mut page)
     }
@@ -290,6 +292,21 @@ impl HostPage {
             ("host-memory", refused.headroom),
         ];
         page.counters("oncue_ledger_refused", help, "resource", refused)
+    }
+
+    fn targets(&self, page: &mut MetricsPage<'_>) -> fmt::Result {
+        let of = |value: fn(&TargetView) -> u64| {
+            let all = self.view.state.targets.iter();
+            all.map(move |target| (target.name.as_str(), value(target)))
+        };
+        let help = "Tasks in process for the queues of a target";
+        page.gauges("oncue_target_tasks", help, "target", of(|it| it.running))?;
+        let (name, help) = ("oncue_target_waiting_queues", "Queues that a target holds");
+        page.gauges(name, help, "target", of(|it| it.waiting))?;
+        let (name, help) = ("oncue_target_circuit_open", "1 while the circuit is open");
+        page.gauges(name, help, "target", of(|it| it.is_open().into()))?;
+        let (name, help) = ("oncue_target_outages", "How often the circuit has opened");
+        page.counters(name, help, "target", of(|it| it.opened))
     }
 
     fn store(&self, page: &mut MetricsPage<'_>) -> fmt::Result {

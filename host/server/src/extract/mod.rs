@@ -10,5 +10,7 @@ mod query;
 pub(crate) use body::Payload;
 pub(crate) use json::{Fields, without_bom};
 pub(crate) use misplaced::{NoBody, refuse_headers};
-pub(crate) use path::{CheckPath, IdPath, PluginPath, ProcessPath, QueuePath, TaskPath, TokenPath};
+pub(crate) use path::{
+    CheckPath, IdPath, PluginPath, ProcessPath, QueuePath, TargetPath, TaskPath, TokenPath,
+};
 pub(crate) use query::Query;

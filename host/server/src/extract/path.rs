@@ -7,7 +7,7 @@ use axum::http::request::Parts;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
 use oncue_core::message::MessageId;
-use oncue_core::names::{PluginName, ProcessName, QueueName};
+use oncue_core::names::{PluginName, ProcessName, QueueName, TargetName};
 use oncue_core::unit_of_work::LeaseToken;
 use oncue_manager::contract::task::TaskId;
 
@@ -63,6 +63,10 @@ name_path!(
 name_path!(
     /// `{plugin}`.
     PluginPath(PluginName) = "plugin"
+);
+name_path!(
+    /// `{target}`.
+    TargetPath(TargetName) = "target"
 );
 
 /// `{check}`: a check of the host's health.

@@ -14,6 +14,7 @@ fn of_parameter(name: &str, path: &str) -> Option<Value> {
         "process" | "plugin" => json!("route-orders"),
         "id" | "message" => json!("00c0ffee0000000000000042"),
         "token" => json!("00c0ffee00c0ffee00c0ffee00c0ffee"),
+        "target" => json!("bank"),
         "task" => json!(42),
         "before" if path == "/v1/tasks" => json!(1042),
         "identity" => json!("ops"),

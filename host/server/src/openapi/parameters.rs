@@ -36,7 +36,7 @@ fn schema_of(name: &str, path: &str) -> Option<Object> {
     Some(match name {
         // A list of patterns.
         "queue" if path.starts_with("/metrics") => return None,
-        "queue" | "process" | "plugin" | "oncue-reply-to" => text(NAME),
+        "queue" | "process" | "plugin" | "target" | "oncue-reply-to" => text(NAME),
         "id" | "message" => text("^[0-9a-f]{24}$"),
         "token" => text("^[0-9a-f]{32}$"),
         "before" if path != "/v1/tasks" => return None,

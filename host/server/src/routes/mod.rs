@@ -25,6 +25,7 @@ mod metrics;
 mod plugins;
 mod processes;
 mod queues;
+mod targets;
 pub(crate) mod tasks;
 mod triggering;
 mod units;
@@ -44,6 +45,7 @@ fn all() -> OpenApiRouter<App> {
         .merge(processes::routes())
         .merge(plugins::routes())
         .merge(triggering::routes())
+        .merge(targets::routes())
         .merge(tasks::routes())
         .merge(host::routes())
         .merge(metrics::routes())

@@ -335,6 +335,8 @@ pub(crate) struct AlarmSchema {
     queue: Option<String>,
     /// The plugin, if it is about one.
     plugin: Option<String>,
+    /// The target, if it is about one.
+    target: Option<String>,
     /// When it was raised.
     since: u64,
     /// What is now, in a sentence.

@@ -6,7 +6,7 @@ use crate::harness::Server;
 use crate::schema::Document;
 
 /// Every route of the API. The order is that of the formats' table.
-pub(crate) const ROUTES: [&str; 53] = [
+pub(crate) const ROUTES: [&str; 56] = [
     "GET /v1/queues",
     "PUT /v1/queues/{queue}",
     "GET /v1/queues/{queue}",
@@ -50,6 +50,9 @@ pub(crate) const ROUTES: [&str; 53] = [
     "GET /v1/alarms",
     "GET /v1/status",
     "GET /v1/ledger",
+    "GET /v1/targets",
+    "POST /v1/targets/{target}/probe",
+    "POST /v1/targets/{target}/close",
     "GET /v1/events",
     "GET /v1/audit",
     "GET /v1/doctor",
@@ -68,6 +71,7 @@ pub(crate) fn filled(template: &str) -> String {
         .replace("{queue}", "nowhere")
         .replace("{process}", "nowhere")
         .replace("{plugin}", "nowhere")
+        .replace("{target}", "nowhere")
         .replace("{id}", &"0".repeat(24))
         .replace("{token}", &"0".repeat(32))
         .replace("{check}", "store")

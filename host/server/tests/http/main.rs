@@ -32,4 +32,5 @@ mod schema;
 mod sessions;
 mod shares;
 mod sight;
+mod targets;
 mod tasks;

@@ -76,6 +76,8 @@ fn queue_attributes() -> impl Strategy<Value = QueueAttributes> {
             alarm_oldest: maybe.0,
             alarm_depth_high: maybe.1.then_some(numbers.1),
             alarm_depth_low: maybe.2.then_some(numbers.4.min(100)),
+            receives_alarms: maybe.1,
+            target: target(maybe.2, numbers.2, times.0),
             get: maybe.2,
             put: !maybe.1,
             usage: Usage::Normal,
@@ -84,6 +86,19 @@ fn queue_attributes() -> impl Strategy<Value = QueueAttributes> {
             default_expiry: maybe.0.map(|millis| millis + 1),
         }
     })
+}
+
+fn target(is_set: bool, count: u32, time: u64) -> TargetAttributes {
+    TargetAttributes {
+        name: "bank".parse().ok().filter(|_| is_set),
+        max_tasks: is_set.then_some(count),
+        rate: Rate::parse(&format!("{count}/{time}ms")).filter(|_| is_set),
+        breaker: is_set,
+        failures: count.clamp(2, 100),
+        pause: time.div_ceil(2),
+        max_pause: time,
+        grace: time + 1,
+    }
 }
 
 fn backoff(initial: u64, max: u64) -> Backoff {

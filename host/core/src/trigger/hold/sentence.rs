@@ -96,7 +96,7 @@ impl HoldReason {
         }
     }
 
-    /// The reasons found at steps 50 to 64.
+    /// The reasons found at a target, or at steps 50 to 64.
     fn fmt_start(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::InsufficientMemory { wanted, free } => write!(
@@ -146,6 +146,20 @@ impl HoldReason {
             Self::ComponentQuarantined(why) => {
                 write!(f, "the component is quarantined: {why}")
             }
+            Self::TargetBusy(target) => write!(
+                f,
+                "the queues of target \"{target}\" run as many tasks as target.max-tasks allows, \
+                 and take turns"
+            ),
+            Self::RateLimited(target) => write!(
+                f,
+                "target \"{target}\" gets messages as fast as target.rate allows"
+            ),
+            Self::CircuitOpen(target) => write!(
+                f,
+                "target \"{target}\" seems to be down, so its circuit is open until a probe \
+                 succeeds; \"oncue target probe {target}\" tries now"
+            ),
             Self::StartFailed(why) => write!(f, "the last start failed: {why}"),
             _ => f.write_str("another trigger process or enough starts serve the queue"),
         }
@@ -173,6 +187,9 @@ impl fmt::Display for HoldReason {
             | Self::ComponentMissing(_)
             | Self::ComponentCompiling(_)
             | Self::ComponentQuarantined(_)
+            | Self::TargetBusy(_)
+            | Self::RateLimited(_)
+            | Self::CircuitOpen(_)
             | Self::StartFailed(_) => self.fmt_start(f),
             Self::TriggerPending => f.write_str("a trigger of the queue is already pending"),
             Self::TriggerOffByOperator => f.write_str("the trigger is off by operator; turn it on"),
@@ -206,19 +223,14 @@ impl fmt::Display for HoldReason {
                 "backing off after {failures} tasks without progress or failed starts in a row"
             ),
             Self::WaitingForDepth { counted, depth } => {
-                write!(
-                    f,
-                    "{} counted, trigger-depth is {depth}",
-                    messages(*counted)
-                )
+                let messages = messages(*counted);
+                write!(f, "{messages} counted, trigger-depth is {depth}")
             }
-            Self::StoreStopped => {
-                // Which of the two is no matter of the rule: `status` says it.
-                f.write_str(
-                    "the store does not write: its disk is full (free space, and it goes on) or \
+            // Which of the two is no matter of the rule: `status` says it.
+            Self::StoreStopped => f.write_str(
+                "the store does not write: its disk is full (free space, and it goes on) or \
                      a sync failed (restart the host); the status says which",
-                )
-            }
+            ),
             Self::Draining => f.write_str("the host is stopping and starts nothing new"),
         }
     }

@@ -5,6 +5,7 @@ use super::*;
 /// One of each reason.
 pub(crate) fn samples() -> Vec<HoldReason> {
     let text = || "x.wasm".to_owned();
+    let target = || TargetName::new("bank").expect("a name");
     vec![
         HoldReason::Empty,
         HoldReason::BelowTriggerPriority {
@@ -57,6 +58,9 @@ pub(crate) fn samples() -> Vec<HoldReason> {
         HoldReason::ParkedMessage(1),
         HoldReason::StoreStopped,
         HoldReason::Draining,
+        HoldReason::TargetBusy(target()),
+        HoldReason::RateLimited(target()),
+        HoldReason::CircuitOpen(target()),
     ]
 }
 

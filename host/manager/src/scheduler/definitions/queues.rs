@@ -142,6 +142,7 @@ impl Manager {
                 .define(&entry.name, schedule, self.shared.to_wall(now));
             self.ready.push(&entry.name);
             self.queues.insert(entry);
+            self.update_memberships(&queue_state.name, now);
             // Puts may have become durable together with the definition.
             if !queue_state.wakeups().is_clean() {
                 self.absorb(&queue_state, now);
@@ -206,6 +207,7 @@ impl Manager {
         let before = self.queues.get(name);
         let before = before.map(|entry| Arc::clone(&entry.attributes));
         self.queues.define(name, definition);
+        self.update_memberships(name, now);
         let goes_on = self.schedules.define(
             name,
             attributes.schedule.as_deref(),
@@ -231,6 +233,12 @@ impl Manager {
         self.write_control(name);
         self.ready.push(name);
         self.check_alarms(name, now);
+    }
+
+    /// The queue table has changed: the queue joins or leaves a target and the receivers of alarms.
+    pub(crate) fn update_memberships(&mut self, queue: &QueueName, now: Timestamp) {
+        self.update_target_of(queue, now);
+        self.update_alarm_queue(queue, now);
     }
 
     fn check_queue(&self, name: &QueueName, definition: &QueueDefinition) -> Result<(), ApiError> {
@@ -301,6 +309,7 @@ impl Manager {
             .remove(name)
             .map(|mut entry| entry.watch.take_raised());
         self.forget_alarms(name, raised.unwrap_or_default(), now);
+        self.update_memberships(name, now);
         self.shared.remove_queue_state(name);
         self.ready.forget(name);
         self.ledger.forget(name);

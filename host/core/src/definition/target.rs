@@ -1,0 +1,186 @@
+//! What a queue says about the target that its handler calls: the attributes `target.*`.
+
+use std::fmt;
+
+use super::fault::Reader;
+use super::kind::{Name, ValueKind};
+use super::limits::{MAX_RATE, MAX_WINDOW};
+use super::raw::Raw;
+use crate::names::{NameError, QueueName, TargetName};
+use crate::quantity::{format_millis, parse_millis};
+use crate::time::Millis;
+
+const UNLIMITED: &str = "unlimited";
+
+/// One queue's target and limits. [`super::QUEUE_ATTRIBUTES`] has their meanings and ranges.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct TargetAttributes {
+    pub name: Option<TargetName>,
+    /// Most tasks of all its queues at a time.
+    pub max_tasks: Option<u32>,
+    pub rate: Option<Rate>,
+    /// Whether it has a circuit breaker; the values below are the breaker's.
+    pub breaker: bool,
+    /// Failed messages that open the circuit.
+    pub failures: u32,
+    /// Time until the first probe.
+    pub pause: Millis,
+    /// Longest time between probes.
+    pub max_pause: Millis,
+    /// How long a message may fail uncharged when nothing shows whose fault it is.
+    pub grace: Millis,
+}
+
+impl Default for TargetAttributes {
+    fn default() -> Self {
+        Self {
+            name: None,
+            max_tasks: None,
+            rate: None,
+            breaker: false,
+            failures: 5,
+            pause: 5_000,
+            max_pause: 300_000,
+            grace: 3_600_000,
+        }
+    }
+}
+
+impl TargetAttributes {
+    /// Whether the queue has a target.
+    #[must_use]
+    pub fn is_set(&self) -> bool {
+        self.name.is_some() || self.max_tasks.is_some() || self.rate.is_some() || self.breaker
+    }
+
+    /// The target's name, if the queue has one: its own unless it gives another.
+    #[must_use]
+    pub fn name_for(&self, queue: &QueueName) -> Option<TargetName> {
+        self.is_set()
+            .then(|| self.name.clone().unwrap_or_else(|| queue.into()))
+    }
+
+    /// Takes over what is stricter in `other`. A breaker's values count only where it is on.
+    pub(crate) fn tighten(&mut self, other: &Self) {
+        let max_tasks = self.max_tasks.into_iter().chain(other.max_tasks).min();
+        let rates = self.rate.into_iter().chain(other.rate);
+        let rate = rates.max_by_key(|rate| rate.gap());
+        if !self.breaker {
+            self.clone_from(other);
+        } else if other.breaker {
+            self.failures = self.failures.min(other.failures);
+            self.pause = self.pause.max(other.pause);
+            self.max_pause = self.max_pause.max(other.max_pause);
+            self.grace = self.grace.max(other.grace);
+        }
+        (self.max_tasks, self.rate) = (max_tasks, rate);
+    }
+}
+
+/// So many messages in a period.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Rate {
+    messages: u64,
+    period: Millis,
+}
+
+impl Rate {
+    /// Reads `100/s` or `20/5m`.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let (messages, period) = text.split_once('/')?;
+        let messages = messages.trim().parse().ok()?;
+        let period = period.trim();
+        let one = if period.starts_with(char::is_alphabetic) {
+            "1"
+        } else {
+            ""
+        };
+        let period = parse_millis(&format!("{one}{period}")).ok()?;
+        let fits = (1..=MAX_RATE).contains(&messages) && (1..=MAX_WINDOW).contains(&period);
+        fits.then_some(Self { messages, period })
+    }
+
+    /// Nanoseconds from one message to the next.
+    pub(crate) fn gap(self) -> u128 {
+        (u128::from(self.period) * 1_000_000).div_ceil(self.messages.into())
+    }
+}
+
+impl fmt::Display for Rate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let period = format_millis(self.period);
+        let unit = period
+            .strip_prefix('1')
+            .filter(|unit| unit.starts_with(char::is_alphabetic));
+        write!(f, "{}/{}", self.messages, unit.unwrap_or(&period))
+    }
+}
+
+/// A rate, or `unlimited`.
+pub(super) struct RateOrUnlimited;
+
+impl ValueKind<Option<Rate>> for RateOrUnlimited {
+    fn accepts(&self) -> String {
+        format!(
+            "1 to {MAX_RATE} messages in up to {}, such as \"100/s\" or \"20/5m\", or \
+             \"{UNLIMITED}\"",
+            format_millis(MAX_WINDOW)
+        )
+    }
+
+    fn read(&self, raw: &Raw, reader: &mut Reader) -> Option<Option<Rate>> {
+        match raw {
+            Raw::Text(text) if text == UNLIMITED => Some(None),
+            Raw::Text(text) => Rate::parse(text)
+                .map(Some)
+                .or_else(|| self.refuse(raw, reader)),
+            _ => self.refuse(raw, reader),
+        }
+    }
+
+    fn write(&self, value: &Option<Rate>) -> Raw {
+        value.map_or_else(|| Raw::text(UNLIMITED), |rate| Raw::Text(rate.to_string()))
+    }
+}
+
+/// A whole number from 1 to `max`, or `unlimited`.
+pub(super) struct CountOrUnlimited {
+    pub(super) max: u64,
+}
+
+impl ValueKind<Option<u32>> for CountOrUnlimited {
+    fn accepts(&self) -> String {
+        format!("a whole number from 1 to {}, or \"{UNLIMITED}\"", self.max)
+    }
+
+    fn read(&self, raw: &Raw, reader: &mut Reader) -> Option<Option<u32>> {
+        match raw {
+            Raw::Text(text) if text == UNLIMITED => Some(None),
+            Raw::Integer(count @ 1..) if count.unsigned_abs() <= self.max => {
+                Some(u32::try_from(*count).ok())
+            }
+            _ => self.refuse(raw, reader),
+        }
+    }
+
+    fn write(&self, value: &Option<u32>) -> Raw {
+        value.map_or_else(|| Raw::text(UNLIMITED), |count| Raw::Integer(count.into()))
+    }
+
+    fn read_flag(&self, text: &str) -> Raw {
+        text.trim()
+            .parse()
+            .map_or_else(|_not_a_number| Raw::text(text), Raw::Integer)
+    }
+}
+
+impl Name for TargetName {
+    fn check(text: &str) -> Result<Self, NameError> {
+        Self::new(text)
+    }
+
+    fn text(&self) -> &str {
+        self.as_str()
+    }
+}

@@ -1,0 +1,92 @@
+//! A target's part in the explanation of a queue.
+
+use super::Target;
+use crate::alarm::coarse;
+use crate::names::QueueName;
+use crate::quantity::number_of;
+use crate::queue_table::QueueEntry;
+use crate::time::Timestamp;
+use crate::trigger::explain::{Condition, Explanation, condition_of};
+use crate::trigger::{ConditionSource, HoldReason, Verdict};
+
+impl Target {
+    /// Adds the target's conditions, and its verdict where that decides.
+    pub fn explain(&self, entry: &QueueEntry, explanation: &mut Explanation, now: Timestamp) {
+        let Explanation {
+            conditions,
+            verdict,
+        } = explanation;
+        let trigger = entry.attributes.trigger;
+        let mut add = |reason: fn(_) -> HoldReason, holds, value: String| {
+            conditions.push(Condition {
+                name: condition_of(&reason(self.name.clone()), trigger),
+                holds,
+                value: format!("{}: {value}", self.name),
+                source: ConditionSource::Target,
+                decides: false,
+            });
+        };
+        if self.limits.breaker {
+            add(
+                HoldReason::CircuitOpen,
+                self.circuit.outage().is_none(),
+                self.health(now),
+            );
+        }
+        let limit = self.limits.max_tasks.map(|max| format!(" of {max}"));
+        let tasks = format!("{}{} in process", self.running(), limit.unwrap_or_default());
+        add(HoldReason::TargetBusy, !self.is_full(), tasks);
+        if let Some(rate) = self.limits.rate {
+            add(
+                HoldReason::RateLimited,
+                self.pace.wait(now).is_none(),
+                rate.to_string(),
+            );
+        }
+        if let Some((reason, until)) = self.overrules(&entry.name, verdict, now) {
+            for condition in conditions {
+                condition.decides = condition.name == condition_of(&reason, trigger);
+                condition.holds &= !condition.decides;
+            }
+            *verdict = Verdict::Hold { reason, until };
+        }
+    }
+
+    fn overrules(
+        &self,
+        queue: &QueueName,
+        verdict: &Verdict,
+        now: Timestamp,
+    ) -> Option<(HoldReason, Option<Timestamp>)> {
+        self.hold(queue, now)
+            .filter(|(reason, _)| match verdict.reason() {
+                // The outage is why they wait for a retry.
+                Some(HoldReason::RetryDelay(_)) => matches!(reason, HoldReason::CircuitOpen(_)),
+                other => other.is_none(),
+            })
+    }
+
+    /// The circuit in words. A handler's own words are left out: they may tell of a message.
+    #[must_use]
+    pub fn health(&self, now: Timestamp) -> String {
+        let Some(outage) = self.circuit.outage() else {
+            let (failed, tried) = self.circuit.failures();
+            return format!(
+                "{failed} of the last {} failed",
+                number_of(tried as u64, "message")
+            );
+        };
+        let next = match outage.probe {
+            Some(task) => format!("task {task} probes now"),
+            None if outage.next_probe <= now => "the next message will probe".to_owned(),
+            None => format!("next probe in {}", coarse(outage.next_probe.since(now))),
+        };
+        format!(
+            "open for {}, {}; task {} was the last to fail ({}); {next}",
+            coarse(now.since(outage.since)),
+            number_of(outage.failed_probes.into(), "failed probe"),
+            outage.last.task,
+            outage.last.outcome.as_str(),
+        )
+    }
+}

@@ -1,0 +1,31 @@
+//! Targets: a look at them, and an operator's word on a circuit.
+
+use oncue_core::names::TargetName;
+
+use super::Handle;
+use crate::contract::command::Command;
+use crate::contract::error::ApiError;
+use crate::contract::target::{CircuitAction, TargetView, TargetsView};
+
+impl Handle {
+    /// The targets that queues name.
+    ///
+    /// # Errors
+    /// The manager is stopping.
+    pub async fn targets(&self) -> Result<TargetsView, ApiError> {
+        self.ask(Command::Targets).await
+    }
+
+    /// Probes or closes a target's circuit.
+    ///
+    /// # Errors
+    /// `unknown-target`.
+    pub async fn circuit(
+        &self,
+        target: TargetName,
+        action: CircuitAction,
+    ) -> Result<TargetView, ApiError> {
+        self.ask(|answer| Command::Circuit(target, action, answer))
+            .await?
+    }
+}

@@ -1,0 +1,38 @@
+//! An outage as an operator meets it: a real handler, the command line, metrics, the console.
+
+use serde_json::json;
+
+use crate::host::{Dirs, oncue};
+use crate::wait::until;
+use crate::work::sample;
+
+#[test]
+fn an_open_circuit_is_shown_everywhere_and_obeys_the_command_line() {
+    let home = Dirs::new();
+    home.drop_sample(sample("traps"));
+    let host = home.start();
+    host.wait_for_plugin("traps", "ready");
+    let says = |line: &str, code: i32, wanted: &str| {
+        let (ended, out, error) = oncue(&host, &line.split(' ').collect::<Vec<_>>());
+        let text = out + &error;
+        assert!(
+            ended == code && text.contains(wanted),
+            "{line}: {ended} {text}"
+        );
+    };
+    let page = |path| String::from_utf8_lossy(&host.get(path).expect(200).body).into_owned();
+    host.define("mail", json!({"trigger": "none", "receives-alarms": "on"}));
+    let target = json!({"name": "bank", "breaker": "on", "pause": "1h", "max-pause": "1h"});
+    host.alter("traps", &json!({ "target": target }));
+    host.put_together("traps", &["m"; 6]);
+    until("the hold", || host.reason("traps") == "circuit-open");
+    says("explain traps", 0, "oncue target probe bank");
+    says("target list", 0, "0 failed probes");
+    assert!(page("/metrics").contains("oncue_target_circuit_open{target=\"bank\"} 1"));
+    says("target probe bnak", 3, "[unknown-target]");
+    says("target probe bank", 0, "probes it");
+    until("the probe", || page("/ledger").contains("1 failed probe"));
+    says("target close bank", 0, "is closed");
+    host.wait_for_depth("mail", 2);
+    assert_eq!(host.depth("traps"), 6);
+}
