@@ -109,6 +109,10 @@ fn a_project_is_built_served_and_built_again_when_it_changes() {
         host.out()
     );
 
+    // A rollout is for hosts: here each build serves at once.
+    let share = serde_json::json!({"rollout": {"share": 10}});
+    host.send_json("PATCH", "/v1/processes/work", &share)
+        .expect(200);
     folder.prebuilt("batch-settle");
     until("another version", || {
         host.get("/v1/plugins/work").json()["digest"] != first

@@ -10,6 +10,7 @@ mod modules;
 mod packed;
 mod reloads;
 mod rollback;
+mod rollout;
 mod twins;
 mod waiting;
 

@@ -160,6 +160,8 @@ codes! {
     QueueClaimed = "queue-claimed", Conflict;
     /// No earlier good version of the plugin is kept.
     NoPreviousVersion = "no-previous-version", Conflict;
+    /// The plugin has no next version that could be promoted.
+    NoRollout = "no-rollout", Conflict;
     /// A file of the plugin was still being written or compiled when the wait for it ended.
     PluginLoading = "plugin-loading", Unavailable;
     // Tasks.

@@ -24,6 +24,7 @@ pub mod quantity;
 pub mod queue;
 pub mod queue_table;
 pub mod quick_hash;
+pub mod rollout;
 pub mod schedule;
 pub mod target;
 pub mod text;

@@ -36,6 +36,7 @@ use crate::queues::{ManagerState, Phase, StateParts};
 use crate::scheduler::checkpoint::Checkpoint;
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::retention::Retention;
+use crate::scheduler::rollouts::Rollouts;
 use crate::scheduler::suspects::SuspectTurn;
 use crate::scheduler::sweep::Sweep;
 use crate::tasks::TaskHost;
@@ -152,8 +153,9 @@ impl Manager {
         });
         shared.time.resume(checkpoint.time, shared.clock.as_ref());
         let (plugins, plugin_commands) = mpsc::channel(PLUGIN_COMMANDS);
+        let rollouts = Rollouts::new(plugins.clone());
         let handle = Handle::new(Arc::clone(&shared), plugins, config.awaits_plugins);
-        let mut manager = Self::new(config, shared, task_host, checkpoint.alarms);
+        let mut manager = Self::new(config, shared, task_host, checkpoint.alarms, rollouts);
         manager.take_over(&recovered, &suspects).await?;
         Ok((manager, handle, plugin_commands))
     }
@@ -164,6 +166,7 @@ impl Manager {
         shared: Arc<ManagerState>,
         task_host: Arc<dyn TaskHost>,
         alarms: crate::scheduler::alarms::RaisedTimes,
+        rollouts: Rollouts,
     ) -> Self {
         let (now, random) = (shared.now(), shared.random.fork());
         let ledger = Ledger::new(config.capacity.at_least(config.default_demand))
@@ -174,6 +177,7 @@ impl Manager {
             queues: QueueTable::default(),
             processes: ProcessTable::default(),
             plugins: std::collections::BTreeMap::new(),
+            rollouts,
             plugins_awaited: config.awaits_plugins,
             is_upgraded: false,
             ledger,

@@ -136,9 +136,11 @@ impl TaskHost for WasmTaskHost {
         let names = &session.spec().attributes.grants.secrets;
         let given = self.secrets.resolve(names).map_err(StartError)?;
         let given = Arc::new(given);
+        let next = session.next_version();
+        let next = next.and_then(|next| self.components.get(&next.digest));
         let (sandbox, id) = (self.sandbox.clone(), session.spec().id);
         self.workers.spawn(id, |meter| {
-            task::run(sandbox, loaded, session, given, meter)
+            task::run(sandbox, loaded, next, session, given, meter)
         });
         Ok(())
     }

@@ -60,7 +60,9 @@ pub(crate) enum PluginCommand {
     Wait(WaitArgs),
     /// Say what a component exports, imports and needs; no host is asked
     Inspect(InspectArgs),
-    /// Go back to the last good version, until the file changes
+    /// End a rollout: the next version gets all messages
+    Promote(PromoteArgs),
+    /// Go back to the last good version, until the file changes; ends a rollout
     Rollback(PluginArg),
     /// Check components and manifests as a host would at load; no host is asked
     Check(CheckArgs),
@@ -76,6 +78,17 @@ pub(crate) struct PluginArg {
     /// The plugin's name
     #[arg(value_name = "PLUGIN")]
     pub(crate) plugin: String,
+}
+
+/// Arguments of `plugin promote`.
+#[derive(Args, Debug)]
+pub(crate) struct PromoteArgs {
+    /// The plugin's name
+    #[arg(value_name = "PLUGIN")]
+    pub(crate) plugin: String,
+    /// Only if the next version's digest begins with this
+    #[arg(long, value_name = "DIGEST")]
+    pub(crate) digest: Option<String>,
 }
 
 /// Arguments of `plugin wait`.

@@ -91,6 +91,7 @@ fn good_lines_are_accepted() {
         "test a.wasm --case cases --bless",
         "test . --faults cut-off,fuel --junit report.xml",
         "plugin inspect a.wasm",
+        "plugin promote p --digest 0f",
         "plugin rollback p",
         "plugin componentize core.wasm",
         "plugin componentize core.wat -O out.wasm --wit wit --world mine -o json",

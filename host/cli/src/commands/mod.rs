@@ -24,6 +24,7 @@ pub(crate) mod plugin;
 mod process;
 mod put;
 mod queue;
+mod rollout;
 mod shell;
 mod status;
 mod target;

@@ -8,7 +8,7 @@ use oncue_terminal::render::text::NEXT_FAULT;
 use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
 
-use super::{Context, done, short_digest};
+use super::{Context, done, rollout, short_digest};
 use crate::args::millis;
 use crate::args::operations::{PluginArg, PluginCommand, WaitArgs};
 use crate::client::Request;
@@ -22,6 +22,7 @@ pub(super) fn run(context: &Context, command: &PluginCommand) -> Result<(), Fail
         PluginCommand::List => list(context),
         PluginCommand::Show(args) => show(context, args),
         PluginCommand::Wait(args) => wait(context, args),
+        PluginCommand::Promote(args) => rollout::promote(context, args),
         PluginCommand::Rollback(args) => rollback(context, args),
         PluginCommand::Inspect(args) => crate::offline::inspect(&context.screen, &args.file),
         PluginCommand::Check(args) => {
@@ -73,6 +74,9 @@ fn reason(plugin: &Value) -> String {
         // What was wrong with the file before needs no cure any more.
         return String::new();
     }
+    if let Some(summary) = rollout::summary(plugin) {
+        return summary;
+    }
     let mut faults = reason.split(NEXT_FAULT);
     let first = faults.next().unwrap_or_default();
     match faults.count() {
@@ -99,6 +103,9 @@ fn state_text(plugin: &Value) -> String {
     if text == "quarantined" && !at(plugin, "digest").is_null() {
         // The version before the bad one goes on.
         text.push_str(", serving on");
+    }
+    if !at(plugin, "rollout").is_null() {
+        text.push_str(", rolling out");
     }
     for (fact, told) in [("pinned", "pinned"), (NEXT_VERSION, "compiling the next")] {
         if has_fact(plugin, fact) {
@@ -131,6 +138,7 @@ fn show(context: &Context, args: &PluginArg) -> Result<(), Failure> {
             context.screen.text(&format!("  {fault}"))?;
         }
     }
+    rollout::show(context, &view)?;
     let mut facts = Table::new(&["", ""]);
     for name in ["file", "digest", "style", "process", "queues", "previous"] {
         facts.row(vec![Cell::new(name), cell(&view, name)]);
@@ -165,10 +173,11 @@ fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
         } else {
             ""
         };
+        let next = rollout::summary(&plugin).map_or(String::new(), |text| format!("; {text}"));
         return done(
             context,
             &plugin,
-            &format!("plugin \"{name}\" serves version {digest}{pinned}"),
+            &format!("plugin \"{name}\" serves version {digest}{pinned}{next}"),
         );
     }
     waited(&["plugins"])?;

@@ -85,7 +85,8 @@ pub(crate) fn run(globals: &Globals, args: &DevArgs) -> Result<(), Failure> {
         let _entered = runtime.enter();
         Signals::catch().context("catch signals")?
     };
-    let home = Home::make(&config)?;
+    let mut home = Home::make(&config)?;
+    home.is_dev = true;
     let host = serve::start_host(&config, &home, None)?;
     let screen = Screen::standard(globals.format, globals.quiet);
     let (events, inbox) = mpsc::channel(WAITING_EVENTS);

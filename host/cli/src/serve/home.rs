@@ -16,6 +16,8 @@ use crate::config::Config;
 pub(crate) struct Home {
     pub(super) data: PathBuf,
     pub(super) plugins: PathBuf,
+    /// An author's builds go there, and each is to serve at once.
+    pub(crate) is_dev: bool,
 }
 
 impl Home {
@@ -27,6 +29,7 @@ impl Home {
         let home = Self {
             data: PathBuf::from(config.text("data-dir")),
             plugins: PathBuf::from(config.text("plugins-dir")),
+            is_dev: false,
         };
         check_user(&home.data)?;
         let plugins = DirBuilder::new().recursive(true).create(&home.plugins);

@@ -351,6 +351,7 @@ fn start_plugins(
         settle: config.duration("plugin-settle"),
         rescan: config.duration("plugin-rescan"),
         keys: plugin_keys(config)?,
+        rollouts: !home.is_dev,
         ..usual
     };
     let commands = manager

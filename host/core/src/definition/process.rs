@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use super::attributes::{AttributeInfo, Change, Patch, attributes, flatten, nest};
 use super::collection::{Origins, Patterns, SecretNames, TextTable};
 use super::fault::{Fault, Reader, list_faults};
-use super::kind::{FileName, Integer, Millis, OptionalName, Size, Text, Unit, ValueKind, Word};
+use super::kind::{
+    FileName, Integer, Millis, MillisOrNever, OptionalName, Size, Text, Unit, ValueKind, Word,
+};
 use super::limits::{
     LOW_FUEL, LOW_MEMORY, MAX_BATCH, MAX_DEADLINE, MAX_FUEL, MAX_LOG_LIMIT, MAX_MEMORY, MAX_REUSE,
-    MAX_TABLE_ELEMENTS, MAX_TASK_DEADLINE, MAX_TEXT, MAX_UNIT, MIN_MEMORY,
+    MAX_TABLE_ELEMENTS, MAX_TASK_DEADLINE, MAX_TEXT, MAX_UNIT, MAX_WINDOW, MIN_MEMORY,
 };
 use super::origin::WebOrigin;
 use super::pattern::Pattern;
@@ -16,6 +18,7 @@ use super::raw::Raw;
 use super::words::Style;
 use crate::names::QueueName;
 use crate::quantity::{format_bytes, format_count, format_millis};
+use crate::rollout::Policy;
 
 /// What a handler may reach beside its own queue. Nothing, unless it is named here.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -100,6 +103,8 @@ pub struct ProcessAttributes {
     pub environment_data: String,
     /// Free text for the trigger message.
     pub user_data: String,
+    /// How a new version takes over.
+    pub rollout: Policy,
     /// What the handler may reach.
     pub grants: Grants,
     /// What it reads through `wasi:config`.
@@ -126,6 +131,7 @@ impl Default for ProcessAttributes {
             output: None,
             environment_data: String::new(),
             user_data: String::new(),
+            rollout: Policy::default(),
             grants: Grants::default(),
             config: BTreeMap::new(),
         }
@@ -235,6 +241,18 @@ attributes! {
         "Free text that the handler finds in the trigger message.";
     user_data = user_data: String, "user-data", TEXT, "",
         "More free text that the handler finds in the trigger message.";
+    rollout_share = rollout.share: u8, "rollout.share", Integer { min: 0, max: 100 }, "0",
+        "The percentage of messages that a new version of the plugin gets until it is promoted. \
+         With 0 a new version takes over at once, and a rollout that has begun is paused.";
+    rollout_messages = rollout.messages: u32, "rollout.messages", UNIT_COUNT, "100",
+        "How many messages a new version must handle before it is promoted.";
+    rollout_time = rollout.time: Option<u64>, "rollout.time",
+        MillisOrNever { min: 0, max: MAX_WINDOW }, "5m",
+        "How long a new version must run before it is promoted. With never, only a person \
+         promotes it.";
+    rollout_failures = rollout.failures: u32, "rollout.failures", UNIT_COUNT, "3",
+        "After how many failures on messages that the current version then handled a new version \
+         is taken back.";
     grants_put = grants.put: Vec<Pattern>, "grants.put", Patterns, "[]",
         "Queues the handler may put to. * stands for any characters.";
     grants_get = grants.get: Vec<Pattern>, "grants.get", Patterns, "[]",

@@ -37,6 +37,7 @@ mod messages;
 mod metrics;
 mod targets;
 mod tasks;
+mod versions;
 
 pub use dead_letters::{DeadLetterFilter, DeadLettersDone, MAX_DEAD_LETTERS, MAX_REDRIVE};
 pub use failures::Failure;
@@ -436,23 +437,6 @@ impl Handle {
     /// `unknown-plugin`.
     pub async fn plugin(&self, name: PluginName) -> Result<PluginView, ApiError> {
         self.ask(|answer| Command::PluginOne(name, answer)).await?
-    }
-
-    /// Serves the version before the present one; answers with its digest. A file that was just
-    /// dropped is loaded first: it would else undo the rollback.
-    ///
-    /// # Errors
-    /// `unknown-plugin`, `no-previous-version`, `plugin-loading`, or no plugins directory.
-    pub async fn rollback(&self, name: PluginName) -> Result<String, ApiError> {
-        self.plugins_loaded(Some(&name), loading::ROLLBACK_WAIT)
-            .await?;
-        let (answer, wait) = oneshot::channel();
-        let none = || ApiError::new(Code::UnknownPlugin, "there is no plugins directory");
-        self.plugins
-            .send(PluginCommand::Rollback(name, answer))
-            .await
-            .map_err(|_| none())?;
-        wait.await.map_err(|_| none())?
     }
 
     /// The host in numbers.

@@ -11,6 +11,7 @@ pub mod plugin;
 pub mod port;
 pub mod probe;
 pub mod put;
+pub mod rollout;
 pub mod status;
 pub mod target;
 pub mod task;

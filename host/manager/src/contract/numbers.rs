@@ -9,6 +9,7 @@ use oncue_core::queue::Counts;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Millis;
 
+use super::rollout::RolloutView;
 use super::status::{LedgerView, StatusView};
 use super::target::TargetView;
 
@@ -66,6 +67,8 @@ pub struct LoopView {
     pub processes: Vec<(String, ProcessCounts)>,
     /// Plugins, by state.
     pub plugins: BTreeMap<&'static str, u64>,
+    /// Rollouts under way, by plugin.
+    pub rollouts: Vec<(String, RolloutView)>,
     /// Queues with ready messages, for their ages.
     pub(crate) ready: Vec<QueueName>,
 }

@@ -12,6 +12,7 @@ use oncue_core::process_table::ComponentState;
 use serde::Serialize;
 use tokio::sync::watch;
 
+use super::rollout::{NextVersion, RolloutReport, RolloutView};
 use super::task::{ComponentVersion, TaskId};
 
 /// What the plugins directory tells of one plugin. Each update replaces the one before.
@@ -64,6 +65,8 @@ pub enum PluginState {
     Compiling,
     /// This version serves.
     Ready(ComponentVersion),
+    /// This version serves, and the next one gets a share of the messages.
+    RollingOut(ComponentVersion, Box<NextVersion>),
     /// The latest drop was refused, for the reason given; the version before it serves on, if there
     /// is one.
     Quarantined {
@@ -83,7 +86,7 @@ impl PluginState {
     #[must_use]
     pub fn serving(&self) -> Option<&ComponentVersion> {
         match self {
-            Self::Ready(version) => Some(version),
+            Self::Ready(version) | Self::RollingOut(version, _) => Some(version),
             Self::Quarantined { serving, .. } => serving.as_ref(),
             Self::Compiling | Self::Missing | Self::Removed => None,
         }
@@ -94,7 +97,7 @@ impl PluginState {
     pub fn as_str(&self) -> &'static str {
         match self {
             Self::Compiling => "compiling",
-            Self::Ready(_) => "ready",
+            Self::Ready(_) | Self::RollingOut(..) => "ready",
             Self::Quarantined { .. } => "quarantined",
             Self::Missing => "missing",
             Self::Removed => "removed",
@@ -112,6 +115,7 @@ impl PluginState {
                 serving: None,
             } => ComponentState::Quarantined(reason.clone()),
             Self::Ready(version)
+            | Self::RollingOut(version, _)
             | Self::Quarantined {
                 serving: Some(version),
                 ..
@@ -155,6 +159,8 @@ pub struct PluginView {
     pub previous: Vec<String>,
     /// Size, imports, exports, compile time.
     pub facts: Vec<(String, String)>,
+    /// Both versions, while a new one gets a share of the messages.
+    pub rollout: Option<RolloutView>,
 }
 
 impl PluginView {
@@ -187,6 +193,7 @@ impl From<&PluginUpdate> for PluginView {
                 .collect(),
             previous: update.previous.clone(),
             facts: update.facts.clone(),
+            rollout: None,
         }
     }
 }
@@ -211,11 +218,19 @@ pub struct Handlers {
     pub outdated: Option<TaskId>,
 }
 
-/// What the plugins directory does at an operator's word.
+/// What the plugins directory does at an operator's word, or the manager's.
 #[derive(Debug)]
 pub enum PluginCommand {
     /// Look at the files now; answered with what is loading, from then on.
     Look(super::command::Answer<watch::Receiver<Loading>>),
+    /// End a rollout in favour of the next version, if its digest begins so.
+    Promote(
+        PluginName,
+        String,
+        super::command::Answer<Result<String, super::error::ApiError>>,
+    ),
+    /// Keep a rollout's counts, and carry out the verdict.
+    Rollout(Box<RolloutReport>),
     /// Serve the version before the present one, until the file changes.
     Rollback(
         PluginName,

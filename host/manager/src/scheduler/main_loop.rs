@@ -79,6 +79,7 @@ pub struct Manager {
     pub(crate) queues: QueueTable,
     pub(crate) processes: ProcessTable,
     pub(crate) plugins: BTreeMap<PluginName, PluginUpdate>,
+    pub(crate) rollouts: super::rollouts::Rollouts,
     /// The plugins directory has not been read since the start: whatever is missing may be there.
     pub(crate) plugins_awaited: bool,
     /// The run before this one was of version 0.1.0.
@@ -164,6 +165,7 @@ impl Manager {
         let swept = self.sweep(now);
         if swept {
             self.retain_records(now);
+            self.rollouts.judge(self.ran);
             self.limit_suspect_turn(now);
             self.check_clock_alarm(now);
             self.check_damage_alarm(now);

@@ -18,6 +18,7 @@ pub mod plugins;
 pub mod recovery;
 pub(crate) mod requesters;
 pub mod retention;
+pub(crate) mod rollouts;
 pub(crate) mod rows;
 pub mod schedules;
 mod staged;

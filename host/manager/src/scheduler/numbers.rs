@@ -36,6 +36,7 @@ impl Manager {
             suppressed: self.counts.held.clone(),
             processes: self.counts.processes(),
             plugins: BTreeMap::new(),
+            rollouts: self.rollouts.views(),
             ready: Vec::new(),
         };
         for entry in self.queues.iter() {

@@ -95,6 +95,7 @@ impl Manager {
         let current = entry.and_then(|entry| entry.version(&running.process).ok());
         running.session.upgrade().is_some_and(|session| {
             current.is_none_or(|(version, _)| *version != session.spec.component)
+                || self.rollouts.changed_for(&session)
         })
     }
 

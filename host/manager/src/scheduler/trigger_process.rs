@@ -69,6 +69,7 @@ impl Manager {
                 trigger: start.message.clone(),
             };
             let session = TaskSession::new(Arc::clone(shared), Arc::clone(&queue_state), spec);
+            self.rollouts.enrol(&session);
             if let Some(event) = notes.get(queue).and_then(|note| note.changed) {
                 session.begun_by(event);
             }

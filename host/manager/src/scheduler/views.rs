@@ -16,7 +16,6 @@ use super::definitions::unknown_process;
 use super::main_loop::Manager;
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
-use crate::contract::plugin::PluginView;
 use crate::contract::status::{
     ConditionView, Explanation, LedgerView, ProcessView, QueueFilter, QueuePage, QueuePlace,
     QueueSort, QueueView, RefusalsView, ResourcesView, StatusView, VisibleQueues,
@@ -53,14 +52,14 @@ impl Manager {
                 let plugins = self.plugins.iter();
                 let plugins =
                     plugins.filter(|(name, _)| after.as_ref().is_none_or(|it| *name > it));
-                let views = plugins.map(|(_, plugin)| PluginView::from(plugin));
+                let views = plugins.map(|(_, plugin)| self.plugin_view(plugin));
                 let _ = answer.send(views.take(max).collect());
             }
             Command::PluginOne(name, answer) => {
                 let view = self
                     .plugins
                     .get(&name)
-                    .map(PluginView::from)
+                    .map(|plugin| self.plugin_view(plugin))
                     .ok_or_else(|| {
                         let fact = if self.plugins_awaited {
                             "is not known yet: the plugins directory is still being read"

@@ -19,12 +19,13 @@ use oncue_store::CommitError;
 use super::Handler;
 use super::about_to_poll::give_way;
 use super::idle_wait::Waited;
-use super::open_unit::Savepoint;
+use super::open_unit::{OpenUnit, Savepoint};
 use super::seen::CallReads;
 use super::session::TaskSession;
 use super::settle::is_blamed;
 use crate::contract::port::PortError;
 use crate::contract::task::{CallReport, Delivered};
+use crate::observe::traces::call::CallTrace;
 
 /// Messages of one fetch, at most.
 const FETCH_MAX: usize = 16;
@@ -371,7 +372,13 @@ impl<H: Handler> Drain<'_, H> {
         };
         let begun = session.shared.clock.stopwatch();
         session.call_begins(begun);
-        let report = self.handler.call(&delivered).await;
+        let report = match session.rollout.get() {
+            None => self.handler.call(&delivered).await,
+            // Boxed, so that other tasks do not carry its state.
+            Some(rollout) => {
+                Box::pin(rollout.call(session, self.handler, &delivered, &savepoint)).await?
+            }
+        };
         let took = session.shared.clock.stopwatch().saturating_sub(begun);
         session.call_took(took);
         session.called(&report, took);
@@ -419,23 +426,28 @@ fn mark_in_flight(session: &TaskSession, index: usize) -> Option<(Arc<Delivered>
     let delivered = Arc::clone(&taken.delivered);
     let header = &delivered.message.header;
     taken.in_flight = session.shared.in_flight.mark(&delivered.queue, header.id);
-    unit.hop = header.hop_count;
-    unit.input = Some(header.id);
-    unit.requests = 0;
-    unit.seen = CallReads::new(!unit.writes.is_empty());
-    unit.trace = session.trace_of(&delivered);
+    begin_call(session, &mut unit, &delivered);
     let savepoint = unit.savepoint();
     Some((delivered, savepoint))
 }
 
-/// Undoes what a failed call did, and decides what becomes of its message.
-fn failed_call(
+/// Resets what the unit keeps of one call.
+#[inline]
+pub(super) fn begin_call(session: &TaskSession, unit: &mut OpenUnit, delivered: &Delivered) {
+    let header = &delivered.message.header;
+    unit.hop = header.hop_count;
+    unit.input = Some(header.id);
+    unit.requests = 0;
+    unit.seen = CallReads::new(!unit.writes.is_empty());
+    unit.trace = session.trace_of(delivered);
+}
+
+/// Undoes the gets, puts and writes of a failed call; answers its trace.
+pub(super) fn undo_call(
     session: &TaskSession,
-    delivered: &Arc<Delivered>,
     savepoint: &Savepoint,
     report: &CallReport,
-) -> Settled {
-    session.keep_failure(report, Some((delivered, savepoint)));
+) -> Option<Box<CallTrace>> {
     let (extra, owner, mut trace) = {
         let mut unit = session.unit.lock();
         (unit.roll_back(savepoint), unit.owner, unit.trace.take())
@@ -450,6 +462,18 @@ fn failed_call(
     if !places.is_empty() {
         session.shared.store.release(owner, &places);
     }
+    trace
+}
+
+/// Undoes what a failed call did, and decides what becomes of its message.
+fn failed_call(
+    session: &TaskSession,
+    delivered: &Arc<Delivered>,
+    savepoint: &Savepoint,
+    report: &CallReport,
+) -> Settled {
+    session.keep_failure(report, Some((delivered, savepoint)));
+    let trace = undo_call(session, savepoint, report);
     if !is_blamed(&report.end) {
         let detail = super::settle::detail(&report.end);
         let outcome = session.outcome(&report.end);

@@ -13,7 +13,7 @@ use super::seen::{CallReads, KeyRead};
 use super::session::TaskSession;
 use super::settle::{detail, outcome};
 use super::state::split_key;
-use crate::contract::task::{CallReport, Delivered};
+use crate::contract::task::{CallReport, ComponentVersion, Delivered};
 use crate::observe::failed_units::{FailedUnit, KeptBody, KeptMessage, KeptPut, KeptState};
 use crate::observe::masking::Secrets;
 
@@ -96,6 +96,16 @@ impl TaskSession {
         report: &CallReport,
         call: Option<(&Arc<Delivered>, &Savepoint)>,
     ) {
+        self.keep_failure_of(&self.spec.component, report, call);
+    }
+
+    /// The same for a call of that version.
+    pub(super) fn keep_failure_of(
+        &self,
+        version: &ComponentVersion,
+        report: &CallReport,
+        call: Option<(&Arc<Delivered>, &Savepoint)>,
+    ) {
         let outcome = outcome(&report.end);
         if !outcome.is_failure() {
             return;
@@ -117,12 +127,13 @@ impl TaskSession {
             let puts: Vec<Put> = puts.to_vec();
             (messages, puts, std::mem::take(&mut unit.seen))
         };
-        let kept = self.copied(outcome, &report.end, (&messages, &puts, &seen));
+        let kept = self.copied(version, outcome, &report.end, (&messages, &puts, &seen));
         self.shared.failures.add(kept);
     }
 
     fn copied(
         &self,
+        version: &ComponentVersion,
         outcome: Outcome,
         end: &CallEnd,
         (messages, puts, seen): (&[Arc<Delivered>], &[Put], &CallReads),
@@ -156,7 +167,7 @@ impl TaskSession {
             task: self.spec.id,
             queue: self.spec.queue.clone(),
             process: self.spec.process.clone(),
-            component: self.spec.component.clone(),
+            component: version.clone(),
             attributes: Arc::clone(&self.spec.attributes),
             trigger: self.spec.trigger.clone(),
             outcome,

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use oncue_core::rollout::Side;
 use oncue_core::trigger::TaskId;
 
 use crate::contract::task::{CallReport, Delivered};
@@ -23,6 +24,7 @@ pub mod probe;
 pub mod progress;
 pub mod puts;
 pub mod requests;
+pub(crate) mod rollout;
 pub mod seen;
 pub mod session;
 pub mod settle;
@@ -76,6 +78,12 @@ pub trait Handler: Send {
     /// Calls the handler for one message, under all its limits, and says how that ended. After
     /// anything but [`CallEnd::Ok`] the instance is not used again.
     fn call(&mut self, message: &Arc<Delivered>) -> impl Future<Output = CallReport> + Send;
+
+    /// Asked before each call during a rollout: makes it a call of that version, with its whole
+    /// deadline. False if the handler does not have [`TaskSession::next_version`].
+    fn choose(&mut self, side: Side) -> bool {
+        side == Side::Current
+    }
 
     /// Resolves when a task that has emptied its queue has waited long enough for the next message:
     /// some milliseconds. At once, where nothing is gained by waiting.

@@ -44,6 +44,8 @@ pub struct Progress {
     detail: Option<String>,
     backtrace: Option<String>,
     messages: Vec<MessageOutcome>,
+    /// What is said of messages once they are committed.
+    remarks: Vec<(MessageId, String)>,
     puts: Vec<PutCount>,
     had: HashSet<Sequence>,
 }
@@ -71,6 +73,23 @@ impl Progress {
                 detail,
             });
         }
+    }
+
+    /// Notes what the record says of a message if it is committed.
+    pub(super) fn remark(&mut self, id: MessageId, text: impl FnOnce() -> String) {
+        if self.remarks.len() < MAX_MESSAGE_OUTCOMES {
+            self.remarks.push((id, text()));
+        }
+    }
+
+    fn remarked_messages(&self) -> Vec<MessageOutcome> {
+        let mut messages = self.messages.clone();
+        for (id, text) in &self.remarks {
+            for message in messages.iter_mut().filter(|message| message.id == *id) {
+                message.detail.get_or_insert_with(|| text.clone());
+            }
+        }
+        messages
     }
 
     /// Notes puts that were committed.
@@ -113,7 +132,7 @@ impl Progress {
             ended: None,
             committed: self.committed,
             failed: self.failed,
-            messages: self.messages.clone(),
+            messages: self.remarked_messages(),
             puts: self.puts.clone(),
             steps: Vec::new(),
             start_latency: 0,

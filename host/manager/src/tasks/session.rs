@@ -24,6 +24,7 @@ use super::memory::MemoryAccount;
 use super::open_unit::OpenUnit;
 use super::pipeline::{Pipeline, may_pipeline};
 use super::progress::Progress;
+use super::rollout::Rollout;
 use super::target::SharedTarget;
 use crate::contract::port::{GetOptions, Got, MAX_WAIT, PortError};
 use crate::contract::probe::SessionCall;
@@ -81,6 +82,8 @@ pub struct TaskSession {
     pub(super) hidden: OnceLock<Vec<(String, String)>>,
     /// Its queue's target, if that has one; set before the task starts.
     pub(crate) target: OnceLock<SharedTarget>,
+    /// The rollout that it takes part in; set before it starts.
+    pub(crate) rollout: OnceLock<Arc<Rollout>>,
     finished: AtomicBool,
     pub(crate) about_to_poll: AboutToPoll,
     pub(crate) memory: MemoryAccount,
@@ -138,6 +141,7 @@ impl TaskSession {
             refusals: Mutex::new(BTreeMap::new()),
             hidden: OnceLock::new(),
             target: OnceLock::new(),
+            rollout: OnceLock::new(),
             finished: AtomicBool::new(false),
             about_to_poll: AboutToPoll::default(),
             memory: MemoryAccount::default(),

@@ -257,7 +257,7 @@ pub(crate) fn detail(end: &CallEnd) -> String {
     }
 }
 
-fn backtrace(end: &CallEnd) -> Option<String> {
+pub(super) fn backtrace(end: &CallEnd) -> Option<String> {
     match end {
         CallEnd::Stopped { backtrace, .. } => backtrace.clone(),
         _ => None,

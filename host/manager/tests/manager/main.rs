@@ -37,6 +37,7 @@ mod repeats;
 mod requests;
 mod retention;
 mod rig;
+mod rollouts;
 mod scheduler;
 mod schedules;
 mod steps;

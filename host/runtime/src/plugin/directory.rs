@@ -10,6 +10,9 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use oncue_core::code::Code;
+use oncue_core::definition::Origin;
+use oncue_core::names::PluginName;
 use oncue_manager::contract::command::Answer;
 use oncue_manager::contract::plugin::{Loading, PluginCommand};
 use oncue_manager::{ApiError, Handle};
@@ -55,6 +58,8 @@ pub struct PluginDirectoryConfig {
     pub capacity: Capacity,
     /// What plugins must be signed with; nothing by default.
     pub keys: PluginKeys,
+    /// False: every new version takes over at once, whatever `rollout.share` says.
+    pub rollouts: bool,
 }
 
 impl PluginDirectoryConfig {
@@ -75,6 +80,7 @@ impl PluginDirectoryConfig {
             compiler,
             capacity,
             keys: PluginKeys::default(),
+            rollouts: true,
         }
     }
 }
@@ -351,21 +357,44 @@ impl Thread {
                 Wake::Event(Some(Event::Hint)) => schedule.hint(),
                 Wake::Event(Some(Event::Done(trial, result))) => {
                     self.idle += 1;
+                    let share = overriding_share(&config, handle, &trial.plugin).await;
+                    let result = result.and_then(|passed| {
+                        keeper.override_share(&trial.plugin, share?);
+                        Ok(passed)
+                    });
                     keeper.checked(*trial, result, schedule.now()).await;
                 }
                 Wake::Command(None) => commands_open = false,
-                Wake::Command(Some(PluginCommand::Rollback(plugin, answer))) => {
-                    keeper
-                        .roll_back(&plugin, Box::new(|result| reply(answer, result)))
-                        .await;
-                }
-                Wake::Command(Some(PluginCommand::Look(answer))) => {
-                    self.look(&mut keeper, &mut schedule, handle).await;
-                    self.loading.send_replace(keeper.loading());
-                    // Whoever asked may have gone.
-                    let _ = answer.send(self.loading.subscribe());
+                Wake::Command(Some(command)) => {
+                    self.obey(command, &mut keeper, &mut schedule, handle).await;
                 }
                 Wake::Time => self.look(&mut keeper, &mut schedule, handle).await,
+            }
+        }
+    }
+
+    async fn obey<T: AsyncFnMut(Update) -> Result<(), String>>(
+        &mut self,
+        command: PluginCommand,
+        keeper: &mut Keeper<T>,
+        schedule: &mut Schedule,
+        handle: &Handle,
+    ) {
+        match command {
+            PluginCommand::Rollback(plugin, answer) => {
+                keeper
+                    .roll_back(&plugin, Box::new(|result| reply(answer, result)))
+                    .await;
+            }
+            PluginCommand::Promote(plugin, version, answer) => {
+                reply(answer, keeper.promote(&plugin, &version).await);
+            }
+            PluginCommand::Rollout(report) => keeper.reported(*report).await,
+            PluginCommand::Look(answer) => {
+                self.look(keeper, schedule, handle).await;
+                self.loading.send_replace(keeper.loading());
+                // Whoever asked may have gone.
+                let _ = answer.send(self.loading.subscribe());
             }
         }
     }
@@ -413,11 +442,27 @@ impl Thread {
     }
 }
 
-/// Answers a rollback. That nobody waits any more is fine.
-fn reply(
-    answer: Answer<Result<String, ApiError>>,
-    result: Result<super::Digest, (oncue_core::code::Code, String)>,
-) {
+/// A plugin's `rollout.share`, where its manifest does not have the last word. While that cannot
+/// be told, a new version must not pass.
+async fn overriding_share(
+    config: &PluginDirectoryConfig,
+    handle: &Handle,
+    plugin: &PluginName,
+) -> Result<Option<u8>, NotPassed> {
+    if !config.rollouts {
+        return Ok(Some(0));
+    }
+    let process = match handle.process(plugin.into()).await {
+        Ok(process) => process,
+        Err(error) if error.code == Code::UnknownProcess => return Ok(None),
+        Err(error) => return Err(NotPassed::Host(error.message)),
+    };
+    let is_operators = process.origins.get("rollout.share") == Some(&Origin::Operator);
+    Ok(is_operators.then_some(process.attributes.rollout.share))
+}
+
+/// Answers a rollback or a promotion. That nobody waits any more is fine.
+fn reply(answer: Answer<Result<String, ApiError>>, result: Result<super::Digest, (Code, String)>) {
     let result = result.map(|digest| digest.to_string());
     let _ = answer.send(result.map_err(|(code, text)| {
         // Some sentences bring their code along.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use oncue_core::code::Code;
 use oncue_core::names::PluginName;
 use oncue_manager::contract::plugin::Loading;
+use oncue_manager::contract::rollout::RolloutReport;
 use tracing::{debug, info, warn};
 
 use super::bounds::{MAX_KEPT_BYTES, MAX_ROUNDS};
@@ -18,7 +19,7 @@ use super::catalog::{
     Update,
 };
 use super::digest::Digest;
-use super::kept::{Source, VersionArchive};
+use super::kept::{Record, Source, VersionArchive};
 use super::scan::{self, Content, FileKind, FileStamp, classify};
 use super::settle::{Moment, Settler};
 use super::signatures::PluginKeys;
@@ -258,12 +259,63 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
 
     /// Rolls a plugin back; answered when the version before serves, or cannot.
     pub(crate) async fn roll_back(&mut self, plugin: &PluginName, answer: RollbackReply) {
+        if let Some(record) = self.catalog.withdrawn(plugin) {
+            let kept = self.keep_rollout(plugin, record).await;
+            return answer(kept.and_then(|()| self.catalog.ready(plugin)));
+        }
         let id = self.next_rollback;
         self.next_rollback += 1;
         self.rollbacks.insert(id, answer);
         let actions = self.catalog.rollback(plugin, id);
         self.perform(actions).await;
         self.turn().await;
+    }
+
+    /// See [`Catalog::override_share`].
+    pub(crate) fn override_share(&mut self, plugin: &PluginName, share: Option<u8>) {
+        self.catalog.override_share(plugin, share);
+    }
+
+    /// Ends a rollout in favour of the next version; answers its digest once it serves.
+    pub(crate) async fn promote(
+        &mut self,
+        plugin: &PluginName,
+        version: &str,
+    ) -> Result<Digest, (Code, String)> {
+        let record = self.catalog.promoted(plugin, version)?;
+        self.keep_rollout(plugin, record).await?;
+        self.catalog.ready(plugin)
+    }
+
+    /// Keeps a rollout's counts, and carries out the manager's verdict.
+    pub(crate) async fn reported(&mut self, report: RolloutReport) {
+        let plugin = report.plugin.clone();
+        if let Some(record) = self.catalog.reported(report)
+            && let Err((_, text)) = self.keep_rollout(&plugin, record).await
+        {
+            warn!("{text}");
+        }
+    }
+
+    /// Writes first: a decision that a restart would undo is none.
+    async fn keep_rollout(
+        &mut self,
+        plugin: &PluginName,
+        record: Record,
+    ) -> Result<(), (Code, String)> {
+        self.kept.write_record(plugin, &record).map_err(|error| {
+            let text = format!(
+                "plugin \"{plugin}\": its record cannot be written ({error}), so its rollout \
+                 cannot end; free the disk"
+            );
+            (Code::StoreFull, text)
+        })?;
+        if record.pin.is_none() {
+            info!("plugin \"{plugin}\": the next version is promoted");
+        }
+        self.catalog.set_record(plugin, record);
+        self.turn().await;
+        Ok(())
     }
 
     /// Decides and performs until all is as it should be.
@@ -284,7 +336,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
             match action {
                 Action::Check(trial) => self.trials.push_back(*trial),
                 Action::Publish(update) => {
-                    let answer = (self.publish)((*update).clone()).await;
+                    let answer = (self.publish)(self.catalog.with_tally((*update).clone())).await;
                     actions.extend(self.catalog.published(*update, answer));
                 }
                 Action::Remember(plugin, record) => {

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use oncue_core::names::PluginName;
+use oncue_core::rollout::Tally;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
@@ -34,13 +35,24 @@ pub(crate) struct KeptVersion {
     pub(crate) embedded: Option<String>,
 }
 
-/// A rollback that holds.
+/// A version that serves although the file has another: after a rollback, or during a rollout.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pin {
     /// What is served.
     pub(crate) component: Digest,
     /// What the file has: another content ends the pin.
     pub(crate) instead_of: Digest,
+    /// The rollout of what the file has; none after a rollback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) rollout: Option<Box<KeptRollout>>,
+}
+
+/// How far a rollout has come.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeptRollout {
+    pub(crate) tally: Tally,
+    /// Why the host took the next version back.
+    pub(crate) taken_back: Option<String>,
 }
 
 /// What is remembered of one plugin.
@@ -356,6 +368,7 @@ mod tests {
         let pin = Pin {
             component: Digest::of(b"one"),
             instead_of: Digest::of(b"two"),
+            rollout: Some(Box::default()),
         };
         let record = Record {
             versions: vec![version],

@@ -9,7 +9,7 @@ use oncue_core::quantity::format_bytes;
 use oncue_manager::contract::plugin::{PluginDefinitions, PluginState, PluginUpdate};
 use oncue_manager::contract::task::ComponentVersion;
 
-use super::catalog::{NotPassed, Runnable, Update, Version};
+use super::catalog::{Next, NotPassed, Runnable, Update, Version};
 use super::digest::Digest;
 use crate::engine::{self, Loaded, Sandbox, Smoked};
 use crate::error::PluginError;
@@ -96,7 +96,14 @@ pub(crate) fn update(directory: &Path, update: &Update) -> PluginUpdate {
         file: directory.join(&update.file).display().to_string(),
         state: match &update.state {
             Runnable::Compiling => PluginState::Compiling,
-            Runnable::Ready(ready) => PluginState::Ready(version(ready)),
+            Runnable::Ready(ready) => match update.next.clone() {
+                None => PluginState::Ready(version(ready)),
+                Some(Next::Running(next)) => PluginState::RollingOut(version(ready), next),
+                Some(Next::TakenBack(reason)) => PluginState::Quarantined {
+                    reason,
+                    serving: Some(version(ready)),
+                },
+            },
             Runnable::Quarantined { reason, serving } => PluginState::Quarantined {
                 reason: reason.clone(),
                 serving: serving.as_ref().map(version),

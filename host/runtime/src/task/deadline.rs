@@ -53,6 +53,12 @@ impl Deadline {
         *self.unit.lock() = Instant::now() + self.each;
     }
 
+    /// One with a later end of the task, if this one would cut short a call that begins now.
+    pub(crate) fn prolonged(&self) -> Option<Self> {
+        let is_short = self.task < Instant::now() + self.each;
+        is_short.then(|| Self::metered(self.each, 2 * self.each, Arc::clone(&self.meter)))
+    }
+
     /// The guest gives way and wants to go on at once.
     pub(crate) fn give_way(&self) {
         self.gave_way.store(true, Ordering::Relaxed);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use oncue_core::definition::Style;
 use oncue_core::outcome::CallEnd;
+use oncue_core::rollout::Side;
 use oncue_manager::contract::task::{CallReport, Delivered};
 use oncue_manager::tasks::Handler;
 use wasmtime::Store;
@@ -26,14 +27,33 @@ const IDLE_WAIT_TICKS: u64 = 3;
 pub(super) struct EachMessage<'a> {
     run: Run,
     sandbox: &'a Sandbox,
-    loaded: &'a Loaded,
-    style: Style,
-    /// Messages that one instance handles.
-    reuse: u32,
+    /// The version that is called, and which of the two of a rollout it is.
+    version: Version<'a>,
+    side: Side,
+    /// The other one.
+    other: Option<Version<'a>>,
     /// The instance that may be used again.
     live: Option<Live<'a>>,
     /// To wait for the next message with; made when it is first waited for.
     idle_timeout: Option<IdleTimeout>,
+}
+
+/// A component, and how it is called.
+struct Version<'a> {
+    loaded: &'a Loaded,
+    style: Style,
+    /// Messages that one instance handles.
+    reuse: u32,
+}
+
+impl<'a> Version<'a> {
+    fn new(run: &Run, loaded: &'a Loaded, def: &StyleDef) -> Self {
+        Self {
+            loaded,
+            style: def.style,
+            reuse: if def.fresh { 1 } else { run.limits.reuse },
+        }
+    }
 }
 
 /// An instance, or the store for one to come.
@@ -52,16 +72,21 @@ struct Live<'a> {
 impl<'a> EachMessage<'a> {
     /// For a component that has that style.
     pub(super) fn new(run: Run, sandbox: &'a Sandbox, loaded: &'a Loaded, def: &StyleDef) -> Self {
-        let reuse = if def.fresh { 1 } else { run.limits.reuse };
         Self {
+            version: Version::new(&run, loaded, def),
+            side: Side::Current,
+            other: None,
             run,
             sandbox,
-            loaded,
-            style: def.style,
-            reuse,
             live: None,
             idle_timeout: None,
         }
+    }
+
+    /// Adds the next version of a rollout.
+    pub(super) fn add_next(&mut self, loaded: &'a Loaded, style: Style) {
+        let bound = loaded.bound(style);
+        self.other = bound.map(|(def, _)| Version::new(&self.run, loaded, def));
     }
 
     /// Drops the instance; the costs remain.
@@ -79,9 +104,10 @@ impl<'a> EachMessage<'a> {
             return Ok(live);
         }
         let place = self.sandbox.place();
-        let linked = self.loaded.in_pool(place.number());
-        let Some((_, Bound::EachMessage(caller))) = linked.bound(self.style) else {
-            let why = format!("the component has no handler of {} style", self.style);
+        let Version { loaded, style, .. } = self.version;
+        let linked = loaded.in_pool(place.number());
+        let Some((_, Bound::EachMessage(caller))) = linked.bound(style) else {
+            let why = format!("the component has no handler of {style} style");
             return Err(CallEnd::HostFailed(why));
         };
         let caller = caller.as_ref();
@@ -126,10 +152,28 @@ impl Handler for EachMessage<'_> {
         let ended = within(call, &self.run.deadline, self.run.session.stopped()).await;
         let report = self.run.report(&live.store, ended);
         live.uses += 1;
-        if report.end == CallEnd::Ok && live.instance.is_some() && live.uses < self.reuse {
+        if report.end == CallEnd::Ok && live.instance.is_some() && live.uses < self.version.reuse {
             self.live = Some(live);
         }
         report
+    }
+
+    fn choose(&mut self, side: Side) -> bool {
+        if side != self.side {
+            let Some(other) = &mut self.other else {
+                return false;
+            };
+            std::mem::swap(&mut self.version, other);
+            self.side = side;
+            // A task is granted one instance.
+            self.live = None;
+        }
+        // Neither version may fail for the time that the other has used up.
+        if let Some(deadline) = self.run.deadline.prolonged() {
+            self.run.deadline = Arc::new(deadline);
+            self.live = None;
+        }
+        true
     }
 
     fn idle_timeout(&mut self) -> impl Future<Output = ()> + Send {

@@ -31,10 +31,11 @@ pub(crate) mod instance;
 pub(crate) mod limits;
 mod whole_queue;
 
-/// Runs one task to its end and finishes its session.
+/// Runs one task to its end and finishes its session. `next` is the next version of a rollout.
 pub(crate) async fn run(
     sandbox: Sandbox,
     loaded: Arc<Loaded>,
+    next: Option<Arc<Loaded>>,
     session: Arc<TaskSession>,
     given: Arc<TaskSecrets>,
     meter: Arc<Meter>,
@@ -47,6 +48,9 @@ pub(crate) async fn run(
     match loaded.bound(session.spec().component.style) {
         Some((def, Bound::EachMessage(_))) => {
             let mut handler = EachMessage::new(run, &sandbox, &loaded, def);
+            if let Some((next, version)) = next.as_deref().zip(session.next_version()) {
+                handler.add_next(next, version.style);
+            }
             drain(&session, &mut handler).await;
             run = handler.end();
         }

@@ -53,6 +53,7 @@ mod queue;
 mod queue_actions;
 mod queues;
 mod rates;
+mod rollout;
 mod spark;
 mod tasks;
 mod viewer;
@@ -108,6 +109,7 @@ pub(crate) fn routes() -> Router<App> {
         .route("/tasks/{task}", get(tasks::show))
         .route("/plugins", get(plugins::list))
         .route("/plugins/{plugin}", get(plugins::show))
+        .route("/plugins/{plugin}/promote", post(rollout::promote))
         .route("/plugins/{plugin}/rollback", post(plugins::roll_back))
         .route("/processes/{process}/pause", post(plugins::pause))
         .route("/dead-letters", get(dead_letters::show))

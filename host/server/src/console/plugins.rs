@@ -165,6 +165,7 @@ struct PluginPage {
     frame: Frame,
     row: PluginRow,
     is_plugin: bool,
+    rollout: Option<super::rollout::Panel>,
     file: String,
     digest: Option<String>,
     previous: Vec<String>,
@@ -212,6 +213,7 @@ pub(super) async fn show(
     page(&PluginPage {
         row: PluginRow::of(name.to_string(), plugin, process),
         is_plugin: plugin.is_some(),
+        rollout: plugin.and_then(super::rollout::Panel::of),
         file: plugin.map(|plugin| plugin.file.clone()).unwrap_or_default(),
         digest: plugin.and_then(|plugin| plugin.digest.clone()),
         more_previous: previous.len().saturating_sub(MAX_VERSIONS),

@@ -35,6 +35,7 @@ impl Collector for HostPage {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut page = MetricsPage(encoder);
         self.identity(&mut page)?;
+        super::rollouts::encode(&mut page, &self.view.state.rollouts)?;
         self.alarms(&mut page)?;
         self.queues(&mut page)?;
         self.messages(&mut page)?;

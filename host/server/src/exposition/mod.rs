@@ -21,6 +21,7 @@ pub(crate) mod machine;
 #[cfg(test)]
 pub(crate) mod parser;
 mod queues;
+mod rollouts;
 #[cfg(test)]
 mod tests;
 

@@ -12,6 +12,7 @@ fn of_parameter(name: &str, path: &str) -> Option<Value> {
     Some(match name {
         "queue" => json!("orders"),
         "process" | "plugin" => json!("route-orders"),
+        "digest" => json!("cc98870281e6"),
         "id" | "message" => json!("00c0ffee0000000000000042"),
         "token" => json!("00c0ffee00c0ffee00c0ffee00c0ffee"),
         "target" => json!("bank"),

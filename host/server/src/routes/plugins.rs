@@ -1,4 +1,4 @@
-//! Plugins: list, show, roll back.
+//! Plugins: list, show, promote, roll back.
 
 use axum::Json;
 use axum::extract::State;
@@ -19,7 +19,7 @@ use crate::auth::{WaitingCaller, Who};
 use crate::extract::{PluginPath, Query};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable};
 use crate::pool::Holder;
-use crate::wire::fields::millis;
+use crate::wire::fields::{millis, text};
 use crate::wire::page::{Paging, PluginsPage, cut};
 use crate::wire::schema::PluginSchema;
 
@@ -28,6 +28,7 @@ pub(super) fn routes() -> OpenApiRouter<App> {
         .routes(routes!(list_plugins))
         .routes(routes!(show_plugin))
         .routes(routes!(roll_back_plugin))
+        .routes(routes!(promote_plugin))
 }
 
 /// What serves after a rollback.
@@ -98,7 +99,8 @@ async fn show_plugin(
     json(&app.handle.plugin(plugin).await?)
 }
 
-/// Serves the version before the present one, until the plugin's file changes.
+/// Serves the version before the present one, until the plugin's file changes. During a rollout it
+/// takes back the next version, and the current one stays.
 #[utoipa::path(
     post, path = "/v1/plugins/{plugin}/rollback", tag = "plugins",
     params(("plugin" = String, Path, description = "The plugin")),
@@ -115,6 +117,40 @@ async fn roll_back_plugin(
     query.nothing()?;
     let digest = app.handle.rollback(plugin).await?;
     Ok(Json(RolledBack { digest }))
+}
+
+/// What serves after a promotion.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Promoted {
+    /// Digest of the version that gets all messages now.
+    digest: String,
+}
+
+/// Gives all messages to the next version of a rollout, even if the host has taken it back.
+#[utoipa::path(
+    post, path = "/v1/plugins/{plugin}/promote", tag = "plugins",
+    params(
+        ("plugin" = String, Path, description = "The plugin"),
+        ("digest" = Option<String>, Query,
+            description = "Only if the next version's digest begins with this")
+    ),
+    responses(
+        (status = 200, description = "The next version serves", body = Promoted),
+        Common, Absent, Conflict, Unprocessable
+    )
+)]
+async fn promote_plugin(
+    State(app): State<App>,
+    PluginPath(plugin): PluginPath,
+    query: Query,
+) -> RouteResult<Json<Promoted>> {
+    let mut expected = String::new();
+    query.read(&["digest"], |_, value| {
+        expected = text(value)?.to_owned();
+        Ok(())
+    })?;
+    let digest = app.handle.promote(plugin, expected).await?;
+    Ok(Json(Promoted { digest }))
 }
 
 /// Waits in one of the places for waiting requests. Without one, only the waiting is refused.

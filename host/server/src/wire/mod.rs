@@ -11,6 +11,7 @@ pub(crate) mod header;
 pub(crate) mod lease;
 pub(crate) mod message;
 pub(crate) mod page;
+pub(crate) mod plugin_schema;
 pub(crate) mod put;
 pub(crate) mod schema;
 pub(crate) mod text;

@@ -372,6 +372,8 @@ pub(crate) struct PluginSchema {
     previous: Vec<String>,
     /// Size, imports, exports, compile time: pairs of a name and a text.
     facts: Vec<Vec<String>>,
+    /// Both versions, while a new one gets a share of the messages.
+    rollout: Option<super::plugin_schema::Rollout>,
 }
 
 /// How many messages a task put to one queue.

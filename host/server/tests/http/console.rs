@@ -100,7 +100,7 @@ const PAGES: [&str; 7] = [
     "/ledger",
 ];
 
-const ACTIONS: [&str; 12] = [
+const ACTIONS: [&str; 13] = [
     "/queues/q/trigger",
     "/queues/q/pause",
     "/queues/q/enable",
@@ -111,6 +111,7 @@ const ACTIONS: [&str; 12] = [
     "/host/pause",
     "/dead-letters/redrive",
     "/dead-letters/discard",
+    "/plugins/p/promote",
     "/plugins/p/rollback",
     "/processes/p/pause",
 ];

@@ -6,7 +6,7 @@ use crate::harness::Server;
 use crate::schema::Document;
 
 /// Every route of the API. The order is that of the formats' table.
-pub(crate) const ROUTES: [&str; 56] = [
+pub(crate) const ROUTES: [&str; 57] = [
     "GET /v1/queues",
     "PUT /v1/queues/{queue}",
     "GET /v1/queues/{queue}",
@@ -39,6 +39,7 @@ pub(crate) const ROUTES: [&str; 56] = [
     "POST /v1/resume",
     "GET /v1/plugins",
     "GET /v1/plugins/{plugin}",
+    "POST /v1/plugins/{plugin}/promote",
     "POST /v1/plugins/{plugin}/rollback",
     "GET /v1/queues/{queue}/explain",
     "POST /v1/queues/{queue}/trigger",

@@ -210,6 +210,7 @@ async fn a_grant_on_a_queue_is_no_right_on_the_host() {
     for (method, path) in [
         ("POST", "/v1/pause"),
         ("POST", "/v1/processes/p/pause"),
+        ("POST", "/v1/plugins/p/promote"),
         ("POST", "/v1/plugins/p/rollback"),
         ("PUT", "/v1/processes/p"),
         ("DELETE", "/v1/processes/p"),

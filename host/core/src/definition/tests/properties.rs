@@ -175,6 +175,11 @@ fn process_attributes() -> impl Strategy<Value = ProcessAttributes> {
             output: None,
             environment_data: texts.1,
             user_data: texts.2,
+            rollout: crate::rollout::Policy {
+                messages: counts.1,
+                failures: counts.2,
+                ..Default::default()
+            },
             grants: Grants {
                 put: grants.0,
                 get: grants.1,

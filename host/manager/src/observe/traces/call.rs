@@ -29,6 +29,8 @@ pub struct CallTrace {
 /// What will be told.
 #[derive(Clone, Debug)]
 struct Recorded {
+    /// The version that ran, if it is not the task's own.
+    digest: Option<String>,
     random: Random,
     parent: SpanId,
     began: u64,
@@ -108,6 +110,7 @@ impl CallTrace {
             (input.span, vec![begin.trigger])
         };
         let recorded = Recorded {
+            digest: None,
             random: begin.random.clone(),
             parent,
             began: begin.now,
@@ -206,6 +209,13 @@ impl CallTrace {
         }
     }
 
+    /// The call is one of another version than its task's.
+    pub(crate) fn ran_version(&mut self, digest: &str) {
+        if let Some(recorded) = &mut self.recorded {
+            recorded.digest = Some(digest.to_owned());
+        }
+    }
+
     /// What is to be told, now that it is durable: the work, and its puts.
     pub(crate) fn spans(self, spec: &TaskSpec) -> Vec<Span> {
         let Some(recorded) = self.recorded else {
@@ -233,7 +243,9 @@ impl CallTrace {
             queue: spec.queue.clone(),
             process: spec.process.clone(),
             plugin: spec.component.plugin.to_string(),
-            digest: spec.component.digest.clone(),
+            digest: recorded
+                .digest
+                .unwrap_or_else(|| spec.component.digest.clone()),
             task: spec.id,
             message: recorded.message,
             messages: recorded.messages,

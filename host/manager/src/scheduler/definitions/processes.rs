@@ -157,6 +157,7 @@ impl Manager {
     /// Looks up every process definition's component anew. The queues of those that changed are
     /// asked afresh; all others keep their holds, back-offs and alarms.
     pub(crate) fn refresh_components(&mut self) {
+        self.refresh_rollouts();
         let names: Vec<ProcessName> = self
             .processes
             .iter()

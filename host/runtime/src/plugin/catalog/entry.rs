@@ -70,6 +70,20 @@ fn lasting(facts: &[(String, String)]) -> Vec<(String, String)> {
     facts.iter().filter(lasts).cloned().collect()
 }
 
+/// Makes a component the newest good version.
+pub(super) fn put_first(record: &mut Record, wanted: &Candidate, component: Digest) {
+    let version = KeptVersion {
+        component,
+        file: wanted.file.clone(),
+        manifest: wanted.manifest_text.clone(),
+        embedded: wanted.embedded_text.clone(),
+    };
+    let versions = &mut record.versions;
+    versions.retain(|kept| kept.component != version.component);
+    versions.insert(0, version);
+    versions.truncate(1 + KEPT_VERSIONS);
+}
+
 #[derive(Debug, Default)]
 pub(super) struct PluginEntry {
     /// None: its files are gone.
@@ -87,6 +101,8 @@ pub(super) struct PluginEntry {
     last_denial: Option<String>,
     /// After a start, a kept version stands in for a bad file.
     pub(super) may_restore: bool,
+    /// `rollout.share`, if something overrides the manifest.
+    pub(super) share: Option<u8>,
 }
 
 impl PluginEntry {
@@ -134,7 +150,7 @@ impl PluginEntry {
     }
 
     /// The rollback that holds for the present file.
-    fn pin(&self) -> Option<&Pin> {
+    pub(super) fn pin(&self) -> Option<&Pin> {
         let file = self.wanted.as_ref().and_then(Candidate::digest)?;
         let pin = self.record.pin.as_ref();
         pin.filter(|pin| pin.instead_of == *file)
@@ -229,16 +245,7 @@ impl PluginEntry {
             return;
         }
         let Some(wanted) = &self.wanted else { return };
-        let version = KeptVersion {
-            component,
-            file: wanted.file.clone(),
-            manifest: wanted.manifest_text.clone(),
-            embedded: wanted.embedded_text.clone(),
-        };
-        let versions = &mut self.record.versions;
-        versions.retain(|kept| kept.component != version.component);
-        versions.insert(0, version);
-        versions.truncate(1 + KEPT_VERSIONS);
+        put_first(&mut self.record, wanted, component);
     }
 
     /// Takes in that the manager did not take an update.
@@ -294,6 +301,7 @@ impl PluginEntry {
     /// Forgets checks of versions that nobody asks for any more.
     pub(super) fn prune(&mut self, plugin: &PluginName) {
         let mut wanted: BTreeSet<Key> = self.key(plugin).into_iter().collect();
+        wanted.extend(self.rollout().and_then(|_| self.file_key()));
         wanted.extend(self.good.as_ref().map(|good| good.key.clone()));
         if self.may_restore && self.good.is_none() {
             wanted.extend(self.record.versions.iter().filter_map(|version| {

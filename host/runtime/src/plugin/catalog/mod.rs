@@ -8,11 +8,12 @@
 //! - A version serves only after its check passed. Until then, and if it fails, the version before
 //!   it serves on.
 //! - Two plugins never claim one queue: the bound one goes on; if none is bound, neither is.
-//! - A rollback pins a content until the file has another.
+//! - A rollback pins a content until the file has another. So does a rollout, until it is promoted.
 
 mod candidate;
 mod entry;
 mod rollback;
+mod rollout;
 mod stalled;
 mod target;
 #[cfg(test)]
@@ -37,6 +38,7 @@ pub(crate) use candidate::{
 };
 pub(crate) use entry::Passed;
 use entry::{PluginEntry, VersionCheck};
+pub(crate) use rollout::Next;
 
 /// Identity of a rollback that someone waits for.
 pub(crate) type RollbackId = u64;
@@ -79,6 +81,8 @@ pub(crate) struct Update {
     /// The component's file name.
     pub(crate) file: String,
     pub(crate) state: Runnable,
+    /// Beside a version that is ready: the one in the file, during a rollout.
+    pub(crate) next: Option<Next>,
     /// None: the definitions stay as they are.
     pub(crate) definitions: Option<Arc<Definitions>>,
     /// Where a rollback can go, newest first.
@@ -272,6 +276,7 @@ impl Catalog {
             }
             if let Some(entry) = self.entries.get_mut(plugin) {
                 actions.extend(entry.settle_pin(plugin));
+                actions.extend(entry.begin_rollout(plugin));
             }
         }
         for plugin in &names {

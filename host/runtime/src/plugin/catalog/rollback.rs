@@ -84,6 +84,7 @@ impl PluginEntry {
         let pin = Pin {
             component: component.clone(),
             instead_of: file,
+            rollout: None,
         };
         let before = self.record.pin.replace(pin);
         self.waiting = Some(PendingRollback {
@@ -106,6 +107,10 @@ impl PluginEntry {
             let text = format!("plugin \"{plugin}\": its file changed meanwhile");
             actions.extend(self.give_up(Code::PluginRefused, text));
             actions.push(Action::Remember(plugin.clone(), self.record.clone()));
+            return actions;
+        }
+        // A fault of the current version promotes nothing.
+        if pin.rollout.is_some() {
             return actions;
         }
         let check = self.key(plugin).and_then(|key| self.checks.get(&key));

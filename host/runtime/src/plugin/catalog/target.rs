@@ -36,7 +36,7 @@ enum Restored {
 }
 
 /// Where the check of a version stands.
-enum CheckStatus {
+pub(super) enum CheckStatus {
     Pending(Option<Trial>),
     Passed(Good),
     /// Why; with a trial when it is worth another try.
@@ -73,7 +73,9 @@ impl PluginEntry {
             let update = self.update(plugin, Runnable::Missing, Some(definitions.clone()));
             return self.unless_refused(plugin, update, definitions, &conflict);
         };
-        match self.standing(plugin, &key, &wanted.file, &definitions) {
+        let status = self.standing(plugin, &key, &wanted.file, &definitions);
+        let (status, next, trial) = self.with_next(plugin, status);
+        let mut target = match status {
             CheckStatus::Passed(good) => {
                 let state = Runnable::Ready(good.version.clone());
                 let mut update = self.update(plugin, state, Some(definitions.clone()));
@@ -82,20 +84,19 @@ impl PluginEntry {
                 update
                     .facts
                     .extend(manifest.map(|at| ("manifest".to_owned(), at)));
-                if self.is_pinned() {
+                update.next = next;
+                if self.is_pinned() && update.next.is_none() {
                     let until = "by a rollback, until the file changes".to_owned();
                     update.facts.push((PINNED.to_owned(), until));
                 }
                 self.unless_refused(plugin, update, definitions, &conflict)
             }
+            CheckStatus::Pending(trial) if self.good.is_some() => Target {
+                update: self.interim(),
+                trials: trial.into_iter().collect(),
+            },
             CheckStatus::Pending(trial) => {
                 let trials = trial.into_iter().collect();
-                if self.good.is_some() {
-                    return Target {
-                        update: self.interim(),
-                        trials,
-                    };
-                }
                 let update = self.update(plugin, Runnable::Compiling, Some(definitions.clone()));
                 let target = self.unless_refused(plugin, update, definitions, &conflict);
                 Target { trials, ..target }
@@ -106,7 +107,9 @@ impl PluginEntry {
                 target.trials.extend(trial);
                 target
             }
-        }
+        };
+        target.trials.extend(trial);
+        target
     }
 
     /// The news that its component comes; its definitions stay until it is whole. `None` when that
@@ -126,6 +129,8 @@ impl PluginEntry {
         let mut update = published
             .filter(|published| published.state.serving().is_some())?
             .clone();
+        // The file of that rollout may have been replaced.
+        update.next.take_if(|_| self.rollout().is_none());
         if !update.is_interim {
             update.is_interim = true;
             let fact = (NEXT_VERSION.to_owned(), "is being compiled".to_owned());
@@ -242,7 +247,7 @@ impl PluginEntry {
         Restored::Nothing
     }
 
-    fn standing(
+    pub(super) fn standing(
         &self,
         plugin: &PluginName,
         key: &Key,
@@ -299,6 +304,7 @@ impl PluginEntry {
             file,
             state,
             definitions,
+            next: None,
             previous,
             facts: Vec::new(),
             is_interim: false,

@@ -178,6 +178,12 @@ pub(super) const TABLE: &[Rule] = &[
         Everywhere(Operate),
         "plugin-rollback",
     ),
+    change(
+        "POST",
+        "/v1/plugins/{plugin}/promote",
+        Everywhere(Operate),
+        "plugin-promote",
+    ),
     // Only tasks of queues that are seen; logs and words of handlers to those who may browse.
     look("/v1/tasks", Someone),
     look("/v1/tasks/{task}", Someone),

@@ -11,6 +11,7 @@ use super::*;
 mod claims;
 mod dropping;
 mod packed;
+mod rollouts;
 mod versions;
 
 /// A host with one plugins directory.

@@ -1,0 +1,248 @@
+//! Rollouts: the current version is pinned while the one in the file gets a share of the messages.
+//!
+//! As with a rollback, the pin outlives a restart and ends when the file changes. A third version
+//! replaces the next one, and is compared with the current one from the beginning.
+
+use oncue_core::code::Code;
+use oncue_core::definition::{ProcessAttributes, Style};
+use oncue_core::names::PluginName;
+use oncue_core::rollout::{Policy, Tally, Verdict};
+use oncue_manager::contract::rollout::{NextVersion, RolloutReport};
+
+use super::super::digest::Digest;
+use super::super::kept::{KeptRollout, Pin, Record};
+use super::entry::{Good, PluginEntry, VersionCheck, put_first};
+use super::target::CheckStatus;
+use super::{Action, Catalog, Key, Runnable, Trial, Update, attributes};
+
+/// The version in the file, during a rollout.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Next {
+    Running(Box<NextVersion>),
+    /// With the whole sentence for people.
+    TakenBack(String),
+}
+
+/// Each decision is answered as a record, which holds once it is written and [`Self::set_record`]
+/// has it.
+impl Catalog {
+    /// Says what overrides the manifest's `rollout.share`; asked when a new version has passed.
+    pub(crate) fn override_share(&mut self, plugin: &PluginName, share: Option<u8>) {
+        if let Some(entry) = self.entries.get_mut(plugin) {
+            entry.share = share;
+        }
+    }
+
+    /// An update with the kept counts. They are added last because they are no news by themselves.
+    pub(crate) fn with_tally(&self, mut update: Update) -> Update {
+        let entry = self.entries.get(&update.plugin);
+        if let Some(Next::Running(next)) = &mut update.next
+            && let Some(kept) = entry.and_then(PluginEntry::rollout)
+        {
+            next.tally = kept.tally.clone();
+        }
+        update
+    }
+
+    /// What follows from the manager's report; none if it changes nothing, or comes too late.
+    pub(crate) fn reported(&self, report: RolloutReport) -> Option<Record> {
+        let entry = self.entries.get(&report.plugin)?;
+        let is_open = entry.rollout()?.taken_back.is_none();
+        if !is_open || entry.pin()?.instead_of.as_str() != report.digest {
+            return None;
+        }
+        let taken_back = match report.verdict {
+            Verdict::Promote => return self.promoted(&report.plugin, &report.digest).ok(),
+            Verdict::TakeBack(reason) => Some(reason),
+            Verdict::Wait(_) => None,
+        };
+        let (mut record, tally) = (entry.record.clone(), report.tally);
+        record.pin.as_mut()?.rollout = Some(Box::new(KeptRollout { tally, taken_back }));
+        (record != entry.record).then_some(record)
+    }
+
+    /// The next version, whose digest must begin with `version`, as the newest good one.
+    pub(crate) fn promoted(
+        &self,
+        plugin: &PluginName,
+        version: &str,
+    ) -> Result<Record, (Code, String)> {
+        let refuse = |code, fact: &str| Err((code, format!("plugin \"{plugin}\" {fact}")));
+        let Some(entry) = self.entries.get(plugin) else {
+            let fact = "is not in the plugins directory; see the list of plugins";
+            return refuse(Code::UnknownPlugin, fact);
+        };
+        let (Some(_), Some(wanted), Some(key)) = (entry.rollout(), &entry.wanted, entry.file_key())
+        else {
+            let fact = "has no next version; one is rolled out when its file changes while \
+                        rollout.share is above 0";
+            return refuse(Code::NoRollout, fact);
+        };
+        if !key.component.as_str().starts_with(version) {
+            let next = key.component.short();
+            let fact = format!("has another next version, {next}; look at that one first");
+            return refuse(Code::NoRollout, &fact);
+        }
+        let unfit = || match entry.checks.get(&key) {
+            Some(VersionCheck::Passed(_)) => None,
+            Some(VersionCheck::Failed(reason) | VersionCheck::Deferred { reason, .. }) => {
+                Some(reason.clone())
+            }
+            _ => Some("it is still being loaded; try again".to_owned()),
+        };
+        let fault = wanted.fault(plugin, &self.capacity);
+        let fault = fault.or_else(|| self.conflict(plugin, &wanted.queues()));
+        if let Some(reason) = fault.or_else(unfit) {
+            return refuse(
+                Code::PluginRefused,
+                &format!("cannot be promoted: {reason}"),
+            );
+        }
+        let mut record = entry.record.clone();
+        record.pin = None;
+        put_first(&mut record, wanted, key.component);
+        Ok(record)
+    }
+
+    /// The rollout as a plain rollback to the current version; none if there is no rollout.
+    pub(crate) fn withdrawn(&self, plugin: &PluginName) -> Option<Record> {
+        let entry = self.entries.get(plugin)?;
+        entry.rollout()?;
+        let mut record = entry.record.clone();
+        record.pin.as_mut()?.rollout = None;
+        Some(record)
+    }
+
+    /// Takes in a record that is written.
+    pub(crate) fn set_record(&mut self, plugin: &PluginName, record: Record) {
+        if let Some(entry) = self.entries.get_mut(plugin) {
+            entry.record = record;
+        }
+    }
+
+    /// The version that the manager has as ready, or why it has none.
+    pub(crate) fn ready(&self, plugin: &PluginName) -> Result<Digest, (Code, String)> {
+        let published = self
+            .entries
+            .get(plugin)
+            .and_then(|entry| entry.published.as_ref());
+        let reason = match published.map(|update| &update.state) {
+            Some(Runnable::Ready(version)) => return Ok(version.component.clone()),
+            Some(Runnable::Quarantined { reason, .. }) => reason,
+            _ => "its files have changed meanwhile",
+        };
+        let text = format!("plugin \"{plugin}\" has ended its rollout, but is not ready: {reason}");
+        Err((Code::PluginRefused, text))
+    }
+}
+
+impl PluginEntry {
+    /// The rollout of the present file.
+    pub(super) fn rollout(&self) -> Option<&KeptRollout> {
+        self.pin()?.rollout.as_deref()
+    }
+
+    /// What the files hold, whatever is pinned.
+    pub(super) fn file_key(&self) -> Option<Key> {
+        let wanted = self.wanted.as_ref()?;
+        Some(Key {
+            component: wanted.digest()?.clone(),
+            manifest: wanted.manifest.clone(),
+        })
+    }
+
+    /// Pins the current version if another has just passed its check and is to get a share.
+    pub(super) fn begin_rollout(&mut self, plugin: &PluginName) -> Option<Action> {
+        let (key, newest) = (self.file_key()?, self.record.versions.first()?);
+        let has_passed = matches!(self.checks.get(&key), Some(VersionCheck::Passed(_)));
+        if self.record.pin.is_some() || !has_passed || newest.component == key.component {
+            return None;
+        }
+        let current = match &self.good {
+            Some(good) if good.key.component == key.component => return None,
+            Some(good) => {
+                let mut versions = self.record.versions.iter();
+                versions.find(|kept| kept.component == good.key.component)?
+            }
+            // The file was replaced while the host was down.
+            None if self.may_restore => newest,
+            None => return None,
+        };
+        let in_force = self.wanted.as_ref()?.with_version(plugin, current);
+        let policy = attributes(in_force.definitions.as_ref().ok()?).rollout;
+        if self.share.unwrap_or(policy.share) == 0 {
+            return None;
+        }
+        self.record.pin = Some(Pin {
+            component: current.component.clone(),
+            instead_of: key.component,
+            rollout: Some(Box::default()),
+        });
+        Some(Action::Remember(plugin.clone(), self.record.clone()))
+    }
+
+    /// How the current version stands in view of a next one, that one, and the trial that it needs.
+    pub(super) fn with_next(
+        &self,
+        plugin: &PluginName,
+        current: CheckStatus,
+    ) -> (CheckStatus, Option<Next>, Option<Trial>) {
+        let (Some(kept), Some(wanted), Some(key)) = (self.rollout(), &self.wanted, self.file_key())
+        else {
+            return (current, None, None);
+        };
+        let definitions = wanted.definitions.clone().unwrap_or_default();
+        let (checked, trial) = match self.standing(plugin, &key, &wanted.file, &definitions) {
+            CheckStatus::Pending(trial) => (None, trial),
+            CheckStatus::Passed(next) => (Some(Ok(next)), None),
+            CheckStatus::Failed(reason, trial) => (Some(Err(reason)), trial),
+        };
+        let (file, short) = (&wanted.file, key.component.short());
+        let current = match current {
+            CheckStatus::Passed(current) => current,
+            CheckStatus::Pending(_) => return (current, None, trial),
+            CheckStatus::Failed(reason, again) => {
+                let reason = format!(
+                    "the version before {short} cannot serve during its rollout (oncue plugin \
+                     promote {plugin} goes on without it): {reason}"
+                );
+                return (CheckStatus::Failed(reason, again), None, trial);
+            }
+        };
+        let next = match (&kept.taken_back, checked) {
+            (Some(reason), _) => Next::TakenBack(format!(
+                "\"{file}\" version {short} was taken back: {reason}; drop a mended one, or accept \
+                 this with oncue plugin rollback {plugin} [{}]",
+                Code::PluginRefused
+            )),
+            // Both or neither: else a restart would hand the next version's groups to and fro.
+            (None, None) => return (CheckStatus::Pending(None), None, trial),
+            (None, Some(checked)) => Next::Running(Box::new(NextVersion {
+                digest: key.component.to_string(),
+                style: checked.and_then(|next| style_beside(&current, &next)),
+                tally: Tally::default(),
+            })),
+        };
+        (CheckStatus::Passed(current), Some(next), trial)
+    }
+}
+
+/// How the next version is called in the current one's tasks, or why it cannot be.
+fn style_beside(current: &Good, next: &Good) -> Result<Style, String> {
+    let seen_by_handlers = |good: &Good| ProcessAttributes {
+        description: String::new(),
+        rollout: Policy::default(),
+        ..attributes(&good.definitions)
+    };
+    let obstacle = if current.version.style.works_the_queue()
+        || next.version.style.works_the_queue()
+    {
+        "a handler of trigger style gets its messages itself, so they cannot be shared"
+    } else if seen_by_handlers(current) != seen_by_handlers(next) {
+        "the versions embed different process attributes; a manifest beside the file would hold \
+         for both"
+    } else {
+        return Ok(next.version.style);
+    };
+    Err(obstacle.to_owned())
+}

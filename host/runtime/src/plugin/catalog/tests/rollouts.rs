@@ -1,0 +1,145 @@
+//! When a rollout begins, what it outlives, and what ends it.
+
+use oncue_core::rollout::{Tally, Verdict};
+use oncue_manager::contract::rollout::{NextVersion, RolloutReport};
+
+use super::*;
+
+const SHARED: &str = "[process]\nrollout.share = 10\n";
+
+impl Host {
+    fn load(&mut self, component: &str) {
+        self.files(&[("p.toml", SHARED), ("p.wasm", component)]);
+        self.work(&[component]);
+    }
+
+    fn rolling_out() -> Self {
+        let mut host = Self::new();
+        host.load("one");
+        assert_eq!(
+            host.next(),
+            None,
+            "a first version has nothing to share with"
+        );
+        host.load("two");
+        host.check_both("one", "two");
+        host
+    }
+
+    fn next(&self) -> Option<NextVersion> {
+        match self
+            .catalog
+            .with_tally(self.published[&name("p")].clone())
+            .next?
+        {
+            Next::Running(next) => Some(*next),
+            Next::TakenBack(_) => None,
+        }
+    }
+
+    fn check_both(&self, current: &str, next: &str) {
+        self.check("p", &format!("ready {current}"));
+        let digests = [current, next].map(|text| Digest::of(text.as_bytes()));
+        assert_eq!(self.next().expect("a rollout").digest, digests[1].as_str());
+        assert_eq!(self.catalog.loaded(), digests.into());
+    }
+
+    /// The manager reports one regression of a version.
+    fn report(&mut self, next: &str, verdict: Verdict) {
+        let mut tally = Tally::default();
+        tally.regressions = 1;
+        let digest = Digest::of(next.as_bytes()).to_string();
+        let report = RolloutReport {
+            plugin: name("p"),
+            digest,
+            tally,
+            verdict,
+        };
+        if let Some(record) = self.catalog.reported(report) {
+            self.records.insert(name("p"), record.clone());
+            self.catalog.set_record(&name("p"), record);
+        }
+        self.turn();
+    }
+}
+
+#[test]
+fn a_restart_resumes_with_both_versions_at_once_and_their_counts() {
+    let mut host = Host::rolling_out();
+    host.report("two", Verdict::Wait(String::new()));
+    let mut host = Host::after_restart(host.records);
+    host.files(&[("p.toml", SHARED), ("p.wasm", "two")]);
+    let slow = host.trials.pop().expect("the next version's");
+    host.work(&[]);
+    host.check("p", "compiling");
+    host.trials.push(slow);
+    host.work(&[]);
+    host.check_both("one", "two");
+    assert_eq!(host.next().expect("a rollout").tally.regressions, 1);
+}
+
+#[test]
+fn a_third_version_starts_from_zero_and_inherits_no_verdict() {
+    for is_restarted in [false, true] {
+        let mut host = Host::rolling_out();
+        host.report("two", Verdict::Wait(String::new()));
+        if is_restarted {
+            host = Host::after_restart(host.records);
+        }
+        host.files(&[("p.toml", SHARED), ("p.wasm", "three")]);
+        assert_eq!(host.next(), None);
+        host.work(&[]);
+        host.report("two", Verdict::Promote);
+        host.report("two", Verdict::TakeBack(String::new()));
+        host.check_both("one", "three");
+        assert_eq!(host.next().expect("a rollout").tally, Tally::default());
+        host.report("three", Verdict::Promote);
+        host.check("p", "ready three");
+        assert_eq!(host.published[&name("p")].previous, [Digest::of(b"one")]);
+    }
+}
+
+#[test]
+fn a_bad_file_or_the_current_one_ends_a_rollout() {
+    for (file, state) in [("bad", "quarantined one"), ("one", "ready one")] {
+        let mut host = Host::rolling_out();
+        host.load(file);
+        host.check("p", state);
+        assert_eq!(host.next(), None);
+    }
+}
+
+#[test]
+fn a_change_of_the_manifest_promotes_nothing() {
+    let mut host = Host::rolling_out();
+    host.files(&[("p.toml", "[process]\nbatch = 2\n")]);
+    host.check_both("one", "two");
+    host.work(&[]);
+    host.check_both("one", "two");
+}
+
+#[test]
+fn a_current_version_that_cannot_be_loaded_promotes_nothing() {
+    let mut host = Host::after_restart(Host::rolling_out().records);
+    host.files(&[("p.toml", SHARED), ("p.wasm", "two")]);
+    let Trial { plugin, key, .. } = host.trials.remove(0);
+    host.catalog
+        .checked(&plugin, key, Err(NotPassed::Host("lost".to_owned())));
+    host.work(&[]);
+    host.check("p", "quarantined");
+    assert!(host.reason("p").contains("oncue plugin promote p"));
+    host.report("two", Verdict::Promote);
+    host.check("p", "ready two");
+}
+
+#[test]
+fn a_packed_version_is_not_run_under_other_attributes_than_its_own() {
+    for (line, is_shared) in [("description = 'new'", true), ("config.a = 'b'", false)] {
+        let mut host = Host::new();
+        for file in [format!("one|{SHARED}"), format!("two|{SHARED}{line}")] {
+            host.files(&[("p.wasm", &file)]);
+            host.work(&[]);
+        }
+        assert_eq!(host.next().expect("a rollout").style.is_ok(), is_shared);
+    }
+}

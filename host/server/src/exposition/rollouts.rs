@@ -1,0 +1,60 @@
+//! Both versions of each rollout. A plugin has these series only while its rollout lasts.
+
+use std::fmt;
+
+use oncue_core::rollout::Calls;
+use oncue_manager::contract::rollout::RolloutView;
+use prometheus_client::encoding::NoLabelSet;
+use prometheus_client::metrics::MetricType;
+
+use super::{Labels, MetricsPage};
+
+/// A counter of each version: its name, what it tells, its value.
+type Counter = (&'static str, &'static str, fn(&Calls) -> f64);
+
+const COUNTERS: [Counter; 4] = [
+    (
+        "oncue_rollout_calls",
+        "Calls of a version for its own share",
+        |calls| calls.count() as f64,
+    ),
+    (
+        "oncue_rollout_failures",
+        "Calls of a version that did not end ok",
+        |calls| calls.failed as f64,
+    ),
+    (
+        "oncue_rollout_fuel",
+        "Fuel that the calls of a version burnt",
+        |calls| calls.fuel as f64,
+    ),
+    (
+        "oncue_rollout_call_seconds",
+        "Time that the calls of a version took",
+        |calls| calls.micros as f64 / 1e6,
+    ),
+];
+
+pub(super) fn encode(page: &mut MetricsPage<'_>, all: &[(String, RolloutView)]) -> fmt::Result {
+    let each = || all.iter().map(|(plugin, view)| (plugin.as_str(), view));
+    let shares = each().map(|(plugin, view)| (plugin, f64::from(view.next.share) / 100.0));
+    let help = "The share of messages that the next version gets";
+    page.gauges("oncue_rollout_share_ratio", help, "plugin", shares)?;
+    let regressions = each().map(|(plugin, view)| (plugin, view.regressions));
+    let help = "Messages that the next version failed and the current one then handled";
+    page.counters("oncue_rollout_regressions", help, "plugin", regressions)?;
+    for (name, help, value) in COUNTERS {
+        page.family(name, help, MetricType::Counter, |family| {
+            for (plugin, view) in each() {
+                for (side, version) in [("current", &view.current), ("next", &view.next)] {
+                    let labels: Labels<'_> = &[("plugin", plugin), ("version", side)];
+                    family
+                        .encode_family(&labels)?
+                        .encode_counter::<NoLabelSet, _, u64>(&value(&version.calls), None)?;
+                }
+            }
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
