@@ -25,6 +25,7 @@ use wit_component::metadata::Bindgen;
 use wit_parser::WorldItem;
 
 use super::module::{Module, malformed, name_all};
+use super::unsupported;
 use crate::repair::repair;
 
 /// Whether the bytes begin as a core module's do.
@@ -38,7 +39,8 @@ pub(crate) fn is_core_module(bytes: &[u8]) -> bool {
 /// All that is wrong and what to do, as one sentence that begins with "it".
 pub(crate) fn adapt(bytes: &[u8]) -> Result<Vec<u8>, String> {
     let refuse = |text: String| format!("it {text} [{}]", Code::PluginRefused);
-    encode(bytes).map_err(refuse)
+    // Such a module has imports and a memory to match, which are not what to mend first.
+    encode(bytes).map_err(|fault| refuse(unsupported::explain(bytes).unwrap_or(fault)))
 }
 
 fn encode(bytes: &[u8]) -> Result<Vec<u8>, String> {

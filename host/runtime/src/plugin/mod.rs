@@ -43,6 +43,7 @@ mod shape;
 mod signatures;
 mod single;
 mod storage;
+mod unsupported;
 mod watch;
 #[cfg_attr(not(target_os = "linux"), path = "writers_unknown.rs")]
 mod writers;

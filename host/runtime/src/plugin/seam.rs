@@ -11,6 +11,7 @@ use oncue_manager::contract::task::ComponentVersion;
 
 use super::catalog::{Next, NotPassed, Runnable, Update, Version};
 use super::digest::Digest;
+use super::unsupported;
 use crate::engine::{self, Loaded, Sandbox, Smoked};
 use crate::error::PluginError;
 
@@ -21,7 +22,10 @@ pub(crate) fn compatibility() -> Result<String, PluginError> {
 
 /// Compiles in this process.
 pub(crate) fn precompile(component: &[u8]) -> Result<Vec<u8>, String> {
-    engine::compile(component).map_err(|error| error.to_string())
+    engine::compile(component).map_err(|error| match unsupported::explain(component) {
+        Some(text) => format!("it {text} [{}]", error.code()),
+        None => error.to_string(),
+    })
 }
 
 /// Why a compiled component was not loaded.

@@ -50,13 +50,46 @@ pub(crate) fn judge(
         return Err(faults.join("; also "));
     };
     if let Some(fault) = unknown {
-        return Err(fault);
+        return Err(match second_handler(interfaces) {
+            Some(cure) => format!("{fault}; also {cure} [{}]", Code::PluginRefused),
+            None => fault,
+        });
     }
     let is_chosen_of_several = wanted == Style::Auto && fits.len() > 1;
     Ok(Judgement {
         style: def.style,
         why: format!("exports {}", by.full()),
         warning: is_chosen_of_several.then(|| several(&fits, file)),
+    })
+}
+
+/// What to do about a component that has a handler which fits, and one of a version that does not.
+pub(super) fn second_handler(interfaces: &Interfaces) -> Option<String> {
+    let mut styles = STYLES.iter();
+    let (def, by) = styles.find_map(|def| Some((def, fitting(interfaces, def)?)))?;
+    let (_, _, other) = of_another_version(interfaces)?;
+    Some(format!(
+        "its export {} would run in {} style, so build it against {} alone, without {}",
+        by.full(),
+        def.style,
+        against(by),
+        other.name
+    ))
+}
+
+/// An export of a style's package in a version which that style does not call. Its interface may
+/// have another name there: `incoming-handler` of `wasi:http` 0.2 is `handler` in 0.3.
+fn of_another_version(
+    interfaces: &Interfaces,
+) -> Option<(&'static StyleDef, &'static HandlerExport, &Export)> {
+    let exports = interfaces.exports.iter();
+    let mut unfit = exports.filter(|export| !all_wanted().any(|(_, by)| fits(export, by)));
+    unfit.find_map(|export| {
+        let name = Name::of(&export.name);
+        let (def, by) = all_wanted().find(|(_, by)| {
+            Name::of(by.name).package == name.package && !version_fits(name.version, by.version)
+        })?;
+        Some((def, by, export))
     })
 }
 
@@ -140,8 +173,15 @@ fn import_cure(name: &Name<'_>) -> String {
                     format!("{version} ({})", offer.interfaces.join(", "))
                 }
             });
+            let has_version =
+                offers().any(|it| it.package == package && version_fits(name.version, it.version));
+            let but = if has_version {
+                format!(", but no {} in that version", name.interface)
+            } else {
+                String::new()
+            };
             format!(
-                "it offers {package} {}",
+                "it offers {package} {}{but}",
                 versions.collect::<Vec<_>>().join(" and ")
             )
         }
@@ -206,12 +246,17 @@ fn nearest_world(
             return (def, by, same_interface(export, by));
         }
     }
-    // One of the right interface and another package: of several, the one that is most alike.
+    if let Some((def, by, export)) = of_another_version(interfaces) {
+        return (def, by, same_interface(export, by));
+    }
+    // One of the right interface and another package: of several, the one that is most alike. Many
+    // are called `handler`, so it must have more in common than that.
     let same_name = all_wanted().flat_map(|(def, by)| {
         let interface = Name::of(by.name).interface;
         let same = exports
             .iter()
-            .filter(move |it| Name::of(&it.name).interface == interface);
+            .filter(move |it| Name::of(&it.name).interface == interface)
+            .filter(move |it| interface != "handler" || likeness(it, by) != (false, false));
         same.map(move |export| (def, by, export))
     });
     // Of equals, the first in the order of the styles.
@@ -229,6 +274,7 @@ fn nearest_world(
             interface,
             all_wanted().map(|(_, by)| Name::of(by.name).interface),
         );
+        let near = near.filter(|near| *near != interface);
         let meant = all_wanted().find(|(_, by)| Some(Name::of(by.name).interface) == near);
         if let Some((def, by)) = meant {
             let text = format!("it has {} in its place; rename it", export.name);
@@ -240,8 +286,21 @@ fn nearest_world(
     } else {
         "none of its exports is a handler; build it for that world"
     };
-    let def = find(wanted).unwrap_or(STYLES[0]);
-    (def, &def.exports[0], lacks.to_owned())
+    let is_http = exports.iter().any(|export| export.name.contains("http"));
+    let guess = if is_http {
+        Style::WasiHttp
+    } else {
+        Style::Message
+    };
+    let def = find(wanted).or(find(guess)).unwrap_or(STYLES[0]);
+    let others = STYLES.iter().filter(|other| other.style != def.style);
+    let others = others.map(|other| format!("{} ({})", other.style, other.exports[0].full()));
+    let others = others.collect::<Vec<_>>().join(", ");
+    (
+        def,
+        &def.exports[0],
+        format!("{lacks}, or for another style: {others}"),
+    )
 }
 
 /// How much an export of the right last name is like another: its function's type, then the name
@@ -290,6 +349,17 @@ fn same_interface(export: &Export, wanted: &HandlerExport) -> String {
             .filter(|(_, by)| by.name == wanted.name)
             .map(|(_, by)| by.version)
             .collect();
+        let sibling = all_wanted().find(|(_, by)| {
+            Name::of(by.name).package == name.package && version_fits(name.version, by.version)
+        });
+        if let Some((def, by)) = sibling {
+            return format!(
+                "of version {version} this host calls only {} ({} style), not {}; {build}",
+                by.full(),
+                def.style,
+                name.interface
+            );
+        }
         return format!(
             "its version is {version}, and this host knows {}; {build}",
             known.join(" and ")

@@ -85,7 +85,7 @@ fn a63_a_shape_of_another_host_in_another_version_or_type_is_told_apart() {
         let interface = format!("wasmcloud:messaging/handler@{version}");
         foreign(BROKER, &interface, "handle-message", function)
     };
-    for version in ["0.1.0", "0.3.0"] {
+    for version in ["0.1.0", "0.4.0"] {
         let parts = [
             near,
             &format!("exports wasmcloud:messaging/handler@{version};"),
@@ -94,6 +94,13 @@ fn a63_a_shape_of_another_host_in_another_version_or_type_is_told_apart() {
         ];
         check(&wasmcloud(version, HANDLE_BROKER), &parts, "wrong-world");
     }
+    let says = "of version 0.3.0 this host calls only wasmcloud:messaging/incoming-handler@0.3.0 \
+                (wasi-messaging style), not handler; build it against wasmcloud:messaging@0.2";
+    check(
+        &wasmcloud("0.3.0", HANDLE_BROKER),
+        &[near, says],
+        "wrong-world",
+    );
     let text = r#"(param "msg" string) (result (result (error string)))"#;
     let says = "handle-message takes \"msg\" that is string instead of a record";
     check(&wasmcloud("0.2.0", text), &[near, says], "wrong-world");
@@ -138,7 +145,7 @@ fn a61_what_other_hosts_offer_and_this_one_does_not_is_named() {
             "wasmcloud:messaging/consumer@0.3.0",
             &[
                 "it offers wasmcloud:messaging 0.2 (types, consumer)",
-                "and 0.3.0 (types, producer, request-reply)",
+                "and 0.3.0 (types, producer, request-reply), but no consumer in that version",
             ],
         ),
         (

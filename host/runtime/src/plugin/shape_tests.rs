@@ -312,3 +312,24 @@ fn a63_imports_and_world_are_told_at_once_with_a_cure_for_each() {
         "wrong-world",
     );
 }
+
+#[test]
+fn a_handler_of_another_host_is_told_the_nearest_style_that_runs() {
+    let advises =
+        |export, parts: &[&str]| check(&handler(export, ON_MESSAGE), parts, "wrong-world");
+    let http = "the nearest world is wasi:http/proxy";
+    for export in [
+        "wasi:http/handler@0.3.0",
+        "wasi:http/handler@0.3.0-rc-2026-03-15",
+    ] {
+        advises(export, &[export, http, "build it against wasi:http@0.2"]);
+    }
+    advises("fermyon:spin/inbound-http", &[http]);
+    let styles = [
+        "world is message-handler",
+        "command (wasi:cli/run@0.2.0)",
+        "spin-sqs (",
+    ];
+    advises("acme:cron/handler@1.0.0", &styles);
+    advises("fermyon:spin/inbound-redis", &styles);
+}

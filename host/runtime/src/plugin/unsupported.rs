@@ -1,0 +1,131 @@
+//! Features of WebAssembly that the sandbox does not run, named with the languages that use them
+//! and the flags that leave them out.
+//!
+//! Asked only about a file that was refused already. A feature is found by validating the file
+//! without it, which does not depend on the wording of the engine's errors.
+
+use wasmparser::{Validator, WasmFeatures};
+
+use super::{reading, shape};
+
+/// Proposals, what they are called, and what to do.
+const FEATURES: [(WasmFeatures, &str, &str); 4] = [
+    (
+        WasmFeatures::EXCEPTIONS.union(WasmFeatures::LEGACY_EXCEPTIONS),
+        "WebAssembly exceptions",
+        "build C++ with -fno-exceptions and without -fwasm-exceptions, C without setjmp \
+         (-wasm-enable-sjlj), Rust with panic = \"abort\"",
+    ),
+    (
+        WasmFeatures::GC,
+        "WebAssembly garbage collection (WasmGC)",
+        "build MoonBit with --target wasm; Kotlin, Dart and Scala.js have no flag that leaves it \
+         out, so take a language of oncue new",
+    ),
+    (
+        WasmFeatures::THREADS.union(WasmFeatures::SHARED_EVERYTHING_THREADS),
+        "threads (shared memory or atomics)",
+        "build C and C++ without -pthread, Rust for wasm32-wasip2 and without +atomics, Zig with \
+         -fsingle-threaded; max-tasks handles messages in parallel",
+    ),
+    (
+        WasmFeatures::CM_ASYNC.union(WasmFeatures::CM_ERROR_CONTEXT),
+        "async functions, streams or futures (WASI 0.3)",
+        "build JavaScript with componentize-qjs --sync, other languages with synchronous bindings \
+         and against WASI 0.2 only",
+    ),
+];
+
+/// What a module or component uses and must not, to follow its subject: "uses ...". None when it
+/// has another fault.
+pub(super) fn explain(bytes: &[u8]) -> Option<String> {
+    let needs = |features: WasmFeatures| {
+        let mut validator = Validator::new_with_features(WasmFeatures::all() - features);
+        validator.validate_all(bytes).is_err()
+    };
+    if needs(WasmFeatures::empty()) {
+        return None;
+    }
+    let sentence =
+        |what: &str, cure: &str| format!("uses {what}, which this host does not run; {cure}");
+    let mut faults = Vec::new();
+    for (features, what, cure) in FEATURES.into_iter().filter(|it| needs(it.0)) {
+        let is_async = features.contains(WasmFeatures::CM_ASYNC);
+        let interfaces = is_async.then(|| reading::read(bytes, "").ok()).flatten();
+        let handlers = interfaces.as_ref().and_then(shape::second_handler);
+        faults.push(sentence(what, handlers.as_deref().unwrap_or(cure)));
+    }
+    // Exceptions and WasmGC need these types too.
+    if faults.is_empty() && needs(WasmFeatures::GC_TYPES) {
+        let cure = "build it for WASI: Rust without wasm-bindgen, C without __externref_t";
+        faults.push(sentence("references to host objects (externref)", cure));
+    }
+    (!faults.is_empty()).then(|| faults.join("; also it "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::shape::tests::handler_text;
+    use super::super::{adapt, seam};
+
+    fn check(refusal: &str, parts: &[&str], features: usize) {
+        for part in parts {
+            assert!(refusal.contains(part), "{refusal}\nlacks {part}");
+        }
+        assert_eq!(
+            refusal.matches("does not run").count(),
+            features,
+            "{refusal}"
+        );
+    }
+
+    #[test]
+    fn a_feature_that_does_not_run_is_named_with_language_and_flag() {
+        let refused = |memory: &str, items: &str| {
+            let text = format!(
+                r#"(module (memory (export "memory") {memory}) (func (export "_start")) {items})"#
+            );
+            let made = adapt::adapt(&wat::parse_str(text).expect("a module"));
+            made.and_then(|component| seam::precompile(&component))
+                .expect_err("refused")
+        };
+        let (throws, collects) = ("(tag $t) (func throw $t)", "(type (struct))");
+        check(&refused("1", throws), &["C++ with -fno-exceptions"], 1);
+        check(
+            &refused("1", "(func try catch_all end)"),
+            &["-fno-exceptions"],
+            1,
+        );
+        check(&refused("1", collects), &["WasmGC", "Kotlin"], 1);
+        check(&refused("1 4 shared", ""), &["-pthread"], 1);
+        check(
+            &refused("1", "(func (param externref))"),
+            &["wasm-bindgen"],
+            1,
+        );
+        check(&refused("1", &format!("{throws} {collects}")), &[], 2);
+        check(&refused("1", "(func i32.add)"), &["not a valid module"], 0);
+    }
+
+    #[test]
+    fn an_async_component_is_told_the_flag_or_the_export_to_leave_out() {
+        let refused = |items: &str| {
+            let function = r#"(param "m" (borrow $message)) (result (result (error $failure)))"#;
+            let mut text = handler_text("oncue:handler/on-message@0.1.0", function);
+            text.insert_str(text.len() - 1, items);
+            seam::precompile(&wat::parse_str(text).expect("a component")).expect_err("refused")
+        };
+        check(
+            &refused("(core func (canon task.cancel))"),
+            &["componentize-qjs --sync"],
+            1,
+        );
+        let both =
+            refused(r#"(type (stream u8)) (export "wasi:http/handler@0.3.0" (instance $e))"#);
+        check(
+            &both,
+            &["in message style", "without wasi:http/handler@0.3.0"],
+            1,
+        );
+    }
+}
