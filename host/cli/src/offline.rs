@@ -188,8 +188,18 @@ pub(crate) fn check(screen: &Screen, config: &Config, files: &[PathBuf]) -> Resu
         table_elements: sandbox.limits().max_table_elements,
     };
     let keys = serve::plugin_keys(config)?;
-    let reports = plugin::check(files, &sandbox, compiler()?, &capacity, &keys)
-        .map_err(|error| Failure::new(Exit::of_code(error.code()), error.to_string()))?;
+    let cache = handler_tests::cache_folder();
+    let compiling = |file: &str| screen.say(&format!("compiling \"{file}\" ..."));
+    let reports = plugin::check(
+        files,
+        &sandbox,
+        compiler()?,
+        &capacity,
+        &keys,
+        cache.as_deref(),
+        &compiling,
+    )
+    .map_err(|error| Failure::new(Exit::of_code(error.code()), error.to_string()))?;
     if screen.is_json() {
         screen.json(&json!(reports))?;
     } else {
@@ -257,10 +267,10 @@ fn report_table(report: &CheckReport) -> Table {
         }
     }
     fact("digest", report.digest.clone().unwrap_or_default());
-    fact(
-        "compiled in",
-        report.compile_time.map(format_duration).unwrap_or_default(),
-    );
+    match report.compile_time {
+        Some(0) => fact("compiled", "before, from the cache".to_owned()),
+        time => fact("compiled in", time.map(format_duration).unwrap_or_default()),
+    }
     let imports = report.imports.iter().map(String::as_str);
     rows(&mut fact, "imports", imports);
     table

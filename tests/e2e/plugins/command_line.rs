@@ -14,6 +14,7 @@ fn alone(arguments: &[&str], file: &Path) -> (i32, String, String) {
         .arg(file)
         // Nothing listens there: nobody is to ask.
         .env("ONCUE_URL", crate::closed_port::url())
+        .env("XDG_CACHE_HOME", env!("CARGO_TARGET_TMPDIR"))
         .output()
         .expect("the binary runs");
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
@@ -153,4 +154,34 @@ fn inspect_says_what_a_component_is_and_costs() {
     );
     let (code, _, error) = inspect(&home.plugins().join("none.wasm"));
     assert_eq!(code, 3, "{error}");
+}
+
+#[test]
+fn a_check_says_that_it_compiles_and_shares_the_cache_of_run() {
+    let home = Dirs::new();
+    home.write("p.toml", MANIFEST);
+    home.write("p.wasm", version(1));
+    let compiles = |line: &str| {
+        let output = Command::new(env!("CARGO_BIN_EXE_oncue"))
+            .args(line.split(' '))
+            .current_dir(home.plugins())
+            .env("XDG_CACHE_HOME", home.path())
+            .output()
+            .expect("the binary runs");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stderr).contains("compiling \"p.wasm\"")
+    };
+    assert!(compiles("plugin check p.wasm"));
+    assert!(!compiles("plugin check ."));
+    assert!(!compiles("run p.wasm -t x"));
+}
+
+#[test]
+fn a_key_with_dots_is_shown_in_the_quotes_that_it_needs() {
+    let home = Dirs::new();
+    home.write(
+        "p.toml",
+        "[process]\nconfig.leet.mode = 'x'\ngrants.environment.a.b.c = 'y'",
+    );
+    check(&home.plugins(), 4, &["\"leet.mode\" = ", "\"a.b.c\" = "]);
 }

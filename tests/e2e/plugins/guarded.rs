@@ -182,6 +182,7 @@ fn only_what_a_key_has_signed_is_loaded() {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_oncue"));
         command
             .args(["plugin", "check", &folder])
+            .env("XDG_CACHE_HOME", env!("CARGO_TARGET_TMPDIR"))
             .env("ONCUE_PLUGIN_KEYS", &keys);
         let output = command
             .current_dir(home.path())

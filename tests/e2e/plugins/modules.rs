@@ -23,6 +23,7 @@ pub(super) fn alone(folder: &Path, line: &str) -> (i32, String, String) {
         .args(line.split_whitespace())
         .current_dir(folder)
         .env("ONCUE_URL", crate::closed_port::url())
+        .env("XDG_CACHE_HOME", env!("CARGO_TARGET_TMPDIR"))
         .output()
         .expect("the binary runs");
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();

@@ -39,4 +39,5 @@ mod verdict;
 
 pub use fault_kind::FaultKind;
 pub use one_shot::{empty_call, run};
+pub use plugin::cache_folder;
 pub use suite::test;

@@ -73,7 +73,8 @@ pub(super) fn load(
 }
 
 /// The user's cache of compiled components; none where there is no home.
-fn cache_folder() -> Option<PathBuf> {
+#[must_use]
+pub fn cache_folder() -> Option<PathBuf> {
     let absolute = |path: PathBuf| path.is_absolute().then_some(path);
     let named = std::env::var_os(CACHE_HOME).map(PathBuf::from);
     let home = || std::env::home_dir().map(|home| home.join(".cache"));

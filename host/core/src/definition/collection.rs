@@ -142,6 +142,18 @@ pub(super) struct TextTable {
     pub(super) environment: bool,
 }
 
+/// The first key that leads through nested tables, with dots between its parts.
+fn dotted(key: &str, mut value: &Raw) -> String {
+    let mut parts = vec![key];
+    while let Raw::Table(entries) = value
+        && let Some((part, inner)) = entries.first()
+    {
+        parts.push(part);
+        value = inner;
+    }
+    parts.join(".").chars().take(MAX_KEY).collect()
+}
+
 impl TextTable {
     fn read_entry(&self, key: &str, value: &Raw, reader: &mut Reader) -> Option<String> {
         if key.is_empty() || key.len() > MAX_KEY || key.contains('\0') {
@@ -163,6 +175,14 @@ impl TextTable {
                 None
             }
             Raw::Text(text) => Some(text.clone()),
+            // TOML reads `a.b = "x"` as a table.
+            Raw::Table(entries) if !entries.is_empty() => {
+                let key = dotted(key, value);
+                reader.fault(format!(
+                    "is a table; put a key with dots in quotes: {key:?} = \"...\""
+                ));
+                None
+            }
             _ => {
                 reader.fault(format!("is {}; use a text, in quotes", value.shown()));
                 None

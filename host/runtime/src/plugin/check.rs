@@ -6,22 +6,20 @@ use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use oncue_core::names::{PluginName, QueueName};
 use serde::Serialize;
 
-use super::bounds::{COMPILE_MEMORY, COMPILE_TIMEOUT};
 use super::catalog::{Candidate, Component, derive};
 use super::catalog::{Capacity, FileState, ManifestFile, NotPassed, attributes, both_claim};
-use super::compile::{CompileBounds, Compiler};
+use super::compile::Compiler;
 use super::digest::Digest;
 use super::loader::Loader;
 use super::manifest;
 use super::reading;
 use super::scan::{self, FileKind, classify};
-use super::seam;
 use super::signatures::PluginKeys;
+use super::single;
 use crate::engine::Sandbox;
 use crate::error::PluginError;
 use crate::style;
@@ -59,7 +57,7 @@ pub struct CheckReport {
     pub attributes: Vec<(String, String)>,
     /// The queues it serves.
     pub queues: Vec<String>,
-    /// Milliseconds that compiling took.
+    /// Milliseconds that compiling took; 0 when it came from the cache.
     pub compile_time: Option<u64>,
     /// What is accepted and probably not meant.
     pub warnings: Vec<String>,
@@ -79,7 +77,8 @@ impl CheckReport {
 }
 
 /// Checks every plugin of the paths: folders, components or manifests. A component is checked with
-/// the manifest beside it, a manifest with the component that it names.
+/// the manifest beside it, a manifest with the component that it names. `compiling` is told each
+/// file that is not in `cache`, before the compiler begins.
 ///
 /// # Errors
 /// When the host cannot check at all; what is wrong with a plugin is in its report.
@@ -89,19 +88,15 @@ pub fn check(
     compiler: Compiler,
     capacity: &Capacity,
     keys: &PluginKeys,
+    cache: Option<&Path>,
+    compiling: &dyn Fn(&str),
 ) -> Result<Vec<CheckReport>, PluginError> {
-    let bounds = CompileBounds {
-        timeout: COMPILE_TIMEOUT,
-        memory: COMPILE_MEMORY,
-    };
-    let cancelled = Arc::new(AtomicBool::new(false));
-    let engine = seam::compatibility()?;
-    let loader = Loader::new(sandbox.clone(), None, compiler, engine, bounds, cancelled)
+    let loader = single::loader(cache, sandbox, compiler)
         .map_err(|error| PluginError::Io(format!("plugins cannot be tried: {error}")))?;
     let mut reports = Vec::new();
     for path in paths {
         match PluginFiles::at(path, keys) {
-            Ok(found) => reports.extend(found.check(&loader, capacity)),
+            Ok(found) => reports.extend(found.check(&loader, capacity, compiling)),
             Err(fault) => reports.push(CheckReport {
                 plugin: path.display().to_string(),
                 faults: vec![fault],
@@ -235,7 +230,12 @@ impl PluginFiles {
         self.files.insert(file.to_owned(), state);
     }
 
-    fn check(&self, loader: &Loader, capacity: &Capacity) -> Vec<CheckReport> {
+    fn check(
+        &self,
+        loader: &Loader,
+        capacity: &Capacity,
+        compiling: &dyn Fn(&str),
+    ) -> Vec<CheckReport> {
         let derived = derive(&self.files, &BTreeSet::new());
         let mut reports: Vec<CheckReport> = derived
             .nameless
@@ -254,6 +254,12 @@ impl PluginFiles {
         }
         for (plugin, candidate) in &derived.candidates {
             let mut report = self.report(plugin, candidate);
+            if candidate
+                .digest()
+                .is_some_and(|it| !loader.has_compiled(it))
+            {
+                compiling(&candidate.file);
+            }
             self.try_out(plugin, candidate, loader, capacity, &mut report);
             for queue in candidate.queues() {
                 let others = claims.get(&queue).into_iter().flatten();
@@ -350,7 +356,7 @@ impl PluginFiles {
                 report.style = Some(fit.judgement.style.to_string());
                 report.why = Some(fit.judgement.why);
                 report.warnings.extend(fit.judgement.warning);
-                report.compile_time = fit.compile_time.map(millis);
+                report.compile_time = Some(fit.compile_time.map_or(0, millis));
             }
             Err(NotPassed::Refused(reason) | NotPassed::Host(reason)) => {
                 report.faults.push(reason);

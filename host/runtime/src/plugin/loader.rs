@@ -34,7 +34,7 @@ use crate::host::Components;
 /// What compiles and loads.
 pub(crate) struct Loader {
     pub(crate) sandbox: Sandbox,
-    /// None: nothing is kept, as for a check without a server.
+    /// None: nothing is kept.
     pub(crate) cache: Option<Cache>,
     pub(crate) compiler: Compiler,
     /// The engine's compatibility.
@@ -157,6 +157,12 @@ impl Loader {
             smoked,
             is_adapted: matches!(component, Cow::Owned(_)),
         })
+    }
+
+    /// Whether the cache has the compiled form of a file.
+    pub(crate) fn has_compiled(&self, digest: &Digest) -> bool {
+        let cache = self.cache.as_ref();
+        cache.is_some_and(|cache| cache.look_up(Form::Compiled, digest).is_some())
     }
 
     /// Instantiates a component once under its limits.

@@ -21,7 +21,7 @@ use oncue_manager::contract::plugin::PluginDefinitions;
 use oncue_manager::contract::task::ComponentVersion;
 
 use super::bounds::{COMPILE_MEMORY, COMPILE_TIMEOUT, MAX_CACHE_BYTES};
-use super::cache::{Cache, Form};
+use super::cache::Cache;
 use super::catalog::{Capacity, NotPassed, attributes};
 use super::compile::{CompileBounds, Compiler};
 use super::digest::Digest;
@@ -108,11 +108,10 @@ pub fn load_single(
     }
     let speaker = files.manifest.as_ref().unwrap_or(&files.component);
     faults.extend(request.capacity.refuse(&file_name(speaker), &attributes));
-    let loader = loader(request, sandbox, compiler)
+    let loader = loader(request.cache, sandbox, compiler)
         .map_err(|error| SingleFault::Host(format!("plugins cannot be tried: {error}")))?;
     let (digest, file) = (Digest::of(&component), file_name(&files.component));
-    let known = |cache: &Cache| cache.look_up(Form::Compiled, &digest).is_some();
-    if !loader.cache.as_ref().is_some_and(known) {
+    if !loader.has_compiled(&digest) {
         compiling(&file);
     }
     let fit = match loader.prepare(&component, &digest, &file, &attributes, None) {
@@ -145,13 +144,14 @@ pub fn load_single(
     })
 }
 
-fn loader(
-    request: &SingleRequest<'_>,
+/// A loader for a command, with the user's cache if nobody else can write there.
+pub(super) fn loader(
+    cache: Option<&Path>,
     sandbox: &Sandbox,
     compiler: Compiler,
 ) -> Result<Loader, String> {
     let engine = seam::compatibility().map_err(|error| error.to_string())?;
-    let ours = request.cache.filter(|folder| is_private(folder));
+    let ours = cache.filter(|folder| is_private(folder));
     let cache = ours.map(|folder| Cache::open_shared(folder.into(), &engine, MAX_CACHE_BYTES));
     let bounds = CompileBounds {
         timeout: COMPILE_TIMEOUT,
