@@ -7,6 +7,7 @@ mod files;
 mod guarded;
 mod holds;
 mod modules;
+mod names;
 mod packed;
 mod reloads;
 mod rollback;

@@ -63,6 +63,19 @@ fn table(answer: &Value) -> Table {
             Cell::new(reason(plugin)),
         ]);
     }
+    for file in items(at(answer, "ignored")) {
+        let none = || Cell::new("");
+        let state = Cell::new("ignored").tone(Tone::Bad);
+        table.row(vec![
+            none(),
+            state,
+            none(),
+            none(),
+            none(),
+            cell(file, "file"),
+            cell(file, "reason"),
+        ]);
+    }
     table
 }
 

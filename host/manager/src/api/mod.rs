@@ -18,7 +18,9 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use crate::contract::command::{Answer, Command, PauseTarget};
 use crate::contract::definition_set::{DefinitionChange, DefinitionSet};
 use crate::contract::error::ApiError;
-use crate::contract::plugin::{PluginCommand, PluginRefusal, PluginUpdate, PluginView};
+use crate::contract::plugin::{
+    IgnoredFile, PluginCommand, PluginRefusal, PluginUpdate, PluginView,
+};
 use crate::contract::status::{
     AlarmsView, Explanation, HostEvent, LedgerView, ProcessView, QueueFilter, QueuePage, QueueView,
     StatusView, VisibleQueues,
@@ -59,6 +61,7 @@ pub struct Handle {
     plugins: mpsc::Sender<PluginCommand>,
     /// Whether a plugins directory answers those commands.
     has_directory: bool,
+    ignored_files: Arc<parking_lot::Mutex<Vec<IgnoredFile>>>,
     lease_locks: Arc<lease_commit::LeaseLocks>,
     /// The place in its own trace from which the caller asks.
     caller: Option<TraceContext>,
@@ -86,6 +89,7 @@ impl Handle {
             shared,
             plugins,
             has_directory,
+            ignored_files: Arc::default(),
             lease_locks: Arc::default(),
             caller: None,
             client: None,
@@ -429,6 +433,17 @@ impl Handle {
     ) -> Result<Vec<PluginView>, ApiError> {
         self.ask(|answer| Command::Plugins(after, max, answer))
             .await
+    }
+
+    /// Files in the plugins directory whose names no plugin can have.
+    #[must_use]
+    pub fn ignored_files(&self) -> Vec<IgnoredFile> {
+        self.ignored_files.lock().clone()
+    }
+
+    /// The plugins directory tells them.
+    pub fn set_ignored_files(&self, files: Vec<IgnoredFile>) {
+        *self.ignored_files.lock() = files;
     }
 
     /// One plugin.

@@ -198,6 +198,14 @@ impl From<&PluginUpdate> for PluginView {
     }
 }
 
+/// A component or manifest whose name no plugin can have.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct IgnoredFile {
+    pub file: String,
+    /// What is wrong with the name, and what to do.
+    pub reason: String,
+}
+
 /// How far the files of a plugin are that are neither serving nor refused yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LoadStage {

@@ -53,3 +53,5 @@ pub(super) const MAX_ROUNDS: usize = 64;
 
 /// Names that a sentence lists before it says how many more there are.
 pub(super) const MAX_LISTED: usize = 8;
+/// Files that are listed as ignored for their names; the log has all of them.
+pub(super) const MAX_IGNORED: usize = 100;

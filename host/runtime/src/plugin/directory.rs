@@ -410,6 +410,7 @@ impl Thread {
             keeper.retry(schedule.now()).await;
         }
         keeper.look(schedule.now()).await;
+        handle.set_ignored_files(keeper.ignored());
         // A file that is written for long is not waited for: it is told of when it is whole.
         if !self.is_read && (keeper.has_settled() || schedule.now() >= SLOW_FILE) {
             self.is_read = true;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use oncue_core::code::Code;
 use oncue_core::names::PluginName;
-use oncue_manager::contract::plugin::Loading;
+use oncue_manager::contract::plugin::{IgnoredFile, Loading};
 use oncue_manager::contract::rollout::RolloutReport;
 use tracing::{debug, info, warn};
 
@@ -223,6 +223,11 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
     /// The plugins whose files neither serve nor are refused yet.
     pub(crate) fn loading(&self) -> Loading {
         self.catalog.loading()
+    }
+
+    /// The files that are no plugin's, for their names.
+    pub(crate) fn ignored(&self) -> Vec<IgnoredFile> {
+        self.catalog.ignored()
     }
 
     /// Whether every file has settled, and what it makes was told.

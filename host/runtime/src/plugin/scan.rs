@@ -107,7 +107,7 @@ pub(crate) enum FileStamp {
 pub(crate) struct Listing {
     /// By file name.
     pub(crate) files: BTreeMap<String, FileStamp>,
-    /// Names that were not looked at because of [`MAX_ENTRIES`] or because they are not UTF-8.
+    /// Names that were not looked at because of [`MAX_ENTRIES`].
     pub(crate) passed_over: usize,
 }
 
@@ -123,11 +123,14 @@ pub(crate) fn list(directory: &Path, signed: bool) -> io::Result<Listing> {
             listing.passed_over += 1;
             continue;
         }
-        let Ok(name) = entry.file_name().into_string() else {
-            listing.passed_over += 1;
-            continue;
-        };
+        let exact = entry.file_name();
+        let name = exact.to_string_lossy().into_owned();
         if classify(&name).is_none() {
+            continue;
+        }
+        if exact.to_str().is_none() {
+            let look = FileStamp::Unreadable("its name is not UTF-8".to_owned());
+            listing.files.insert(name, look);
             continue;
         }
         if let Some(mut look) = look_at(&entry.path()) {

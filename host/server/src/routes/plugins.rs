@@ -71,7 +71,11 @@ async fn list_plugins(
     }
     let mut plugins = app.handle.plugins_after(after, page.max + 1).await?;
     let next = cut(&mut plugins, page.max, &LIST, |last| last.name.to_string());
-    json(&PluginsPage { plugins, next })
+    json(&PluginsPage {
+        plugins,
+        ignored: app.handle.ignored_files(),
+        next,
+    })
 }
 
 /// One plugin.

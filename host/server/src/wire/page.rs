@@ -3,7 +3,7 @@
 use oncue_core::code::Code;
 use oncue_core::cursor;
 use oncue_core::definition::Raw;
-use oncue_manager::contract::plugin::PluginView;
+use oncue_manager::contract::plugin::{IgnoredFile, PluginView};
 use oncue_manager::contract::status::{ProcessView, QueueView};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -105,6 +105,10 @@ pub(crate) struct PluginsPage {
     /// The plugins, by name.
     #[schema(value_type = Vec<PluginSchema>)]
     pub(crate) plugins: Vec<PluginView>,
+    /// Files whose names no plugin can have, at most 100, on every page; absent if there is none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<super::plugin_schema::IgnoredFile>)]
+    pub(crate) ignored: Vec<IgnoredFile>,
     /// The cursor of the next page; absent at the end.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next: Option<String>,

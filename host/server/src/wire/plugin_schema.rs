@@ -46,3 +46,12 @@ pub(crate) struct Regression {
     /// How the call ended.
     outcome: String,
 }
+
+/// A component or manifest whose name no plugin can have.
+#[derive(ToSchema)]
+pub(crate) struct IgnoredFile {
+    /// Its name in the plugins directory.
+    file: String,
+    /// What is wrong with the name, and what to do.
+    reason: String,
+}

@@ -26,8 +26,9 @@ use oncue_core::code::Code;
 use oncue_core::definition::{ProcessAttributes, Style};
 use oncue_core::names::{PluginName, QueueName};
 pub(crate) use oncue_manager::contract::plugin::NEXT_VERSION;
-use oncue_manager::contract::plugin::{LoadStage, Loading};
+use oncue_manager::contract::plugin::{IgnoredFile, LoadStage, Loading};
 
+use super::bounds::MAX_IGNORED;
 use super::digest::Digest;
 use super::kept::Record;
 use super::manifest::Definitions;
@@ -230,6 +231,18 @@ impl Catalog {
             }
         }
         loading
+    }
+
+    /// The files that are no plugin's, for their names.
+    pub(crate) fn ignored(&self) -> Vec<IgnoredFile> {
+        let ignored = self.nameless.iter().filter_map(|file| {
+            let error = PluginName::new(classify(file)?.0).err()?;
+            Some(IgnoredFile {
+                file: file.clone(),
+                reason: format!("rename it: its name {} [{}]", error.fact(), error.code()),
+            })
+        });
+        ignored.take(MAX_IGNORED).collect()
     }
 
     /// Takes in the manager's answer to an update.
