@@ -1,7 +1,7 @@
 //! The oncue command: arguments, commands, rendering, exit codes.
 //!
 //! Most commands are clients of `/v1` and do nothing that a program could not do over HTTP. Only
-//! `serve`, `run` and `test` open a store and run plugins, and only the commands for authors
+//! `serve`, `run` and `test` run plugins, and only the commands for authors
 //! (`plugin inspect`, `check`, `componentize`, `pack`) look at components by themselves. This crate
 //! decides nothing about messages or triggers. Output and exit codes are `oncue-terminal`'s; what
 //! authors do without a host is `oncue-authors`'.

@@ -192,6 +192,17 @@ codes! {
     CommitUnknown = "commit-unknown", Unavailable;
     /// The task was overtaken by another owner, so its commit is not accepted.
     Fenced = "fenced", Conflict;
+    // Backups.
+    /// The host holds no backup of that id.
+    UnknownBackup = "unknown-backup", Absent;
+    /// The host holds as many backups as it can at a time.
+    TooManyBackups = "too-many-backups", Conflict;
+    /// The file is no backup, or is cut short or damaged.
+    BackupCorrupt = "backup-corrupt", Corrupt;
+    /// The backup was written by a version that this one cannot read.
+    BackupVersion = "backup-version", Corrupt;
+    /// A restore into the data directory was begun and has not ended.
+    RestoreUnfinished = "restore-unfinished", Conflict;
     // Requests and the host.
     /// More requests are in flight than the host serves at a time.
     TooManyRequests = "too-many-requests", Unavailable;

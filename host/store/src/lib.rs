@@ -12,6 +12,7 @@
 #![forbid(unsafe_code)]
 
 mod adaptive;
+pub mod backup;
 pub mod clock;
 pub mod count;
 pub mod disk;
@@ -41,6 +42,7 @@ use oncue_core::unit_of_work::{
     Chain, LeaseToken, OwnerId, Receipt, RecordKind, Revision, Unit, Wait,
 };
 
+use backup::Snapshot;
 use histogram::Distribution;
 
 /// A durable (or volatile) home of messages, state, definitions and task records.
@@ -202,6 +204,12 @@ pub trait Store: Send + Sync + 'static {
     /// # Errors
     /// A failed read.
     fn tasks(&self, before: Option<u64>, max: usize) -> Result<Vec<(u64, Bytes)>, StoreError>;
+
+    /// Everything durable as it is now, for a backup; `None` from a store that keeps nothing.
+    ///
+    /// # Errors
+    /// A failed read.
+    fn snapshot(&self) -> Result<Option<Box<dyn Snapshot>>, StoreError>;
 
     /// Health, in numbers.
     fn status(&self) -> StoreStatus;

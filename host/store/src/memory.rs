@@ -19,6 +19,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, Revision, Unit};
 
 use crate::adaptive::AdaptiveMutex;
+use crate::backup::Snapshot;
 use crate::count::Apart;
 use crate::{
     Browse, Browsed, ChangeSink, Commit, CommitError, Due, DueWhat, KnownKey, MessageState, Page,
@@ -345,6 +346,10 @@ impl Store for MemoryStore {
                 .map(|(id, row)| (id, row.clone()))
                 .collect()
         }))
+    }
+
+    fn snapshot(&self) -> Result<Option<Box<dyn Snapshot>>, StoreError> {
+        Ok(None)
     }
 
     fn damage(&self) -> Option<String> {

@@ -9,6 +9,7 @@ use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, Revision, Unit};
 
+use crate::backup::Snapshot;
 use crate::{
     Browse, Browsed, ChangeSink, Commit, Due, KnownKey, Page, Recovered, Store, StoreError,
     StoreStatus, Take,
@@ -186,6 +187,10 @@ impl<W: Wrapper> Store for W {
 
     fn tasks(&self, before: Option<u64>, max: usize) -> Result<Vec<(u64, Bytes)>, StoreError> {
         readable(self)?.tasks(before, max)
+    }
+
+    fn snapshot(&self) -> Result<Option<Box<dyn Snapshot>>, StoreError> {
+        readable(self)?.snapshot()
     }
 
     fn damage(&self) -> Option<String> {

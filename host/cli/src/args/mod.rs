@@ -5,6 +5,7 @@
 //! list of commands is [`Command`]; each group has a file.
 
 pub(crate) mod attributes;
+pub(crate) mod backup;
 pub(crate) mod check;
 pub(crate) mod dead_letters;
 pub(crate) mod definitions;
@@ -237,6 +238,10 @@ pub(crate) enum Command {
     Token(token::TokenCommand),
     /// Show who changed what, and who was refused
     Audit(token::AuditArgs),
+    /// Save one moment of the host's messages, state and definitions to a file
+    Backup(backup::BackupArgs),
+    /// Make a data directory from a backup, or check the backup
+    Restore(backup::RestoreArgs),
     /// Show the settings that hold, and where each comes from
     #[command(subcommand)]
     Config(serve::ConfigCommand),

@@ -6,6 +6,7 @@
 
 mod alarms;
 mod audit;
+mod backup;
 mod browse;
 mod bulk;
 pub(crate) mod check;
@@ -107,6 +108,8 @@ fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
         Command::Top(args) => top::run(context, args),
         Command::Token(command) => token::run(context, cli, command),
         Command::Audit(args) => audit::run(context, args),
+        Command::Backup(args) => backup::save(context, args),
+        Command::Restore(args) => backup::restore(context, cli, args),
         Command::Ledger => status::ledger(context),
         Command::Target(command) => target::run(context, command),
         Command::Check(command) => check::run(context, command),

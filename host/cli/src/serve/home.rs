@@ -12,6 +12,30 @@ use oncue_terminal::exit::Failure;
 
 use crate::config::Config;
 
+/// The store's folder in a data directory.
+pub(crate) const STORE: &str = "store";
+
+/// The folder in which a restore builds a store.
+pub(crate) const RESTORING: &str = "restoring";
+
+/// Where the store of a data directory is, or will be made.
+///
+/// # Errors
+/// A restore has not ended: a host would begin with empty queues as if all were well.
+pub(crate) fn store_path(data: &Path) -> Result<PathBuf, Failure> {
+    let (store, restoring) = (data.join(STORE), data.join(RESTORING));
+    if restoring.exists() && !store.exists() {
+        let message = format!(
+            "a restore into \"{}\" has not finished; wait for it, run `oncue restore` again, or \
+             remove \"{}\" to begin with empty queues",
+            data.display(),
+            restoring.display()
+        );
+        return Err(Failure::coded(Code::RestoreUnfinished, message));
+    }
+    Ok(store)
+}
+
 /// Where the host keeps what is its own.
 pub(crate) struct Home {
     pub(super) data: PathBuf,
@@ -47,7 +71,7 @@ impl Home {
 
 /// Refuses a start as root on another user's directory: that user's next start would meet journals
 /// and caches that it cannot open. Other users are held back by the files' permissions.
-fn check_user(data: &Path) -> Result<(), Failure> {
+pub(crate) fn check_user(data: &Path) -> Result<(), Failure> {
     let me = rustix::process::geteuid();
     match Owner::of(data) {
         Ok(owner) if me.is_root() && owner.is_shut_out_by(me.as_raw()) => {

@@ -166,7 +166,7 @@ fn open_store(config: &Config, home: &Home) -> Result<Arc<dyn Store>, Failure> {
             .unwrap_or(defaults.ballast_bytes),
         ..defaults
     };
-    let opened = EmbeddedStore::open(&home.data.join("store"), options);
+    let opened = EmbeddedStore::open(&home::store_path(&home.data)?, options);
     let store = opened.map_err(|error| {
         let exit = match &error {
             OpenError::InUse { .. } => Exit::of_code(Code::StoreInUse),

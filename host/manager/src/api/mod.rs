@@ -29,6 +29,7 @@ use crate::observe::alarm_counts::AlarmCount;
 use crate::queues::event::InboxRefused;
 use crate::queues::{ManagerState, Phase, QueueState};
 
+mod backups;
 mod bulk;
 mod dead_letters;
 mod failures;

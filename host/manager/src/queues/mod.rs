@@ -4,6 +4,7 @@
 //! Nothing here decides. Gates, indicators, counts and the ledger belong to the loop alone
 //! ([`crate::scheduler::main_loop`]); a queue state only carries changes towards it.
 
+pub(crate) mod backups;
 pub mod consumer_trace;
 pub mod dead_letters;
 pub mod event;
@@ -95,6 +96,7 @@ pub struct ManagerState {
     /// Woken when the host begins to stop, so that waiting gets answer.
     pub stop: Notify,
     stopping: AtomicU8,
+    pub(crate) backups: backups::Backups,
     /// Tells it from others in this process.
     number: u64,
     queues: RwLock<QuickMap<QueueName, Arc<QueueState>>>,
@@ -192,6 +194,7 @@ impl ManagerState {
             borrowed_bytes: AtomicU64::new(0),
             stop: Notify::new(),
             stopping: AtomicU8::new(0),
+            backups: backups::Backups::default(),
             number: recent::number(),
             queues: RwLock::default(),
             // Two managers over one store must never name the same owner.

@@ -164,6 +164,7 @@ impl Manager {
         self.put_scheduled(now);
         let swept = self.sweep(now);
         if swept {
+            self.shared.backups.release_idle(now);
             self.retain_records(now);
             self.rollouts.judge(self.ran);
             self.limit_suspect_turn(now);

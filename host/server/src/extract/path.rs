@@ -89,6 +89,18 @@ impl<S: Send + Sync> FromRequestParts<S> for CheckPath {
     }
 }
 
+/// `{backup}`: a backup's id.
+#[derive(Debug)]
+pub(crate) struct BackupPath(pub(crate) String);
+
+impl<S: Send + Sync> FromRequestParts<S> for BackupPath {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        parameter(parts, state, "backup").await.map(Self)
+    }
+}
+
 /// `{id}`: a message.
 #[derive(Debug)]
 pub(crate) struct IdPath(pub(crate) MessageId);

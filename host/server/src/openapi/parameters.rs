@@ -38,7 +38,7 @@ fn schema_of(name: &str, path: &str) -> Option<Object> {
         "queue" if path.starts_with("/metrics") => return None,
         "queue" | "process" | "plugin" | "target" | "oncue-reply-to" => text(NAME),
         "id" | "message" => text("^[0-9a-f]{24}$"),
-        "token" => text("^[0-9a-f]{32}$"),
+        "token" | "backup" => text("^[0-9a-f]{32}$"),
         "before" if path != "/v1/tasks" => return None,
         "task" | "before" | "since" => number(0.0, None),
         "oncue-group-sequence" => number(0.0, Some(f64::from(u32::MAX))),

@@ -13,6 +13,7 @@ use crate::error::Problem;
 use crate::guard::{self, Api};
 
 pub(crate) mod audit;
+mod backups;
 mod dead_letters;
 mod definitions;
 mod doctor;
@@ -51,6 +52,7 @@ fn all() -> OpenApiRouter<App> {
         .merge(metrics::routes())
         .merge(health::routes())
         .merge(doctor::routes())
+        .merge(backups::routes())
         .merge(events::routes())
         .merge(audit::routes())
 }

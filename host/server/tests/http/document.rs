@@ -57,6 +57,9 @@ pub(crate) const ROUTES: [&str; 57] = [
     "GET /v1/events",
     "GET /v1/audit",
     "GET /v1/doctor",
+    "POST /v1/backups",
+    "GET /v1/backups/{backup}",
+    "DELETE /v1/backups/{backup}",
     "GET /metrics",
     "GET /metrics/detailed",
     "GET /livez",
@@ -75,6 +78,7 @@ pub(crate) fn filled(template: &str) -> String {
         .replace("{target}", "nowhere")
         .replace("{id}", &"0".repeat(24))
         .replace("{token}", &"0".repeat(32))
+        .replace("{backup}", "nowhere")
         .replace("{check}", "store")
         .replace("{task}", "66")
 }

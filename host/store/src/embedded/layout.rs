@@ -24,17 +24,17 @@ pub(super) const PAST_ALL_KEYS: &[u8] = &[0xff];
 const LONGEST_TEXT: usize = 8 * 1024;
 
 const MEMBER: u8 = b'm';
-const FREE_IN_GROUP: u8 = b'g';
+pub(super) const FREE_IN_GROUP: u8 = b'g';
 const SET_BACK_IN_GROUP: u8 = b'b';
 const GROUP_COUNTS: u8 = b't';
-const PLACE: u8 = b'p';
+pub(super) const PLACE: u8 = b'p';
 const TOKEN: u8 = b't';
 const DEAD: u8 = b'd';
-const DEDUP_KEY: u8 = b'k';
+pub(super) const DEDUP_KEY: u8 = b'k';
 const DEDUP_UNTIL: u8 = b'u';
 const BOUNDS: u8 = b'b';
 const QUEUE: u8 = b'q';
-const RECORD: u8 = b'r';
+pub(super) const RECORD: u8 = b'r';
 
 /// The row with the format version and the origin, in meta.
 pub(super) const FORMAT_KEY: &[u8] = b"f";
@@ -197,6 +197,12 @@ pub(super) fn dedup(queue: QueueNo, key_text: &str) -> Key {
     key
 }
 
+/// The queue and the text within a [`dedup`] key.
+pub(super) fn split_dedup(key: &[u8]) -> Option<(QueueNo, &str)> {
+    let (queue, text) = key.strip_prefix(&[DEDUP_KEY])?.split_first_chunk()?;
+    Some((u32::from_be_bytes(*queue), str::from_utf8(text).ok()?))
+}
+
 pub(super) fn dedup_until(until: u64, dedup_key: &[u8]) -> Key {
     let mut key = vec![DEDUP_UNTIL];
     key.extend_from_slice(&until.to_be_bytes());
@@ -233,6 +239,14 @@ pub(super) fn state(namespace: &str, name: &str) -> Key {
     let mut key = state_prefix(namespace);
     key.extend_from_slice(&text(name));
     key
+}
+
+/// The namespace and the name within a [`state`] key.
+pub(super) fn split_state(key: &[u8]) -> Option<(&str, &str)> {
+    let (length, rest) = key.split_first_chunk()?;
+    str::from_utf8(rest)
+        .ok()?
+        .split_at_checked(u16::from_be_bytes(*length).into())
 }
 
 pub(super) fn state_prefix(namespace: &str) -> Key {

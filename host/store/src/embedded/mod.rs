@@ -8,6 +8,7 @@
 //! | `window`, `index`, `group` | what is in memory: fronts of indexes, who holds what |
 //! | `cached`, `recent`, `hash` | what spares the hot path a read or a slow hash |
 //! | `select`, `look`, `browse` | takes, claims and looks |
+//! | `snapshot`, `restore` | to a backup and back |
 //! | `uncommitted` | messages that a task may begin on before they are durable |
 //! | `check`, `plan`, `group_plan`, `forget` | units of work become one batch |
 //! | `committer`, `prepared`, `apply` | the batch becomes durable, then visible |
@@ -61,8 +62,10 @@ mod rebuild;
 mod recent;
 mod reclaim;
 mod recovery;
+mod restore;
 mod select;
 mod shared;
+mod snapshot;
 mod store;
 mod task_plan;
 mod uncommitted;

@@ -19,7 +19,7 @@ use crate::tables::Tables;
 use crate::{Recovered, fail_point};
 
 /// Each opening of the store has its own range of sequences, of two to the power of this.
-const SEQUENCE_BITS: u32 = 40;
+pub(super) const SEQUENCE_BITS: u32 = 40;
 
 /// Openings that are passed over after a loss, which may have taken the count of some with it.
 const LOST_OPENINGS_MAX: u32 = 256;

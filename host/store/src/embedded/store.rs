@@ -15,7 +15,9 @@ use super::engine::{Engine, WriteFault};
 use super::index::Index;
 use super::layout::{self, Space};
 use super::look::read_parts;
+use super::snapshot::Frozen;
 use super::{EmbeddedStore, check, closed, encoded};
+use crate::backup::Snapshot;
 use crate::{
     Browse, Browsed, ChangeSink, Commit, CommitError, Due, KnownKey, Page, Recovered, StopReason,
     Store, StoreError, StoreStatus, Take,
@@ -315,6 +317,10 @@ impl Store for EmbeddedStore {
             }
             Ok(rows)
         })
+    }
+
+    fn snapshot(&self) -> Result<Option<Box<dyn Snapshot>>, StoreError> {
+        Ok(Some(Box::new(Frozen::of(self)?)))
     }
 
     fn damage(&self) -> Option<String> {

@@ -210,6 +210,15 @@ pub(super) const TABLE: &[Rule] = &[
     look("/metrics", Everywhere(Observe)),
     look("/metrics/detailed", Everywhere(Observe)),
     look("/v1/audit", Everywhere(Admin)),
+    // A backup has every body, all state and the tokens of leases.
+    change("POST", "/v1/backups", Everywhere(Admin), "backup-begin"),
+    look("/v1/backups/{backup}", Everywhere(Admin)),
+    change(
+        "DELETE",
+        "/v1/backups/{backup}",
+        Everywhere(Admin),
+        "backup-end",
+    ),
     // Pages of the console whose paths are not those of the API without `/v1`. Each one shows what
     // whoever looks may see; dead letters are of many queues, for those who may browse them all.
     page("GET", "/", Someone),

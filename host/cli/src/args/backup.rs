@@ -1,0 +1,60 @@
+//! Arguments of `backup` and `restore`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::token::DataArgs;
+
+const BACKUP: &str = "\
+Examples:
+  oncue backup monday.backup                      of the running host; needs the role admin
+  oncue backup monday.backup --data-dir ./data    of a stopped host
+  oncue backup - | gzip > monday.backup.gz
+
+In it, as of one moment: persistent messages in every state, leases, idempotency keys, the state \
+of plugins, definitions, positions of schedules and records of failed tasks. It is not encrypted.
+
+Not in it: non-persistent messages, plugins with their kept versions and rollbacks, tokens, \
+secrets, settings and the audit log.
+
+FILE appears only when it is whole. If a backup of a running host is interrupted, the same command \
+goes on from FILE.partial within ten minutes, and begins again later.";
+
+const RESTORE: &str = "\
+Examples:
+  oncue restore monday.backup --check
+  oncue restore monday.backup --data-dir ./data    as the host's user, then: oncue serve
+  gunzip < monday.backup.gz | oncue restore -
+
+The data directory must hold no store. Messages keep their ids, and new ones get ids that the old \
+host never gives. What was handled since the backup is handled again.";
+
+/// Arguments of `backup`.
+#[derive(Args, Debug)]
+#[command(after_long_help = BACKUP)]
+pub(crate) struct BackupArgs {
+    /// The file to write; - is stdout
+    #[arg(value_name = "FILE")]
+    pub(crate) file: PathBuf,
+    /// Read this data directory of a stopped host, and ask no host
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data_dir: Option<PathBuf>,
+    /// Replace FILE once the new backup is whole
+    #[arg(long)]
+    pub(crate) force: bool,
+}
+
+/// Arguments of `restore`.
+#[derive(Args, Debug)]
+#[command(after_long_help = RESTORE)]
+pub(crate) struct RestoreArgs {
+    /// The backup; - is stdin
+    #[arg(value_name = "FILE")]
+    pub(crate) file: PathBuf,
+    #[command(flatten)]
+    pub(crate) data: DataArgs,
+    /// Only read the file, and say whether it is whole
+    #[arg(long)]
+    pub(crate) check: bool,
+}

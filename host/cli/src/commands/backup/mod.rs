@@ -1,0 +1,111 @@
+//! `backup` and `restore`, and what both say about a file.
+
+mod partial;
+mod restore;
+mod save;
+mod source;
+
+use std::io::{self, BufRead};
+use std::path::Path;
+
+use oncue_core::code::Code;
+use oncue_store::backup::{FileError, Reader, Summary};
+use oncue_store::embedded::EmbeddedOptions;
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::Screen;
+use oncue_terminal::render::time::{format_bytes, format_number, format_timestamp, number_of};
+use serde_json::json;
+
+use super::Context;
+
+pub(super) use restore::run as restore;
+pub(super) use save::run as save;
+
+/// A backup that was read to its end.
+struct Whole {
+    summary: Summary,
+    size: u64,
+}
+
+impl Whole {
+    fn of<R: BufRead>(reader: &Reader<R>) -> Self {
+        Self {
+            summary: reader.summary().clone(),
+            size: reader.offset(),
+        }
+    }
+
+    fn check(input: impl BufRead, screen: &Screen) -> Result<Self, FileError> {
+        let mut reader = Reader::open(input)?;
+        while reader.read()?.is_some() {
+            show_progress(screen, &reader);
+        }
+        Ok(Self::of(&reader))
+    }
+
+    fn sentence(&self) -> String {
+        let Summary { time, contents, .. } = &self.summary;
+        format!(
+            "{} in {} as of {}, {}",
+            number_of(contents.messages, "message"),
+            number_of(contents.queues, "queue"),
+            format_timestamp(time.0),
+            format_bytes(self.size)
+        )
+    }
+
+    fn report(&self, context: &Context, what: &str) -> Result<(), Failure> {
+        let mut answer = json!(self.summary);
+        answer["size"] = self.size.into();
+        super::done(context, &answer, &format!("{what}: {}", self.sentence()))
+    }
+}
+
+fn show_progress<R: BufRead>(screen: &Screen, reader: &Reader<R>) {
+    screen.progress(|| {
+        let all = number_of(reader.summary().contents.messages, "message");
+        let done = format_number(reader.messages());
+        format!("{done} of {all}, {}", format_bytes(reader.offset()))
+    });
+}
+
+fn is_standard_stream(file: &Path) -> bool {
+    file == Path::new("-")
+}
+
+/// A store that serves nobody sets no room aside.
+fn store_options() -> EmbeddedOptions {
+    EmbeddedOptions {
+        reserve_bytes: 0,
+        ballast_bytes: 0,
+        ..EmbeddedOptions::default()
+    }
+}
+
+fn bad_file(file: &Path, error: &FileError) -> Failure {
+    let message = format!("file \"{}\" {error}", file.display());
+    match error {
+        FileError::Io(error) if error.kind() == io::ErrorKind::NotFound => {
+            Failure::new(Exit::NotFound, message)
+        }
+        FileError::Io(_) => Failure::new(Exit::Failed, message),
+        FileError::Format(_) | FileError::Unknown(_) => {
+            Failure::coded(Code::BackupVersion, message)
+        }
+        _ => Failure::coded(Code::BackupCorrupt, message),
+    }
+}
+
+fn unwritable(path: &Path, error: impl std::fmt::Display) -> Failure {
+    let message = format!(
+        "\"{}\" cannot be written: {error}; check the folder, its permissions and its free space",
+        path.display()
+    );
+    Failure::new(Exit::Failed, message)
+}
+
+/// Renames so that a power cut does not undo it.
+fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
+    std::fs::rename(from, to)?;
+    std::fs::File::open(to.with_file_name("."))?.sync_all()
+}

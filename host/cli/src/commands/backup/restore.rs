@@ -1,0 +1,103 @@
+//! `restore`: the store is built beside its place and renamed when it is whole. Until then no host
+//! starts on the directory.
+
+use std::fs::{self, File, TryLockError};
+use std::io::{self, BufRead, BufReader};
+use std::path::Path;
+
+use oncue_core::code::Code;
+use oncue_store::backup::{Reader, RestoreError};
+use oncue_store::embedded::EmbeddedStore;
+use oncue_terminal::exit::{Exit, Failure};
+
+use super::{
+    Context, Whole, bad_file, is_standard_stream, rename_durably, show_progress, store_options,
+    unwritable,
+};
+use crate::args::Cli;
+use crate::args::backup::RestoreArgs;
+use crate::config::Config;
+use crate::serve::home::{RESTORING, STORE, check_user, make_data};
+
+/// The new store within the staging folder, under a name that no host opens.
+const PARTIAL: &str = "partial";
+
+pub(in crate::commands) fn run(
+    context: &Context,
+    cli: &Cli,
+    args: &RestoreArgs,
+) -> Result<(), Failure> {
+    let (file, screen) = (&args.file, &context.screen);
+    let bad = |error| bad_file(file, &error);
+    let input = open(file).map_err(|error| bad(error.into()))?;
+    if args.check {
+        let whole = Whole::check(input, screen).map_err(bad)?;
+        return whole.report(context, &format!("\"{}\" is whole", file.display()));
+    }
+    let mut reader = Reader::open(input).map_err(bad)?;
+    let config = Config::load(args.data.flags(), cli.globals.config.as_deref())?;
+    let data = Path::new(config.text("data-dir"));
+    let _lock = claim(data)?;
+    let staging = data.join(RESTORING);
+    let built = staging.join(PARTIAL);
+    let progress = |reader: &Reader<_>| show_progress(screen, reader);
+    if let Err(error) = EmbeddedStore::restore(&built, &store_options(), &mut reader, progress) {
+        // What cannot be removed keeps hosts away, and goes at the next try.
+        let _ = fs::remove_dir_all(&staging);
+        let failure = match error {
+            RestoreError::File(error) => bad(error),
+            RestoreError::Store(why) => Failure::new(Exit::Failed, why),
+        };
+        return Err(failure.with_faults(vec!["nothing was restored".to_owned()]));
+    }
+    rename_durably(&built, &data.join(STORE)).map_err(|error| unwritable(data, error))?;
+    // Beside a store it means nothing.
+    let _ = fs::remove_dir(&staging);
+    Whole::of(&reader).report(context, &format!("restored to \"{}\"", data.display()))?;
+    screen.say(
+        "plugins, tokens and settings are in no backup; put them in place, then start the host",
+    );
+    Ok(())
+}
+
+fn open(file: &Path) -> io::Result<Box<dyn BufRead>> {
+    if is_standard_stream(file) {
+        return Ok(Box::new(io::stdin().lock()));
+    }
+    Ok(Box::new(BufReader::new(File::open(file)?)))
+}
+
+/// Locks a data directory that has no store against other restores, and empties its staging folder.
+fn claim(data: &Path) -> Result<File, Failure> {
+    check_user(data)?;
+    let disk = |error: io::Error| unwritable(data, error);
+    let folder = make_data(data)
+        .and_then(|()| File::open(data))
+        .map_err(disk)?;
+    match folder.try_lock() {
+        Err(TryLockError::WouldBlock) => {
+            let message = format!(
+                "another restore is writing \"{}\"; wait for it",
+                data.display()
+            );
+            return Err(Failure::coded(Code::StoreInUse, message));
+        }
+        locked => locked.map_err(|error| disk(error.into()))?,
+    }
+    let store = data.join(STORE);
+    // Only an empty folder can be removed so.
+    if store.symlink_metadata().is_ok() && fs::remove_dir(&store).is_err() {
+        let message = format!(
+            "\"{}\" exists, and a restore replaces nothing; stop its host and move it aside, or \
+             name another --data-dir",
+            store.display()
+        );
+        return Err(Failure::new(Exit::Refused, message));
+    }
+    let staging = data.join(RESTORING);
+    fs::create_dir_all(staging.join(PARTIAL))
+        .and_then(|()| folder.sync_all())
+        .and_then(|()| fs::remove_dir_all(staging.join(PARTIAL)))
+        .map_err(disk)?;
+    Ok(folder)
+}

@@ -1,0 +1,146 @@
+//! `backup`: bytes from a source to a file, checked on their way as a restore would check them.
+
+use std::io::{self, BufReader, Cursor, IsTerminal as _, Read, Write};
+use std::path::Path;
+
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::Screen;
+use oncue_terminal::render::time::format_bytes;
+
+use super::partial::Partial;
+use super::source::Source;
+use super::{Context, Whole, bad_file, is_standard_stream, unwritable};
+use crate::args::backup::BackupArgs;
+
+const NOT_IN_IT: &str =
+    "not in it: non-persistent messages, plugins, tokens, secrets, settings, the audit log";
+
+pub(in crate::commands) fn run(context: &Context, args: &BackupArgs) -> Result<(), Failure> {
+    if is_standard_stream(&args.file) {
+        to_stdout(context, args)?;
+    } else {
+        to_file(context, args)?;
+    }
+    context.screen.say(NOT_IN_IT);
+    Ok(())
+}
+
+fn begin<'a>(context: &'a Context, args: &BackupArgs) -> Result<Source<'a>, Failure> {
+    match &args.data_dir {
+        Some(data) => Source::directory(data),
+        None => Source::host(&context.client),
+    }
+}
+
+fn to_stdout(context: &Context, args: &BackupArgs) -> Result<(), Failure> {
+    if io::stdout().is_terminal() {
+        let message = "a backup is not written to a terminal; name a file, or add a pipe";
+        return Err(Failure::new(Exit::Usage, message));
+    }
+    let mut source = begin(context, args)?;
+    let whole = Transfer::new(&mut source, 0, io::stdout(), Path::new("stdout"))
+        .run(io::empty(), &context.screen);
+    source.end();
+    context
+        .screen
+        .say(&format!("backed up: {}", whole?.sentence()));
+    Ok(())
+}
+
+fn to_file(context: &Context, args: &BackupArgs) -> Result<(), Failure> {
+    let (target, shown) = (&args.file, args.file.display());
+    if target.exists() && !target.is_file() || shown.to_string().ends_with('/') {
+        let message = format!("\"{shown}\" is not a regular file; name a file, or - for stdout");
+        return Err(Failure::new(Exit::Usage, message));
+    }
+    if target.exists() && !args.force {
+        let message = format!("file \"{shown}\" exists; name another, or replace it with --force");
+        return Err(Failure::new(Exit::Refused, message));
+    }
+    let partial = Partial::open(target)?;
+    let (mut source, offset) = resume_or_begin(context, args, &partial)?;
+    partial
+        .keep(offset)
+        .map_err(|error| unwritable(&partial.path, error))?;
+    let whole = Transfer::new(&mut source, offset, &partial.file, &partial.path)
+        .run((&partial.file).take(offset), &context.screen)
+        .map_err(|failure| {
+            let cure = format!("\"{shown}\" is not complete; run the same command again");
+            failure.with_faults(vec![cure])
+        })?;
+    source.end();
+    partial
+        .finish(target)
+        .map_err(|error| unwritable(target, error))?;
+    whole.report(context, &format!("backed up to \"{shown}\""))
+}
+
+/// The source, and how many of its bytes are in the file already.
+fn resume_or_begin<'a>(
+    context: &'a Context,
+    args: &BackupArgs,
+    partial: &Partial,
+) -> Result<(Source<'a>, u64), Failure> {
+    let screen = &context.screen;
+    if args.data_dir.is_none()
+        && let Some((id, offset)) = partial.begun(screen)
+    {
+        if let Some(source) = Source::resume(&context.client, id, offset)? {
+            screen.say(&format!("resuming after {}", format_bytes(offset)));
+            return Ok((source, offset));
+        }
+        screen.say("the host has given up the interrupted backup; beginning again");
+    }
+    Ok((begin(context, args)?, 0))
+}
+
+/// Reads a source, and writes each piece out before it hands it on.
+struct Transfer<'a, 's, W> {
+    source: &'a mut Source<'s>,
+    offset: u64,
+    out: W,
+    name: &'a Path,
+    piece: Cursor<Vec<u8>>,
+    /// What `Read` cannot carry.
+    failure: Option<Failure>,
+}
+
+impl<'a, 's, W: Write> Transfer<'a, 's, W> {
+    fn new(source: &'a mut Source<'s>, offset: u64, out: W, name: &'a Path) -> Self {
+        Self {
+            source,
+            offset,
+            out,
+            name,
+            piece: Cursor::default(),
+            failure: None,
+        }
+    }
+
+    /// `earlier` are the bytes before the offset.
+    fn run(mut self, earlier: impl Read, screen: &Screen) -> Result<Whole, Failure> {
+        let checked = Whole::check(BufReader::new(earlier.chain(&mut self)), screen);
+        checked.map_err(|error| self.failure.unwrap_or_else(|| bad_file(self.name, &error)))
+    }
+
+    fn advance(&mut self) -> Result<(), Failure> {
+        let piece = self.source.read_at(self.offset)?;
+        let written = self.out.write_all(&piece).and_then(|()| self.out.flush());
+        written.map_err(|error| unwritable(self.name, error))?;
+        self.offset += piece.len() as u64;
+        self.piece = Cursor::new(piece);
+        Ok(())
+    }
+}
+
+impl<W: Write> Read for Transfer<'_, '_, W> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.piece.position() == self.piece.get_ref().len() as u64
+            && let Err(failure) = self.advance()
+        {
+            self.failure = Some(failure);
+            return Err(io::ErrorKind::Other.into());
+        }
+        self.piece.read(buffer)
+    }
+}

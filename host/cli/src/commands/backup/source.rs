@@ -1,0 +1,151 @@
+//! Where the bytes of a backup come from: a running host, or the directory of a stopped one.
+
+use std::path::Path;
+use std::time::Duration;
+
+use oncue_core::code::Code;
+use oncue_manager::{Clock as _, SystemClock};
+use oncue_store::Store as _;
+use oncue_store::backup::Backup;
+use oncue_store::embedded::{EmbeddedStore, OpenError};
+use oncue_store::random::Random;
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::values::{at, plain};
+
+use super::store_options;
+use crate::client::{Client, Request};
+use crate::serve::home::{check_user, store_path};
+
+/// Seconds between the tries for one piece.
+const PAUSES: [u64; 3] = [1, 2, 4];
+
+pub(super) enum Source<'a> {
+    Host {
+        client: &'a Client,
+        id: String,
+    },
+    Directory {
+        backup: Box<Backup>,
+        _store: Box<Opened>,
+    },
+}
+
+/// A stopped host's store.
+pub(super) struct Opened(EmbeddedStore);
+
+impl Drop for Opened {
+    /// After a crash it is left unclean, so that the next start still knows of it.
+    fn drop(&mut self) {
+        if !self.0.take_recovered().unclean {
+            self.0.close();
+        }
+    }
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn host(client: &'a Client) -> Result<Self, Failure> {
+        let begun = client.ask(Request::post(&["backups"])).map_err(|failure| {
+            if failure.exit != Exit::Unreachable {
+                return failure;
+            }
+            failure.with_faults(vec![
+                "a stopped host is backed up with --data-dir DIR".to_owned(),
+            ])
+        })?;
+        let id = plain(at(&begun, "id"));
+        Ok(Self::Host { client, id })
+    }
+
+    /// An earlier backup, if the host can go on with it at `offset`.
+    pub(super) fn resume(
+        client: &'a Client,
+        id: String,
+        offset: u64,
+    ) -> Result<Option<Self>, Failure> {
+        let mut source = Self::Host { client, id };
+        match source.read_at(offset) {
+            Ok(_) => Ok(Some(source)),
+            Err(failure) if has_code(&failure, [Code::UnknownBackup, Code::InvalidCursor]) => {
+                source.end();
+                Ok(None)
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    pub(super) fn directory(data: &Path) -> Result<Self, Failure> {
+        check_user(data)?;
+        let (path, data) = (store_path(data)?, data.display());
+        let why_not = match path.read_dir().map(|mut entries| entries.next()) {
+            Ok(entry) => entry.is_none().then(|| "it is empty".to_owned()),
+            Err(error) => Some(error.to_string()),
+        };
+        if let Some(why) = why_not {
+            let message =
+                format!("no store is found in \"{data}\": {why}; name the host's data-dir");
+            return Err(Failure::coded(Code::NotFound, message));
+        }
+        let opened = EmbeddedStore::open(&path, store_options()).map_err(|error| match error {
+            OpenError::InUse { .. } => {
+                let message = format!("a host runs on \"{data}\"; leave out --data-dir to ask it");
+                Failure::coded(Code::StoreInUse, message)
+            }
+            other => failed(other),
+        });
+        let store = Box::new(Opened(opened?));
+        let snapshot = store
+            .0
+            .snapshot()
+            .map_err(failed)?
+            .expect("a store on disk has snapshots");
+        let backup = Box::new(Backup::new(snapshot, SystemClock.now(), &Random::default()));
+        Ok(Self::Directory {
+            backup,
+            _store: store,
+        })
+    }
+
+    /// The next bytes; none at the end.
+    pub(super) fn read_at(&mut self, offset: u64) -> Result<Vec<u8>, Failure> {
+        match self {
+            Self::Host { client, id } => fetch(client, id, offset),
+            Self::Directory { backup, .. } => Ok(backup
+                .read_at(offset)
+                .map_err(failed)?
+                .unwrap_or_default()
+                .into()),
+        }
+    }
+
+    pub(super) fn end(self) {
+        if let Self::Host { client, id } = self {
+            // A host that does not hear this gives the backup up by itself.
+            let _ = client.send(Request::delete(&["backups", &id]));
+        }
+    }
+}
+
+fn fetch(client: &Client, id: &str, offset: u64) -> Result<Vec<u8>, Failure> {
+    let mut pauses = PAUSES.into_iter();
+    loop {
+        let request = Request::get(&["backups", id]).query("offset", Some(offset));
+        let failure = match client.send(request) {
+            Ok(answer) => return Ok(answer.body),
+            Err(failure) => failure,
+        };
+        let may_pass = failure.exit == Exit::Unreachable
+            || has_code(&failure, [Code::RateLimited, Code::TooManyRequests]);
+        let pause = pauses.next().filter(|_| may_pass).ok_or(failure)?;
+        std::thread::sleep(Duration::from_secs(pause));
+    }
+}
+
+fn has_code(failure: &Failure, codes: [Code; 2]) -> bool {
+    codes
+        .iter()
+        .any(|code| failure.message.contains(&format!("[{code}]")))
+}
+
+fn failed(error: impl std::fmt::Display) -> Failure {
+    Failure::new(Exit::Failed, error.to_string())
+}

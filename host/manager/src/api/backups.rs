@@ -1,0 +1,51 @@
+//! Backups of a running host. These calls may wait for the disk.
+
+use bytes::Bytes;
+use oncue_core::code::Code;
+use oncue_store::backup::{Backup, Summary};
+
+use super::Handle;
+use crate::contract::error::ApiError;
+
+impl Handle {
+    /// Holds on to this moment of the store.
+    ///
+    /// # Errors
+    /// `too-many-backups`, `not-supported` on a volatile host, or a failed read.
+    pub fn begin_backup(&self) -> Result<Summary, ApiError> {
+        let shared = &self.shared;
+        let snapshot = shared.store.snapshot()?.ok_or_else(|| {
+            let message = "this host keeps nothing on disk to back up; start it without --volatile";
+            ApiError::new(Code::NotSupported, message)
+        })?;
+        let backup = Backup::new(snapshot, shared.wall(), &shared.random);
+        let summary = backup.summary().clone();
+        shared.backups.hold(backup, shared.now())?;
+        Ok(summary)
+    }
+
+    /// Some bytes of a backup's file from `offset` on; none at its end.
+    ///
+    /// # Errors
+    /// `unknown-backup`, `invalid-cursor`, or a failed read, which ends the backup.
+    pub fn read_backup(&self, id: &str, offset: u64) -> Result<Bytes, ApiError> {
+        let backup = self.shared.backups.touch(id, self.shared.now())?;
+        let read = backup.lock().read_at(offset);
+        read.inspect_err(|_| drop(self.end_backup(id)))?
+            .ok_or_else(|| {
+                let message = format!(
+                    "offset {offset} is beyond what was read of the backup, or too far behind it; \
+                 give the number of bytes received, or begin a new backup"
+                );
+                ApiError::new(Code::InvalidCursor, message)
+            })
+    }
+
+    /// Lets go of a backup's moment.
+    ///
+    /// # Errors
+    /// `unknown-backup`.
+    pub fn end_backup(&self, id: &str) -> Result<(), ApiError> {
+        self.shared.backups.release(id)
+    }
+}

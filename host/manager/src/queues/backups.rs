@@ -1,0 +1,84 @@
+//! Backups that are being read. Each keeps memory and disk from being reused, so there are few,
+//! and one that nobody reads is given up.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use oncue_core::code::Code;
+use oncue_core::time::{Millis, Timestamp};
+use oncue_store::backup::Backup;
+use parking_lot::Mutex;
+
+use crate::contract::error::ApiError;
+
+/// Backups at a time.
+const MAX_BACKUPS: usize = 2;
+
+/// How long one is held after its last read, in minutes.
+const IDLE_MINUTES: u64 = 10;
+
+const IDLE: Millis = IDLE_MINUTES * 60_000;
+
+struct Held {
+    backup: Arc<Mutex<Backup>>,
+    last_read: Timestamp,
+}
+
+/// By id. The loop takes this lock, so nothing is read from the store under it.
+#[derive(Default)]
+pub(crate) struct Backups(Mutex<BTreeMap<String, Held>>);
+
+impl Backups {
+    pub(crate) fn hold(&self, backup: Backup, now: Timestamp) -> Result<(), ApiError> {
+        let mut all = self.0.lock();
+        if all.len() >= MAX_BACKUPS {
+            let ids = Vec::from_iter(all.keys().map(String::as_str)).join(", ");
+            let message = format!(
+                "{MAX_BACKUPS} backups are under way ({ids}); let one finish, end it with DELETE \
+                 /v1/backups/ID, or wait until it was not read for {IDLE_MINUTES} minutes"
+            );
+            return Err(ApiError::new(Code::TooManyBackups, message));
+        }
+        let id = backup.summary().id.clone();
+        let backup = Arc::new(Mutex::new(backup));
+        all.insert(
+            id,
+            Held {
+                backup,
+                last_read: now,
+            },
+        );
+        Ok(())
+    }
+
+    /// A backup to read from; its idle time begins again.
+    pub(crate) fn touch(&self, id: &str, now: Timestamp) -> Result<Arc<Mutex<Backup>>, ApiError> {
+        let mut all = self.0.lock();
+        let held = all.get_mut(id).ok_or_else(unknown)?;
+        held.last_read = now;
+        Ok(Arc::clone(&held.backup))
+    }
+
+    pub(crate) fn release(&self, id: &str) -> Result<(), ApiError> {
+        let held = self.0.lock().remove(id);
+        held.map(drop).ok_or_else(unknown)
+    }
+
+    pub(crate) fn release_idle(&self, now: Timestamp) {
+        self.0.lock().retain(|backup, held| {
+            let is_idle = now.since(held.last_read) >= IDLE;
+            if is_idle {
+                tracing::warn!(backup, "a backup that nobody reads is given up");
+            }
+            !is_idle
+        });
+    }
+}
+
+fn unknown() -> ApiError {
+    let message = format!(
+        "the backup is not known: it has ended, was not read for {IDLE_MINUTES} minutes, or the \
+         host was restarted; begin a new one"
+    );
+    ApiError::new(Code::UnknownBackup, message)
+}

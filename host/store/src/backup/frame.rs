@@ -1,0 +1,132 @@
+//! The bytes around records: the first line, lengths, and a checksum that runs through the file.
+
+use std::io::{self, BufRead, Read as _};
+
+use crc32c::crc32c_append;
+
+use super::Record;
+
+const MAGIC: &str = "oncue backup ";
+
+/// The newest format that is read, and the one that is written.
+const FORMAT: u32 = 1;
+
+/// Longest first line, in bytes.
+const MAX_FIRST_LINE: u64 = 32;
+
+/// Longest record with its data, in bytes.
+const MAX_FRAME: u64 = 256 << 20;
+
+/// Why a file is no whole backup. The sentences follow the file's name.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    #[error(
+        "is not a backup; name a file that `oncue backup` wrote, and unpack it if it is packed"
+    )]
+    Foreign,
+    #[error("has format {0} and this version knows {FORMAT}; use a later version of oncue")]
+    Format(u32),
+    #[error("has a record at byte {0} that this version cannot read; use a later version of oncue")]
+    Unknown(u64),
+    #[error("is cut short after byte {0}; copy it again, or use another backup")]
+    Cut(u64),
+    #[error("is damaged at byte {0}: {1}; copy it again, or use another backup")]
+    Damaged(u64, &'static str),
+    #[error("cannot be read: {0}")]
+    Io(#[from] io::Error),
+}
+
+pub(super) fn first_line() -> Vec<u8> {
+    format!("{MAGIC}{FORMAT}\n").into_bytes()
+}
+
+/// Appends a record. `checksum` is that of the frame before, and becomes this one's.
+pub(super) fn write(out: &mut Vec<u8>, checksum: &mut u32, record: &Record, data: &[u8]) {
+    let start = out.len();
+    let json = serde_json::to_vec(record).expect("records are plain data");
+    for length in [json.len(), data.len()] {
+        let length = u32::try_from(length).expect("the manager bounds values far below 4 GiB");
+        out.extend_from_slice(&length.to_be_bytes());
+    }
+    out.extend_from_slice(&json);
+    out.extend_from_slice(data);
+    *checksum = crc32c_append(*checksum, &out[start..]);
+    out.extend_from_slice(&checksum.to_be_bytes());
+}
+
+/// The frames of a file.
+pub(super) struct Frames<R> {
+    input: R,
+    /// Bytes that were found intact.
+    pub(super) offset: u64,
+    checksum: u32,
+}
+
+impl<R: BufRead> Frames<R> {
+    pub(super) fn open(mut input: R) -> Result<Self, FileError> {
+        let mut line = Vec::new();
+        input
+            .by_ref()
+            .take(MAX_FIRST_LINE)
+            .read_until(b'\n', &mut line)?;
+        let offset = line.len() as u64;
+        let format = str::from_utf8(&line)
+            .ok()
+            .and_then(|line| line.strip_prefix(MAGIC)?.strip_suffix('\n')?.parse().ok());
+        match format {
+            Some(FORMAT) => Ok(Self {
+                input,
+                offset,
+                checksum: 0,
+            }),
+            Some(other) => Err(FileError::Format(other)),
+            None if first_line().starts_with(&line) => Err(FileError::Cut(offset)),
+            None => Err(FileError::Foreign),
+        }
+    }
+
+    pub(super) fn read(&mut self) -> Result<(Record, Vec<u8>), FileError> {
+        let words = [self.word()?, self.word()?];
+        let [json, data] = words.map(|word| u64::from(u32::from_be_bytes(word)));
+        if json + data > MAX_FRAME {
+            return Err(self.damaged("a record has an impossible length"));
+        }
+        let (json, data) = (self.bytes(json)?, self.bytes(data)?);
+        let parts = [words.as_flattened(), &json, &data];
+        self.checksum = parts.into_iter().fold(self.checksum, crc32c_append);
+        let written = self.word()?;
+        if written != self.checksum.to_be_bytes() {
+            return Err(self.damaged("a record has a wrong checksum"));
+        }
+        let record = serde_json::from_slice(&json).map_err(|_| FileError::Unknown(self.offset))?;
+        self.offset += (parts.map(<[u8]>::len).iter().sum::<usize>() + written.len()) as u64;
+        Ok((record, data))
+    }
+
+    pub(super) fn is_at_end(&mut self) -> io::Result<bool> {
+        Ok(self.input.fill_buf()?.is_empty())
+    }
+
+    pub(super) fn damaged(&self, what: &'static str) -> FileError {
+        FileError::Damaged(self.offset, what)
+    }
+
+    fn word(&mut self) -> Result<[u8; 4], FileError> {
+        let mut word = [0; 4];
+        self.fill(&mut word).map(|()| word)
+    }
+
+    fn bytes(&mut self, length: u64) -> Result<Vec<u8>, FileError> {
+        let mut bytes = vec![0; usize::try_from(length).expect("a frame fits into memory")];
+        self.fill(&mut bytes).map(|()| bytes)
+    }
+
+    fn fill(&mut self, buffer: &mut [u8]) -> Result<(), FileError> {
+        self.input
+            .read_exact(buffer)
+            .map_err(|error| match error.kind() {
+                io::ErrorKind::UnexpectedEof => FileError::Cut(self.offset),
+                _ => error.into(),
+            })
+    }
+}

@@ -1,0 +1,151 @@
+//! From records to units of work, so that a store builds its indexes as it always does: a message
+//! is put, and then taken and settled into the state that it had.
+
+use std::io::BufRead;
+
+use oncue_core::message::MessageId;
+use oncue_core::unit_of_work::{OwnerId, RecordChange, Settle, StateWrite, TaskRow, Unit};
+
+use super::{FileError, Key, Reader, Record};
+use crate::Store;
+
+/// Bytes of the file that are written together.
+const BATCH_BYTES: u64 = 4 << 20;
+
+/// Records that are written together.
+const BATCH_RECORDS: usize = 4096;
+
+/// Nobody else has the store.
+const OWNER: OwnerId = OwnerId(1);
+
+/// Why a backup was not restored.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error("{0}")]
+    Store(String),
+}
+
+impl RestoreError {
+    pub(crate) fn store(error: impl std::fmt::Display) -> Self {
+        Self::Store(error.to_string())
+    }
+}
+
+/// A new store that is being filled.
+pub(crate) struct Target<'a> {
+    pub(crate) store: &'a dyn Store,
+    /// Remembers keys, which no unit can do without a message. No commit is under way meanwhile.
+    pub(crate) add_keys: &'a dyn Fn(Vec<Key>) -> Result<(), RestoreError>,
+}
+
+#[derive(Default)]
+struct Batch {
+    unit: Unit,
+    settles: Vec<(MessageId, Settle)>,
+    tasks: Vec<TaskRow>,
+    keys: Vec<Key>,
+    records: usize,
+}
+
+/// Fills a store with the rest of a backup.
+pub(crate) fn load<R: BufRead>(
+    reader: &mut Reader<R>,
+    target: &Target<'_>,
+    mut progress: impl FnMut(&Reader<R>),
+) -> Result<(), RestoreError> {
+    let (mut batch, mut written) = (Batch::default(), 0);
+    while let Some((record, mut data)) = reader.read()? {
+        while matches!(&record, Record::Message(message) if message.size > data.len() as u64)
+            && let Some((_, more)) = reader.read()?
+        {
+            data.extend_from_slice(&more);
+        }
+        batch.add(record, data);
+        if batch.records >= BATCH_RECORDS || reader.offset() - written >= BATCH_BYTES {
+            std::mem::take(&mut batch).write(target)?;
+            written = reader.offset();
+            progress(reader);
+        }
+    }
+    batch.write(target)
+}
+
+impl Batch {
+    fn add(&mut self, record: Record, data: Vec<u8>) {
+        self.records += 1;
+        match record {
+            Record::Definition { kind, name } => {
+                let value = Some(data.into());
+                self.unit.records.push(RecordChange { kind, name, value });
+            }
+            Record::Message(message) => {
+                if let Some(disposition) = message.disposition() {
+                    let (queue, sequence) = (message.queue.clone(), message.id.sequence);
+                    self.settles.push((
+                        message.id,
+                        Settle {
+                            queue,
+                            sequence,
+                            disposition,
+                        },
+                    ));
+                }
+                self.unit.puts.push(message.into_put(data));
+            }
+            Record::State { namespace, key } => {
+                let value = Some(data.into());
+                self.unit.writes.push(StateWrite {
+                    namespace,
+                    key,
+                    value,
+                });
+            }
+            Record::Task { id } => self.tasks.push(TaskRow {
+                id,
+                value: data.into(),
+            }),
+            Record::Key(key) => self.keys.push(key),
+            Record::Begin(_) | Record::Body {} | Record::End {} => {}
+        }
+    }
+
+    fn write(mut self, target: &Target<'_>) -> Result<(), RestoreError> {
+        let store = target.store;
+        let records = std::mem::take(&mut self.unit.records);
+        let definitions = Unit {
+            records,
+            ..Unit::default()
+        };
+        let tasks = self.tasks.into_iter().map(|task| Unit {
+            task: Some(task),
+            ..Unit::default()
+        });
+        commit(store, [definitions, self.unit].into_iter().chain(tasks))?;
+        let mut settles = Unit {
+            owner: Some(OWNER),
+            ..Unit::default()
+        };
+        for (id, settle) in self.settles {
+            store
+                .take_any(OWNER, &settle.queue, id)
+                .map_err(RestoreError::store)?;
+            settles.settles.push(settle);
+        }
+        commit(store, [settles])?;
+        if self.keys.is_empty() {
+            return Ok(());
+        }
+        (target.add_keys)(self.keys)
+    }
+}
+
+/// Submits all before it waits for any, so that they share their syncs.
+fn commit(store: &dyn Store, units: impl IntoIterator<Item = Unit>) -> Result<(), RestoreError> {
+    let commits: Vec<_> = units.into_iter().map(|unit| store.commit(unit)).collect();
+    for commit in commits {
+        commit.wait().map_err(RestoreError::store)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,216 @@
+//! The records of a backup. Their names are permanent, and a new field needs a default.
+
+use oncue_core::message::{Attempts, DeadLetter, Header, Message, MessageId};
+use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{Disposition, LeaseToken, Put, RecordKind, Wait};
+use serde::{Deserialize, Serialize};
+
+/// One fact. Values and bodies travel beside it as its data.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Record {
+    Begin(Summary),
+    Definition {
+        kind: RecordKind,
+        name: String,
+    },
+    /// Its data is the start of the body.
+    Message(Box<MessageRecord>),
+    /// More of the last message's body.
+    Body {},
+    Key(Key),
+    State {
+        namespace: String,
+        key: String,
+    },
+    Task {
+        id: u64,
+    },
+    End {},
+}
+
+/// Which backup this is.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Summary {
+    pub id: String,
+    /// Its moment, by the wall clock.
+    pub time: Timestamp,
+    /// The version of oncue that wrote it.
+    pub version: String,
+    #[serde(flatten)]
+    pub contents: Contents,
+}
+
+/// A store in numbers.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct Contents {
+    /// An id that the store gave to no message. All of the backup's have lower sequences.
+    pub next_id: MessageId,
+    pub queues: u64,
+    pub messages: u64,
+    pub body_bytes: u64,
+}
+
+/// What an idempotency key stands for. The message itself may be gone.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Key {
+    pub queue: QueueName,
+    pub key: String,
+    pub id: MessageId,
+    pub digest: Option<[u8; 32]>,
+    pub until: Timestamp,
+}
+
+/// Where a message stands. One that a task has in flight is as it was before the task took it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Status {
+    #[default]
+    Ready,
+    Waiting {
+        reason: Wait,
+        until: Timestamp,
+    },
+    Leased {
+        until: Timestamp,
+        token: [u8; 16],
+        selective: bool,
+    },
+    Parked,
+}
+
+/// A message without its body.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct MessageRecord {
+    pub queue: QueueName,
+    pub id: MessageId,
+    pub size: u64,
+    put_time: Timestamp,
+    #[serde(default, skip_serializing_if = "is_default")]
+    priority: u8,
+    #[serde(default, skip_serializing_if = "is_default")]
+    correlation_id: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    reply_to: Option<QueueName>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    group: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    group_sequence: Option<u32>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    content_type: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    properties: Vec<(String, String)>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    expires: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    hop_count: u8,
+    #[serde(default, skip_serializing_if = "is_default")]
+    put_by: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    backout_count: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    interrupted_count: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    deferred_since: Option<Timestamp>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    status: Status,
+    #[serde(default, skip_serializing_if = "is_default")]
+    dead_letter: Option<Box<DeadLetter>>,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+impl MessageRecord {
+    #[must_use]
+    pub fn new(queue: QueueName, message: Message, status: Status) -> Self {
+        let Message {
+            header,
+            attempts,
+            dead_letter,
+            body: _,
+        } = message;
+        Self {
+            queue,
+            id: header.id,
+            size: header.size,
+            put_time: header.put_time,
+            priority: header.priority,
+            correlation_id: header.correlation_id,
+            reply_to: header.reply_to,
+            group: header.group,
+            group_sequence: header.group_sequence,
+            content_type: header.content_type,
+            properties: header.properties,
+            expires: header.expires,
+            hop_count: header.hop_count,
+            put_by: header.put_by,
+            backout_count: attempts.backout_count,
+            interrupted_count: attempts.interrupted_count,
+            deferred_since: attempts.deferred_since,
+            status,
+            dead_letter,
+        }
+    }
+
+    /// What brings a message that was just put to where this one stood, if anything is needed.
+    pub(super) fn disposition(&self) -> Option<Disposition> {
+        let attempts = Attempts {
+            backout_count: self.backout_count,
+            interrupted_count: self.interrupted_count,
+            deferred_since: self.deferred_since,
+        };
+        Some(match self.status {
+            Status::Ready if is_default(&attempts) => return None,
+            Status::Ready => Disposition::Requeue(attempts),
+            Status::Parked => Disposition::Park(attempts),
+            Status::Waiting { reason, until } => Disposition::Later {
+                until,
+                wait: reason,
+                attempts,
+            },
+            Status::Leased {
+                until,
+                token,
+                selective,
+            } => Disposition::Lease {
+                until,
+                token: LeaseToken(u128::from_be_bytes(token)),
+                selective,
+                attempts,
+            },
+        })
+    }
+
+    pub(super) fn into_put(self, body: Vec<u8>) -> Put {
+        let header = Header {
+            id: self.id,
+            size: self.size,
+            put_time: self.put_time,
+            priority: self.priority,
+            correlation_id: self.correlation_id,
+            reply_to: self.reply_to,
+            group: self.group,
+            group_sequence: self.group_sequence,
+            content_type: self.content_type,
+            properties: self.properties,
+            expires: self.expires,
+            hop_count: self.hop_count,
+            put_by: self.put_by,
+            persistent: true,
+        };
+        Put {
+            queue: self.queue,
+            header,
+            body: body.into(),
+            due: None,
+            dead_letter: self.dead_letter,
+            key: None,
+            max_depth: None,
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! From a snapshot to bytes, piece by piece. No piece is kept: one that is asked for again is made
+//! again, from a note of where it began.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use oncue_core::time::Timestamp;
+
+use super::{Position, Record, Snapshot, Summary, frame};
+use crate::StoreError;
+use crate::random::Random;
+
+/// A piece ends with the record that brings it to this many bytes.
+const PIECE_BYTES: usize = 2 << 20;
+
+/// Pieces by which a reader can go back.
+const MAX_PIECES: usize = 4096;
+
+/// How things stand where a piece begins.
+#[derive(Clone, Default)]
+struct PieceStart {
+    position: Position,
+    checksum: u32,
+    messages: u64,
+}
+
+/// The file of one snapshot.
+pub struct Backup {
+    snapshot: Box<dyn Snapshot>,
+    summary: Summary,
+    /// By offset; `None` is the end of the file.
+    pieces: BTreeMap<u64, Option<PieceStart>>,
+}
+
+impl Backup {
+    #[must_use]
+    pub fn new(snapshot: Box<dyn Snapshot>, wall: Timestamp, random: &Random) -> Self {
+        let summary = Summary {
+            id: format!("{:032x}", random.secret()),
+            time: wall,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            contents: snapshot.contents(),
+        };
+        let pieces = BTreeMap::from([(0, Some(PieceStart::default()))]);
+        Self {
+            snapshot,
+            summary,
+            pieces,
+        }
+    }
+
+    #[must_use]
+    pub fn summary(&self) -> &Summary {
+        &self.summary
+    }
+
+    /// Some bytes from `offset` on, and none at the end. `None` for an offset beyond what was read
+    /// so far, or very far behind it.
+    ///
+    /// # Errors
+    /// A failed read.
+    pub fn read_at(&mut self, offset: u64) -> Result<Option<Bytes>, StoreError> {
+        let is_reached = self.pieces.range(offset..).next().is_some();
+        let (begin, start) = match self
+            .pieces
+            .range(..=offset)
+            .next_back()
+            .filter(|_| is_reached)
+        {
+            None => return Ok(None),
+            Some((_, None)) => return Ok(Some(Bytes::new())),
+            Some((begin, Some(start))) => (*begin, start.clone()),
+        };
+        let (piece, next) = self.piece(begin == 0, start)?;
+        self.pieces.insert(begin + piece.len() as u64, next);
+        if self.pieces.len() > MAX_PIECES {
+            self.pieces.pop_first();
+        }
+        let skipped = usize::try_from(offset - begin)
+            .ok()
+            .filter(|bytes| *bytes < piece.len());
+        Ok(skipped.map(|skipped| Bytes::from(piece).slice(skipped..)))
+    }
+
+    fn piece(
+        &self,
+        is_first: bool,
+        start: PieceStart,
+    ) -> Result<(Vec<u8>, Option<PieceStart>), StoreError> {
+        let PieceStart {
+            position,
+            mut checksum,
+            mut messages,
+        } = start;
+        let mut out = Vec::new();
+        if is_first {
+            out = frame::first_line();
+            frame::write(
+                &mut out,
+                &mut checksum,
+                &Record::Begin(self.summary.clone()),
+                &[],
+            );
+        }
+        let next = self.snapshot.read(position, &mut |record, data| {
+            messages += u64::from(matches!(record, Record::Message(_)));
+            frame::write(&mut out, &mut checksum, record, data);
+            out.len() < PIECE_BYTES
+        })?;
+        if next.is_none() {
+            let counted = self.summary.contents.messages;
+            if messages != counted {
+                return Err(StoreError::Corrupt(format!(
+                    "its queues count {counted} messages and a backup finds {messages}"
+                )));
+            }
+            frame::write(&mut out, &mut checksum, &Record::End {}, &[]);
+        }
+        Ok((
+            out,
+            next.map(|position| PieceStart {
+                position,
+                checksum,
+                messages,
+            }),
+        ))
+    }
+}
