@@ -2,7 +2,7 @@
 //! patch, its reader and writer, the merging of layers and the table for documentation.
 
 use super::fault::{Fault, Reader, nearest};
-use super::raw::Raw;
+use super::raw::{Raw, cut_text};
 
 /// What a patch does to one attribute.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -42,7 +42,7 @@ pub(super) fn flatten<'a>(
     let mut found: Vec<(&'static str, &Raw)> = Vec::new();
     let mut add = |name: &str, value: &'a Raw, reader: &mut Reader| {
         let Some(info) = table.iter().find(|info| info.name == name) else {
-            reader.fault_with(|| unknown(name, table, owner));
+            reader.fault_with(|| unknown(name, value, table, owner));
             return;
         };
         if found.iter().any(|(known, _)| *known == info.name) {
@@ -82,13 +82,38 @@ fn group<'a>(
     })
 }
 
-fn unknown(name: &str, table: &'static [AttributeInfo], owner: &str) -> String {
+fn unknown(name: &str, value: &Raw, table: &'static [AttributeInfo], owner: &str) -> String {
+    if let Some(part) = part_of_name(name, value, table) {
+        return format!(
+            "is not an attribute of {owner}; a name with a dot needs quotes, as in \"NAME.{}\"",
+            cut_text(part)
+        );
+    }
     let meant = nearest(name, table.iter().map(|info| info.name));
     let cure = meant.map_or_else(
         || "remove it".to_owned(),
         |meant| format!("did you mean \"{meant}\"?"),
     );
     format!("is not an attribute of {owner}; {cure}")
+}
+
+/// TOML reads `[queue.orders.out]` as a table `out` within `orders`. That shows in attributes that
+/// stand one level too deep, or in a table with nothing else in it.
+fn part_of_name<'a>(
+    name: &'a str,
+    value: &Raw,
+    table: &'static [AttributeInfo],
+) -> Option<&'a str> {
+    let is_attribute = |name: &str| table.iter().any(|info| info.name == name);
+    let is_too_deep =
+        |(key, value): &(String, Raw)| is_attribute(key) || matches!(value, Raw::Table(_));
+    match value {
+        Raw::Table(inner) if inner.is_empty() || inner.iter().any(is_too_deep) => Some(name),
+        _ => {
+            let (outer, member) = name.split_once('.')?;
+            is_attribute(member).then_some(outer)
+        }
+    }
 }
 
 /// Puts attributes together again: names with dots become tables inside. Neighbours in the list

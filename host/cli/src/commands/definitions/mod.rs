@@ -63,6 +63,8 @@ pub(super) struct Defined {
     pub(super) name: String,
     /// Every attribute that holds, with its origin.
     pub(super) holds: Vec<(AttributeEntry, String)>,
+    /// A process whose plugin is there, even if no manifest says anything of it.
+    has_plugin: bool,
 }
 
 impl Defined {
@@ -78,6 +80,7 @@ impl Defined {
             what,
             name: plain(at(view, "name")),
             holds: holds.collect(),
+            has_plugin: what == What::Process && at(view, "component") != "missing",
         }
     }
 
@@ -93,7 +96,8 @@ impl Defined {
 
     /// Whether an operator had a hand in it: made it, or set something of it.
     fn is_the_operators(&self) -> bool {
-        self.has("operator") || !(self.has("manifest") || self.name.starts_with("oncue."))
+        self.has("operator")
+            || !(self.has("manifest") || self.has_plugin || self.name.starts_with("oncue."))
     }
 }
 
