@@ -12,6 +12,7 @@
 //! | `build` | what the program was built from |
 //! | `commands` | what each command asks and shows, a file for each group |
 //! | `client` | one request, one answer, refusals as failures |
+//! | `complete` | names for the shell's completion |
 //! | `config` | settings and their origins |
 //! | `offline` | `plugin inspect` and `plugin check` |
 //! | `serve` | the host, from its parts |
@@ -22,6 +23,7 @@ mod args;
 mod build;
 mod client;
 mod commands;
+mod complete;
 mod config;
 #[cfg(feature = "demo")]
 mod demo;
@@ -34,7 +36,7 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::error::ContextKind;
 use oncue_runtime::plugin::{SUBCOMMAND, compile_child};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::text::escape_line;
@@ -81,15 +83,20 @@ pub fn run_line(line: Vec<OsString>, samples: Option<Samples>) -> ExitCode {
     {
         return compile_child(rest).into();
     }
+    if let [first, words @ ..] = arguments.as_slice()
+        && first == complete::REQUEST
+    {
+        return complete::run(words);
+    }
     let is_check = arguments.first().is_some_and(|first| first == "check");
-    let cli = match Cli::try_parse_from(line) {
+    let cli = match Cli::read(line) {
         Ok(cli) => cli,
         // Monitoring takes the usual code of wrong usage for an alarm.
         Err(answer) if is_check && answer.use_stderr() => {
             let _ = answer.print();
             return ExitCode::from(commands::check::UNKNOWN);
         }
-        Err(answer) => return parsed_to_end(&answer, &arguments),
+        Err(answer) => return parsed_to_end(answer, &arguments),
     };
     match dispatch(&cli, samples) {
         Ok(()) => Exit::Done.into(),
@@ -104,10 +111,15 @@ pub fn run_line(line: Vec<OsString>, samples: Option<Samples>) -> ExitCode {
 }
 
 /// Help and version are answers, not errors; everything else is wrong usage.
-fn parsed_to_end(answer: &clap::Error, arguments: &[String]) -> ExitCode {
+fn parsed_to_end(mut answer: clap::Error, arguments: &[String]) -> ExitCode {
+    let meant = args::tips::meant(arguments).filter(|_| answer.use_stderr());
+    if meant.is_some() {
+        // clap goes by spelling alone.
+        answer.remove(ContextKind::SuggestedSubcommand);
+    }
     // A closed pipe is no error here either.
     let _ = answer.print();
-    if let Some(meant) = args::tips::meant(arguments).filter(|_| answer.use_stderr()) {
+    if let Some(meant) = meant {
         let _ = writeln!(
             io::stderr(),
             "\n  tip: did you mean \"{}\"?",

@@ -37,6 +37,7 @@ fn pages() -> BTreeMap<String, String> {
     if command.find_subcommand("demo").is_some() {
         command = command.mut_subcommand("demo", |demo| demo.hide(true));
     }
+    let mut command = super::groups::grouped(command);
     command.build();
     let mut pages = BTreeMap::new();
     walk(&command, "oncue", &mut pages);

@@ -13,19 +13,22 @@ pub(crate) mod definitions;
 pub(crate) mod demo;
 pub(crate) mod dev;
 pub(crate) mod files;
+mod groups;
 pub(crate) mod messages;
 pub(crate) mod mqsc;
 pub(crate) mod operations;
 pub(crate) mod serve;
 pub(crate) mod shell;
+mod synonyms;
 pub(crate) mod target;
 pub(crate) mod tips;
 pub(crate) mod token;
 pub(crate) mod top;
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use oncue_core::message::MessageId;
 use oncue_core::names::ProcessName;
 use oncue_core::quantity::parse_millis;
@@ -76,6 +79,21 @@ pub(crate) struct Cli {
     /// What to do.
     #[command(subcommand)]
     pub(crate) command: Command,
+}
+
+impl Cli {
+    /// Reads a command line, the program's name first.
+    ///
+    /// # Errors
+    /// Wrong usage, or the help or version that was asked for.
+    pub(crate) fn read(line: Vec<OsString>) -> Result<Self, clap::Error> {
+        let matches = groups::grouped(Self::command()).try_get_matches_from(line)?;
+        let mut cli = Self::from_arg_matches(&matches)?;
+        if cli.globals.json {
+            cli.globals.format = Format::Json;
+        }
+        Ok(cli)
+    }
 }
 
 /// Options of every command.
@@ -132,6 +150,9 @@ pub(crate) struct Globals {
         help_heading = "Options of every command"
     )]
     pub(crate) format: Format,
+    /// The same as -o json
+    #[arg(long, global = true, help_heading = "Options of every command")]
+    json: bool,
     /// Say nothing on stderr but errors
     #[arg(short, long, global = true, help_heading = "Options of every command")]
     pub(crate) quiet: bool,

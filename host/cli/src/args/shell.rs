@@ -9,7 +9,9 @@ const COMPLETIONS: &str = "\
 Examples:
   oncue completions bash > ~/.local/share/bash-completion/completions/oncue
   oncue completions zsh > \"${fpath[1]}/_oncue\"
-  oncue completions fish > ~/.config/fish/completions/oncue.fish";
+  oncue completions fish > ~/.config/fish/completions/oncue.fish
+
+These three also complete the names of queues, processes and plugins, by asking the host.";
 
 const MAN: &str = "\
 Example:

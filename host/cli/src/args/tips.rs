@@ -1,11 +1,11 @@
-//! What was meant by a command line whose words stand in another order, as other tools have them.
+//! What was meant by a command line with the words, or the order of words, of other tools.
 //!
-//! Asked only after a line was refused. It reads the words before the first option; where it is
+//! Asked only after a line was refused. It reads the words up to the next option; where it is
 //! not sure it says nothing, for a wrong tip is worse than none.
 
 use clap::{Command, CommandFactory};
 
-use super::Cli;
+use super::{Cli, synonyms};
 
 /// Commands that take a queue or a process by an option, and the whole host without.
 const BY_OPTION: [&str; 2] = ["pause", "resume"];
@@ -15,11 +15,31 @@ const ON_QUEUE: [&str; 4] = ["put", "get", "browse", "explain"];
 
 /// The line that was meant, with a name in capitals where one is missing.
 pub(crate) fn meant(arguments: &[String]) -> Option<String> {
-    let words: Vec<&str> = arguments
+    let program = Cli::command();
+    let words: Vec<&str> = after_options(&program, arguments)
         .iter()
         .map(String::as_str)
         .take_while(|word| !word.starts_with('-'))
         .collect();
+    reordered(&words).or_else(|| Some(line(&synonyms::meant(&program, &words)?)))
+}
+
+/// The line without the options that stand before its command.
+fn after_options<'a>(program: &Command, mut arguments: &'a [String]) -> &'a [String] {
+    while let Some(first) = arguments.first().filter(|first| first.starts_with('-')) {
+        let name = first.trim_start_matches('-');
+        let has_value = program.get_arguments().any(|option| {
+            let is_named = option.get_long() == Some(name) || name.chars().eq(option.get_short());
+            is_named && option.get_action().takes_values()
+        });
+        arguments = arguments
+            .get(1 + usize::from(has_value)..)
+            .unwrap_or_default();
+    }
+    arguments
+}
+
+fn reordered(words: &[&str]) -> Option<String> {
     let (first, second) = (*words.first()?, *words.get(1)?);
     let third = words.get(2).copied();
     if let Some(line) = by_option(first, second, third) {
@@ -39,7 +59,7 @@ pub(crate) fn meant(arguments: &[String]) -> Option<String> {
                 .to_owned();
             Some(line(&["message", &verb, "QUEUE", id]))
         }
-        _ => of_group(&words),
+        _ => of_group(words),
     }
 }
 
@@ -62,7 +82,7 @@ fn by_option(first: &str, second: &str, third: Option<&str>) -> Option<String> {
 fn of_group(words: &[&str]) -> Option<String> {
     let (first, second) = (*words.first()?, *words.get(1)?);
     if let Some(group) = group(second).or_else(|| group(second.strip_suffix('s')?)) {
-        let verb = group.find_subcommand(first)?.get_name();
+        let verb = synonyms::verb(&group, first)?.get_name();
         let rest = words.get(2..).unwrap_or_default();
         return Some(line(&[&[group.get_name(), verb], rest].concat()));
     }

@@ -11,15 +11,14 @@ use serde_json::json;
 use super::Context;
 use crate::args::Cli;
 use crate::args::shell::{CompletionsArgs, ManArgs};
+use crate::complete;
 
 /// The program's name.
 const NAME: &str = "oncue";
 
 /// Prints completions.
 pub(super) fn completions(context: &Context, args: &CompletionsArgs) -> Result<(), Failure> {
-    let mut written = Vec::new();
-    clap_complete::generate(args.shell, &mut Cli::command(), NAME, &mut written);
-    context.screen.raw(&written)
+    context.screen.raw(complete::script(args.shell).as_bytes())
 }
 
 /// Writes a page for each command.
@@ -96,9 +95,8 @@ mod tests {
             clap_complete::Shell::Zsh,
             clap_complete::Shell::Fish,
         ] {
-            let mut written = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), NAME, &mut written);
-            let text = String::from_utf8(written).expect("text");
+            let text = complete::script(shell);
+            assert!(text.contains(complete::REQUEST), "{shell}");
             assert!(text.contains("dlq") && text.contains("redrive"), "{shell}");
         }
     }

@@ -1,0 +1,105 @@
+//! The list of commands in the help, in groups. clap has headings for options only.
+
+use std::fmt::Write as _;
+
+use clap::Command;
+
+/// Headings, and their commands in order.
+const GROUPS: [(&str, &str); 6] = [
+    (
+        "Messages",
+        "put get browse find message lease retry dlq redrive",
+    ),
+    (
+        "Queues and plugins",
+        "queue process plugin schedule pool target trigger pause resume export apply mqsc",
+    ),
+    (
+        "See what happens",
+        "status top explain alarms tasks task logs ledger check",
+    ),
+    ("Write handlers", "new dev run test replay wit"),
+    ("Run a host", "serve config doctor token audit"),
+    ("Protect data", "backup restore verify repair"),
+];
+
+/// The heading of all commands that no group names.
+const REST: &str = "Other commands";
+
+/// The same program, with its commands listed by group.
+pub(super) fn grouped(program: Command) -> Command {
+    let styles = program.get_styles();
+    let (header, literal) = (*styles.get_header(), *styles.get_literal());
+    let mut commands: Vec<_> = program
+        .get_subcommands()
+        .filter(|it| !it.is_hide_set())
+        .collect();
+    commands.sort_by_cached_key(|command| rank(command));
+    let width = commands
+        .iter()
+        .map(|it| it.get_name().len())
+        .max()
+        .unwrap_or(0);
+    let (mut list, mut last_group) = (String::new(), None);
+    for command in commands {
+        let (group, _) = rank(command);
+        if last_group.replace(group) != Some(group) {
+            let heading = GROUPS.get(group).map_or(REST, |(heading, _)| heading);
+            let _ = writeln!(list, "\n{header}{heading}:{header:#}");
+        }
+        let (name, about) = (command.get_name(), command.get_about().unwrap_or_default());
+        let _ = writeln!(list, "  {literal}{name:width$}{literal:#}  {about}");
+    }
+    list.push_str("\n\"oncue help COMMAND\" says more about one.");
+    program.before_help(list).help_template(format!(
+        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n{{before-help}}\
+         {header}Options of every command:{header:#}\n{{options}}{{after-help}}"
+    ))
+}
+
+/// A command's group, and its place in it.
+fn rank(command: &Command) -> (usize, usize) {
+    let found = GROUPS.iter().enumerate().find_map(|(group, (_, names))| {
+        Some((
+            group,
+            names
+                .split(' ')
+                .position(|name| name == command.get_name())?,
+        ))
+    });
+    found.unwrap_or((GROUPS.len(), 0))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+    use crate::args::Cli;
+
+    #[test]
+    fn every_command_is_listed_once_and_one_without_a_group_among_the_others() {
+        let program = Cli::command().subcommand(Command::new("novel").about("Is in no group"));
+        let help = grouped(program.clone())
+            .term_width(100)
+            .render_help()
+            .to_string();
+        for command in program.get_subcommands().filter(|it| !it.is_hide_set()) {
+            let line = format!("\n  {} ", command.get_name());
+            assert_eq!(help.matches(&line).count(), 1, "{line}{help}");
+        }
+        let order = [
+            "Messages:",
+            "\n  put ",
+            "Run a host:",
+            "\n  serve ",
+            REST,
+            "\n  novel ",
+            "--url",
+        ];
+        assert!(
+            order.map(|part| help.find(part).expect(part)).is_sorted(),
+            "{help}"
+        );
+    }
+}

@@ -1,0 +1,142 @@
+//! Words that other tools have for what a command does here. They lead to a tip, and run nothing.
+
+use clap::Command;
+
+/// Verbs that mean the same below a command such as `queue`.
+const VERBS: [&str; 8] = [
+    "list ls",
+    "show describe info inspect view cat",
+    "define create add declare make new",
+    "alter set update edit change",
+    "delete remove rm del drop revoke discard",
+    "clear purge empty flush truncate discard",
+    "redrive retry requeue resend replay",
+    "rollback revert undo",
+];
+
+/// A command, and what people type for it. A word in capitals stands for the rest of the line.
+const COMMANDS: [(&str, &[&str]); 20] = [
+    (
+        "browse QUEUE",
+        &[
+            "peek",
+            "messages",
+            "queue peek",
+            "queue browse",
+            "message list",
+            "message ls",
+        ],
+    ),
+    (
+        "put QUEUE",
+        &[
+            "send",
+            "publish",
+            "push",
+            "enqueue",
+            "produce",
+            "queue put",
+            "message put",
+        ],
+    ),
+    (
+        "get QUEUE",
+        &[
+            "receive",
+            "consume",
+            "pop",
+            "dequeue",
+            "read",
+            "queue get",
+            "message get",
+        ],
+    ),
+    ("explain QUEUE", &["why", "queue explain"]),
+    ("queue list", &["queues"]),
+    ("queue show QUEUE", &["depth", "count"]),
+    ("plugin list", &["plugins", "handlers"]),
+    ("process list", &["processes"]),
+    ("token list", &["tokens"]),
+    ("dlq list", &["dead-letters", "dead-letter", "dead"]),
+    ("tasks", &["ps", "task list", "task ls", "list tasks"]),
+    ("tasks --failed", &["errors", "failures"]),
+    ("logs -f", &["tail"]),
+    ("top", &["watch", "stats", "monitor"]),
+    ("serve", &["start", "server", "up"]),
+    ("new NAME", &["init", "plugin new"]),
+    ("check ready", &["health", "ping"]),
+    ("backup FILE", &["dump", "snapshot", "save"]),
+    ("status", &["info"]),
+    ("--version", &["version"]),
+];
+
+/// Where a verb that stands alone is looked for, in this order.
+const OWNERS: [&str; 4] = ["queue", "lease", "dlq", "plugin"];
+
+/// The command of a group that a word names or means.
+pub(super) fn verb<'a>(group: &'a Command, word: &str) -> Option<&'a Command> {
+    let alike = VERBS
+        .iter()
+        .filter(|verbs| verbs.split(' ').any(|verb| verb == word));
+    let mut names = [word]
+        .into_iter()
+        .chain(alike.flat_map(|verbs| verbs.split(' ')));
+    names.find_map(|name| group.find_subcommand(name))
+}
+
+/// The words that were meant, if these name a command that does not exist.
+pub(super) fn meant<'a>(program: &'a Command, words: &[&'a str]) -> Option<Vec<&'a str>> {
+    let group = program.find_subcommand(words.first()?);
+    let (typed, rest) = words.split_at_checked(if group.is_some() { 2 } else { 1 })?;
+    let word = typed.last()?;
+    if group.is_some_and(|group| group.find_subcommand(word).is_some()) {
+        return None;
+    }
+    let spellings = [typed.join(" "), words.join(" ")];
+    let is_typed = |other: &&str| spellings.iter().any(|typed| typed == other);
+    if let Some((line, _)) = COMMANDS
+        .iter()
+        .find(|(_, others)| others.iter().any(is_typed))
+    {
+        let mut line: Vec<&str> = line.split(' ').collect();
+        let is_placeholder = |last: &mut &str| last.chars().all(char::is_uppercase);
+        if !rest.is_empty() && line.pop_if(is_placeholder).is_some() {
+            line.extend(rest);
+        }
+        return Some(line);
+    }
+    let within = |group: &'a Command| Some((group, verb(group, word)?));
+    let (group, verb) = match group {
+        Some(group) => within(group)?,
+        None => OWNERS
+            .iter()
+            .find_map(|name| within(program.find_subcommand(name)?))?,
+    };
+    let mut line = vec![group.get_name(), verb.get_name()];
+    if verb.get_positionals().next().is_some() {
+        line.extend(rest);
+    }
+    let missing = verb
+        .get_positionals()
+        .filter(|it| it.is_required_set())
+        .skip(rest.len());
+    line.extend(missing.filter_map(|it| Some(it.get_value_names()?.first()?.as_str())));
+    Some(line)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::args::Cli;
+
+    #[test]
+    fn every_tip_is_a_command_that_exists() {
+        for (line, _) in COMMANDS {
+            if let Err(answer) = Cli::try_parse_from(format!("oncue {line}").split(' ')) {
+                assert!(!answer.use_stderr(), "{line}: {answer}");
+            }
+        }
+    }
+}
