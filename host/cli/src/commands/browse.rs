@@ -2,7 +2,7 @@
 
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
-use oncue_terminal::render::text::{cut_line, last_words};
+use oncue_terminal::render::text::{fit_line, last_words};
 use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
 
@@ -55,7 +55,7 @@ pub(super) fn table(page: &Value) -> Table {
     titles.extend(dead.then_some("DETAIL"));
     let mut table = Table::new(&titles);
     for message in messages {
-        let cut = |path: &str| Cell::new(cut_line(&plain(at(message, path)), TEXT_LENGTH));
+        let cut = |path: &str| Cell::new(fit_line(&plain(at(message, path)), TEXT_LENGTH));
         let mut row = vec![
             cell(message, "id"),
             state(at(message, "state")),
@@ -85,7 +85,7 @@ fn state(state: &Value) -> Cell {
 /// Why the last attempt at a dead letter failed.
 fn detail(message: &Value) -> Cell {
     let detail = plain(at(message, "dead-letter.detail"));
-    Cell::new(cut_line(last_words(&detail), DETAIL_LENGTH))
+    Cell::new(fit_line(last_words(&detail), DETAIL_LENGTH))
 }
 
 /// The reason of a dead letter, with the last attempt's outcome.

@@ -9,8 +9,8 @@ use oncue_core::printable::escape_json;
 use oncue_manager::api::MAX_REDRIVE;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::table::{Cell, Table, Tone};
-use oncue_terminal::render::text::{cut_line, last_words};
-use oncue_terminal::render::time::{format_duration, format_number};
+use oncue_terminal::render::text::{fit_line, last_words};
+use oncue_terminal::render::time::{duration_cell, format_number};
 use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::{Map, Value, json};
 
@@ -113,7 +113,7 @@ fn groups(view: &Value) -> Table {
     let age = |group: &Value, field: &str| {
         let time = at(group, field).as_u64();
         Cell::new(
-            time.map(|time| format_duration(now.saturating_sub(time)))
+            time.map(|time| duration_cell(now.saturating_sub(time)))
                 .unwrap_or_default(),
         )
     };
@@ -137,7 +137,7 @@ fn groups(view: &Value) -> Table {
             age(group, "oldest"),
             age(group, "newest"),
             cell(group, "message"),
-            Cell::new(cut_line(last_words(&detail), DETAIL_LENGTH)),
+            Cell::new(fit_line(last_words(&detail), DETAIL_LENGTH)),
         ]);
     }
     table

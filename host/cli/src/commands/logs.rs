@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::Screen;
-use oncue_terminal::render::text::{cut_line, escape_line, last_words};
+use oncue_terminal::render::text::{escape_line, fit_line, last_words};
 use oncue_terminal::render::time::{format_bytes, format_timestamp};
 use oncue_terminal::render::values::{at, items, plain};
 use serde_json::Value;
@@ -152,7 +152,7 @@ fn headline(record: &Value) -> String {
     if !detail.is_empty() {
         line.push_str(&format!(
             ", {}",
-            cut_line(last_words(&detail), DETAIL_LENGTH)
+            fit_line(last_words(&detail), DETAIL_LENGTH)
         ));
     }
     line

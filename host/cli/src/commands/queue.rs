@@ -2,7 +2,7 @@
 
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
-use oncue_terminal::render::time::{format_duration, format_number, format_timestamp};
+use oncue_terminal::render::time::{duration_cell, format_number, format_timestamp};
 use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
 
@@ -62,7 +62,7 @@ fn table(answer: &Value) -> Table {
     for queue in items(answer) {
         let age = at(queue, "oldest-age")
             .as_u64()
-            .map(format_duration)
+            .map(duration_cell)
             .unwrap_or_default();
         table.row(vec![
             cell(queue, "name"),

@@ -2,7 +2,7 @@
 
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
-use oncue_terminal::render::time::{format_bytes, format_duration, format_number};
+use oncue_terminal::render::time::{bytes_cell, format_duration, format_number};
 use oncue_terminal::render::values::{at, fields, plain};
 use serde_json::Value;
 
@@ -69,7 +69,7 @@ fn resources(ledger: &Value) -> Table {
         table.row(vec![
             Cell::new(name).tone(tone),
             Cell::new(format_number(number("slots"))),
-            Cell::new(format_bytes(number("memory"))),
+            Cell::new(bytes_cell(number("memory"))),
             Cell::new(format_number(number("fuel"))),
         ]);
     };

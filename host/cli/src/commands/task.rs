@@ -2,10 +2,8 @@
 
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
-use oncue_terminal::render::text::{cut_line, last_words};
-use oncue_terminal::render::time::{
-    format_bytes, format_duration, format_number, format_timestamp,
-};
+use oncue_terminal::render::text::{fit_line, last_words};
+use oncue_terminal::render::time::{duration_cell, format_bytes, format_number, format_timestamp};
 use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
 
@@ -51,7 +49,7 @@ fn table(answer: &Value) -> Table {
             cell(task, "started"),
             Cell::new(duration(task)),
             cell(task, "start-latency"),
-            Cell::new(cut_line(last_words(&detail), DETAIL_LENGTH)),
+            Cell::new(fit_line(last_words(&detail), DETAIL_LENGTH)),
         ]);
     }
     table
@@ -68,7 +66,7 @@ fn outcome(outcome: &Value) -> Cell {
 
 fn duration(task: &Value) -> String {
     let ends = at(task, "ended").as_u64().zip(at(task, "started").as_u64());
-    ends.map(|(ended, started)| format_duration(ended.saturating_sub(started)))
+    ends.map(|(ended, started)| duration_cell(ended.saturating_sub(started)))
         .unwrap_or_default()
 }
 
@@ -155,7 +153,7 @@ fn facts(task: &Value) -> Table {
     fact(
         "start latency",
         measured("start-latency")
-            .map(format_duration)
+            .map(duration_cell)
             .unwrap_or_default(),
     );
     fact(
@@ -198,7 +196,7 @@ fn format_micros(micros: u64) -> String {
     if micros < 1_000 {
         format!("{micros}us")
     } else {
-        format_duration(micros / 1_000)
+        duration_cell(micros / 1_000)
     }
 }
 

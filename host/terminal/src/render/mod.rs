@@ -12,6 +12,7 @@ pub mod values;
 
 use std::cell::RefCell;
 use std::io::{self, BufRead, IsTerminal, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
@@ -27,6 +28,14 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Longest line read as an answer to a question, in bytes.
 const MAX_ANSWER: u64 = 1_024;
+
+/// Set once the process's own stdout is known to be no terminal.
+static IS_PIPED: AtomicBool = AtomicBool::new(false);
+
+/// Whether programs read: then a number or a time is one word, and texts are whole.
+fn is_piped() -> bool {
+    IS_PIPED.load(Ordering::Relaxed)
+}
 
 /// What stdout carries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -54,6 +63,7 @@ impl Screen {
     /// The process's own stdout and stderr.
     pub fn standard(format: Format, quiet: bool) -> Self {
         let is_terminal = io::stdout().is_terminal();
+        IS_PIPED.store(!is_terminal, Ordering::Relaxed);
         let no_colour = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
         Self {
             out: RefCell::new(Box::new(io::BufWriter::new(io::stdout()))),
@@ -61,7 +71,9 @@ impl Screen {
             quiet,
             width: is_terminal
                 .then(|| comfy_table::Table::new().width())
-                .flatten(),
+                .flatten()
+                // A terminal that does not know its size says 0.
+                .filter(|width| *width > 0),
             colour: is_terminal && !no_colour,
             talk_to_terminal: io::stderr().is_terminal(),
             last_progress: RefCell::new(None),

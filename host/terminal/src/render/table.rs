@@ -39,6 +39,10 @@ impl Cell {
         }
     }
 
+    fn is_empty(&self) -> bool {
+        self.text.is_empty()
+    }
+
     /// The same cell in a tone.
     pub fn tone(mut self, tone: Tone) -> Self {
         self.tone = tone;
@@ -109,12 +113,18 @@ impl Table {
         if self.header.iter().any(|title| !title.is_empty()) {
             table.set_header(self.header.clone());
         }
+        // In a pipe an empty cell would move the later ones into other fields.
+        let fills = super::is_piped() && self.header.iter().all(|title| !title.is_empty());
+        let dash = Cell::new("-");
         for row in &self.rows {
-            table.add_row(
-                row.iter()
-                    .map(|cell| styled(cell, colour))
-                    .collect::<Vec<_>>(),
-            );
+            let shown = |cell| {
+                if fills && Cell::is_empty(cell) {
+                    &dash
+                } else {
+                    cell
+                }
+            };
+            table.add_row(row.iter().map(|cell| styled(shown(cell), colour)));
         }
         for (index, column) in table.column_iter_mut().enumerate() {
             column.set_padding((0, GAP));

@@ -60,6 +60,14 @@ pub fn cut_line(text: &str, length: usize) -> String {
     cut
 }
 
+/// A text for one cell: cut on a terminal, whole in a pipe.
+pub fn fit_line(text: &str, length: usize) -> String {
+    if super::is_piped() {
+        return escape_line(text);
+    }
+    cut_line(text, length)
+}
+
 /// What a guest said last before it trapped, if the detail of its failure tells; else all of it.
 ///
 /// A list has room for the start of a detail only, and that every trap has in common; the

@@ -2,14 +2,17 @@
 
 use chrono::DateTime;
 
+use super::is_piped;
+
 const MILLIS_PER_DAY: u64 = 86_400_000;
 
-/// A point in time in UTC: `2026-02-03 04:05:06.789Z`.
+/// A point in time in UTC: `2026-02-03 04:05:06.789Z`; in a pipe with a `T` for the space.
 pub fn format_timestamp(millis: u64) -> String {
     match i64::try_from(millis)
         .ok()
         .and_then(DateTime::from_timestamp_millis)
     {
+        Some(time) if is_piped() => time.format("%Y-%m-%dT%H:%M:%S%.3fZ").to_string(),
         Some(time) => time.format("%Y-%m-%d %H:%M:%S%.3fZ").to_string(),
         // Past the end of the calendar, where sums of times saturate.
         None => "never".to_owned(),
@@ -27,6 +30,22 @@ pub fn format_duration(millis: u64) -> String {
     }
 }
 
+/// A duration in a column. In a pipe it is always in seconds, so that it can be sorted.
+pub fn duration_cell(millis: u64) -> String {
+    if is_piped() {
+        return format!("{}.{:03}s", millis / 1_000, millis % 1_000);
+    }
+    format_duration(millis)
+}
+
+/// Bytes in a column. In a pipe they are a plain number.
+pub fn bytes_cell(bytes: u64) -> String {
+    if is_piped() {
+        return bytes.to_string();
+    }
+    format_bytes(bytes)
+}
+
 /// Bytes to about three digits: `12 B`, `1.5 KiB`, `64.0 MiB`.
 pub fn format_bytes(bytes: u64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
@@ -42,9 +61,12 @@ pub fn format_bytes(bytes: u64) -> String {
     format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
 }
 
-/// A number with spaces between thousands: `1 234 567`.
+/// A number with spaces between thousands: `1 234 567`; in a pipe without them.
 pub fn format_number(number: u64) -> String {
     let digits = number.to_string();
+    if is_piped() {
+        return digits;
+    }
     let mut written = String::with_capacity(digits.len() * 4 / 3);
     for (index, digit) in digits.chars().enumerate() {
         if index > 0 && (digits.len() - index).is_multiple_of(3) {

@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use super::table::{Cell, Table};
-use super::time::{format_bytes, format_duration, format_number, format_timestamp};
+use super::time::{bytes_cell, duration_cell, format_number, format_timestamp};
 
 /// Fields whose numbers are points in time.
 const TIMESTAMPS: &[&str] = &[
@@ -85,9 +85,9 @@ pub fn shown(name: &str, value: &Value) -> String {
     if TIMESTAMPS.contains(&name) {
         format_timestamp(number)
     } else if DURATIONS.contains(&name) {
-        format_duration(number)
+        duration_cell(number)
     } else if SIZES.contains(&name) {
-        format_bytes(number)
+        bytes_cell(number)
     } else {
         format_number(number)
     }

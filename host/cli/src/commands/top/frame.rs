@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::table::{Cell, Table, Tone};
-use oncue_terminal::render::time::{format_bytes, format_duration, format_number, number_of};
+use oncue_terminal::render::time::{
+    duration_cell, format_bytes, format_duration, format_number, number_of,
+};
 use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::{Value, json};
 
@@ -315,7 +317,7 @@ fn queues<'a>(rows: impl Iterator<Item = &'a TopRow<'a>>) -> Table {
             Cell::new(row.rates.map(|rates| rate(rates.put)).unwrap_or_default()),
             Cell::new(row.rates.map(|rates| rate(rates.left)).unwrap_or_default()),
             Cell::new(if row.oldest > 0 {
-                format_duration(row.oldest)
+                duration_cell(row.oldest)
             } else {
                 String::new()
             }),
@@ -348,7 +350,7 @@ fn tasks(look: &TopSnapshot) -> Table {
             Cell::new(plain(at(task, "id"))),
             cell(task, "queue"),
             cell(task, "process"),
-            Cell::new(format_duration(look.now().saturating_sub(started))),
+            Cell::new(duration_cell(look.now().saturating_sub(started))),
             cell(task, "committed"),
             cell(task, "failed"),
         ]);

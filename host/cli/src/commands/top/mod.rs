@@ -82,7 +82,10 @@ fn live(
     let mut before: Option<TopSnapshot> = None;
     let mut now = first;
     loop {
-        let (width, height) = size().unwrap_or((80, 24));
+        let known = size()
+            .ok()
+            .filter(|(width, height)| *width > 0 && *height > 0);
+        let (width, height) = known.unwrap_or((80, 24));
         let room = (Some(width), usize::from(height).saturating_sub(1));
         let frame = draw(&now, before.as_ref(), view, room, colour);
         view.skipped = view.skipped.min(frame.queues.saturating_sub(1));
