@@ -8,6 +8,7 @@
 
 mod alarms;
 mod auth;
+mod backup;
 mod bulk;
 mod chance;
 mod client;
@@ -39,6 +40,7 @@ mod pressure;
 mod restart;
 mod samples;
 mod sandbox;
+mod shell;
 mod shutdown;
 mod signals;
 mod targets;

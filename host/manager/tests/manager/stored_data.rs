@@ -10,6 +10,7 @@ use oncue_core::unit_of_work::{LeaseToken, Wait};
 use oncue_manager::api::DeadLetterFilter;
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::{ManagerConfig, ManualClock};
+use oncue_store::backup::Reader;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 use oncue_store::memory::MemoryStore;
 use oncue_store::{MessageState, Store};
@@ -57,7 +58,39 @@ fn start(home: &TempDir, accept_loss: bool) -> (Rig, Arc<EmbeddedStore>) {
 
 #[test]
 fn a84_a_store_of_the_second_format_opens_whole() {
+    check_whole(unpack());
+}
+
+#[test]
+fn a_backup_of_the_first_format_is_restored_whole() {
+    let packed = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../tests/fixtures/backup-v1.gz"
+    );
+    let file = Command::new("gzip")
+        .args(["-dc", packed])
+        .output()
+        .unwrap()
+        .stdout;
     let home = unpack();
+    let path = home.path().join("data/store");
+    fs::remove_dir_all(&path).unwrap();
+    let options = EmbeddedOptions {
+        ballast_bytes: 0,
+        reserve_bytes: 0,
+        ..EmbeddedOptions::default()
+    };
+    EmbeddedStore::restore(
+        &path,
+        &options,
+        &mut Reader::open(&file[..]).unwrap(),
+        |_| (),
+    )
+    .unwrap();
+    check_whole(home);
+}
+
+fn check_whole(home: TempDir) {
     let (mut rig, store) = start(&home, false);
     let handle = rig.handle.clone();
 

@@ -7,7 +7,7 @@ use oncue_store::{MessageState, StoreError};
 
 use crate::rig::{END, NOW, Rig, later, lease, queue, requeue};
 
-fn dead_letter(from: &str) -> Box<DeadLetter> {
+pub fn dead_letter(from: &str) -> Box<DeadLetter> {
     Box::new(DeadLetter {
         reason: DeadLetterReason::Backout(Outcome::Trapped),
         queue: queue(from),

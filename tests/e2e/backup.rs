@@ -1,0 +1,96 @@
+//! `backup` and `restore` as an operator uses them.
+
+use std::fs;
+use std::io::Write as _;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::{Command, Stdio};
+
+use crate::auth::run;
+use crate::host::{Dirs, Host};
+
+/// Runs a line in a home; it must end with that code, and say those words.
+fn expect(home: &Dirs, line: &str, code: i32, words: &str) {
+    let (ended, out, talk) = run(home, &Vec::from_iter(line.split(' ')), &[]);
+    let said = out + &talk;
+    assert!(
+        ended == code && said.contains(words),
+        "{line}: {ended} {said}"
+    );
+}
+
+/// A host whose backup has several pieces, and whose restore several batches.
+fn filled(home: &Dirs) -> Host {
+    let host = home.start();
+    host.define_plain("q");
+    for letter in b'a'..=b'f' {
+        host.put("q", &vec![letter; 1_000_000]);
+    }
+    host
+}
+
+#[test]
+fn an_interrupted_backup_goes_on_with_its_moment_or_begins_again() {
+    let (home, other) = (Dirs::new(), Dirs::new());
+    let host = filled(&home);
+    let (before, bodies) = (host.browse("q"), host.bodies("q"));
+    let begun = host.post("/v1/backups", &[]).expect(201).json();
+    let path = format!("/v1/backups/{}", begun["id"].as_str().unwrap());
+    let mut start = host.get(&path).expect(200).body;
+    // As a power cut may leave it.
+    start[2_500_000..].fill(0);
+    let partial = other.path().join("b.partial");
+    fs::write(&partial, &start).unwrap();
+    host.put("q", b"later");
+    let backup = format!("backup b --url {}", host.url);
+    expect(&other, &backup, 0, "resuming after 1.9 MiB");
+    host.get(&path).expect(404);
+    expect(
+        &other,
+        "restore b --data-dir data",
+        0,
+        "6 messages in 3 queues",
+    );
+    let restored = other.start();
+    assert_eq!(restored.browse("q"), before);
+    assert!(restored.bodies("q") == bodies && !partial.exists());
+
+    fs::write(&partial, &start).unwrap();
+    expect(&other, &backup, 4, "--force");
+    expect(&other, &format!("{backup} --force"), 0, "beginning again");
+    expect(&other, "restore b --check -o json", 0, "\"messages\":7");
+}
+
+#[test]
+fn a_stopped_host_is_backed_up_and_no_kill_or_cut_leaves_a_part_of_it_to_be_served() {
+    let (home, other) = (Dirs::new(), Dirs::new());
+    let host = filled(&home);
+    expect(&home, "backup b --data-dir data", 4, "leave out --data-dir");
+    expect(&home, "backup b --data-dir typo", 3, "no store");
+    assert!(!home.path().join("typo").exists() && !home.path().join("b.partial").exists());
+    host.kill();
+    expect(&home, "backup b --data-dir data", 0, "not in it");
+    expect(&home, "restore b --data-dir data", 4, "replaces nothing");
+    let file = home.path().join("b");
+    assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    let whole = fs::read(file).unwrap();
+    let cut = &whole[..whole.len() - 1];
+    fs::write(other.path().join("b"), &whole).unwrap();
+    fs::write(other.path().join("cut"), cut).unwrap();
+    expect(&other, "restore cut --data-dir data", 1, "is cut short");
+    assert_eq!(other.data().read_dir().unwrap().count(), 0);
+
+    let mut restore = Command::new(env!("CARGO_BIN_EXE_oncue"));
+    restore
+        .args(["restore", "-", "--data-dir"])
+        .arg(other.data());
+    let mut restore = restore.stdin(Stdio::piped()).spawn().unwrap();
+    // A pipe holds less than the last message, so the first batch is written when this returns.
+    restore.stdin.as_ref().unwrap().write_all(cut).unwrap();
+    expect(&other, "restore b --data-dir data", 4, "another restore");
+    restore.kill().unwrap();
+    restore.wait().unwrap();
+    let log = other.try_start(&[], &[]).err().unwrap();
+    assert!(log.contains("[restore-unfinished]"), "{log}");
+    expect(&other, "restore b --data-dir data", 0, "restored");
+    assert_eq!(other.start().depth("q"), 6);
+}
