@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use oncue_core::code::Code;
-use oncue_core::message::{DeadLetter, Sequence};
+use oncue_core::message::{DeadLetter, Message, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::quantity::number_of;
 use oncue_core::time::Timestamp;
@@ -15,7 +15,7 @@ use oncue_store::{Browsed, MessageState, Select, StoreError, Take};
 use super::Handle;
 use super::messages::ClaimedMessages;
 use crate::contract::error::ApiError;
-use crate::queues::{Phase, QueueState};
+use crate::queues::{Phase, QueueState, Settler};
 
 /// Messages of one unit.
 pub(super) const BULK_PAGE: usize = 250;
@@ -71,15 +71,19 @@ impl Handle {
         page: impl Iterator<Item = (&'a Browsed, Disposition)>,
     ) -> Result<u64, ApiError> {
         let mut unit = BulkUnit::new(self, queue);
-        for (browsed, disposition) in page {
+        for (browsed, mut disposition) in page {
             let id = browsed.message.header.id;
             let in_flight = matches!(
                 browsed.state,
                 MessageState::InUnit | MessageState::Leased(_)
             );
             let store = &self.shared.store;
-            if !in_flight && store.take_any(unit.held.owner, queue, id)?.is_some() {
-                unit.settle(id.sequence, disposition);
+            if !in_flight && let Some(message) = store.take_any(unit.held.owner, queue, id)? {
+                if let Disposition::Requeue(attempts) = &mut disposition {
+                    // It may have failed once more since it was browsed.
+                    *attempts = message.attempts;
+                }
+                unit.settle(message, disposition);
             }
         }
         unit.commit().await
@@ -178,7 +182,7 @@ impl Clear<'_> {
         for message in taken {
             let sequence = message.header.id.sequence;
             if sequence < self.end && !meanwhile.covers(message.dead_letter.as_deref()) {
-                unit.settle(sequence, Disposition::Remove);
+                unit.settle(message, Disposition::Remove);
             } else {
                 newer.push((self.queue.clone(), sequence));
             }
@@ -219,7 +223,7 @@ impl Clear<'_> {
 struct BulkUnit<'a> {
     queue: &'a QueueName,
     held: ClaimedMessages<'a>,
-    settles: Vec<Settle>,
+    settles: Vec<(Message, Disposition)>,
 }
 
 impl<'a> BulkUnit<'a> {
@@ -236,13 +240,11 @@ impl<'a> BulkUnit<'a> {
         }
     }
 
-    fn settle(&mut self, sequence: Sequence, disposition: Disposition) {
-        self.held.places.push((self.queue.clone(), sequence));
-        self.settles.push(Settle {
-            queue: self.queue.clone(),
-            sequence,
-            disposition,
-        });
+    fn settle(&mut self, message: Message, disposition: Disposition) {
+        self.held
+            .places
+            .push((self.queue.clone(), message.header.id.sequence));
+        self.settles.push((message, disposition));
     }
 
     async fn commit(self) -> Result<u64, ApiError> {
@@ -254,13 +256,21 @@ impl<'a> BulkUnit<'a> {
         let count = settles.len() as u64;
         if count > 0 {
             let shared = &held.handle.shared;
+            let settle = |(message, disposition): &(Message, Disposition)| Settle {
+                queue: queue.clone(),
+                sequence: message.header.id.sequence,
+                disposition: disposition.clone(),
+            };
             let unit = Unit {
                 owner: Some(held.owner),
-                settles,
+                settles: settles.iter().map(settle).collect(),
                 ..Unit::default()
             };
             shared.store.commit(unit).await?;
             shared.settled(queue, held.places.iter().map(|(_, sequence)| *sequence));
+            for (message, disposition) in &settles {
+                shared.remember(queue, message, disposition, Settler::Operator);
+            }
             held.settled();
         }
         Ok(count)

@@ -22,6 +22,7 @@ use crate::contract::random::Random;
 use crate::contract::status::Leased;
 use crate::observe::metrics::By;
 use crate::observe::traces::consumer::ConsumerAction;
+use crate::queues::Settler;
 use crate::queues::consumer_trace::Stepping;
 use crate::queues::lease_end::consumer_failed;
 use crate::queues::{ManagerState, Phase, QueueState};
@@ -365,6 +366,8 @@ impl Handle {
         };
         commit.finish().await?;
         self.shared.metrics.settled(By::Application, &done);
+        self.shared
+            .remember(&queue, &message, &done, Settler::Consumer);
         if let Some(step) = step {
             let step = Stepping {
                 queue: &queue,

@@ -7,7 +7,7 @@ use oncue_core::code::Code;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{Body, MessageId};
 use oncue_core::names::QueueName;
-use oncue_core::unit_of_work::{Disposition, PutAnswer, Settle, Unit};
+use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit};
 use oncue_store::{Browse, Browsed, MessageState, Page};
 
 use super::Handle;
@@ -15,7 +15,7 @@ use crate::contract::error::ApiError;
 use crate::contract::port::PutRequest;
 use crate::contract::put;
 use crate::observe::traces::{Sending, Span, What};
-use crate::queues::{Phase, QueueState};
+use crate::queues::{Phase, QueueState, Settler};
 
 /// Messages of one browse page.
 pub const MAX_PAGE: usize = 1000;
@@ -30,13 +30,23 @@ impl Handle {
     /// # Errors
     /// `unknown-queue`, `put-disabled`, `queue-full`, `too-large`, `invalid-message` with all
     /// faults, `duplicate-key`, or a store that does not write.
-    pub async fn put(
+    pub fn put(
         &self,
         puts: Vec<PutRequest>,
         putter: Option<String>,
+    ) -> impl Future<Output = Result<Vec<PutAnswer>, ApiError>> {
+        self.put_amended(puts, putter, |_| {})
+    }
+
+    /// As [`Handle::put`]; `amend` sees each put in turn once it has passed the checks.
+    pub(super) async fn put_amended(
+        &self,
+        puts: Vec<PutRequest>,
+        putter: Option<String>,
+        amend: impl FnMut(&mut Put) + Send,
     ) -> Result<Vec<PutAnswer>, ApiError> {
         let count = puts.len() as u64;
-        let answers = self.put_unit(puts, putter).await;
+        let answers = self.put_unit(puts, putter, amend).await;
         let counts = &self.shared.metrics.applications;
         match &answers {
             Ok(answers) => {
@@ -53,6 +63,7 @@ impl Handle {
         &self,
         puts: Vec<PutRequest>,
         putter: Option<String>,
+        mut amend: impl FnMut(&mut Put) + Send,
     ) -> Result<Vec<PutAnswer>, ApiError> {
         if puts.len() > MAX_UNIT_PUTS {
             return Err(ApiError::new(
@@ -76,23 +87,8 @@ impl Handle {
         for mut request in puts {
             let queue = self.queue_state(&request.queue)?;
             let attributes = self.attributes_for(&request, &queue)?;
-            if !attributes.put {
-                return Err(ApiError::new(
-                    Code::PutDisabled,
-                    format!("put is disabled for queue \"{}\"; enable it", queue.name),
-                ));
-            }
             let size = request.body.len() as u64;
-            if size > attributes.max_message_length {
-                return Err(ApiError::new(
-                    Code::TooLarge,
-                    format!(
-                        "the body has {size} bytes, queue \"{}\" takes {}; raise \
-                         max-message-length",
-                        queue.name, attributes.max_message_length
-                    ),
-                ));
-            }
+            check_takes(&queue, &attributes, size)?;
             if let Some(tracer) = &self.shared.tracer {
                 // Before the context is followed it must be one.
                 crate::contract::trace_headers::clean(&mut request.options.properties);
@@ -102,6 +98,7 @@ impl Handle {
             let id = self.shared.store.next_id();
             let mut put = put::build(request, &attributes, now, id, putter.clone())?;
             put.max_depth = Some(attributes.max_depth);
+            amend(&mut put);
             unit.puts.push(put);
             queue_states.push(queue);
         }
@@ -277,7 +274,7 @@ impl Handle {
         let settle = Settle {
             queue: queue.clone(),
             sequence,
-            disposition,
+            disposition: disposition.clone(),
         };
         let unit = Unit {
             owner: Some(owner),
@@ -291,6 +288,8 @@ impl Handle {
         };
         self.shared.store.commit(unit).await?;
         held.settled();
+        self.shared
+            .remember(queue, &message, &disposition, Settler::Operator);
         self.shared.settled(queue, [sequence]);
         Ok(())
     }
@@ -348,6 +347,32 @@ impl Drop for ClaimedMessages<'_> {
             Arc::clone(&self.handle.shared.store).release(self.owner, &self.places);
         }
     }
+}
+
+/// Whether a queue takes a body of that size.
+#[inline]
+fn check_takes(
+    queue: &QueueState,
+    attributes: &QueueAttributes,
+    size: u64,
+) -> Result<(), ApiError> {
+    if !attributes.put {
+        return Err(ApiError::new(
+            Code::PutDisabled,
+            format!("put is disabled for queue \"{}\"; enable it", queue.name),
+        ));
+    }
+    if size > attributes.max_message_length {
+        return Err(ApiError::new(
+            Code::TooLarge,
+            format!(
+                "the body has {size} bytes, queue \"{}\" takes {}; raise \
+                 max-message-length",
+                queue.name, attributes.max_message_length
+            ),
+        ));
+    }
+    Ok(())
 }
 
 fn unknown_message(queue: &QueueName, id: MessageId) -> ApiError {

@@ -33,11 +33,16 @@ mod backups;
 mod bulk;
 mod dead_letters;
 mod failures;
+mod import;
 mod lease_commit;
 mod leases;
+mod lineage;
 mod loading;
 mod messages;
 mod metrics;
+mod resend;
+mod retry;
+mod search;
 mod targets;
 mod tasks;
 mod versions;
@@ -46,10 +51,14 @@ pub use dead_letters::{DeadLetterFilter, DeadLettersDone, MAX_DEAD_LETTERS, MAX_
 pub use failures::Failure;
 pub use leases::{DEFAULT_LEASE, GetRequest};
 
+pub use import::{ExportedLetter, Imported};
 pub use leases::{MAX_GET, MAX_LEASE, MIN_LEASE};
+pub use lineage::{Lineage, Relative};
 pub use loading::MAX_LOAD_WAIT;
 pub use messages::{MAX_PAGE, MAX_UNIT_PUTS};
 pub use oncue_store::{Browsed, MessageState, Page};
+pub use resend::{Edit, resend_target};
+pub use search::{Search, SearchPage};
 pub use tasks::{MAX_TASKS, TaskFilter};
 
 /// How often a forced delete clears, each time what was put during the clear before.

@@ -4,6 +4,7 @@
 
 pub mod alarm_counts;
 pub mod failed_units;
+pub(crate) mod history;
 pub(crate) mod masking;
 pub mod metrics;
 pub mod records;

@@ -8,6 +8,7 @@ pub(crate) mod backups;
 pub mod consumer_trace;
 pub mod dead_letters;
 pub mod event;
+mod history;
 pub mod in_flight;
 pub(crate) mod lease_end;
 pub mod pending;
@@ -40,6 +41,7 @@ use crate::contract::status::HostEvent;
 use crate::contract::time::{SteadyTime, ToWall};
 use crate::observe::alarm_counts::AlarmCounts;
 use crate::observe::failed_units::Failures;
+use crate::observe::history::History;
 use crate::observe::metrics::Metrics;
 use crate::observe::records::Records;
 use crate::observe::traces::Tracer;
@@ -47,6 +49,7 @@ use crate::queues::event::{Event, Inbox};
 use crate::queues::in_flight::InFlight;
 use wake::{CountChange, WakeTarget};
 
+pub(crate) use history::Settler;
 pub(crate) use state::Moment;
 pub use state::QueueState;
 
@@ -75,6 +78,8 @@ pub struct ManagerState {
     pub failures: Failures,
     /// Messages that handlers work on.
     pub in_flight: InFlight,
+    /// Which message led to which.
+    pub(crate) history: History,
     /// What is counted for monitoring.
     pub metrics: Metrics,
     /// Alarms in numbers.
@@ -183,6 +188,7 @@ impl ManagerState {
             records: Records::new(record_bytes),
             failures: Failures::default(),
             in_flight,
+            history: History::default(),
             metrics: Metrics::default(),
             alarm_counts: AlarmCounts::default(),
             events: broadcast::channel(EVENT_BACKLOG).0,

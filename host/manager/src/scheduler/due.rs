@@ -10,6 +10,7 @@ use super::main_loop::Manager;
 use crate::observe::metrics::By;
 use crate::observe::traces::Span;
 use crate::observe::traces::consumer::ConsumerAction;
+use crate::queues::Settler;
 use crate::queues::consumer_trace::Stepping;
 use crate::queues::lease_end::consumer_failed;
 
@@ -82,6 +83,8 @@ impl Manager {
                 disposition
             }
         };
+        self.shared
+            .remember(&queue, &message, &disposition, Settler::Timer);
         let step = match what {
             DueWhat::Wait(_) => None,
             DueWhat::Expiry => Some(ConsumerAction::Expire),

@@ -27,9 +27,9 @@ use crate::contract::task::TaskSpec;
 use crate::contract::task_record::PutCount;
 use crate::observe::metrics::By;
 use crate::observe::traces::call::CallTrace;
-use crate::queues::ManagerState;
 use crate::queues::event::Event;
 use crate::queues::pending::Pending;
+use crate::queues::{ManagerState, Settler};
 
 /// Units of one task that may wait for their sync. It must cover what a fast handler does during a
 /// sync; it bounds how much is run again after a refusal, and how many suspects a crash makes.
@@ -269,7 +269,10 @@ impl TaskSession {
         }
         self.return_borrowed();
         match answer {
-            Ok(_) => self.is_durable(submitted),
+            Ok(receipt) => {
+                self.remember(&submitted, &receipt);
+                self.is_durable(submitted);
+            }
             Err(error) => {
                 self.shared.note_refusal(&error);
                 let places: Vec<_> = submitted.taken.iter().map(TakenMessage::place).collect();
@@ -311,6 +314,22 @@ impl TaskSession {
         drop(progress);
         if !released.is_empty() {
             self.shared.store.release(submitted.owner, &released);
+        }
+    }
+
+    /// Adds a durable unit to the history of its messages.
+    fn remember(&self, submitted: &Submitted, receipt: &Receipt) {
+        for put in &receipt.puts {
+            self.shared.history.confirm(put.id);
+        }
+        for taken in &submitted.taken {
+            let Some(disposition) = &taken.disposition else {
+                continue;
+            };
+            let delivered = &taken.delivered;
+            let by = Settler::Task(self.spec.id, delivered.skew);
+            self.shared
+                .remember(&delivered.queue, &delivered.message, disposition, by);
         }
     }
 

@@ -126,6 +126,7 @@ impl TaskSession {
         let mut put = crate::contract::put::build(request, attributes, now, id, Some(putter))
             .map_err(|error| PortError::Other(error.message))?;
         put.header.hop_count = hop;
+        self.shared.history.put(&put.queue, &put.header, unit.input);
         if hop > attributes.hop_limit {
             put.dead_letter = Some(Box::new(self.hop_limit_record(
                 queue_state,

@@ -109,6 +109,7 @@ impl TaskSession {
             .first()
             .map(|answer| answer.id)
             .ok_or(PortError::Stopping)?;
+        self.shared.history.confirm(id);
         self.emit_request_span(span, id);
         let asked = asked.unwrap_or_else(|| id.to_string());
         // A request that was made before may have its answer already.

@@ -1,0 +1,112 @@
+//! Looking for a text in messages, whatever its case, and the part of a body that a list shows.
+
+use crate::message::Message;
+
+/// Longest text to look for, in characters.
+pub const MAX_SEARCH: usize = 200;
+
+/// Characters of a preview.
+const PREVIEW_LENGTH: usize = 120;
+
+/// Bytes of a body that a preview is made from.
+pub const PREVIEW_BYTES: usize = 1024;
+
+/// Bytes that a preview shows before a match.
+const LEAD: usize = 24;
+
+/// A text to look for.
+#[derive(Clone, Debug)]
+pub struct SearchText(String);
+
+impl SearchText {
+    /// # Errors
+    /// The fact and the cure, for a text that is empty or too long.
+    pub fn new(text: &str) -> Result<Self, String> {
+        match text.chars().count() {
+            1..=MAX_SEARCH => Ok(Self(fold_case(text))),
+            length => Err(format!("has {length} characters; use 1 to {MAX_SEARCH}")),
+        }
+    }
+
+    /// Whether it stands in a message's fields, properties or dead-letter record.
+    #[must_use]
+    pub fn is_in_fields(&self, message: &Message) -> bool {
+        let header = &message.header;
+        let has = |field: &str| fold_case(field).contains(&self.0);
+        let fields = [
+            &header.correlation_id,
+            &header.group,
+            &header.content_type,
+            &header.put_by,
+        ];
+        let mut properties = header.properties.iter();
+        has(&header.id.to_string())
+            || fields.into_iter().flatten().any(|field| has(field))
+            || properties.any(|(name, value)| has(&format!("{name}={value}")))
+            || message.dead_letter.as_ref().is_some_and(|record| {
+                let (reason, outcome) = record.reason.words();
+                has(&record.detail) || has(record.queue.as_str()) || has(outcome.unwrap_or(reason))
+            })
+    }
+
+    /// A preview around its first match in `part`, which begins at `offset` of a body.
+    #[must_use]
+    pub fn find(&self, part: &[u8], offset: u64) -> Option<String> {
+        let text = String::from_utf8_lossy(part);
+        let folded_at = fold_case(&text).find(&self.0)?;
+        let at = if text.is_ascii() {
+            folded_at
+        } else {
+            unfolded(&text, folded_at)
+        };
+        let start = text.floor_char_boundary(at.saturating_sub(LEAD));
+        let end = text.floor_char_boundary(start + PREVIEW_BYTES);
+        let mark = if start > 0 || offset > 0 { "…" } else { "" };
+        Some(format!(
+            "{mark}{}",
+            one_line(&text[start..end], end < text.len())
+        ))
+    }
+}
+
+fn fold_case(text: &str) -> String {
+    let lower = text.to_lowercase();
+    // The one letter whose lower case depends on its neighbours.
+    if lower.contains('ς') {
+        lower.replace('ς', "σ")
+    } else {
+        lower
+    }
+}
+
+/// The offset in `text` of an offset in its lower case, whose letters may have other lengths.
+fn unfolded(text: &str, folded_at: usize) -> usize {
+    let mut folded = 0;
+    let found = text.char_indices().find(|(_, letter)| {
+        folded += letter.to_lowercase().map(char::len_utf8).sum::<usize>();
+        folded > folded_at
+    });
+    found.map_or(0, |(at, _)| at)
+}
+
+/// The start of a body of `size` bytes in one line; `None` when it is not text.
+#[must_use]
+pub fn preview(start: &[u8], size: u64) -> Option<String> {
+    let start = &start[..start.len().min(PREVIEW_BYTES)];
+    let is_cut = (start.len() as u64) < size;
+    let text = match std::str::from_utf8(start) {
+        Ok(text) => text,
+        Err(error) if is_cut && error.error_len().is_none() => start.utf8_chunks().next()?.valid(),
+        Err(_) => return None,
+    };
+    (!text.contains('\0')).then(|| one_line(text, is_cut))
+}
+
+fn one_line(text: &str, is_cut: bool) -> String {
+    let whole = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let mut line: String = whole.chars().take(PREVIEW_LENGTH).collect();
+    if is_cut || line.len() < whole.len() {
+        line.push('…');
+    }
+    line
+}

@@ -1,0 +1,142 @@
+//! Exported dead letters, brought back with their records.
+//!
+//! Each gets a new id, since a store uses none twice. A durable idempotency key, made of the old id
+//! and the body, keeps a repeat from doubling one, even after it was redriven and handled.
+
+use bytes::Bytes;
+use oncue_core::message::{DeadLetter, MessageId};
+use oncue_core::names::QueueName;
+use oncue_core::time::{Millis, Timestamp};
+use oncue_core::unit_of_work::{IdempotencyKey, Put};
+use sha2::{Digest as _, Sha256};
+
+use super::Handle;
+use crate::contract::error::ApiError;
+use crate::contract::port::{PutOptions, PutRequest};
+use crate::contract::status::VisibleQueues;
+
+/// The property that holds the id under which a dead letter was exported.
+pub(super) const IMPORTED_FROM: &str = "oncue-imported-from";
+
+/// How long an import is remembered: a year.
+const REMEMBERED: Millis = 366 * 24 * 3_600_000;
+
+/// A dead letter as an export has it. Its times are the wall clock's.
+#[derive(Clone, Debug)]
+pub struct ExportedLetter {
+    pub id: MessageId,
+    pub body: Bytes,
+    pub options: PutOptions,
+    pub put_time: Option<Timestamp>,
+    pub expires: Option<Timestamp>,
+    pub hop_count: u8,
+    pub record: DeadLetter,
+}
+
+/// What became of the dead letters of an import.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Imported {
+    pub imported: u64,
+    /// The original is still on this host.
+    pub present: u64,
+    /// An earlier import had brought it.
+    pub repeated: u64,
+    pub expired: u64,
+}
+
+impl ExportedLetter {
+    fn key(&self, label: &str) -> String {
+        let digest = Sha256::digest(&self.body);
+        let digest: Vec<_> = digest
+            .iter()
+            .take(8)
+            .map(|byte| format!("{byte:02x}"))
+            .collect();
+        format!("oncue-import:{}:{}:{label}", self.id, digest.concat())
+    }
+}
+
+impl Handle {
+    /// Puts exported dead letters on `queue`, as one unit of work. Imports under different labels
+    /// know nothing of each other.
+    ///
+    /// # Errors
+    /// As [`Handle::put`].
+    pub async fn import(
+        &self,
+        queue: &QueueName,
+        letters: Vec<ExportedLetter>,
+        label: &str,
+        putter: Option<String>,
+    ) -> Result<Imported, ApiError> {
+        self.queue_state(queue)?;
+        let mut counts = Imported::default();
+        let (mut puts, mut new) = (Vec::new(), Vec::new());
+        for mut letter in letters {
+            if letter.expires.is_some_and(|end| end <= self.shared.wall()) {
+                counts.expired += 1;
+            } else if self.has_original(queue, &letter)? {
+                counts.present += 1;
+            } else {
+                let mut options = std::mem::take(&mut letter.options);
+                options.properties.retain(|(name, _)| name != IMPORTED_FROM);
+                puts.push(PutRequest {
+                    queue: queue.clone(),
+                    body: letter.body.clone(),
+                    options,
+                });
+                new.push(letter);
+            }
+            self.give_way().await?;
+        }
+        let mut new = new.into_iter();
+        let restore = |put: &mut Put| {
+            if let Some(letter) = new.next() {
+                self.restore_letter(put, letter, label);
+            }
+        };
+        let answers = self.put_amended(puts, putter, restore).await?;
+        counts.repeated = answers.iter().filter(|answer| answer.repeated).count() as u64;
+        counts.imported = answers.len() as u64 - counts.repeated;
+        Ok(counts)
+    }
+
+    /// Compares the body too: a copied data directory gives the same ids to other messages.
+    fn has_original(&self, queue: &QueueName, letter: &ExportedLetter) -> Result<bool, ApiError> {
+        let mut places = vec![queue.clone()];
+        places.extend(self.places_after(&letter.record.queue));
+        let Some((_, found)) = self.find_among(places, letter.id, &VisibleQueues::default())?
+        else {
+            return Ok(false);
+        };
+        let body = &found.message.body;
+        Ok(body.len() == letter.body.len() as u64 && self.body(body)? == letter.body)
+    }
+
+    /// Gives a put what no putter can say.
+    fn restore_letter(&self, put: &mut Put, letter: ExportedLetter, label: &str) {
+        let (now, skew) = (put.header.put_time, self.shared.time.skew());
+        let past = |time| skew.to_steady(time).min(now);
+        put.key = Some(IdempotencyKey {
+            key: letter.key(label),
+            body_digest: None,
+            until: now.after(REMEMBERED),
+        });
+        let header = &mut put.header;
+        header.put_time = letter.put_time.map_or(now, past);
+        header.expires = letter.expires.map(|end| skew.to_steady(end));
+        header.hop_count = letter.hop_count;
+        header
+            .properties
+            .push((IMPORTED_FROM.to_owned(), letter.id.to_string()));
+        put.dead_letter = Some(Box::new(DeadLetter {
+            time: past(letter.record.time),
+            // Another host's number would name an unrelated task here.
+            task: letter
+                .record
+                .task
+                .filter(|_| letter.id.origin == header.id.origin),
+            ..letter.record
+        }));
+    }
+}

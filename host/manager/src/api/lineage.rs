@@ -1,0 +1,206 @@
+//! A message by its id alone: where it is, what led to it and what came of it.
+
+use oncue_core::code::Code;
+use oncue_core::lineage::{self, Event, EventKind};
+use oncue_core::message::{DeadLetter, MessageId};
+use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
+use oncue_core::trigger::TaskId;
+use oncue_store::{Browsed, MessageState};
+
+use super::Handle;
+use crate::contract::error::ApiError;
+use crate::contract::status::VisibleQueues;
+use crate::observe::history::Entry;
+
+/// Characters of a dead letter's detail in a lineage.
+const DETAIL_LENGTH: usize = 400;
+
+/// A message with its ancestors and all that came of them.
+#[derive(Debug)]
+pub struct Lineage {
+    /// Parents before their children.
+    pub messages: Vec<Relative>,
+    /// There are more than one lineage shows.
+    pub truncated: bool,
+    /// A handler put the first one, for a message that is forgotten or not visible.
+    pub earlier_unknown: bool,
+}
+
+/// One message of a lineage.
+#[derive(Debug)]
+pub struct Relative {
+    pub id: MessageId,
+    /// Messages above it in the tree.
+    pub depth: usize,
+    /// The queue that it was put to.
+    pub queue: QueueName,
+    pub put_time: Timestamp,
+    /// Oldest first.
+    pub events: Vec<Event>,
+    /// Where it is, if that is a visible queue.
+    pub now: Option<(QueueName, MessageState)>,
+    /// Why it failed, while it is a dead letter.
+    pub detail: Option<String>,
+}
+
+type Located = Option<(QueueName, Browsed)>;
+
+impl Handle {
+    /// Finds a message on whichever visible queue it is. Blocks for at most one read for each queue
+    /// that has messages.
+    ///
+    /// # Errors
+    /// `unknown-message`, or a failed read.
+    pub fn find(
+        &self,
+        id: MessageId,
+        visible: &VisibleQueues,
+    ) -> Result<(QueueName, Browsed), ApiError> {
+        let Some((queue, browsed)) = self.locate(id, visible)? else {
+            return Err(self.nowhere(id, visible));
+        };
+        Ok((queue, self.shared.to_wall(browsed)))
+    }
+
+    /// The lineage of a message, through visible queues. Blocks as [`Handle::find`] does.
+    ///
+    /// # Errors
+    /// `unknown-message` when it is neither on a queue nor remembered, or a failed read.
+    pub fn lineage(&self, id: MessageId, visible: &VisibleQueues) -> Result<Lineage, ApiError> {
+        let mut asked = self.locate(id, visible)?;
+        let shown = |id| self.remembered(id, visible).is_some();
+        if asked.is_none() && !shown(id) {
+            return Err(self.nowhere(id, visible));
+        }
+        let tree = lineage::tree(id, &self.shared.history.parents(), shown);
+        let mut lineage = Lineage {
+            messages: Vec::new(),
+            truncated: tree.truncated,
+            earlier_unknown: false,
+        };
+        for (member, depth) in tree.messages {
+            let remembered = self.remembered(member, visible);
+            let located = match &remembered {
+                _ if member == id => asked.take(),
+                Some((entry, _)) if entry.end.is_none() => {
+                    self.find_among(self.places_after(&entry.queue), member, visible)?
+                }
+                _ => None,
+            };
+            let (entry, mut events) = match (remembered, &located) {
+                (Some(remembered), _) => remembered,
+                (None, Some((queue, found))) => (Entry::of(queue, &found.message), Vec::new()),
+                (None, None) => continue,
+            };
+            let record = located
+                .as_ref()
+                .and_then(|(_, found)| found.message.dead_letter.as_deref());
+            if let Some(record) = record
+                && events.iter().all(|event| event.kind.reason().is_none())
+            {
+                events.insert(0, event_of(record));
+            }
+            events.extend(entry.end);
+            for event in &mut events {
+                event.time = self.shared.to_wall(event.time);
+            }
+            lineage.earlier_unknown |= depth == 0 && entry.hop_count > 0;
+            lineage.messages.push(Relative {
+                id: member,
+                depth,
+                queue: entry.queue,
+                put_time: self.shared.to_wall(entry.put_time),
+                events,
+                detail: record.map(|record| record.detail.chars().take(DETAIL_LENGTH).collect()),
+                now: located.map(|(queue, found)| (queue, self.shared.to_wall(found).state)),
+            });
+        }
+        Ok(lineage)
+    }
+
+    fn remembered(&self, id: MessageId, visible: &VisibleQueues) -> Option<(Entry, Vec<Event>)> {
+        self.shared
+            .history
+            .of(id)
+            .filter(|(entry, _)| visible.has(&entry.queue))
+    }
+
+    fn locate(&self, id: MessageId, visible: &VisibleQueues) -> Result<Located, ApiError> {
+        let remembered = self.shared.history.of(id);
+        let mut queues =
+            remembered.map_or_else(Vec::new, |(entry, _)| self.places_after(&entry.queue));
+        self.shared.each_queue_state(|queue| {
+            if queue.depth() > 0 {
+                queues.push(queue.name.clone());
+            }
+        });
+        // Once more at the end, for a message that fails while it is looked for.
+        queues.push(QueueName::dead_letter());
+        self.find_among(queues, id, visible)
+    }
+
+    /// A queue, and those to which its failures go.
+    pub(super) fn places_after(&self, queue: &QueueName) -> Vec<QueueName> {
+        const MAX_BACKOUT_QUEUES: usize = 8;
+        let backout = |queue: &QueueName| {
+            self.shared
+                .queue_state(queue)?
+                .attributes
+                .load()
+                .backout_queue
+                .clone()
+        };
+        let chain = std::iter::successors(Some(queue.clone()), backout);
+        chain
+            .take(MAX_BACKOUT_QUEUES)
+            .chain([QueueName::dead_letter()])
+            .collect()
+    }
+
+    pub(super) fn find_among(
+        &self,
+        queues: Vec<QueueName>,
+        id: MessageId,
+        visible: &VisibleQueues,
+    ) -> Result<Located, ApiError> {
+        for queue in queues.into_iter().filter(|queue| visible.has(queue)) {
+            if let Some(found) = self.shared.store.find(&queue, id)? {
+                return Ok(Some((queue, found)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn nowhere(&self, id: MessageId, visible: &VisibleQueues) -> ApiError {
+        let text = match self.remembered(id, visible) {
+            Some((
+                Entry {
+                    queue,
+                    end: Some(end),
+                    ..
+                },
+                _,
+            )) => format!(
+                "message {id} of queue \"{queue}\" is gone ({}); \"oncue message lineage {id}\" \
+                 shows what came of it",
+                end.kind.as_str()
+            ),
+            _ => format!(
+                "message {id} is on no queue that you may browse; it was settled, or was never on \
+                 this host"
+            ),
+        };
+        ApiError::new(Code::UnknownMessage, text)
+    }
+}
+
+/// What a dead letter still tells when its history is forgotten.
+fn event_of(record: &DeadLetter) -> Event {
+    let task = record.task.as_ref().and_then(|task| task.parse().ok());
+    Event::once(
+        EventKind::DeadLettered(record.reason),
+        record.time,
+        task.map(TaskId),
+    )
+}

@@ -1,0 +1,211 @@
+//! Which message led to which, and what became of each. In memory only.
+//!
+//! A good message writes to one slot of a fixed table, found by its sequence, under that slot's own
+//! lock; a later message takes the slot over. A message that meets trouble is copied with its
+//! ancestors to a second table, where good traffic cannot push it out.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::OnceLock;
+
+use oncue_core::lineage::{Event, EventKind};
+use oncue_core::message::{Header, Message, MessageId};
+use oncue_core::names::QueueName;
+use oncue_core::time::{Skew, Timestamp};
+use parking_lot::Mutex;
+
+/// Recent messages: 4 MiB when all slots are in use.
+const SLOTS: usize = 32_768;
+
+/// Slots that are allocated together, at the first use of one.
+const BLOCK: usize = 64;
+
+/// Messages that met trouble, with their ancestors: 5 MiB at most.
+const MAX_KEPT: usize = 8_192;
+
+/// Events that are kept of one message; the oldest go.
+const MAX_EVENTS: usize = 8;
+
+/// Ancestors that are kept with a message.
+const MAX_ANCESTORS: usize = 32;
+
+/// A message's put and its end.
+#[derive(Clone, Debug)]
+pub(crate) struct Entry {
+    id: MessageId,
+    parent: Option<MessageId>,
+    /// False while its put may still be undone.
+    is_durable: bool,
+    /// The queue that it was put to.
+    pub(crate) queue: QueueName,
+    pub(crate) put_time: Timestamp,
+    pub(crate) hop_count: u8,
+    pub(crate) end: Option<Event>,
+}
+
+impl Entry {
+    fn new(queue: &QueueName, header: &Header) -> Self {
+        Self {
+            id: header.id,
+            parent: None,
+            is_durable: true,
+            queue: queue.clone(),
+            put_time: header.put_time,
+            hop_count: header.hop_count,
+            end: None,
+        }
+    }
+
+    /// What a message on `queue` tells of itself.
+    pub(crate) fn of(queue: &QueueName, message: &Message) -> Self {
+        let origin = message.dead_letter.as_ref().map(|record| &record.queue);
+        Self::new(origin.unwrap_or(queue), &message.header)
+    }
+}
+
+type Slot = Mutex<Option<Entry>>;
+
+#[derive(Default)]
+struct Kept {
+    messages: BTreeMap<MessageId, (Entry, Vec<Event>)>,
+    oldest_first: VecDeque<MessageId>,
+}
+
+impl Kept {
+    fn keep(&mut self, entry: Entry) -> &mut (Entry, Vec<Event>) {
+        if !self.messages.contains_key(&entry.id) {
+            if self.oldest_first.len() == MAX_KEPT
+                && let Some(oldest) = self.oldest_first.pop_front()
+            {
+                self.messages.remove(&oldest);
+            }
+            self.oldest_first.push_back(entry.id);
+        }
+        self.messages.entry(entry.id).or_insert((entry, Vec::new()))
+    }
+}
+
+pub(crate) struct History {
+    blocks: Box<[OnceLock<Box<[Slot]>>]>,
+    /// Never locked by whoever holds a slot.
+    kept: Mutex<Kept>,
+}
+
+impl Default for History {
+    fn default() -> Self {
+        Self {
+            blocks: (0..SLOTS / BLOCK).map(|_| OnceLock::new()).collect(),
+            kept: Mutex::default(),
+        }
+    }
+}
+
+impl History {
+    fn slot(&self, id: MessageId) -> &Slot {
+        let index = (id.sequence.0 % SLOTS as u64) as usize;
+        let empty = || (0..BLOCK).map(|_| Slot::default()).collect();
+        &self.blocks[index / BLOCK].get_or_init(empty)[index % BLOCK]
+    }
+
+    fn recent(&self, id: MessageId) -> Option<Entry> {
+        let slot = self.slot(id).lock();
+        slot.as_ref()
+            .filter(|entry| entry.id == id && entry.is_durable)
+            .cloned()
+    }
+
+    /// Notes a put that was made for `parent`. It counts from [`Self::confirm`] on.
+    pub(crate) fn put(&self, queue: &QueueName, header: &Header, parent: Option<MessageId>) {
+        *self.slot(header.id).lock() = Some(Entry {
+            parent,
+            is_durable: false,
+            ..Entry::new(queue, header)
+        });
+    }
+
+    /// A put is durable.
+    pub(crate) fn confirm(&self, id: MessageId) {
+        if let Some(entry) = &mut *self.slot(id).lock() {
+            entry.is_durable |= entry.id == id;
+        }
+    }
+
+    /// Keeps a recent message beyond its slot.
+    pub(crate) fn keep(&self, id: MessageId) {
+        if let Some(entry) = self.recent(id) {
+            self.kept.lock().keep(entry);
+        }
+    }
+
+    /// Notes what happened to a message of `queue`, whose times are `skew` ahead of steady time.
+    pub(crate) fn note(&self, queue: &QueueName, message: &Message, skew: Skew, event: Event) {
+        let id = message.header.id;
+        let mut slot = self.slot(id).lock();
+        slot.take_if(|other| other.id != id);
+        let entry = slot.get_or_insert_with(|| Entry {
+            put_time: skew.to_steady(message.header.put_time),
+            ..Entry::of(queue, message)
+        });
+        entry.is_durable = true;
+        if event.kind.is_end() {
+            entry.end = Some(event);
+            drop(slot);
+            if (message.attempts.backout_count > 0 || message.dead_letter.is_some())
+                && let Some((entry, _)) = self.kept.lock().messages.get_mut(&id)
+            {
+                entry.end = Some(event);
+            }
+        } else {
+            let entry = entry.clone();
+            drop(slot);
+            self.note_trouble(entry, event);
+        }
+    }
+
+    #[cold]
+    fn note_trouble(&self, entry: Entry, event: Event) {
+        let parent_of = |child: &Entry| self.recent(child.parent?);
+        let ancestors = std::iter::successors(parent_of(&entry), parent_of);
+        let mut kept = self.kept.lock();
+        if event.kind != EventKind::Deferred {
+            for ancestor in ancestors.take(MAX_ANCESTORS) {
+                let end = ancestor.end;
+                let (known, _) = kept.keep(ancestor);
+                known.end = known.end.or(end);
+            }
+        }
+        let (_, events) = kept.keep(entry);
+        let repeated = events.pop_if(|last| last.kind == event.kind);
+        if events.len() == MAX_EVENTS {
+            events.remove(0);
+        }
+        let count = repeated.map_or(1, |last| last.count.saturating_add(1));
+        events.push(Event { count, ..event });
+    }
+
+    /// What is remembered of a message, and its events before the end.
+    pub(crate) fn of(&self, id: MessageId) -> Option<(Entry, Vec<Event>)> {
+        let recent = self.recent(id);
+        let Some((mut entry, events)) = self.kept.lock().messages.get(&id).cloned() else {
+            return Some((recent?, Vec::new()));
+        };
+        entry.end = entry.end.or(recent.and_then(|recent| recent.end));
+        Some((entry, events))
+    }
+
+    /// The parent of each message that has one.
+    pub(crate) fn parents(&self) -> BTreeMap<MessageId, MessageId> {
+        let link = |entry: &Entry| Some((entry.id, entry.parent.filter(|_| entry.is_durable)?));
+        let slots = self.blocks.iter().filter_map(OnceLock::get).flatten();
+        let mut links: Vec<_> = slots
+            .filter_map(|slot| link(slot.lock().as_ref()?))
+            .collect();
+        links.extend(
+            self.kept
+                .lock()
+                .messages
+                .values()
+                .filter_map(|(entry, _)| link(entry)),
+        );
+        links.into_iter().collect()
+    }
+}

@@ -1,0 +1,43 @@
+//! Settlements as events of a message's history.
+
+use oncue_core::lineage::{Event, EventKind};
+use oncue_core::message::Message;
+use oncue_core::names::QueueName;
+use oncue_core::time::Skew;
+use oncue_core::trigger::TaskId;
+use oncue_core::unit_of_work::Disposition;
+
+use super::ManagerState;
+
+/// Who settled a message.
+#[derive(Clone, Copy)]
+pub(crate) enum Settler {
+    /// With the skew by which the times of its message were shifted for the handler.
+    Task(TaskId, Skew),
+    Consumer,
+    Operator,
+    /// A wait, a lease or its life ended.
+    Timer,
+}
+
+impl ManagerState {
+    /// Adds a settlement to the message's history.
+    pub(crate) fn remember(
+        &self,
+        queue: &QueueName,
+        message: &Message,
+        disposition: &Disposition,
+        by: Settler,
+    ) {
+        let (removal, task, skew) = match by {
+            Settler::Task(task, skew) => (EventKind::Handled, Some(task), skew),
+            Settler::Consumer => (EventKind::Acknowledged, None, Skew(0)),
+            Settler::Operator => (EventKind::Removed, None, Skew(0)),
+            Settler::Timer => (EventKind::Expired, None, Skew(0)),
+        };
+        if let Some(kind) = EventKind::of(disposition, message.attempts.backout_count, removal) {
+            self.history
+                .note(queue, message, skew, Event::once(kind, self.now(), task));
+        }
+    }
+}
