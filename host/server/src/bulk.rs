@@ -1,4 +1,4 @@
-//! Requests that work through a whole queue: clear, delete, redrive, discard.
+//! Requests that work through a whole queue: clear, delete, redrive, discard, retry.
 //!
 //! Any other request ends with its connection. These would stop half way, so each runs as a task of
 //! its own, from admission to its line in the audit log. It keeps its place among the admitted
@@ -43,7 +43,10 @@ pub(crate) fn watch_client(request: &mut Request) -> watch::Sender<()> {
 pub(crate) fn is_bulk(method: &Method, path: &str) -> bool {
     match *method {
         Method::POST => {
-            path.ends_with("/clear") || path.ends_with("/redrive") || path.ends_with("/discard")
+            path.ends_with("/clear")
+                || path.ends_with("/redrive")
+                || path.ends_with("/discard")
+                || path.ends_with("/retry")
         }
         Method::DELETE => path
             .strip_prefix("/v1/queues/")

@@ -7,6 +7,7 @@ use axum::http::request::Parts;
 use oncue_core::code::Code;
 use oncue_core::definition::Raw;
 use oncue_core::names::QueueName;
+use oncue_manager::contract::status::VisibleQueues;
 
 use super::identity::{Identity, Right};
 use super::rights::Missing;
@@ -97,6 +98,12 @@ impl Who {
             ("schedule", _) => self.must(Right::Put, queue),
             _ => Ok(()),
         }
+    }
+
+    /// The queues whose messages this one may look at.
+    pub(crate) fn browsable(&self) -> VisibleQueues {
+        let identity = Arc::clone(&self.0);
+        VisibleQueues::by(move |queue| identity.may_on(Right::Browse, queue))
     }
 
     /// The putter of this one's messages; nobody when the host asks for no identity.

@@ -2,18 +2,22 @@
 
 use askama::Template;
 use axum::extract::State;
-use oncue_core::message::{DeadLetter, Message};
+use oncue_core::message::{Body as StoredBody, DeadLetter, Message};
+use oncue_core::search::preview;
 use oncue_core::time::Timestamp;
-use oncue_manager::api::Browsed;
+use oncue_manager::api::{Browsed, resend_target};
 
 use super::body::{self, Body};
 use super::format;
 use super::frame::Frame;
+use super::lineage::Drawing;
 use super::page::{PageError, PageResult, page};
 use super::params::Params;
 use super::queues::ago;
 use super::viewer::{Offers, Viewer};
 use crate::app::App;
+use crate::auth::Who;
+use crate::auth::identity::Right;
 use crate::content::off_the_loop;
 use crate::error::Problem;
 use crate::extract::{IdPath, QueuePath};
@@ -34,6 +38,8 @@ pub(super) struct MessageRow {
     pub(super) put_at: String,
     pub(super) backouts: u32,
     pub(super) about: String,
+    /// A line of the body; empty when that is binary, or was not read.
+    pub(super) preview: String,
     pub(super) why: Option<Why>,
 }
 
@@ -110,12 +116,18 @@ impl MessageRow {
             put_at: format::moment(header.put_time),
             backouts: attempts.backout_count,
             about: about.join(" · "),
+            preview: match &browsed.message.body {
+                StoredBody::Whole(bytes) => {
+                    format::plain(&preview(bytes, header.size).unwrap_or_default())
+                }
+                StoredBody::Stored { .. } => String::new(),
+            },
             why: dead_letter.as_deref().map(|record| Why::of(record, now)),
         }
     }
 }
 
-fn tone_of(state: &str) -> &'static str {
+pub(super) fn tone_of(state: &str) -> &'static str {
     match state {
         "ready" => "calm",
         "parked" => "bad",
@@ -134,12 +146,15 @@ struct MessagePage {
     fields: Vec<(&'static str, String)>,
     properties: Vec<(String, String)>,
     body: Body,
+    may_resend: bool,
+    lineage: Drawing,
 }
 
 pub(super) async fn show(
     State(app): State<App>,
     queue: Result<QueuePath, Problem>,
     id: Result<IdPath, Problem>,
+    who: Who,
     viewer: Viewer,
     params: Params,
 ) -> PageResult {
@@ -163,6 +178,8 @@ pub(super) async fn show(
         queue: queue.to_string(),
         fields: fields(&browsed.message, now),
         properties: plain_pairs(&browsed.message.header.properties),
+        may_resend: viewer.may_on(Right::Put, resend_target(&queue, &browsed.message)),
+        lineage: Drawing::of(&app, &who, id).await?,
         row,
         body,
     })

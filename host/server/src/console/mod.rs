@@ -12,6 +12,7 @@
 //! | `frame` | what stands around each page |
 //! | `viewer` | who looks, and what that one may |
 //! | `flow`, `spark` | drawings |
+//! | `lineage`, `resend` | a message's way from queue to queue; its edited copy |
 //! | `body` | bodies, as text, JSON or in hexadecimal |
 //! | `rates` | what was put and taken in the last minutes |
 //! | `assets` | style, script and the vendored libraries, in the binary |
@@ -38,6 +39,7 @@ mod form;
 mod format;
 mod frame;
 mod ledger;
+mod lineage;
 mod live;
 mod login;
 mod message;
@@ -53,6 +55,7 @@ mod queue;
 mod queue_actions;
 mod queues;
 mod rates;
+mod resend;
 mod rollout;
 mod spark;
 mod tasks;
@@ -88,6 +91,12 @@ pub(crate) fn routes() -> Router<App> {
         .route("/queues/{queue}", get(queue::show))
         .route("/queues/{queue}/messages", get(messages::browse))
         .route("/queues/{queue}/messages/{id}", get(message::show))
+        .route("/messages/{id}", get(lineage::find))
+        .route(
+            "/queues/{queue}/messages/{id}/resend",
+            get(resend::show).post(resend::send),
+        )
+        .route("/queues/{queue}/retry", post(messages::retry))
         .route("/queues/{queue}/trigger", post(queue_actions::trigger))
         .route("/queues/{queue}/pause", post(queue_actions::pause))
         .route("/queues/{queue}/enable", post(queue_actions::enable))

@@ -148,6 +148,7 @@ struct QueuePage {
     last_fired: Option<String>,
     next_check: Option<String>,
     counts: Vec<Count>,
+    has_retries: bool,
     attributes: Attributes,
     tasks: Vec<TaskRow>,
 }
@@ -206,6 +207,7 @@ fn about(frame: Frame, offers: Offers, view: &QueueView, explained: Explanation)
             .next_check
             .map(|next| format::duration(next.since(now))),
         counts: counts(view),
+        has_retries: view.counts.retrying > 0,
         attributes: attributes(&view.attributes, QUEUE_ATTRIBUTES, &view.origins),
         tasks: Vec::new(),
     }

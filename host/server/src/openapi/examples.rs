@@ -29,6 +29,7 @@ fn of_parameter(name: &str, path: &str) -> Option<Value> {
         "correlation-id" | "oncue-correlation-id" => json!("order-4711"),
         "since" => json!(1_800_000_000_000_u64),
         "refused" | "force" | "ready" | "failed" | "busy" | "verbose" | "hide-empty" => json!(true),
+        "preview" => json!(true),
         "search" => json!("order"),
         "sort" => json!("depth"),
         "order" => json!("descending"),
@@ -44,6 +45,7 @@ fn of_parameter(name: &str, path: &str) -> Option<Value> {
         "idempotency-key" => json!("order-4711-paid"),
         "traceparent" => json!("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"),
         "tracestate" => json!("vendor=value"),
+        "oncue-properties" => json!("region=eu&kind=credit%20note"),
         "oncue-property-NAME" => json!("any text"),
         // A cursor is given out by an earlier answer, and by nothing else.
         _ => return None,
@@ -76,6 +78,13 @@ fn of_body(method: &str, path: &str) -> Option<Value> {
         ("POST", "/v1/queues/{queue}/redrive" | "/v1/queues/{queue}/discard") => {
             json!({ "from": "orders", "reason": "trapped", "max": 100 })
         }
+        ("POST", "/v1/queues/{queue}/messages/{id}/resend") => {
+            json!({ "body": "{\"order\":4711}", "properties": { "region": "eu" } })
+        }
+        ("POST", "/v1/queues/{queue}/import") => json!({ "messages": [{
+            "id": "00c0ffee0000000000000042", "body": "{\"order\":4711}",
+            "dead-letter": { "reason": "rejected", "queue": "invoices", "detail": "no amount" },
+        }]}),
         ("POST", "/v1/leases/{token}/nack") => {
             json!({ "reason": "the database is down", "delay": "5s" })
         }

@@ -7,6 +7,8 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
+use oncue_core::search::SearchText;
+use oncue_manager::api::{Search, SearchPage};
 use oncue_manager::contract::port::{PutOptions, PutRequest};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -71,6 +73,8 @@ pub(super) fn routes() -> OpenApiRouter<App> {
             description = "The W3C trace context that the message belongs to; one that cannot be \
                            understood is ignored"),
         ("tracestate" = Option<String>, Header, description = "Goes with traceparent"),
+        ("oncue-properties" = Option<String>, Header,
+            description = "Many properties in one header, written as a query is"),
         ("oncue-property-NAME" = Option<String>, Header,
             description = "A property; any NAME, as often as you like")
     ),
@@ -213,18 +217,28 @@ pub(super) struct PageJson {
     /// The messages, by priority and then arrival; those that wait come last. Gets differ: they
     /// take the members of a group, and all of a `fifo` queue, by arrival alone.
     messages: Vec<MessageJson>,
+    /// How many messages were looked at; only with `search` or `preview`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    scanned: Option<usize>,
     /// Where the next page starts; absent at the end.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
 }
 
 /// Looks at messages without taking them. Bodies are left out.
+///
+/// With `search` or `preview` one request looks at no more than 10 000 messages or 32 MiB, so a
+/// page may be short or empty and still have a `next`.
 #[utoipa::path(
     get, path = "/v1/queues/{queue}/messages", tag = "messages",
     params(
         ("queue" = String, Path, description = "The queue"),
         ("cursor" = Option<String>, Query, description = "`next` of the page before"),
         ("max" = Option<u32>, Query, description = "At most so many, 1 to 1000; 100 if left out"),
+        ("search" = Option<String>, Query,
+            description = "Only those with this text in body, fields, properties or dead-letter \
+                           record, whatever its case; implies preview"),
+        ("preview" = Option<bool>, Query, description = "Adds a line of each body that is text"),
         ("ready" = Option<bool>, Query, description = "Only those that may be taken now")
     ),
     responses((status = 200, description = "A page", body = PageJson), Common, Absent)
@@ -232,34 +246,48 @@ pub(super) struct PageJson {
 async fn browse_messages(
     State(app): State<App>,
     QueuePath(queue): QueuePath,
+    Who(identity): Who,
     query: Query,
 ) -> RouteResult<Json<PageJson>> {
-    let (mut cursor, mut max, mut ready_only) = (None, DEFAULT_PAGE, false);
-    query.read(&["cursor", "max", "ready"], |name, value| {
+    let mut search = Search {
+        text: None,
+        cursor: None,
+        max: DEFAULT_PAGE,
+        ready_only: false,
+    };
+    let mut preview = false;
+    let known = ["cursor", "max", "ready", "search", "preview"];
+    query.read(&known, |name, value| {
         match name {
-            "cursor" => cursor = Some(text(value)?.to_owned()),
-            "max" => max = integer(value, 1, MAX_PAGE)?,
-            _ => ready_only = boolean(value)?,
+            "cursor" => search.cursor = Some(text(value)?.to_owned()),
+            "max" => search.max = integer(value, 1, MAX_PAGE)?,
+            "search" => search.text = Some(SearchText::new(text(value)?)?),
+            "preview" => preview = boolean(value)?,
+            _ => search.ready_only = boolean(value)?,
         }
         Ok(())
     })?;
     let (handle, name) = (app.handle.clone(), queue.clone());
-    let page =
-        content::off_the_loop(move || handle.browse(&name, cursor, max, ready_only)).await??;
+    let reads_bodies = preview || search.text.is_some();
+    let page = if reads_bodies {
+        let read = move || handle.search(&name, &search);
+        parsing::on_a_thread(&app, Holder::of(&identity), read).await??
+    } else {
+        let read = move || handle.browse(&name, search.cursor, search.max, search.ready_only);
+        let page = content::off_the_loop(read).await??;
+        SearchPage {
+            scanned: page.messages.len(),
+            messages: page.messages.into_iter().map(|one| (one, None)).collect(),
+            next: page.next,
+        }
+    };
     let messages = page
         .messages
-        .iter()
-        .map(|browsed| {
-            let place = MessageContext {
-                queue: &queue,
-                state: Some(browsed.state),
-                lease: None,
-            };
-            MessageJson::new(&browsed.message, place)
-        })
-        .collect();
+        .into_iter()
+        .map(|(browsed, preview)| MessageJson::listed(&queue, &browsed, preview));
     Ok(Json(PageJson {
-        messages,
+        messages: messages.collect(),
+        scanned: reads_bodies.then_some(page.scanned),
         next: page.next,
     }))
 }

@@ -21,11 +21,13 @@ pub(crate) mod events;
 pub(crate) mod health;
 mod host;
 mod leases;
+mod lineage;
 mod messages;
 mod metrics;
 mod plugins;
 mod processes;
 mod queues;
+pub(crate) mod repairs;
 mod targets;
 pub(crate) mod tasks;
 mod triggering;
@@ -41,6 +43,8 @@ fn all() -> OpenApiRouter<App> {
         .merge(definitions::routes())
         .merge(messages::routes())
         .merge(dead_letters::routes())
+        .merge(lineage::routes())
+        .merge(repairs::routes())
         .merge(units::routes())
         .merge(leases::routes())
         .merge(processes::routes())

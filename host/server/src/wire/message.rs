@@ -7,15 +7,13 @@ use oncue_core::message::{DeadLetter, Header, Message};
 use oncue_core::names::QueueName;
 use oncue_core::quantity::format_millis;
 use oncue_core::time::Timestamp;
-use oncue_core::trace;
 use oncue_core::unit_of_work::{LeaseToken, Wait};
-use oncue_manager::api::MessageState;
+use oncue_manager::api::{Browsed, MessageState};
 use serde::Serialize;
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
-use super::cloud_event::{self, SPEC_VERSION};
-use super::{NON_PERSISTENT, PERSISTENT, header, lease, text};
+use super::{NON_PERSISTENT, PERSISTENT, header, lease, property_headers, text};
 
 /// A lifetime with no end, as a putter's `never` is kept.
 pub(crate) const NO_END: Timestamp = Timestamp(u64::MAX);
@@ -89,6 +87,10 @@ pub(crate) struct MessageJson {
     /// The lease under which it was got.
     #[serde(skip_serializing_if = "Option::is_none")]
     lease: Option<LeaseJson>,
+    /// A line of the body, where asked for: its start, or what surrounds a match. Absent for a
+    /// binary body without a match.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    preview: Option<String>,
     /// The body, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     body: Option<String>,
@@ -253,9 +255,23 @@ impl MessageJson {
                 token: lease::write(token),
                 until: until.0,
             }),
+            preview: None,
             body: None,
             body_base64: None,
             body_omitted: false,
+        }
+    }
+
+    /// A browsed message as a list has it.
+    pub(crate) fn listed(queue: &QueueName, browsed: &Browsed, preview: Option<String>) -> Self {
+        let place = MessageContext {
+            queue,
+            state: Some(browsed.state),
+            lease: None,
+        };
+        Self {
+            preview,
+            ..Self::new(&browsed.message, place)
         }
     }
 
@@ -332,7 +348,7 @@ pub(crate) fn headers(message: &Message, place: MessageContext<'_>) -> HeaderMap
             Some(text::encode(record.queue.as_str())),
         );
     }
-    add_properties(&mut map, header);
+    property_headers::add(&mut map, &header.properties);
     map
 }
 
@@ -346,37 +362,12 @@ fn expiry(header: &Header) -> Option<HeaderValue> {
     Some(text::encode(&life))
 }
 
-fn add_properties(map: &mut HeaderMap, header: &Header) {
-    let is_event = header
-        .properties
-        .iter()
-        .any(|(name, _)| name == SPEC_VERSION);
-    for (name, value) in &header.properties {
-        let attribute = name.strip_prefix(header::EVENT_PREFIX).filter(|_| is_event);
-        // The binding forbids this header: `content-type` says it.
-        let attribute = attribute.filter(|name| *name != "datacontenttype");
-        let value = match attribute {
-            Some(_) => cloud_event::write_header(value),
-            None => text::encode(value),
-        };
-        let name = match attribute {
-            // As it came, and as every program that traces reads it.
-            None if name == trace::PARENT || name == trace::STATE => name.clone(),
-            Some(attribute) => format!("{}{}", header::EVENT_PREFIX, text::encode_name(attribute)),
-            None => format!("{}{}", header::PROPERTY_PREFIX, text::encode_name(name)),
-        };
-        // A name past the bound of the header library cannot be sent; the JSON form has it.
-        if let Ok(name) = HeaderName::try_from(name) {
-            map.append(name, value);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
     use oncue_core::message::{Attempts, Body, MessageId, Sequence};
 
+    use super::super::cloud_event::SPEC_VERSION;
     use super::super::put::from_headers;
     use super::*;
 

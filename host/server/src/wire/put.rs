@@ -15,7 +15,7 @@ use oncue_manager::contract::port::PutOptions;
 
 use super::fields::{Faults, integer, join, millis, millis_or_never, shown, text};
 use super::text::decode;
-use super::{NON_PERSISTENT, PERSISTENT, cloud_event, header};
+use super::{NON_PERSISTENT, PERSISTENT, cloud_event, header, property_headers};
 
 /// Fields of a put, by their names in JSON.
 pub(crate) const FIELDS: [&str; 10] = [
@@ -127,6 +127,13 @@ pub(crate) fn from_headers(headers: &HeaderMap) -> Result<PutOptions, Vec<Fault>
             for value in values {
                 let value = faults.keep(name, decode(value.as_bytes()));
                 options.properties.extend(property.clone().zip(value));
+            }
+            continue;
+        }
+        if name == header::PROPERTIES {
+            for value in values {
+                let unpacked = faults.keep(name, property_headers::unpack(value));
+                options.properties.extend(unpacked.into_iter().flatten());
             }
             continue;
         }

@@ -17,7 +17,7 @@ use super::put;
 pub(crate) const MAX_PUTS: usize = 10_000;
 
 /// Memory for the properties of one unit, their values apart, in bytes.
-const PROPERTY_ROOM: usize = 128 << 20;
+pub(super) const PROPERTY_ROOM: usize = 128 << 20;
 
 /// Fields of a put beside those of [`put::FIELDS`].
 const OWN_FIELDS: [&str; 4] = ["queue", "body", "body-base64", "properties"];
@@ -157,7 +157,7 @@ pub(crate) fn with_key(
 fn read_put(raw: &Raw, path: &str, room: &mut usize, faults: &mut Faults) -> Option<PutRequest> {
     let known: Vec<&'static str> = OWN_FIELDS.into_iter().chain(put::FIELDS).collect();
     let mut options = PutOptions::default();
-    let (mut queue, mut body, mut has_body) = (None, Bytes::new(), false);
+    let (mut queue, mut body) = (None, None);
     for (name, value) in known_fields(raw, &known, path, faults) {
         let here = join(path, name);
         match name {
@@ -165,20 +165,8 @@ fn read_put(raw: &Raw, path: &str, room: &mut usize, faults: &mut Faults) -> Opt
                 // A fault is noted; the None that stays is not a second one.
                 queue = Some(faults.keep(&here, put::queue_name(value)));
             }
-            "body" | "body-base64" if has_body => {
-                faults.add(
-                    &here,
-                    "stands beside the other form of the body; remove one",
-                );
-            }
             "body" | "body-base64" => {
-                has_body = true;
-                let read = if name == "body" {
-                    read_text(value)
-                } else {
-                    read_base64(value)
-                };
-                body = faults.keep(&here, read).unwrap_or_default();
+                faults.keep(&here, set_body(&mut body, name, value));
             }
             "properties" => put::set_properties(&mut options, value, &here, room, faults),
             _ => {
@@ -192,9 +180,23 @@ fn read_put(raw: &Raw, path: &str, room: &mut usize, faults: &mut Faults) -> Opt
     }
     Some(PutRequest {
         queue: queue??,
-        body,
+        body: body.unwrap_or_default(),
         options,
     })
+}
+
+/// Reads the field `body` or `body-base64`, of which one may be given.
+pub(super) fn set_body(body: &mut Option<Bytes>, field: &str, raw: &Raw) -> Result<(), String> {
+    if body.replace(Bytes::new()).is_some() {
+        return Err("stands beside the other form of the body; remove one".to_owned());
+    }
+    let read = if field == "body" {
+        read_text
+    } else {
+        read_base64
+    };
+    *body = Some(read(raw)?);
+    Ok(())
 }
 
 fn read_text(raw: &Raw) -> Result<Bytes, String> {

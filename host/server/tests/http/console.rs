@@ -52,20 +52,20 @@ pub(crate) async fn send(server: &Server, request: Request<Body>) -> HtmlPage {
     }
 }
 
-async fn get(server: &Server, path: &str) -> HtmlPage {
+pub(crate) async fn get(server: &Server, path: &str) -> HtmlPage {
     let request = Request::builder().uri(path).header("accept", "text/html");
     send(server, request.body(Body::empty()).expect("a request")).await
 }
 
 /// Sends a form as it stands.
-async fn post(server: &Server, path: &str, form: &str) -> HtmlPage {
+pub(crate) async fn post(server: &Server, path: &str, form: &str) -> HtmlPage {
     let request = Request::post(path).header("content-type", "application/x-www-form-urlencoded");
     let body = Body::from(form.to_owned());
     send(server, request.body(body).expect("a request")).await
 }
 
 /// The token in a page's forms.
-async fn token(server: &Server) -> String {
+pub(crate) async fn token(server: &Server) -> String {
     server
         .json(
             "PUT",
@@ -82,7 +82,7 @@ async fn token(server: &Server) -> String {
 }
 
 /// Sends a form with the token, and opens the page that it leads to.
-async fn act(server: &Server, path: &str, form: &str) -> HtmlPage {
+pub(crate) async fn act(server: &Server, path: &str, form: &str) -> HtmlPage {
     let token = token(server).await;
     let sent = post(server, path, &format!("{form}&csrf={token}")).await;
     let location = sent.location().to_owned();

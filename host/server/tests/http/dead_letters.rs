@@ -4,10 +4,10 @@ use serde_json::json;
 
 use crate::harness::Server;
 
-const DEAD: &str = "/v1/queues/oncue.dead-letter";
+pub(crate) const DEAD: &str = "/v1/queues/oncue.dead-letter";
 
 /// Puts a message that a consumer gives back once and for all; its id.
-async fn dead(server: &Server, queue: &str, detail: &str) -> String {
+pub(crate) async fn dead(server: &Server, queue: &str, detail: &str) -> String {
     let id = server.put(queue, &[], "a").await;
     let got = server
         .post(&format!("/v1/queues/{queue}/get"))
@@ -21,7 +21,7 @@ async fn dead(server: &Server, queue: &str, detail: &str) -> String {
     id
 }
 
-async fn started() -> Server {
+pub(crate) async fn started() -> Server {
     let server = Server::start().await;
     let once = json!({ "trigger": "none", "backout-threshold": 1 });
     for queue in ["q", "r"] {

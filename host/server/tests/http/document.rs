@@ -6,7 +6,7 @@ use crate::harness::Server;
 use crate::schema::Document;
 
 /// Every route of the API. The order is that of the formats' table.
-pub(crate) const ROUTES: [&str; 60] = [
+pub(crate) const ROUTES: [&str; 65] = [
     "GET /v1/queues",
     "PUT /v1/queues/{queue}",
     "GET /v1/queues/{queue}",
@@ -21,6 +21,11 @@ pub(crate) const ROUTES: [&str; 60] = [
     "GET /v1/queues/{queue}/messages/{id}",
     "DELETE /v1/queues/{queue}/messages/{id}",
     "POST /v1/queues/{queue}/messages/{id}/release",
+    "POST /v1/queues/{queue}/messages/{id}/resend",
+    "GET /v1/messages/{id}",
+    "GET /v1/messages/{id}/lineage",
+    "POST /v1/queues/{queue}/retry",
+    "POST /v1/queues/{queue}/import",
     "GET /v1/dead-letters",
     "POST /v1/queues/{queue}/redrive",
     "POST /v1/queues/{queue}/discard",

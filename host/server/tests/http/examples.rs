@@ -62,7 +62,8 @@ async fn every_body_has_an_example_that_is_taken() {
             assert!(!example.is_null(), "{route} has a body without an example");
             let server = server().await;
             let headers = [("content-type", kind.as_str())];
-            let path = path_of(template, operation);
+            let there = template.replace("{id}", &server.ids("orders").await[0]);
+            let path = path_of(&there, operation);
             let answered = server
                 .call(method, &path, &headers, example.to_string())
                 .await;

@@ -33,6 +33,7 @@ struct ScriptedHandler(Arc<TaskSession>);
 impl Handler for ScriptedHandler {
     async fn call(&mut self, message: &Arc<Delivered>) -> CallReport {
         crate::cases::act(&self.0, message).await;
+        crate::lineage::act(&self.0, message);
         let trap = message.message.header.content_type.as_deref() == Some("test/trap");
         let end = if trap {
             CallEnd::Stopped {

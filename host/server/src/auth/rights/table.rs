@@ -112,6 +112,28 @@ pub(super) const TABLE: &[Rule] = &[
         OnQueue(Operate),
         "queue-redrive",
     ),
+    // Only queues that may be browsed are looked at.
+    look("/v1/messages/{id}", Somewhere(Browse)),
+    look("/v1/messages/{id}/lineage", Somewhere(Browse)),
+    change(
+        "POST",
+        "/v1/queues/{queue}/retry",
+        OnQueue(Operate),
+        "queue-retry",
+    ),
+    // These two make messages, so they also need the right to put wherever those may arrive.
+    change(
+        "POST",
+        "/v1/queues/{queue}/messages/{id}/resend",
+        OnQueue(Browse),
+        "message-resend",
+    ),
+    change(
+        "POST",
+        "/v1/queues/{queue}/import",
+        OnQueue(Operate),
+        "queue-import",
+    ),
     look("/v1/dead-letters", Everywhere(Observe)),
     change(
         "POST",
@@ -236,6 +258,11 @@ pub(super) const TABLE: &[Rule] = &[
         "/dead-letters/discard",
         Everywhere(Operate),
         "queue-discard",
+    ),
+    page(
+        "GET",
+        "/queues/{queue}/messages/{id}/resend",
+        OnQueue(Browse),
     ),
     page("GET", "/queues/{queue}/put", OnQueue(Put)),
     page("POST", "/queues/{queue}/put", OnQueue(Put)),

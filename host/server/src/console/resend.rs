@@ -1,0 +1,180 @@
+//! The form that edits a copy of a message and sends it.
+
+use askama::Template;
+use axum::extract::State;
+use bytes::Bytes;
+use oncue_core::code::Code;
+use oncue_core::message::{Message, MessageId};
+use oncue_core::names::QueueName;
+use oncue_manager::api::{Edit, resend_target};
+
+use super::form::{Form, back};
+use super::frame::Frame;
+use super::page::{PageError, PageResult, not_done, page};
+use super::params::Params;
+use super::queue_actions::OnQueue;
+use super::viewer::Viewer;
+use crate::app::App;
+use crate::auth::Who;
+use crate::content::off_the_loop;
+use crate::error::Problem;
+use crate::extract::{IdPath, QueuePath};
+use crate::parsing;
+use crate::routes::repairs::{Resent, send_copy};
+
+/// Longest body that is edited in the page, in bytes.
+const MAX_EDITED: u64 = 256 << 10;
+
+#[derive(Template)]
+#[template(path = "resend.html")]
+struct ResendPage {
+    frame: Frame,
+    queue: String,
+    id: String,
+    error: Option<String>,
+    /// Makes a second click on the button harmless.
+    key: String,
+    to: String,
+    content_type: String,
+    properties: String,
+    /// `None` when a text area cannot hold it.
+    body: Option<String>,
+    had_file: bool,
+}
+
+/// A message, and its body if that can be edited as text.
+async fn original(
+    app: &App,
+    queue: &QueueName,
+    id: MessageId,
+) -> Result<(Message, Option<String>), PageError> {
+    let (handle, queue) = (app.handle.clone(), queue.clone());
+    let read = move || {
+        let message = handle.message(&queue, id)?.message;
+        if message.body.len() > MAX_EDITED {
+            return Ok((message, None));
+        }
+        let text = String::from_utf8(handle.body(&message.body)?.to_vec()).ok();
+        Ok((message, text.filter(|text| !text.contains('\0'))))
+    };
+    off_the_loop(read).await?
+}
+
+pub(super) async fn show(
+    State(app): State<App>,
+    queue: Result<QueuePath, Problem>,
+    id: Result<IdPath, Problem>,
+    viewer: Viewer,
+    params: Params,
+) -> PageResult {
+    let (QueuePath(queue), IdPath(id)) = (queue?, id?);
+    let (message, body) = original(&app, &queue, id).await?;
+    page(&ResendPage {
+        frame: Frame::new(&app, "/queues", &params, &viewer).await?.still(),
+        queue: queue.to_string(),
+        id: id.to_string(),
+        error: None,
+        key: format!("resend-{:032x}", fastrand::u128(..)),
+        to: resend_target(&queue, &message).to_string(),
+        content_type: message.header.content_type.unwrap_or_default(),
+        properties: String::new(),
+        body,
+        had_file: false,
+    })
+}
+
+/// Sends the copy. A refusal shows the form again, with what was typed.
+pub(super) async fn send(
+    id: Result<IdPath, Problem>,
+    who: Who,
+    viewer: Viewer,
+    it: OnQueue,
+) -> PageResult {
+    let IdPath(id) = id?;
+    let OnQueue {
+        app, queue, form, ..
+    } = &it;
+    let error = match send_form(&it, &who, id).await {
+        Ok(copy) => {
+            let said = format!(
+                "The copy {} was put to \"{}\". This is the original.",
+                copy.id, copy.queue
+            );
+            return Ok(back(
+                app,
+                &format!("/queues/{queue}/messages/{id}"),
+                Ok(said),
+            ));
+        }
+        Err(error) => error,
+    };
+    let frame = Frame::new(app, "/queues", &Params::default(), &viewer).await?;
+    let again = ResendPage {
+        frame: frame.still(),
+        queue: queue.to_string(),
+        id: id.to_string(),
+        error: Some(viewer.error(error.text())),
+        key: form.text("key").to_owned(),
+        to: form.text("to").to_owned(),
+        content_type: form.text("content-type").to_owned(),
+        properties: form.text("properties").to_owned(),
+        body: form.all("body").next().map(str::to_owned),
+        had_file: form.file.is_some(),
+    };
+    let mut response = parsing::run(app, &it.payload, move || page(&again)).await??;
+    *response.status_mut() = error.status();
+    Ok(not_done(response, &error))
+}
+
+async fn send_form(it: &OnQueue, who: &Who, id: MessageId) -> Result<Resent, PageError> {
+    let (_, text) = original(&it.app, &it.queue, id).await?;
+    let form = it.form.clone();
+    let read = move || edit_of(&form, &text.unwrap_or_default());
+    let edit = parsing::run(&it.app, &it.payload, read).await??;
+    Ok(send_copy(&it.app, who, &it.queue, id, edit).await?)
+}
+
+fn edit_of(form: &Form, original: &str) -> Result<Edit, Problem> {
+    let mut edit = Edit {
+        to: form
+            .get("to")
+            .map(|to| QueueName::new(to.trim()))
+            .transpose()?,
+        body: match &form.file {
+            Some(file) => Some(file.bytes.clone()),
+            None => form
+                .all("body")
+                .next()
+                .and_then(|typed| changed_body(typed, original)),
+        },
+        ..Edit::default()
+    };
+    edit.options.content_type = form.get("content-type").map(str::to_owned);
+    edit.options.idempotency_key = form.get("key").map(str::to_owned);
+    for (number, line) in (1..).zip(form.text("properties").lines()) {
+        match line
+            .split_once('=')
+            .map(|(name, value)| (name.trim(), value.trim()))
+        {
+            Some((name, "")) => edit.unset.push(name.to_owned()),
+            Some((name, value)) => edit.options.properties.push((name.into(), value.into())),
+            None if line.trim().is_empty() => {}
+            None => {
+                let detail = format!("line {number} of the properties is not NAME=VALUE");
+                return Err(Problem::new(Code::InvalidMessage, detail));
+            }
+        }
+    }
+    Ok(edit)
+}
+
+/// What was typed, unless it is the original. Browsers send every line end as CR LF; the copy gets
+/// the original's kind.
+fn changed_body(typed: &str, original: &str) -> Option<Bytes> {
+    let unify = |text: &str| text.replace("\r\n", "\n").replace('\r', "\n");
+    let line_end = ["\r\n", "\r"]
+        .into_iter()
+        .find(|end| original.contains(end));
+    let typed = unify(typed);
+    (typed != unify(original)).then(|| typed.replace('\n', line_end.unwrap_or("\n")).into())
+}

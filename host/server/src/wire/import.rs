@@ -1,0 +1,242 @@
+//! Reading dead letters back from the JSON in which they were exported.
+
+use oncue_core::definition::{Fault, Raw};
+use oncue_core::message::{DeadLetter, DeadLetterReason, MessageId};
+use oncue_core::outcome::Outcome;
+use oncue_core::time::Timestamp;
+use oncue_manager::api::ExportedLetter;
+use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::put::faults as put_faults;
+use utoipa::ToSchema;
+
+use super::fields::{Faults, integer, join, known_fields, shown, text, word};
+use super::put;
+use super::unit::{PROPERTY_ROOM, set_body};
+
+/// Dead letters of one request.
+const MAX_LETTERS: usize = 1_000;
+
+/// Longest label, in bytes.
+const MAX_LABEL: usize = 64;
+
+/// Fields that a put has too.
+const PUT_FIELDS: &[&str] = &[
+    "correlation-id",
+    "reply-to",
+    "group",
+    "group-sequence",
+    "priority",
+    "persistence",
+    "content-type",
+];
+
+/// The other fields that are read.
+const OWN_FIELDS: &[&str] = &[
+    "id",
+    "body",
+    "body-base64",
+    "properties",
+    "put-time",
+    "expires",
+    "hop-count",
+    "dead-letter",
+];
+
+/// Fields of an export that this host sets anew.
+const IGNORED: &[&str] = &[
+    "queue",
+    "state",
+    "until",
+    "backout-count",
+    "interrupted-count",
+    "put-by",
+    "size",
+    "lease",
+    "preview",
+    "body-omitted",
+];
+
+const RECORD_FIELDS: &[&str] = &[
+    "reason",
+    "outcome",
+    "queue",
+    "process",
+    "digest",
+    "attempts",
+    "detail",
+    "backtrace",
+    "log-tail",
+    "task",
+    "time",
+];
+
+/// Exported dead letters.
+#[derive(ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = Import)]
+#[expect(dead_code, reason = "only describes; the reader works on Raw")]
+pub(crate) struct ImportSchema {
+    /// Messages in the JSON that the host gives. Each needs `id`, `body` or `body-base64`, and a
+    /// `dead-letter` with `reason` and `queue`.
+    #[schema(value_type = Vec<Object>, max_items = 1_000)]
+    messages: Vec<Raw>,
+    /// Under a new label, what was imported before is imported again.
+    #[schema(max_length = 64)]
+    label: Option<String>,
+}
+
+/// The fields of one object, read by name.
+struct Reader<'a, 'f> {
+    fields: Vec<(&'static str, &'a Raw)>,
+    path: &'a str,
+    faults: &'f mut Faults,
+}
+
+impl<'a, 'f> Reader<'a, 'f> {
+    fn new(raw: &'a Raw, known: &[&'static str], path: &'a str, faults: &'f mut Faults) -> Self {
+        Self {
+            fields: known_fields(raw, known, path, faults),
+            path,
+            faults,
+        }
+    }
+
+    fn optional<T>(
+        &mut self,
+        name: &str,
+        read: impl FnOnce(&'a Raw) -> Result<T, String>,
+    ) -> Option<T> {
+        let (_, raw) = self.fields.iter().find(|(field, _)| *field == name)?;
+        self.faults.keep(&join(self.path, name), read(raw))
+    }
+
+    fn required<T>(
+        &mut self,
+        name: &str,
+        read: impl FnOnce(&'a Raw) -> Result<T, String>,
+    ) -> Option<T> {
+        if self.fields.iter().all(|(field, _)| *field != name) {
+            self.missing(name);
+        }
+        self.optional(name, read)
+    }
+
+    fn missing(&mut self, name: &str) {
+        let message = "is missing; use what \"oncue dlq export\" writes";
+        self.faults.add(&join(self.path, name), message);
+    }
+
+    fn text(&mut self, name: &str) -> Option<String> {
+        self.optional(name, text).map(str::to_owned)
+    }
+
+    fn time(&mut self, name: &str) -> Option<Timestamp> {
+        self.optional(name, |raw| integer(raw, 0, u64::MAX))
+            .map(Timestamp)
+    }
+}
+
+/// Reads the dead letters and the label of an import.
+///
+/// # Errors
+/// All faults at once, with paths such as `messages.3.priority`.
+pub(crate) fn read(raw: &Raw) -> Result<(Vec<ExportedLetter>, String), Vec<Fault>> {
+    let mut faults = Faults::default();
+    let mut fields = Reader::new(raw, &["messages", "label"], "", &mut faults);
+    let label = fields.optional("label", |raw| match text(raw)? {
+        label if label.len() <= MAX_LABEL => Ok(label.to_owned()),
+        _ => Err(format!("is too long; use at most {MAX_LABEL} bytes")),
+    });
+    let list = fields.required("messages", |raw| match raw {
+        Raw::List(list) if list.len() <= MAX_LETTERS => Ok(list),
+        _ => Err(format!(
+            "is {}; use a list of at most {MAX_LETTERS}",
+            shown(raw)
+        )),
+    });
+    let known = [OWN_FIELDS, PUT_FIELDS, IGNORED].concat();
+    let (mut letters, mut room) = (Vec::new(), PROPERTY_ROOM);
+    for (index, raw) in list.into_iter().flatten().enumerate() {
+        let path = format!("messages.{index}");
+        letters.extend(letter(
+            Reader::new(raw, &known, &path, &mut faults),
+            &mut room,
+        ));
+    }
+    faults.finish((letters, label.unwrap_or_default()))
+}
+
+fn letter(mut fields: Reader<'_, '_>, room: &mut usize) -> Option<ExportedLetter> {
+    let (mut options, mut body) = (PutOptions::default(), None);
+    for name in PUT_FIELDS {
+        fields.optional(name, |raw| put::set(&mut options, name, raw));
+    }
+    if let Some(raw) = fields.optional("properties", Ok) {
+        let path = join(fields.path, "properties");
+        put::set_properties(&mut options, raw, &path, room, fields.faults);
+    }
+    for fault in put_faults(&options) {
+        fields
+            .faults
+            .add(&join(fields.path, &fault.path.join(".")), fault.message);
+    }
+    for name in ["body", "body-base64"] {
+        fields.optional(name, |raw| set_body(&mut body, name, raw));
+    }
+    if body.is_none() {
+        fields.missing("body");
+    }
+    let id = fields.required("id", message_id);
+    let raw = fields.required("dead-letter", Ok)?;
+    let path = join(fields.path, "dead-letter");
+    let record = record(Reader::new(raw, RECORD_FIELDS, &path, fields.faults));
+    Some(ExportedLetter {
+        options,
+        put_time: fields.time("put-time"),
+        expires: fields.time("expires"),
+        hop_count: fields
+            .optional("hop-count", |raw| integer(raw, 0, u8::MAX.into()))
+            .unwrap_or(0),
+        id: id?,
+        body: body?,
+        record: record?,
+    })
+}
+
+fn message_id(raw: &Raw) -> Result<MessageId, String> {
+    let id = text(raw)?.parse();
+    id.map_err(|_error| format!("is {}; use 24 hexadecimal digits", shown(raw)))
+}
+
+fn record(mut fields: Reader<'_, '_>) -> Option<DeadLetter> {
+    use DeadLetterReason::{Backout, Consumer, Deferred, HopLimit, Rejected};
+    let reasons = [
+        Backout(Outcome::Trapped),
+        Rejected,
+        Consumer,
+        Deferred,
+        HopLimit,
+    ];
+    let reason = match fields.required("reason", |raw| word(raw, reasons, |it| it.words().0)) {
+        Some(Backout(_)) => fields
+            .required("outcome", |raw| word(raw, Outcome::ALL, Outcome::as_str))
+            .map(Backout),
+        other => other,
+    };
+    let task = fields.optional("task", |raw| integer::<u64>(raw, 0, u64::MAX));
+    Some(DeadLetter {
+        process: fields.text("process"),
+        digest: fields.text("digest"),
+        attempts: fields
+            .optional("attempts", |raw| integer(raw, 0, u32::MAX.into()))
+            .unwrap_or(0),
+        detail: fields.text("detail").unwrap_or_default(),
+        backtrace: fields.text("backtrace"),
+        log_tail: fields.text("log-tail"),
+        task: task.map(|task| task.to_string()),
+        // A time in the future becomes that of the import.
+        time: fields.time("time").unwrap_or(Timestamp(u64::MAX)),
+        queue: fields.required("queue", put::queue_name)?,
+        reason: reason?,
+    })
+}

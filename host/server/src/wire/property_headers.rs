@@ -1,0 +1,104 @@
+//! Properties as headers, within what common HTTP clients read. A client that gives up on an answer
+//! never sees its lease, and the message fails until it is a dead letter.
+
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use oncue_core::trace;
+use percent_encoding::{percent_decode_str, utf8_percent_encode};
+
+use super::cloud_event::{self, SPEC_VERSION};
+use super::{header, text};
+
+/// Headers after which properties share one. Python reads 100, and server and proxies add theirs.
+const MAX_HEADERS: usize = 84;
+
+/// Bytes of all headers. Node.js reads 16 KiB.
+const MAX_BYTES: usize = 15_000;
+
+/// Bytes of one header. aiohttp reads 8190.
+const MAX_LINE: usize = 8_100;
+
+fn line_length(name: &HeaderName, value: &HeaderValue) -> usize {
+    name.as_str().len() + value.len() + ": \r\n".len()
+}
+
+/// Adds a header for each property. Those past [`MAX_HEADERS`] share one, and those for which
+/// there are no bytes left are counted in another.
+pub(super) fn add(map: &mut HeaderMap, properties: &[(String, String)]) {
+    if properties.is_empty() {
+        return;
+    }
+    let is_event = properties.iter().any(|(name, _)| name == SPEC_VERSION);
+    // Libraries look for these under their own names, so they come first.
+    let is_standard = |name: &str| is_trace(name) || event_attribute(name, is_event).is_some();
+    let standard = properties.iter().filter(|(name, _)| is_standard(name));
+    let others = properties.iter().filter(|(name, _)| !is_standard(name));
+    let used = map.iter().map(|(name, value)| line_length(name, value));
+    let mut room = MAX_BYTES.saturating_sub(used.sum());
+    let (mut packed, mut omitted) = (String::new(), 0_usize);
+    for (name, value) in standard.chain(others) {
+        if map.len() >= MAX_HEADERS {
+            let [name, value] = [name, value].map(|it| utf8_percent_encode(it, text::QUERY_VALUE));
+            let pair = format!("&{name}={value}");
+            if packed.len() + pair.len() <= room.min(MAX_LINE) {
+                packed.push_str(&pair);
+                continue;
+            }
+        } else if let Some((name, value)) = own_header(name, value, is_event)
+            && line_length(&name, &value) <= room.min(MAX_LINE)
+        {
+            room -= line_length(&name, &value);
+            map.append(name, value);
+            continue;
+        }
+        omitted += 1;
+    }
+    if let Some(packed) = packed.strip_prefix('&') {
+        let value = HeaderValue::try_from(packed).expect("percent-encoded text is visible ASCII");
+        map.insert(header::PROPERTIES, value);
+    }
+    if omitted > 0 {
+        map.insert(header::PROPERTIES_OMITTED, omitted.into());
+    }
+}
+
+fn is_trace(name: &str) -> bool {
+    name == trace::PARENT || name == trace::STATE
+}
+
+fn event_attribute(name: &str, is_event: bool) -> Option<&str> {
+    let attribute = name.strip_prefix(header::EVENT_PREFIX)?;
+    // The binding forbids this header: `content-type` says it.
+    (is_event && attribute != "datacontenttype").then_some(attribute)
+}
+
+fn own_header(name: &str, value: &str, is_event: bool) -> Option<(HeaderName, HeaderValue)> {
+    let (prefix, name, value) = match event_attribute(name, is_event) {
+        Some(attribute) => (
+            header::EVENT_PREFIX,
+            attribute,
+            cloud_event::write_header(value),
+        ),
+        None if is_trace(name) => ("", name, text::encode(value)),
+        None => (header::PROPERTY_PREFIX, name, text::encode(value)),
+    };
+    let name = format!("{prefix}{}", text::encode_name(name));
+    Some((HeaderName::try_from(name).ok()?, value))
+}
+
+/// Reads properties that share a header.
+///
+/// # Errors
+/// The fact and the cure.
+pub(super) fn unpack(packed: &HeaderValue) -> Result<Vec<(String, String)>, String> {
+    let decode = |part: &str| {
+        let part = part.replace('+', " ");
+        Some(percent_decode_str(&part).decode_utf8().ok()?.into_owned())
+    };
+    let pair = |pair: &str| {
+        let (name, value) = pair.split_once('=')?;
+        decode(name).zip(decode(value))
+    };
+    let text = packed.to_str().ok();
+    let pairs = text.and_then(|text| text.split_terminator('&').map(pair).collect());
+    pairs.ok_or_else(|| "cannot be read; write NAME=VALUE&NAME=VALUE, percent-encoded".to_owned())
+}

@@ -1,0 +1,182 @@
+//! Retrying now, sending an edited copy, importing dead letters.
+
+use oncue_server::auth::identity::Role;
+use serde_json::{Value, json};
+
+use crate::console;
+use crate::dead_letters::{DEAD, dead, started};
+use crate::guarded::{Guarded, grants};
+use crate::harness::Server;
+use crate::lineage::lineage;
+use crate::search::{column, put_many};
+
+/// The first message of a queue, with its body.
+async fn first(server: &Server, queue: &str) -> Value {
+    let path = format!("/v1/queues/{queue}/messages/{}", server.ids(queue).await[0]);
+    server
+        .call("GET", &path, &[("accept", "application/json")], "")
+        .await
+        .json()
+}
+
+#[tokio::test]
+async fn retry_ends_retry_delays_only_and_keeps_backout_counts() {
+    let server = Server::start().await;
+    server.queue("q").await;
+    let id = dead(&server, "q", "down").await;
+    server.put("q", &[("oncue-delay", "1h")], "later").await;
+    put_many(&server, "q", "ready", 300).await;
+    server
+        .json("POST", "/v1/queues/q/retry", json!({"ids": [id]}))
+        .await
+        .is(400);
+    assert_eq!(
+        server.post("/v1/queues/q/retry").await.json(),
+        json!({"retried": 1})
+    );
+    assert_eq!(first(&server, "q").await["backout-count"], 1);
+    dead(&server, "q", "down").await;
+    console::get(&server, "/queues/q")
+        .await
+        .has("Retry all now");
+    console::act(&server, "/queues/q/retry", "")
+        .await
+        .has("1 message stopped waiting");
+    let failed = &lineage(&server, &id).await["messages"][0];
+    assert_eq!(column(&failed["events"], "count"), json!([2]));
+    assert_eq!(failed["state"], "ready");
+}
+
+#[tokio::test]
+async fn an_edited_copy_goes_where_the_original_failed_and_the_original_stays() {
+    let server = started().await;
+    let headers = [("oncue-group", "g"), ("oncue-properties", "a=1&b=2&c=3")];
+    let id = server.put("q", &headers, "wrong").await;
+    let got = server.post("/v1/queues/q/get").await;
+    server
+        .post(&format!("/v1/leases/{}/nack", got.header("oncue-lease")))
+        .await
+        .is(204);
+    let original = first(&server, "oncue.dead-letter").await;
+    let path = format!("{DEAD}/messages/{id}/resend");
+    let edit = json!({"body": "right", "properties": {"b": "9", "c": []}, "idempotency-key": "k"});
+    for status in [201, 200] {
+        server.json("POST", &path, edit.clone()).await.is(status);
+    }
+    server
+        .json("POST", &path, json!({"bdy": ""}))
+        .await
+        .problem(400, "invalid-message");
+    let copy = first(&server, "q").await;
+    assert_eq!([&copy["body"], &copy["group"]], ["right", "g"]);
+    assert_eq!(
+        copy["properties"],
+        json!({"a": "1", "b": "9", "oncue-resent-from": id})
+    );
+    assert_eq!(first(&server, "oncue.dead-letter").await, original);
+    assert_eq!(
+        column(&lineage(&server, &id).await["messages"], "id"),
+        json!([id, copy["id"]])
+    );
+}
+
+#[tokio::test]
+async fn the_form_for_a_copy_keeps_line_ends_and_what_was_typed_and_sends_once() {
+    let server = started().await;
+    let path = format!(
+        "/queues/q/messages/{}/resend",
+        server.put("q", &[], "one\ntwo").await
+    );
+    console::get(&server, &path)
+        .await
+        .has("one\ntwo</textarea>");
+    let refused = format!(
+        "to=nowhere&body=typed&csrf={}",
+        console::token(&server).await
+    );
+    console::post(&server, &path, &refused)
+        .await
+        .is(404)
+        .has("typed</textarea>");
+    for _click in 0..2 {
+        console::act(&server, &path, "to=r&key=k&body=one%0D%0Athree")
+            .await
+            .has("The copy");
+    }
+    assert_eq!(server.ids("r").await.len(), 1);
+    assert_eq!(first(&server, "r").await["body"], "one\nthree");
+}
+
+#[tokio::test]
+async fn an_import_restores_the_record_and_doubles_nothing_even_after_a_redrive() {
+    let server = started().await;
+    let id = dead(&server, "q", "broken").await;
+    let mut exported = first(&server, "oncue.dead-letter").await;
+    let import = async |letter: &Value, label: &str| {
+        let body = json!({"messages": [letter], "label": label});
+        server
+            .json("POST", &format!("{DEAD}/import"), body)
+            .await
+            .is(200)
+            .json()
+    };
+    assert_eq!(import(&exported, "").await["present"], 1);
+    server.post(&format!("{DEAD}/redrive")).await.is(200);
+    assert_eq!(import(&exported, "").await["present"], 1);
+    server.post("/v1/queues/q/clear").await.is(200);
+    server.clock.advance(3_600_000);
+    assert_eq!(import(&exported, "").await["imported"], 1);
+    let back = first(&server, "oncue.dead-letter").await;
+    for field in ["body", "put-time", "dead-letter"] {
+        assert_eq!(back[field], exported[field], "{field}");
+    }
+    assert_eq!(back["properties"]["oncue-imported-from"], id);
+    assert_eq!(
+        server.post(&format!("{DEAD}/redrive")).await.json()["redriven"],
+        1
+    );
+    server.post("/v1/queues/q/clear").await.is(200);
+    server.clock.advance(3_600_000);
+    assert_eq!(import(&exported, "").await["repeated"], 1);
+    assert_eq!(import(&exported, "again").await["imported"], 1);
+    exported["expires"] = json!(1);
+    assert_eq!(import(&exported, "late").await["expired"], 1);
+}
+
+#[tokio::test]
+async fn copies_and_imports_need_the_right_to_put_wherever_they_may_arrive() {
+    let (guarded, admin, made) =
+        Guarded::with(&[("ops", Role::Operator, grants(&["a"], &[], &[]))]).await;
+    let id = guarded
+        .call(&admin, "POST", "/v1/queues/b/messages")
+        .await
+        .json()["id"]
+        .take();
+    let path = format!(
+        "/v1/queues/b/messages/{}/resend",
+        id.as_str().expect("an id")
+    );
+    guarded.call(&made[0], "POST", &path).await.is(403);
+    guarded
+        .json(&made[0], "POST", &path, json!({"to": "a"}))
+        .await
+        .is(201);
+    for (holder, origin, status) in [("a", "b", 403), ("b", "a", 403), ("a", "a", 200)] {
+        let record = json!({"reason": "rejected", "queue": origin});
+        let body = json!({"messages": [{"id": id, "body": "x", "dead-letter": record}]});
+        guarded
+            .json(
+                &made[0],
+                "POST",
+                &format!("/v1/queues/{holder}/import"),
+                body,
+            )
+            .await
+            .is(status);
+    }
+    let last = guarded.audited(&admin).await.pop().expect("an entry");
+    assert_eq!(
+        json!([last["action"], last["messages"]]),
+        json!(["queue-import", 1])
+    );
+}
