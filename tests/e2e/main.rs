@@ -30,6 +30,7 @@ mod languages;
 mod ledger;
 mod log_filter;
 mod main_job;
+mod message_commands;
 mod metrics;
 mod mount;
 mod mqsc;

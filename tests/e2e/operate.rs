@@ -12,7 +12,7 @@ use crate::wait::until;
 use crate::work::sample;
 
 /// A message that a consumer gives back once and for all; its id.
-fn dead_letter(host: &Host, queue: &str, reason: &str, body: &[u8]) -> String {
+pub(crate) fn dead_letter(host: &Host, queue: &str, reason: &str, body: &[u8]) -> String {
     let id = host.put(queue, body);
     let got = host
         .post(&format!("/v1/queues/{queue}/get"), &[])
@@ -24,7 +24,7 @@ fn dead_letter(host: &Host, queue: &str, reason: &str, body: &[u8]) -> String {
 }
 
 /// A host with queues `q` and `r`, whose messages are dead after one attempt.
-fn with_queues() -> (Dirs, Host) {
+pub(crate) fn with_queues() -> (Dirs, Host) {
     let home = Dirs::new();
     let host = home.start();
     for queue in ["q", "r"] {
@@ -35,7 +35,7 @@ fn with_queues() -> (Dirs, Host) {
 
 /// Runs a command that must do what it is asked; answers its output.
 #[track_caller]
-fn done(host: &Host, arguments: &[&str]) -> String {
+pub(crate) fn done(host: &Host, arguments: &[&str]) -> String {
     let (code, out, talk) = oncue(host, arguments);
     assert_eq!(code, 0, "{arguments:?}: {out}\n{talk}");
     out
@@ -43,14 +43,14 @@ fn done(host: &Host, arguments: &[&str]) -> String {
 
 /// Runs a command with `-o json`; answers what it printed.
 #[track_caller]
-fn json_of(host: &Host, arguments: &[&str]) -> Value {
+pub(crate) fn json_of(host: &Host, arguments: &[&str]) -> Value {
     let all = [arguments, &["-o", "json"]].concat();
     let out = done(host, &all);
     serde_json::from_str(&out).unwrap_or_else(|error| panic!("{arguments:?}: {error}: {out}"))
 }
 
 /// Runs a command with something on stdin.
-fn with_input(host: &Host, arguments: &[&str], input: &str) -> (i32, String, String) {
+pub(crate) fn with_input(host: &Host, arguments: &[&str], input: &str) -> (i32, String, String) {
     let mut child = Command::new(env!("CARGO_BIN_EXE_oncue"))
         .args(arguments)
         .env("ONCUE_URL", &host.url)

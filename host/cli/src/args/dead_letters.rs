@@ -38,6 +38,14 @@ Examples:
 Nothing is removed. Each line is a message with its dead-letter record and its body: \"body\" is \
 text, \"body-base64\" anything else.";
 
+const IMPORT: &str = "\
+Examples:
+  oncue dlq import dead-letters.ndjson
+  oncue dlq import dead-letters.ndjson --label second-time
+
+They are dead letters again, under new ids; \"oncue dlq redrive\" sends them on. Those that were \
+imported before, or whose original is still on the host, are skipped, so a repeat is safe.";
+
 const DISCARD: &str = "\
 Examples:
   oncue dlq discard 00c0ffee0000000000000042
@@ -62,6 +70,9 @@ pub(crate) enum DeadLetterCommand {
     /// Write dead letters with their bodies as JSON lines; they stay where they are
     #[command(after_long_help = EXPORT)]
     Export(ExportArgs),
+    /// Bring exported dead letters back; a repeat doubles none
+    #[command(after_long_help = IMPORT)]
+    Import(ImportArgs),
     /// Remove dead letters for good
     #[command(after_long_help = DISCARD)]
     Discard(DiscardArgs),
@@ -130,6 +141,9 @@ pub(crate) struct ListArgs {
     /// List single messages, not groups; up to 100 without --max
     #[arg(long, short)]
     pub(crate) messages: bool,
+    /// List the messages with this text in body, fields or properties, whatever its case
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) search: Option<String>,
 }
 
 /// Arguments of `dlq show`.
@@ -166,6 +180,20 @@ pub(crate) struct ExportArgs {
     /// Write to this file [default: stdout]
     #[arg(short = 'O', long = "out", value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,
+}
+
+/// Arguments of `dlq import`.
+#[derive(Args, Debug)]
+pub(crate) struct ImportArgs {
+    /// What "dlq export" wrote; - is stdin
+    #[arg(value_name = "FILE")]
+    pub(crate) file: PathBuf,
+    /// Where they go.
+    #[command(flatten)]
+    pub(crate) holder: HolderArgs,
+    /// Under a new label, what was imported before is imported again
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) label: Option<String>,
 }
 
 /// Arguments of `dlq discard`.

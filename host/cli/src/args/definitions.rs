@@ -60,6 +60,8 @@ pub(crate) enum QueueCommand {
     Delete(DeleteQueueArgs),
     /// Remove all messages of a queue
     Clear(ClearQueueArgs),
+    /// Retry now all messages that wait for their next attempt
+    Retry(QueueArg),
 }
 
 /// Arguments of `queue list`.

@@ -29,7 +29,16 @@ Examples:
   oncue get invoices --keep              do not acknowledge; settle it with \"oncue lease\"
 
 A message is acknowledged after it was printed: if this command dies before, the message is \
-back on its queue when the lease ends. With --keep a line \"lease TOKEN\" stands before each body.";
+back on its queue when the lease ends. With --keep a line \"lease TOKEN\" stands before each body. \
+A single body goes into a file or pipe byte for byte; with --max each is followed by a line end.";
+
+const RESEND_EXAMPLES: &str = "\
+Examples:
+  oncue message resend oncue.dead-letter 00c0ffee0000000000000042 --edit
+  oncue message resend orders 00c0ffee0000000000000042 --file order.json --to test
+
+The copy has the original's body, fields and properties unless others are given, but not its \
+expiry or delay. Its id is printed. The original stays where it is.";
 
 const REDRIVE_EXAMPLES: &str = "\
 Examples:
@@ -115,6 +124,9 @@ pub(crate) struct BrowseArgs {
     /// Only messages that a get would take now
     #[arg(long)]
     pub(crate) ready: bool,
+    /// Only messages with this text in body, fields or properties, whatever its case
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) search: Option<String>,
 }
 
 /// What to do with one message.
@@ -122,6 +134,13 @@ pub(crate) struct BrowseArgs {
 pub(crate) enum MessageCommand {
     /// Print a message's fields and body
     Show(ShowMessageArgs),
+    /// Show a message, on whichever queue it is
+    Find(IdArg),
+    /// Show a message's way from queue to queue: what led to it, what came of it
+    Lineage(IdArg),
+    /// Put an edited copy of a message; the original stays
+    #[command(after_long_help = RESEND_EXAMPLES)]
+    Resend(Box<ResendArgs>),
     /// Remove a message from its queue
     Remove(RemoveMessageArgs),
     /// Free a parked message: it is tried again
@@ -137,6 +156,40 @@ pub(crate) struct MessageArgs {
     /// The message's id
     #[arg(value_name = "ID", value_parser = message_id)]
     pub(crate) id: MessageId,
+}
+
+/// A message on any queue.
+#[derive(Args, Debug)]
+pub(crate) struct IdArg {
+    /// The message's id
+    #[arg(value_name = "ID", value_parser = message_id)]
+    pub(crate) id: MessageId,
+}
+
+/// Arguments of `message resend`.
+#[derive(Args, Debug)]
+pub(crate) struct ResendArgs {
+    /// The original.
+    #[command(flatten)]
+    pub(crate) message: MessageArgs,
+    /// The new body
+    #[arg(long, value_name = "TEXT", conflicts_with_all = ["file", "edit"])]
+    pub(crate) body: Option<String>,
+    /// Read the new body from this file; - is stdin
+    #[arg(long, short, value_name = "FILE", conflicts_with = "edit")]
+    pub(crate) file: Option<PathBuf>,
+    /// Change the body in $VISUAL or $EDITOR
+    #[arg(long)]
+    pub(crate) edit: bool,
+    /// The queue for the copy [default: where a dead letter came from, else the same]
+    #[arg(long, value_name = "QUEUE", value_parser = queue_name)]
+    pub(crate) to: Option<QueueName>,
+    /// Leave this property out; may be repeated
+    #[arg(long, value_name = "NAME")]
+    pub(crate) unset: Vec<String>,
+    /// Fields that differ.
+    #[command(flatten)]
+    pub(crate) fields: FieldArgs,
 }
 
 /// Arguments of `message show`.

@@ -189,7 +189,7 @@ pub(crate) enum Command {
     Get(messages::GetArgs),
     /// Look at the messages of a queue without getting them
     Browse(messages::BrowseArgs),
-    /// Show, remove or release one message
+    /// Find, show, follow, resend, remove or release one message
     #[command(subcommand)]
     Message(messages::MessageCommand),
     /// Settle messages that were got with --keep

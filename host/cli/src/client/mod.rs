@@ -32,6 +32,13 @@ pub(crate) use unanswered::unfit_certificate;
 /// How long a connection may take to come about.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A longer body waits for the host's leave, in bytes. A host that refuses a request reads no
+/// further, and its answer would be lost in a broken pipe.
+const LONG_BODY: usize = 64 << 10;
+
+/// How long it waits; some proxies never give that leave.
+const CONTINUE_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The status of a request without a token that the host knows.
 const NOT_AUTHORIZED: u16 = 401;
 
@@ -121,6 +128,7 @@ impl Client {
             .http_status_as_error(false)
             .max_redirects(0)
             .user_agent(concat!("oncue/", env!("CARGO_PKG_VERSION")))
+            .timeout_await_100(Some(CONTINUE_TIMEOUT))
             .timeout_connect(Some(CONNECT_TIMEOUT));
         if base.starts_with("https:") {
             config = config.tls_config(tls::config(ca_file)?);
@@ -172,6 +180,13 @@ impl Client {
         }
         if let Some(token) = &self.token {
             builder = builder.header(http::header::AUTHORIZATION, token.header());
+        }
+        if request
+            .body
+            .as_ref()
+            .is_some_and(|body| body.len() > LONG_BODY)
+        {
+            builder = builder.header(http::header::EXPECT, "100-continue");
         }
         let limit = self.timeout + request.wait;
         let when_unknown = request.when_unknown.as_deref();

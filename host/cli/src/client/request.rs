@@ -92,6 +92,16 @@ impl Request {
         self
     }
 
+    /// Adds properties, all in one header.
+    pub(crate) fn properties(mut self, properties: &[(String, &str)]) -> Self {
+        let pairs = properties
+            .iter()
+            .map(|(name, value)| [encode_url_part(name), encode_url_part(value)].join("="));
+        let packed = pairs.collect::<Vec<_>>().join("&");
+        self.headers.push(("oncue-properties".to_owned(), packed));
+        self
+    }
+
     /// Sets the body.
     pub(crate) fn body(mut self, body: Vec<u8>) -> Self {
         self.body = Some(body);

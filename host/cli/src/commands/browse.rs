@@ -13,21 +13,18 @@ use crate::client::Request;
 /// Longest text of a putter in a column, in characters.
 const TEXT_LENGTH: usize = 40;
 
-/// Longest detail of a dead letter, in characters.
+/// Longest preview, or detail of a dead letter, in characters.
 pub(super) const DETAIL_LENGTH: usize = 60;
 
 /// Shows one page of messages.
 pub(super) fn run(context: &Context, args: &BrowseArgs) -> Result<(), Failure> {
     let name = args.queue.as_str();
-    let request = Request::get(&["queues", name, "messages"])
-        .query("max", Some(args.max))
-        .query("cursor", args.cursor.as_ref())
-        .query("ready", args.ready.then_some(true));
-    let page = context.client.ask(request)?;
+    let page = read(context, args)?;
     if context.screen.is_json() {
         return context.screen.json(&page);
     }
     let none = match (&args.cursor, args.ready) {
+        _ if args.search.is_some() => format!("queue \"{name}\" has no message with that text"),
         (Some(_), _) => format!("queue \"{name}\" has no more messages"),
         (None, true) => format!("queue \"{name}\" has no message that is ready"),
         (None, false) => format!("queue \"{name}\" is empty"),
@@ -39,6 +36,44 @@ pub(super) fn run(context: &Context, args: &BrowseArgs) -> Result<(), Failure> {
             .say(&format!("more messages: --cursor {next}"));
     }
     Ok(())
+}
+
+/// A browse of `queue`; for people, with previews.
+pub(super) fn request(context: &Context, queue: &str, search: Option<&str>) -> Request {
+    Request::get(&["queues", queue, "messages"])
+        .query("search", search)
+        .query("preview", (!context.screen.is_json()).then_some(true))
+}
+
+/// A full page: where the host stops at its bound on work, it is asked to go on.
+fn read(context: &Context, args: &BrowseArgs) -> Result<Value, Failure> {
+    let (mut cursor, max) = (args.cursor.clone(), args.max as usize);
+    let (mut found, mut scanned) = (Vec::new(), 0_u64);
+    loop {
+        let request = request(context, args.queue.as_str(), args.search.as_deref())
+            .query("max", Some(max - found.len()))
+            .query("cursor", cursor.as_ref())
+            .query("ready", args.ready.then_some(true));
+        let mut page = context.client.ask(request)?;
+        let Some(more) = at(&page, "scanned").as_u64() else {
+            return Ok(page);
+        };
+        scanned = scanned.saturating_add(more);
+        found.extend_from_slice(items(&page));
+        let next = at(&page, "next").as_str().map(str::to_owned);
+        if next.is_none() || found.len() >= max {
+            page["messages"] = found.into();
+            page["scanned"] = scanned.into();
+            return Ok(page);
+        }
+        if next == cursor {
+            return Err(context.client.endless("messages"));
+        }
+        cursor = next;
+        context
+            .screen
+            .progress(|| format!("{} found in {scanned} ...", found.len()));
+    }
 }
 
 /// Messages as a table; columns that nobody fills are left out.
@@ -53,7 +88,12 @@ pub(super) fn table(page: &Value) -> Table {
     titles.extend(dead.then_some("REASON"));
     titles.extend(dead.then_some("FROM"));
     titles.extend(dead.then_some("DETAIL"));
+    let bodies = has("preview");
+    titles.extend(bodies.then_some("BODY"));
     let mut table = Table::new(&titles);
+    if dead {
+        table.set_minor(&["STATE", "PRI", "SIZE", "BACKOUTS"]);
+    }
     for message in messages {
         let cut = |path: &str| Cell::new(fit_line(&plain(at(message, path)), TEXT_LENGTH));
         let mut row = vec![
@@ -69,6 +109,8 @@ pub(super) fn table(page: &Value) -> Table {
         row.extend(dead.then(|| reason(message)));
         row.extend(dead.then(|| cell(message, "dead-letter.queue")));
         row.extend(dead.then(|| detail(message)));
+        let preview = at(message, "preview").as_str().unwrap_or("(binary)");
+        row.extend(bodies.then(|| Cell::new(cut_line(preview, DETAIL_LENGTH))));
         table.row(row);
     }
     table

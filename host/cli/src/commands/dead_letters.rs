@@ -32,7 +32,9 @@ const PAGE: usize = 1_000;
 /// Runs a command about dead letters.
 pub(super) fn run(context: &Context, command: &DeadLetterCommand) -> Result<(), Failure> {
     match command {
-        DeadLetterCommand::List(args) if args.messages => list_messages(context, args),
+        DeadLetterCommand::List(args) if args.messages || args.search.is_some() => {
+            list_messages(context, args)
+        }
         DeadLetterCommand::List(args) => list_groups(context, args),
         DeadLetterCommand::Show(args) => {
             let (queue, id) = (args.holder.queue.to_string(), args.id.to_string());
@@ -40,6 +42,7 @@ pub(super) fn run(context: &Context, command: &DeadLetterCommand) -> Result<(), 
         }
         DeadLetterCommand::Redrive(args) => redrive(context, args),
         DeadLetterCommand::Export(args) => export(context, args),
+        DeadLetterCommand::Import(args) => super::import::run(context, args),
         DeadLetterCommand::Discard(args) => discard(context, args),
     }
 }
@@ -148,7 +151,8 @@ fn list_messages(context: &Context, args: &ListArgs) -> Result<(), Failure> {
     let most = args.filter.max.map_or(LISTED, |max| max as usize);
     let mut found = Vec::new();
     let mut more = false;
-    each(context, queue, |message| {
+    let request = || browse::request(context, queue, args.search.as_deref());
+    each(context, request, |message| {
         if !is_meant(at(&message, "dead-letter"), &args.filter) {
             return Ok(true);
         }
@@ -174,12 +178,12 @@ fn list_messages(context: &Context, args: &ListArgs) -> Result<(), Failure> {
 /// whether to go on.
 fn each(
     context: &Context,
-    queue: &str,
+    request: impl Fn() -> Request,
     mut take: impl FnMut(Value) -> Result<bool, Failure>,
 ) -> Result<(), Failure> {
     let mut cursor: Option<String> = None;
     loop {
-        let request = Request::get(&["queues", queue, "messages"])
+        let request = request()
             .query("max", Some(PAGE))
             .query("cursor", cursor.as_ref());
         let mut page = context.client.ask(request)?;
@@ -413,7 +417,8 @@ fn write_all(
     let most = meant.filter.max.map_or(u64::MAX, u64::from);
     let wanted: Vec<String> = meant.id.iter().map(ToString::to_string).collect();
     let mut exported = 0;
-    each(context, queue, |message| {
+    let request = || Request::get(&["queues", queue, "messages"]);
+    each(context, request, |message| {
         let id = plain(at(&message, "id"));
         let is_named = wanted.is_empty() || wanted.contains(&id);
         if is_named && is_meant(at(&message, "dead-letter"), &meant.filter) {

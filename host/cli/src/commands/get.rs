@@ -3,6 +3,8 @@
 //! A message is acknowledged only after it was handed to the reader, so a closed pipe or a kill
 //! loses nothing.
 
+use std::io::{self, IsTerminal};
+
 use oncue_core::quantity::format_millis;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::time::format_timestamp;
@@ -121,8 +123,12 @@ fn print(context: &Context, args: &GetArgs, message: &Value) -> Result<(), Failu
             screen.say(&format!("message {id}: yours until {until}"));
         }
     }
-    if args.raw {
+    let is_redirected = !io::stdout().is_terminal();
+    if args.raw || (is_redirected && args.max == 1 && !args.keep) {
         screen.raw(&body)
+    } else if is_redirected && let Ok(text) = std::str::from_utf8(&body) {
+        // Only text: a line end could not tell binary bodies apart.
+        screen.line(text)
     } else {
         print_body(screen, &id, &body)
     }

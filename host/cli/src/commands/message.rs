@@ -8,7 +8,9 @@ use serde_json::Value;
 
 use super::task::section;
 use super::{Context, done};
-use crate::args::messages::{MessageArgs, MessageCommand, RemoveMessageArgs, ShowMessageArgs};
+use crate::args::messages::{
+    IdArg, MessageArgs, MessageCommand, RemoveMessageArgs, ShowMessageArgs,
+};
 use crate::client::Request;
 
 /// What a dead letter keeps of the log.
@@ -24,6 +26,9 @@ const APART: &[&str] = &["body", "body-base64", LOG_TAIL, BACKTRACE];
 pub(super) fn run(context: &Context, command: &MessageCommand) -> Result<(), Failure> {
     match command {
         MessageCommand::Show(args) => show(context, args),
+        MessageCommand::Find(args) => find(context, args),
+        MessageCommand::Lineage(args) => super::lineage::run(context, args),
+        MessageCommand::Resend(args) => super::resend::run(context, args),
         MessageCommand::Remove(args) => remove(context, args),
         MessageCommand::Release(args) => release(context, args),
     }
@@ -36,6 +41,15 @@ fn path(args: &MessageArgs) -> (String, String) {
 fn show(context: &Context, args: &ShowMessageArgs) -> Result<(), Failure> {
     let (queue, id) = path(&args.message);
     show_one(context, &queue, &id, args.raw)
+}
+
+fn find(context: &Context, args: &IdArg) -> Result<(), Failure> {
+    let id = args.id.to_string();
+    let found = context.client.ask(Request::get(&["messages", &id]))?;
+    if context.screen.is_json() {
+        return context.screen.json(&found);
+    }
+    show_one(context, &plain(at(&found, "queue")), &id, false)
 }
 
 /// Shows one message: fields, what a dead letter left behind, body.

@@ -24,6 +24,9 @@ const MAX_UNIT_MESSAGES: usize = 500;
 /// Bytes of bodies after which a unit is full.
 const MAX_UNIT_BYTES: usize = 1 << 20;
 
+/// Fields past which the properties share a header: a host reads 100 headers.
+const MAX_HEADERS: usize = 80;
+
 /// The header of the key that makes a repeat harmless.
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
@@ -43,11 +46,38 @@ pub(super) fn run(context: &Context, args: &PutArgs) -> Result<(), Failure> {
         return putter.finish();
     }
     let body = read_body(args)?;
+    if looks_like_json_lines(&body) {
+        context
+            .screen
+            .say("these lines of JSON are put as one message; --lines puts one for each");
+    }
     if args.count == 1 {
         return putter.one(body);
     }
     putter.copies(&body, args.count)?;
     putter.finish()
+}
+
+/// Whether the first two lines are a JSON object or list each.
+fn looks_like_json_lines(body: &[u8]) -> bool {
+    let lines = body[utf8_start(body).unwrap_or(0)..].split(|byte| *byte == b'\n');
+    let mut lines = lines
+        .map(<[u8]>::trim_ascii)
+        .filter(|line| !line.is_empty());
+    let is_json = |line: &[u8]| matches!(line, [b'{', .., b'}'] | [b'[', .., b']']);
+    lines.next().is_some_and(is_json) && lines.next().is_some_and(is_json)
+}
+
+/// The fields of a single message in JSON.
+pub(super) fn fields_json(args: &FieldArgs) -> Result<Map<String, Value>, Failure> {
+    let fields = Fields::new(args);
+    let mut json = fields.json(1)?;
+    let keys = fields
+        .0
+        .into_iter()
+        .filter(|(name, _)| name == IDEMPOTENCY_KEY);
+    json.extend(keys.map(|(name, key)| (name, key.into())));
+    Ok(json)
 }
 
 /// A message's fields as headers, from the options of their own and from `-H` alike.
@@ -165,8 +195,17 @@ impl Putter<'_> {
         let mut request = Request::post(&["queues", self.queue, "messages"])
             .body(body)
             .when_unknown(self.fields.when_unknown(self.queue, 1));
+        let mut packed = Vec::new();
         for (name, text) in &self.fields.0 {
-            request = request.header(name, text);
+            match name.strip_prefix(PROPERTY_PREFIX) {
+                Some(property) if self.fields.0.len() > MAX_HEADERS => {
+                    packed.push((decode_header(property.as_bytes()), text.as_str()))
+                }
+                _ => request = request.header(name, text),
+            }
+        }
+        if !packed.is_empty() {
+            request = request.properties(&packed);
         }
         let answer = self.context.client.ask(request)?;
         self.put += 1;

@@ -23,6 +23,7 @@ pub(super) fn run(context: &Context, command: &QueueCommand) -> Result<(), Failu
         QueueCommand::Alter(args) => alter(context, args),
         QueueCommand::Delete(args) => delete(context, args),
         QueueCommand::Clear(args) => clear(context, args),
+        QueueCommand::Retry(args) => retry(context, args),
     }
 }
 
@@ -200,6 +201,19 @@ fn delete(context: &Context, args: &DeleteQueueArgs) -> Result<(), Failure> {
     let request = Request::delete(&["queues", name]).query("force", args.force.then_some(true));
     let answer = bulk::ask(context, request, "deleting", name)?;
     done(context, &answer, &format!("queue \"{name}\" is deleted"))
+}
+
+fn retry(context: &Context, args: &QueueArg) -> Result<(), Failure> {
+    let name = args.queue.as_str();
+    let request = Request::post(&["queues", name, "retry"]);
+    let answer = bulk::ask(context, request, "retrying", name)?;
+    let retried = at(&answer, "retried");
+    let what = if retried == 0 {
+        format!("nothing waits for a retry; for dead letters: oncue dlq redrive --from {name}")
+    } else {
+        format!("{} stopped waiting for a retry", messages(retried))
+    };
+    done(context, &answer, &format!("queue \"{name}\": {what}"))
 }
 
 fn clear(context: &Context, args: &ClearQueueArgs) -> Result<(), Failure> {

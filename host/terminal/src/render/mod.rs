@@ -140,6 +140,8 @@ impl Screen {
 
     /// Prints bytes.
     pub fn raw(&self, bytes: &[u8]) -> Result<(), Failure> {
+        // On a terminal both streams meet, also by way of a pipe.
+        self.end_progress();
         self.out
             .borrow_mut()
             .write_all(bytes)

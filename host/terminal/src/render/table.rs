@@ -1,7 +1,7 @@
 //! Tables for people: columns, no borders, colours only where they are wanted.
 
 use comfy_table::presets::NOTHING;
-use comfy_table::{Attribute, CellAlignment, Color, ContentArrangement};
+use comfy_table::{Attribute, CellAlignment, Color, ColumnConstraint, ContentArrangement};
 
 use super::text::escape_line;
 
@@ -56,11 +56,15 @@ impl<T: AsRef<str>> From<T> for Cell {
     }
 }
 
+/// Columns of a terminal that has room for minor columns.
+const WIDE: u16 = 160;
+
 /// A table under construction.
 #[derive(Clone, Debug)]
 pub struct Table {
     header: Vec<&'static str>,
     right: Vec<usize>,
+    minor: &'static [&'static str],
     rows: Vec<Vec<Cell>>,
 }
 
@@ -78,8 +82,14 @@ impl Table {
                 .iter()
                 .map(|title| title.trim_start_matches('>'))
                 .collect(),
+            minor: &[],
             rows: Vec::new(),
         }
+    }
+
+    /// Names columns that a narrow terminal leaves out. A pipe gets all.
+    pub fn set_minor(&mut self, titles: &'static [&'static str]) {
+        self.minor = titles;
     }
 
     /// Adds a row.
@@ -130,6 +140,13 @@ impl Table {
             column.set_padding((0, GAP));
             if self.right.contains(&index) {
                 column.set_cell_alignment(CellAlignment::Right);
+            }
+            let title = self.header.get(index).copied().unwrap_or_default();
+            if title == "MESSAGE" {
+                // An id that is wrapped cannot be copied.
+                column.set_constraint(ColumnConstraint::ContentWidth);
+            } else if self.minor.contains(&title) && width.is_some_and(|width| width < WIDE) {
+                column.set_constraint(ColumnConstraint::Hidden);
             }
         }
         let mut text = table.trim_fmt();

@@ -1,0 +1,173 @@
+//! `dlq import`: the lines of an export, sent in batches. The host skips what it has, so the cure
+//! for an import that stopped half way is to repeat it.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::Path;
+
+use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
+use oncue_core::text::{read_text, utf8_start};
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::input::{STDIN, unreadable};
+use oncue_terminal::render::time::number_of;
+use oncue_terminal::render::values::at;
+use serde_json::{Value, json};
+
+use super::{Context, done};
+use crate::args::dead_letters::ImportArgs;
+use crate::client::Request;
+
+/// Dead letters of one request.
+const BATCH_LINES: usize = 250;
+
+/// Bytes of one request, unless its only line has more.
+const BATCH_BYTES: usize = 512 << 10;
+
+/// Bytes that are read at once: a line, or all of a file in UTF-16.
+const MAX_READ: u64 = 2 * MAX_MESSAGE_LENGTH;
+
+/// The counts of an answer beside `imported`, and why those were skipped.
+const SKIPPED: [(&str, &str); 3] = [
+    ("present", "the original is still on the host"),
+    ("repeated", "imported before; a new --label imports again"),
+    (
+        "expired",
+        "expired; remove \"expires\" from a line to keep it",
+    ),
+];
+
+struct Importer<'a> {
+    context: &'a Context,
+    args: &'a ImportArgs,
+    /// Dead letters to send, with the numbers of their lines.
+    batch: Vec<(u64, Value)>,
+    bytes: usize,
+    totals: Value,
+}
+
+fn count(answer: &Value, name: &str) -> u64 {
+    at(answer, name).as_u64().unwrap_or_default()
+}
+
+pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
+    let mut importer = Importer {
+        context,
+        args,
+        batch: Vec::new(),
+        bytes: 0,
+        totals: json!({}),
+    };
+    let ended = importer.read();
+    let imported = count(&importer.totals, "imported");
+    let said = format!("{} imported", number_of(imported, "dead letter"));
+    if let Err(mut failure) = ended {
+        if imported > 0 {
+            failure
+                .faults
+                .push(format!("{said} before that; a repeat skips them"));
+        }
+        return Err(failure);
+    }
+    done(
+        context,
+        &importer.totals,
+        &format!("queue \"{}\": {said}", args.holder.queue),
+    )?;
+    for (name, why) in SKIPPED {
+        let skipped = count(&importer.totals, name);
+        if skipped > 0 {
+            context.screen.say(&format!("{skipped} skipped: {why}"));
+        }
+    }
+    Ok(())
+}
+
+/// The file as UTF-8. PowerShell's `>` writes UTF-16.
+fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
+    let mut reader: Box<dyn BufRead> = if path == Path::new(STDIN) {
+        Box::new(io::stdin().lock())
+    } else {
+        Box::new(BufReader::new(File::open(path)?))
+    };
+    let start = reader.fill_buf()?;
+    match utf8_start(start).filter(|_| !start.contains(&0)) {
+        Some(mark) => reader.consume(mark),
+        None => reader = Box::new(io::Cursor::new(read_text(reader, MAX_READ)?)),
+    }
+    Ok(reader)
+}
+
+fn parse(line: &[u8], number: u64) -> Result<Value, Failure> {
+    let fact = match serde_json::from_slice::<Value>(line) {
+        Ok(letter) if letter.is_object() => return Ok(letter),
+        Ok(_) => "is no JSON object".to_owned(),
+        Err(_) if std::str::from_utf8(line).is_err() => "is not UTF-8".to_owned(),
+        Err(error) if error.is_eof() => "ends before its JSON does".to_owned(),
+        Err(error) => format!("is not JSON at column {}", error.column()),
+    };
+    let cure = "each line must be one dead letter, as \"oncue dlq export\" or \"jq -c\" writes it";
+    Err(Failure::new(
+        Exit::Usage,
+        format!("line {number} {fact}; {cure}"),
+    ))
+}
+
+impl Importer<'_> {
+    fn read(&mut self) -> Result<(), Failure> {
+        let path = &self.args.file;
+        let mut reader = open(path).map_err(|error| unreadable(path, error))?;
+        for number in 1.. {
+            let mut line = Vec::new();
+            let read = (&mut reader).take(MAX_READ).read_until(b'\n', &mut line);
+            if read.map_err(|error| unreadable(path, error))? == 0 {
+                break;
+            }
+            if line.trim_ascii().is_empty() {
+                continue;
+            }
+            let is_full = self.batch.len() == BATCH_LINES || self.bytes + line.len() > BATCH_BYTES;
+            if is_full && !self.batch.is_empty() {
+                self.send()?;
+            }
+            self.bytes += line.len();
+            self.batch.push((number, parse(&line, number)?));
+        }
+        self.send()
+    }
+
+    fn send(&mut self) -> Result<(), Failure> {
+        let (lines, letters): (Vec<_>, Vec<_>) = self.batch.drain(..).unzip();
+        self.bytes = 0;
+        let label = self.args.label.as_deref().unwrap_or_default();
+        let request = Request::post(&["queues", self.args.holder.queue.as_str(), "import"])
+            .json(&json!({ "messages": letters, "label": label }))
+            .when_unknown("repeat the command, which doubles nothing");
+        let answer = self
+            .context
+            .client
+            .ask(request)
+            .map_err(|failure| by_lines(failure, &lines))?;
+        for name in ["imported"]
+            .into_iter()
+            .chain(SKIPPED.map(|(name, _)| name))
+        {
+            self.totals[name] = count(&self.totals, name)
+                .saturating_add(count(&answer, name))
+                .into();
+        }
+        self.context
+            .screen
+            .progress(|| format!("imported {} ...", self.totals["imported"]));
+        Ok(())
+    }
+}
+
+/// The host names a fault by its place in the request; the reader knows lines.
+fn by_lines(mut failure: Failure, lines: &[u64]) -> Failure {
+    for text in failure.faults.iter_mut().chain([&mut failure.message]) {
+        for (index, line) in lines.iter().enumerate() {
+            *text = text.replace(&format!("\"messages.{index}."), &format!("line {line}: \""));
+        }
+    }
+    failure
+}

@@ -1,0 +1,105 @@
+//! `message resend`: an edited copy of a message.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::Context as _;
+use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::input;
+use oncue_terminal::render::text::to_base64;
+use oncue_terminal::render::values::{at, plain};
+use serde_json::{Value, json};
+
+use super::{Context, put};
+use crate::args::messages::ResendArgs;
+use crate::client::Request;
+
+pub(super) fn run(context: &Context, args: &ResendArgs) -> Result<(), Failure> {
+    if !args.edit {
+        let body = match &args.file {
+            Some(path) => Some(input::read(path, MAX_MESSAGE_LENGTH)?),
+            None => args.body.clone().map(String::into_bytes),
+        };
+        return send(context, args, body);
+    }
+    let (queue, id) = (args.message.queue.as_str(), args.message.id.to_string());
+    let request = Request::get(&["queues", queue, "messages", &id]).raw_answer();
+    let original = context.client.send(request)?.body;
+    let file = tempfile::NamedTempFile::with_prefix("oncue-body-");
+    let file = file.context("make a file for the editor")?.into_temp_path();
+    let body = edit(&file, &original)?;
+    send(context, args, Some(body)).map_err(|mut failure| {
+        if let Ok(path) = file.keep() {
+            failure
+                .faults
+                .push(format!("your edit is kept: --file {}", path.display()));
+        }
+        failure
+    })
+}
+
+/// The body as the user's editor leaves it.
+fn edit(file: &Path, original: &[u8]) -> Result<Vec<u8>, Failure> {
+    fs::write(file, original).context("write the body for the editor")?;
+    let named = |name| std::env::var(name).ok().filter(|editor| !editor.is_empty());
+    let editor = named("VISUAL")
+        .or_else(|| named("EDITOR"))
+        .unwrap_or_else(|| "vi".to_owned());
+    // By the shell, because the variable may hold arguments too.
+    let ended = Command::new("sh")
+        .args(["-c", &format!("{editor} \"$1\""), "sh"])
+        .arg(file)
+        .status();
+    if !ended.is_ok_and(|status| status.success()) {
+        let message = format!("nothing was sent: \"{editor}\" failed; set EDITOR, or use --file");
+        return Err(Failure::new(Exit::Failed, message));
+    }
+    let mut body = input::read(file, MAX_MESSAGE_LENGTH)?;
+    // Editors end the last line unasked.
+    body.pop_if(|last| *last == b'\n' && !original.ends_with(b"\n"));
+    if body == original || body.is_empty() {
+        let message = "nothing was sent: the body is unchanged or empty; leave --edit out to send \
+                       it as it is";
+        return Err(Failure::new(Exit::Refused, message));
+    }
+    Ok(body)
+}
+
+fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(), Failure> {
+    let (queue, id) = (args.message.queue.as_str(), args.message.id.to_string());
+    let mut edit = Value::Object(put::fields_json(&args.fields)?);
+    for name in &args.unset {
+        edit["properties"][name] = json!([]);
+    }
+    if let Some(to) = &args.to {
+        edit["to"] = to.as_str().into();
+    }
+    match body.map(String::from_utf8) {
+        Some(Ok(text)) => edit["body"] = text.into(),
+        Some(Err(binary)) => edit["body-base64"] = to_base64(binary.as_bytes()).into(),
+        None => {}
+    }
+    let unknown = "whether the copy was put is not known; look at its queue before you repeat \
+                   this, unless you gave an --idempotency-key";
+    let request = Request::post(&["queues", queue, "messages", &id, "resend"]);
+    let answer = context
+        .client
+        .ask(request.json(&edit).when_unknown(unknown))?;
+    if context.screen.is_json() {
+        return context.screen.json(&answer);
+    }
+    context.screen.text(&plain(at(&answer, "id")))?;
+    let to = plain(at(&answer, "queue"));
+    let when = if at(&answer, "repeated") == true {
+        " earlier"
+    } else {
+        ""
+    };
+    context.screen.say(&format!(
+        "the copy was put to \"{to}\"{when}; the original stays, and can still be handled or \
+         redriven, until: oncue message remove {queue} {id}"
+    ));
+    Ok(())
+}

@@ -1,0 +1,150 @@
+//! Finding and repairing messages from the command line, and bodies on their way in and out.
+
+use std::process::Command;
+
+use serde_json::json;
+
+use crate::host::{Host, oncue};
+use crate::operate::{dead_letter, done, json_of, with_input, with_queues};
+
+fn command(host: &Host, arguments: &[&str]) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_oncue"));
+    command.args(arguments).env("ONCUE_URL", &host.url);
+    command
+}
+
+/// What a command shows on a terminal of 90 columns.
+fn on_a_terminal(host: &Host, arguments: &str) -> String {
+    let line = format!(
+        "stty cols 90 rows 24; '{}' {arguments}",
+        env!("CARGO_BIN_EXE_oncue")
+    );
+    let output = Command::new("script")
+        .args(["-qec", &line, "/dev/null"])
+        .env("ONCUE_URL", &host.url)
+        .output();
+    String::from_utf8(output.expect("script of util-linux").stdout).unwrap()
+}
+
+#[test]
+fn a_dead_letter_is_searched_edited_and_followed() {
+    let (_home, host) = with_queues();
+    let id = dead_letter(&host, "q", "negative", b"amount -5");
+    let other = dead_letter(&host, "q", "late", b"amount 7");
+    let out = done(&host, &["dlq", "list", "--search", "AMOUNT -"]);
+    assert!(out.contains("amount -5") && !out.contains(&other), "{out}");
+    assert!(done(&host, &["message", "find", &id]).ends_with("amount -5\n"));
+    let narrow = on_a_terminal(&host, "dlq list --messages");
+    assert!(narrow.contains(&id) && !narrow.contains("PRI"), "{narrow}");
+    let resend = ["message", "resend", "oncue.dead-letter", &id];
+    for (editor, code) in [("false", 1), ("true", 4), ("sed -i s/-//", 0)] {
+        let ended = command(&host, &resend)
+            .arg("--edit")
+            .env("VISUAL", editor)
+            .output();
+        assert_eq!(
+            ended.expect("it runs").status.code(),
+            Some(code),
+            "{editor}"
+        );
+    }
+    assert_eq!(host.bodies("q"), ["amount 5"]);
+    let found = json_of(&host, &["browse", "q", "--search", &id]);
+    let copy = found["messages"][0]["id"].as_str().expect("the copy");
+    done(&host, &["message", "resend", "q", copy, "--to", "r"]);
+    done(&host, &resend);
+    let tree = done(&host, &["message", "lineage", copy]);
+    for part in [
+        "\n│ now on oncue.dead-letter: negative\n├─ q ",
+        "\n│  └─ r ",
+        "\n└─ q ",
+    ] {
+        assert!(tree.contains(part), "{tree}");
+    }
+    assert_eq!(json_of(&host, &["queue", "retry", "q"])["retried"], 0);
+}
+
+#[test]
+fn an_export_is_imported_once_across_a_crash_and_a_fault_names_its_line() {
+    let (home, host) = with_queues();
+    dead_letter(&host, "q", "broken", &[0xff, 0]);
+    dead_letter(&host, "r", "late", "größe".as_bytes());
+    let export = done(&host, &["dlq", "export"]);
+    done(&host, &["dlq", "discard", "--all", "--yes"]);
+    let import = ["dlq", "import", "-"];
+    for (line, fault) in [("{", "line 4 ends"), ("{}", "line 4: \"id\" is missing")] {
+        let (code, _, talk) = with_input(&host, &import, &format!("{export}\n{line}"));
+        assert!(code != 0 && talk.contains(fault), "{talk}");
+    }
+    assert_eq!(
+        with_input(&host, &import, export.lines().next().unwrap()).0,
+        0
+    );
+    host.kill();
+    let host = home.start();
+    let file = home.path().join("from-powershell");
+    let utf16: Vec<u8> = format!("\u{feff}{export}")
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .collect();
+    std::fs::write(&file, utf16).unwrap();
+    let counts = json_of(&host, &["dlq", "import", file.to_str().unwrap()]);
+    assert_eq!(
+        counts,
+        json!({"imported": 1, "present": 0, "repeated": 1, "expired": 0})
+    );
+    done(&host, &["dlq", "redrive", "--all"]);
+    assert_eq!(host.bodies("r"), ["größe"]);
+    assert_eq!(host.post("/v1/queues/q/get", &[]).body, [0xff, 0]);
+}
+
+#[test]
+fn the_refusal_of_a_long_body_is_read() {
+    let (_home, host) = with_queues();
+    let (_, _, talk) = with_input(&host, &["put", "q", "-"], &"x".repeat(17 << 20));
+    assert!(talk.contains("[body-too-large]"), "{talk}");
+    assert_eq!(
+        with_input(&host, &["put", "q", "-"], &"x".repeat(1 << 20)).0,
+        0
+    );
+}
+
+#[test]
+fn a_body_goes_into_a_pipe_byte_for_byte() {
+    let (_home, host) = with_queues();
+    for body in [&b"\xff\0\n"[..], b"a\r\nb\x1b"] {
+        host.put("q", body);
+        assert_eq!(command(&host, &["get", "q"]).output().unwrap().stdout, body);
+    }
+    done(&host, &["put", "q", "a\rb", "--count", "2"]);
+    assert_eq!(done(&host, &["get", "q", "--max", "2"]), "a\rb\na\rb\n");
+}
+
+#[test]
+fn lines_of_json_put_as_one_message_draw_a_hint() {
+    let (_home, host) = with_queues();
+    for (body, is_hinted) in [("{}\r\n{}\r\n", true), ("{\n}\n", false), ("{}\n", false)] {
+        let (code, _, talk) = oncue(&host, &["put", "q", body]);
+        assert_eq!((code, talk.contains("--lines")), (0, is_hinted), "{body}");
+    }
+}
+
+#[test]
+fn ids_begin_their_own_lines_beside_the_progress_on_a_terminal() {
+    let (_home, host) = with_queues();
+    let shown = on_a_terminal(&host, "put q x --count 501");
+    assert!(shown.contains("500 messages put\r\x1b[K"), "{shown:?}");
+}
+
+#[test]
+fn a_message_with_the_most_properties_is_put_and_read() {
+    let (_home, host) = with_queues();
+    let properties = (0..256).map(|number| format!("--property=P{number}=a+b c"));
+    let put = command(&host, &["put", "q", "x"])
+        .args(properties)
+        .output()
+        .unwrap();
+    assert!(put.status.success(), "{put:?}");
+    assert_eq!(host.browse("q")[0]["properties"]["P255"], "a+b c");
+    host.post("/v1/queues/q/get", &[]).expect(200);
+}
