@@ -41,6 +41,10 @@ use crate::scheduler::suspects::SuspectTurn;
 use crate::scheduler::sweep::Sweep;
 use crate::tasks::TaskHost;
 
+mod replay;
+
+pub use replay::replay;
+
 /// Commands to the plugins directory that may wait.
 const PLUGIN_COMMANDS: usize = 16;
 

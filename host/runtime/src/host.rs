@@ -15,7 +15,7 @@ use parking_lot::RwLock;
 use crate::engine::{Loaded, Sandbox};
 use crate::error::PluginError;
 use crate::pool::worker_count;
-use crate::secrets::Secrets;
+use crate::secrets::{Secrets, TaskSecrets};
 use crate::task;
 use crate::worker::Workers;
 
@@ -134,7 +134,10 @@ impl TaskHost for WasmTaskHost {
             )));
         }
         let names = &session.spec().attributes.grants.secrets;
-        let given = self.secrets.resolve(names).map_err(StartError)?;
+        let given = match session.is_replay() {
+            true => TaskSecrets::placeholders(names),
+            false => self.secrets.resolve(names).map_err(StartError)?,
+        };
         let given = Arc::new(given);
         let next = session.next_version();
         let next = next.and_then(|next| self.components.get(&next.digest));

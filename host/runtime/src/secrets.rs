@@ -9,6 +9,7 @@ use std::io;
 use std::path::PathBuf;
 
 use oncue_core::text::read_text;
+use oncue_manager::contract::recording::placeholder;
 
 /// Before a secret's name in the environment.
 const VARIABLE: &str = "ONCUE_SECRET_";
@@ -125,6 +126,16 @@ impl std::fmt::Debug for TaskSecrets {
 }
 
 impl TaskSecrets {
+    /// For a replay, which reads no real secret.
+    pub(crate) fn placeholders(names: &[String]) -> Self {
+        let mut values: Vec<_> = names
+            .iter()
+            .map(|name| (name.clone(), placeholder(name)))
+            .collect();
+        values.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
+        Self(values)
+    }
+
     /// The value of a name.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         let found = self.0.iter().find(|(its, _)| its == name);

@@ -38,4 +38,4 @@ pub use process::{Grants, PROCESS_ATTRIBUTES, ProcessAttributes, ProcessPatch};
 pub use queue::{Backoff, QUEUE_ATTRIBUTES, QueueAttributes, QueuePatch, Retry};
 pub use raw::Raw;
 pub use target::{Rate, TargetAttributes};
-pub use words::{Delivery, Rearm, Style, TriggerType, Usage};
+pub use words::{Delivery, Rearm, Recordings, Style, TriggerType, Usage};

@@ -15,7 +15,7 @@ use super::limits::{
 use super::origin::WebOrigin;
 use super::pattern::Pattern;
 use super::raw::Raw;
-use super::words::Style;
+use super::words::{Recordings, Style};
 use crate::names::QueueName;
 use crate::quantity::{format_bytes, format_count, format_millis};
 use crate::rollout::Policy;
@@ -86,6 +86,8 @@ pub struct ProcessAttributes {
     pub task_deadline: u64,
     /// The tail of the guest's log kept for one task, bytes.
     pub log_limit: u64,
+    /// Where recordings of failures are kept.
+    pub recordings: Recordings,
     /// Most puts of one unit of work.
     pub max_puts: u32,
     /// Most resource handles at a time.
@@ -123,6 +125,7 @@ impl Default for ProcessAttributes {
             deadline: 30_000,
             task_deadline: 300_000,
             log_limit: 64 << 10,
+            recordings: Recordings::Stored,
             max_puts: 10_000,
             max_handles: 10_000,
             max_unit: 10_000,
@@ -223,6 +226,9 @@ attributes! {
     log_limit = log_limit: u64, "log-limit",
         Size { unit: Unit::Bytes, min: 0, max: MAX_LOG_LIMIT }, "64 KiB",
         "How much of a task's log and stderr is kept: the tail.";
+    recordings = recordings: Recordings, "recordings", Word, "stored",
+        "Where the inputs of a failed call are kept for oncue replay. Stored ones outlast a \
+         restart, and the message itself.";
     max_puts = max_puts: u32, "max-puts", Integer { min: 0, max: MAX_UNIT }, "10000",
         "How many messages one unit of work may put.";
     max_handles = max_handles: u32, "max-handles", UNIT_COUNT, "10000",

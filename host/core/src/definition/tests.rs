@@ -229,6 +229,7 @@ const PROMISED_QUEUE: &str = r#"{
 const PROMISED_PROCESS: &str = r#"{
     "component": "", "description": "", "style": "auto", "fuel": "10 G", "memory": "64 MiB",
     "table-elements": 20000, "deadline": "30s", "task-deadline": "5m", "log-limit": "64 KiB",
+    "recordings": "stored",
     "max-puts": 10000, "max-handles": 10000, "max-unit": 10000, "reuse": 1, "batch": 1,
     "output": "", "environment-data": "", "user-data": "",
     "rollout": {"share": 0, "messages": 100, "time": "5m", "failures": 3},

@@ -72,6 +72,18 @@ words! {
 }
 
 words! {
+    /// Where the recording of a failed call is kept.
+    Recordings {
+        /// In memory, and with the task's record in the store.
+        Stored = "stored",
+        /// In memory only.
+        Memory = "memory",
+        /// Nothing is recorded.
+        Off = "off",
+    }
+}
+
+words! {
     /// Who turns the trigger on again after a depth trigger turned it off.
     Rearm {
         /// The manager, after a task that made progress.

@@ -12,10 +12,10 @@ use super::Handle;
 use crate::contract::error::ApiError;
 use crate::contract::task::TaskId;
 use crate::contract::task_record::TaskRecord;
-use crate::observe::failed_units::{FailedUnit, KeptBody, KeptMessage};
+use crate::observe::failed_units::{FailedUnit, KeptBody};
 
 /// Bytes of bodies that are read from queues for one answer, beside those kept in memory.
-const MAX_FOUND: u64 = 64 << 20;
+pub(super) const MAX_FOUND: u64 = 64 << 20;
 
 /// A failed unit, and what else is kept of its task.
 #[derive(Clone, Debug)]
@@ -62,7 +62,7 @@ impl Handle {
         for message in &mut unit.messages {
             if !message.body.is_whole()
                 && message.body.size <= left
-                && let Some(body) = self.whole_body(message)
+                && let Some(body) = self.whole_body(&message.queue, message.header.id)
             {
                 left -= message.body.size;
                 message.body = body;
@@ -74,16 +74,16 @@ impl Handle {
 
     /// The whole body of a message that is still somewhere: on its queue, or where the queue's
     /// failures go.
-    fn whole_body(&self, message: &KeptMessage) -> Option<KeptBody> {
+    pub(super) fn whole_body(&self, queue: &QueueName, id: MessageId) -> Option<KeptBody> {
         let backout = self
             .shared
-            .queue_state(&message.queue)
+            .queue_state(queue)
             .and_then(|queue_state| queue_state.attributes.load().backout_queue.clone());
-        let mut places = vec![message.queue.clone()];
+        let mut places = vec![queue.clone()];
         places.extend(backout);
         places.push(QueueName::dead_letter());
         places.iter().find_map(|queue| {
-            let found = self.shared.store.find(queue, message.header.id).ok()??;
+            let found = self.shared.store.find(queue, id).ok()??;
             let body = found.message.body;
             let bytes = self.shared.store.read_body(&body, 0, body.len()).ok()?;
             Some(KeptBody {
@@ -105,7 +105,8 @@ fn nothing_kept(record: &TaskRecord) -> ApiError {
         ),
         Some(outcome) if outcome.is_charged() || outcome == Outcome::Rejected => format!(
             "task \"{id}\" ended {} and has no kept unit: the host keeps the last failures in \
-             memory, has made room for newer ones or was restarted; export the next failure",
+             memory, has made room for newer ones or was restarted; export the next failure, or \
+             try: oncue replay {id}",
             outcome.as_str()
         ),
         Some(outcome) => format!(

@@ -40,6 +40,7 @@ mod lineage;
 mod loading;
 mod messages;
 mod metrics;
+mod recordings;
 mod resend;
 mod retry;
 mod search;

@@ -11,6 +11,8 @@ pub mod plugin;
 pub mod port;
 pub mod probe;
 pub mod put;
+pub mod recording;
+pub mod replay;
 pub mod rollout;
 pub mod status;
 pub mod target;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::time::Millis;
+use serde::{Deserialize, Serialize};
 
 use super::task::Delivered;
 
@@ -75,7 +76,8 @@ pub struct PutOptions {
 
 /// Why a call of the guest was refused. The first six are values that the guest sees; the others
 /// end it.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "kebab-case")]
 pub enum PortError {
     /// The queue is full.
     #[error("{0}")]

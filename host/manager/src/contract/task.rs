@@ -84,6 +84,9 @@ pub struct TaskCost {
     pub log_cut: u64,
     /// What was asked for without a grant, each once, with how often.
     pub refused: Vec<Refusal>,
+    /// What the host noticed that may explain the result, a sentence each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// Something asked for without a grant.

@@ -111,6 +111,8 @@ pub struct FailedUnit {
     pub masked: bool,
     /// What the task was granted, to be masked when the unit is handed out.
     pub(crate) secrets: Secrets,
+    /// Its recording as JSON, masked; `None` when the process keeps none.
+    pub(crate) recording: Option<Bytes>,
     /// Bytes that count for the bound.
     pub(crate) bytes: usize,
 }

@@ -10,6 +10,8 @@ use oncue_core::message::Header;
 
 use super::failed_units::{FailedUnit, KeptBody};
 
+mod recording;
+
 /// Shortest beginning of a value, in bytes, that is dropped where a body was cut in its midst.
 const MIN_BEGINNING: usize = 4;
 
@@ -26,9 +28,13 @@ impl fmt::Debug for Secrets {
 impl Secrets {
     /// From pairs of name and value.
     pub(crate) fn new(granted: &[(String, String)]) -> Self {
+        Self::masked_by(granted, |name| format!("[secret {name}]"))
+    }
+
+    fn masked_by(granted: &[(String, String)], mask: impl Fn(&str) -> String) -> Self {
         let mut masks = Vec::new();
         for (name, value) in granted {
-            let mask = format!("[secret {name}]");
+            let mask = mask(name);
             let quoted = serde_json::Value::from(value.as_str()).to_string();
             let escaped = &quoted[1..quoted.len() - 1];
             if escaped != value {
@@ -49,7 +55,7 @@ impl Secrets {
     }
 
     /// Masks a text; true if it had a secret. A short value is masked only where it stands alone.
-    fn mask_text(&self, text: &mut String) -> bool {
+    pub(crate) fn mask_text(&self, text: &mut String) -> bool {
         let mut found = false;
         for (value, mask) in &self.0 {
             if text == value || (value.len() >= MIN_HIDDEN && text.contains(value.as_str())) {

@@ -9,4 +9,5 @@ pub(crate) mod masking;
 pub mod metrics;
 pub mod records;
 pub mod snapshot;
+pub(crate) mod stored_recordings;
 pub mod traces;

@@ -22,6 +22,7 @@ use super::pending::Pending;
 use crate::contract::command::{Answer, Command};
 use crate::contract::task::TaskId;
 use crate::contract::task_record::TaskRecord;
+use crate::observe::stored_recordings::StoredRecordings;
 use crate::observe::traces::call::TriggerTrace;
 
 /// Commands that may wait at once. One more is refused with `too-many-requests`. Events of tasks
@@ -239,4 +240,6 @@ pub struct TaskEnd {
     pub found_none: bool,
     /// The trigger in the trace of its first recorded message.
     pub trigger: Option<TriggerTrace>,
+    /// To be stored with the record.
+    pub(crate) recordings: StoredRecordings,
 }

@@ -1,15 +1,15 @@
 //! Step 68: a task has ended. Its grant goes back, the rule hears of it, its record is kept, and
 //! who watches is told.
 
-use bytes::Bytes;
 use oncue_core::outcome::Outcome;
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::{self, Step};
-use oncue_core::unit_of_work::{TaskRow, Unit};
+use oncue_core::unit_of_work::Unit;
 
 use super::main_loop::Manager;
 use crate::contract::status::HostEvent;
 use crate::contract::task_record::TaskRecord;
+use crate::observe::stored_recordings::StoredRecordings;
 use crate::observe::traces::call::TriggerTrace;
 use crate::observe::traces::{Fired, Span, What};
 use crate::queues::event::TaskEnd;
@@ -22,6 +22,7 @@ impl Manager {
             progressed,
             found_none,
             trigger,
+            recordings,
         } = end;
         let Some(running) = self.running.remove(&record.id) else {
             return;
@@ -81,7 +82,7 @@ impl Manager {
             record.trace = Some(trigger.context.trace.to_string());
             self.emit_trigger_span(trigger, &record, running.kind, running.held);
         }
-        self.keep_record(record, outcome, now);
+        self.keep_record(record, &recordings, outcome, now);
     }
 
     /// Reports a trigger in the trace of the first message that it answered.
@@ -118,7 +119,13 @@ impl Manager {
     }
 
     /// Counts and keeps a task's record, then reports its end.
-    fn keep_record(&mut self, record: TaskRecord, outcome: Outcome, now: Timestamp) {
+    fn keep_record(
+        &mut self,
+        record: TaskRecord,
+        recordings: &StoredRecordings,
+        outcome: Outcome,
+        now: Timestamp,
+    ) {
         *self.outcomes.entry(outcome.as_str()).or_default() += 1;
         self.counts.ended(&record, outcome.is_failure());
         if outcome.is_failure() {
@@ -132,11 +139,7 @@ impl Manager {
             );
             // The failure's own commit wrote what was known then; this adds cost, log and steps, so
             // that they can be read after a restart. Nobody waits for it.
-            if let Ok(value) = serde_json::to_vec(&record) {
-                let row = TaskRow {
-                    id: record.id.0,
-                    value: Bytes::from(value),
-                };
+            if let Some(row) = recordings.row(&record) {
                 let unit = Unit {
                     task: Some(row),
                     keep_tasks: self.retention.keep(0),

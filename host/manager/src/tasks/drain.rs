@@ -57,6 +57,9 @@ enum Next {
 /// Drains the session's queue through `handler` until it is empty or the task should end. The
 /// caller then finishes the session.
 pub async fn drain<H: Handler>(session: &Arc<TaskSession>, handler: &mut H) {
+    if session.is_replay() {
+        return session.replay_message(handler).await;
+    }
     session
         .about_to_poll_in(pin!(work_off(session, handler)))
         .await;
@@ -439,6 +442,7 @@ pub(super) fn begin_call(session: &TaskSession, unit: &mut OpenUnit, delivered: 
     unit.input = Some(header.id);
     unit.requests = 0;
     unit.seen = CallReads::new(!unit.writes.is_empty());
+    session.recorder.lock().restart();
     unit.trace = session.trace_of(delivered);
 }
 

@@ -127,7 +127,9 @@ impl TaskSession {
             let puts: Vec<Put> = puts.to_vec();
             (messages, puts, std::mem::take(&mut unit.seen))
         };
-        let kept = self.copied(version, outcome, &report.end, (&messages, &puts, &seen));
+        let mut kept = self.copied(version, outcome, &report.end, (&messages, &puts, &seen));
+        kept.recording = self.record_failure(&kept, call.map(|(delivered, _)| delivered));
+        kept.bytes += kept.recording.as_ref().map_or(0, Bytes::len);
         self.shared.failures.add(kept);
     }
 
@@ -162,7 +164,7 @@ impl TaskSession {
             .collect();
         let parts = messages.len() + state.len() + replies.len() + puts.len();
         let detail = detail(end);
-        let secrets = Secrets::new(self.hidden.get().map_or(&[][..], Vec::as_slice));
+        let secrets = Secrets::new(self.secrets());
         FailedUnit {
             task: self.spec.id,
             queue: self.spec.queue.clone(),
@@ -187,6 +189,7 @@ impl TaskSession {
             not_kept: copier.not_kept,
             masked: false,
             secrets,
+            recording: None,
         }
     }
 }

@@ -13,6 +13,7 @@ use oncue_core::unit_of_work::Put;
 
 use crate::contract::task::{TaskCost, TaskSpec};
 use crate::contract::task_record::{MessageOutcome, PutCount, TaskRecord};
+use crate::observe::stored_recordings::StoredRecordings;
 use crate::queues::event::TaskEnd;
 
 /// Message outcomes kept one by one in a record; later ones are only counted.
@@ -41,7 +42,9 @@ pub struct Progress {
     pub(crate) unrecorded: bool,
     /// The end of what the failed call wrote to its log.
     pub log_tail: String,
-    detail: Option<String>,
+    /// Recordings that are stored with the record.
+    pub(crate) recordings: StoredRecordings,
+    pub(super) detail: Option<String>,
     backtrace: Option<String>,
     messages: Vec<MessageOutcome>,
     /// What is said of messages once they are committed.
@@ -187,6 +190,7 @@ impl TaskEnd {
             progressed: progress.moved_on,
             found_none,
             trigger: None,
+            recordings: progress.recordings,
         }
     }
 }

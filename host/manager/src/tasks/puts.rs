@@ -46,12 +46,8 @@ impl TaskSession {
         self.granted("put", granted, queue)
     }
 
-    /// Puts a message as part of the unit of work; answers its id. It becomes visible with the
-    /// commit.
-    ///
-    /// # Errors
-    /// See [`PortError`].
-    pub fn put(&self, request: PutRequest) -> Result<MessageId, PortError> {
+    /// Checks a put and adds it to the open unit; answers its id.
+    pub(super) fn add_put(&self, request: PutRequest) -> Result<MessageId, PortError> {
         self.probe(SessionCall::Put(&request.queue))?;
         let queue_state = self.may_put(&request.queue)?;
         if self.stop_requested() {
@@ -240,7 +236,10 @@ impl TaskSession {
         // One that is not defined refuses the put, with its reason.
         let most = match self.shared.queue_state(&queue) {
             Some(queue_state) => queue_state.attributes.load().max_message_length,
-            None => QueueAttributes::default().max_message_length,
+            None => {
+                let recorded = self.player().and_then(|player| player.max_output());
+                recorded.unwrap_or(QueueAttributes::default().max_message_length)
+            }
         };
         Some(OutputRoom { queue, most })
     }

@@ -70,7 +70,7 @@ impl TaskSession {
     /// # Errors
     /// As a put; [`PortError::NoReply`] when no answer came within `wait` milliseconds;
     /// [`PortError::Cancelled`] when the handler that should answer cannot start beside this task.
-    pub async fn request(
+    pub(super) async fn request_live(
         &self,
         request: PutRequest,
         wait: Millis,

@@ -67,6 +67,12 @@ impl CallReads {
         self.state.insert(key.to_owned(), look);
     }
 
+    /// Whether a key that the unit has written is an earlier call's, and new to this one.
+    #[must_use]
+    pub fn is_inherited(&self, key: &str) -> bool {
+        self.is_later && !self.state.contains_key(key)
+    }
+
     /// Notes a look at a key that the unit has written: by this call, or by one before.
     pub fn looked_at_written(&mut self, key: &str, value: Option<&Bytes>) {
         if self.is_later {

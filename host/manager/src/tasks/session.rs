@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use oncue_core::message::Message;
+use oncue_core::message::{Body, Message};
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_core::time::Timestamp;
@@ -21,9 +21,11 @@ use tokio::sync::{Notify, OwnedRwLockWriteGuard};
 
 use super::about_to_poll::AboutToPoll;
 use super::memory::MemoryAccount;
+use super::notes::Noticed;
 use super::open_unit::OpenUnit;
 use super::pipeline::{Pipeline, may_pipeline};
 use super::progress::Progress;
+use super::replay::{Player, Recorder};
 use super::rollout::Rollout;
 use super::target::SharedTarget;
 use crate::contract::port::{GetOptions, Got, MAX_WAIT, PortError};
@@ -87,6 +89,11 @@ pub struct TaskSession {
     finished: AtomicBool,
     pub(crate) about_to_poll: AboutToPoll,
     pub(crate) memory: MemoryAccount,
+    pub(super) noticed: Mutex<Noticed>,
+    /// The inputs of the running call. Nothing else is locked while it is.
+    pub(super) recorder: Mutex<Recorder>,
+    /// Set in a replay.
+    pub(super) player: OnceLock<Box<Mutex<Player>>>,
 }
 
 impl std::fmt::Debug for TaskSession {
@@ -122,6 +129,9 @@ impl TaskSession {
             pipeline: Mutex::new(Pipeline::new(owner)),
             pipelines: may_pipeline(&shared, &spec),
             progress: Mutex::new(Progress::default()),
+            noticed: Mutex::default(),
+            recorder: Mutex::new(Recorder::new(spec.attributes.recordings)),
+            player: OnceLock::new(),
             shared,
             spec,
             queue_state,
@@ -242,6 +252,11 @@ impl TaskSession {
         }
     }
 
+    /// The task's secrets: names and values.
+    pub(super) fn secrets(&self) -> &[(String, String)] {
+        self.hidden.get().map_or(&[], Vec::as_slice)
+    }
+
     /// Notes that something was asked for without a grant.
     pub fn refused(&self, what: &str) {
         let mut plain = std::borrow::Cow::Borrowed(what);
@@ -275,6 +290,7 @@ impl TaskSession {
             )));
         }
         let queue_state = self.shared.look_up(queue, Arc::clone);
+        let queue_state = queue_state.or_else(|| self.replay_queue(queue));
         queue_state.ok_or_else(|| {
             PortError::UnknownQueue(format!(
                 "queue \"{queue}\" is not defined; define it first [unknown-queue]"
@@ -282,22 +298,30 @@ impl TaskSession {
         })
     }
 
-    fn may_browse(&self, queue: &QueueName) -> bool {
+    pub(super) fn may_get(&self, queue: &QueueName) -> Result<Arc<QueueState>, PortError> {
+        let granted = *queue == self.spec.queue || self.spec.attributes.grants.may_get(queue);
+        self.granted("get", granted, queue)
+    }
+
+    /// Any grant on a queue lets a handler ask for its depth.
+    pub(super) fn may_count(&self, queue: &QueueName) -> Result<Arc<QueueState>, PortError> {
+        let grants = &self.spec.attributes.grants;
+        let named = self.may_browse(queue) || grants.may_get(queue) || grants.may_put(queue);
+        self.granted("browse", named, queue)
+    }
+
+    pub(super) fn may_browse(&self, queue: &QueueName) -> bool {
         *queue == self.spec.queue || self.spec.attributes.grants.may_browse(queue)
     }
 
-    /// Gets a message under syncpoint.
-    ///
-    /// # Errors
-    /// See [`PortError`].
-    pub async fn get(&self, options: GetOptions) -> Result<Got, PortError> {
+    /// [`Self::get`] on a host.
+    pub(super) async fn get_live(&self, options: GetOptions) -> Result<Got, PortError> {
         let queue = options
             .queue
             .clone()
             .unwrap_or_else(|| self.spec.queue.clone());
         self.probe(SessionCall::Get(&queue))?;
-        let granted = queue == self.spec.queue || self.spec.attributes.grants.may_get(&queue);
-        let queue_state = self.granted("get", granted, &queue)?;
+        let queue_state = self.may_get(&queue)?;
         self.guest_catches_up().await?;
         if self.spec.component.style.works_the_queue() && self.unit.lock().taken.is_empty() {
             let conflicts = self.queue_state.conflicts.load(Ordering::Relaxed);
@@ -471,11 +495,8 @@ impl TaskSession {
         }
     }
 
-    /// Looks at committed messages.
-    ///
-    /// # Errors
-    /// See [`PortError`].
-    pub async fn browse(
+    /// [`Self::browse`] on a host.
+    pub(super) async fn browse_live(
         &self,
         queue: &QueueName,
         cursor: Option<String>,
@@ -499,15 +520,10 @@ impl TaskSession {
             .map_err(|error| PortError::Other(error.to_string()))
     }
 
-    /// Committed messages on a queue.
-    ///
-    /// # Errors
-    /// See [`PortError`].
-    pub async fn depth(&self, queue: &QueueName) -> Result<u64, PortError> {
+    /// [`Self::depth`] on a host.
+    pub(super) async fn depth_live(&self, queue: &QueueName) -> Result<u64, PortError> {
         self.probe(SessionCall::Depth(queue))?;
-        let grants = &self.spec.attributes.grants;
-        let named = self.may_browse(queue) || grants.may_get(queue) || grants.may_put(queue);
-        let queue_state = self.granted("browse", named, queue)?;
+        let queue_state = self.may_count(queue)?;
         self.guest_catches_up().await?;
         self.unit.lock().seen.browsed = true;
         Ok(queue_state.depth())
@@ -523,6 +539,10 @@ impl TaskSession {
         offset: u64,
         length: u64,
     ) -> Result<Bytes, PortError> {
+        if matches!(message.message.body, Body::Stored { .. }) && self.is_replay() {
+            let id = message.message.header.id;
+            return Err(self.diverge(&format!("the body of message {id}")));
+        }
         self.shared
             .store
             .read_body(&message.message.body, offset, length)
@@ -534,8 +554,6 @@ impl TaskSession {
         if self.mark_finished() {
             return;
         }
-        self.hand_over();
-        self.release_all();
         cost.refused = self
             .refusals
             .lock()
@@ -545,7 +563,13 @@ impl TaskSession {
                 times: *times,
             })
             .collect();
+        if self.is_replay() {
+            return self.finish_replay(cost);
+        }
+        self.hand_over();
+        self.release_all();
         let progress = std::mem::take(&mut *self.progress.lock());
+        cost.notes = self.notes(progress.detail.as_deref(), &cost.log_tail);
         let (now, tried) = (self.shared.now(), self.tried.load(Ordering::Relaxed));
         let mut end = TaskEnd::new(&self.spec, self.started, now, progress, tried, cost);
         end.trigger = self.traced.lock().take();

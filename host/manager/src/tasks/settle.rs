@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use oncue_core::backout::{self, Blame, Case, Culprit, Decision, Trouble};
 use oncue_core::definition::Style;
 use oncue_core::outcome::{CallEnd, Failure, Outcome};
@@ -65,11 +64,8 @@ impl TaskSession {
         record.ended = Some(self.shared.now());
         record.cost.fuel = self.fuel.load(Ordering::Relaxed);
         record.cost.log_tail.clone_from(&progress.log_tail);
-        let value = serde_json::to_vec(&record).ok()?;
-        Some(TaskRow {
-            id: self.spec.id.0,
-            value: Bytes::from(value),
-        })
+        record.cost.notes = self.notes(record.detail.as_deref(), &progress.log_tail);
+        progress.recordings.row_with_last(&record)
     }
 
     /// What becomes of messages of one queue that failed together: each member's new place, `None`

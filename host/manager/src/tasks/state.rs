@@ -61,19 +61,27 @@ impl TaskSession {
     /// A bad key, or a failed read.
     pub fn state_get(&self, bucket: &str, key: &str) -> Result<Option<Bytes>, PortError> {
         self.probe(SessionCall::StateRead(key))?;
-        let key = self.state_key(bucket, key)?;
+        let (name, key) = (key, self.state_key(bucket, key)?);
         {
             let mut unit = self.unit.lock();
             if let Some(written) = unit.writes.get(&key).cloned() {
+                if unit.seen.is_inherited(&key) {
+                    self.record_state(name, written.as_ref());
+                }
                 unit.seen.looked_at_written(&key, written.as_ref());
                 return Ok(written);
             }
+        }
+        if self.is_replay() {
+            self.unit.lock().reads.insert(key.clone(), None);
+            return self.replay_state(name, key);
         }
         let found = self
             .shared
             .store
             .state(self.namespace(), &key)
             .map_err(|error| PortError::Other(error.to_string()))?;
+        self.record_state(name, found.as_ref().map(|(value, _)| value));
         let mut unit = self.unit.lock();
         unit.seen
             .looked(&key, found.as_ref().map(|(value, _)| value));
@@ -167,11 +175,12 @@ impl TaskSession {
         self.probe(SessionCall::StateList)?;
         let prefix = format!("{bucket}{SEPARATOR}");
         let after = format!("{prefix}{}", cursor.unwrap_or_default());
-        let stored = self
-            .shared
-            .store
-            .state_keys(self.namespace(), Some(&after), KEY_PAGE)
-            .map_err(|error| PortError::Other(error.to_string()))?;
+        let stored = self.stored_keys(cursor, || {
+            self.shared
+                .store
+                .state_keys(self.namespace(), Some(&after), KEY_PAGE)
+                .map_err(|error| PortError::Other(error.to_string()))
+        })?;
         let full = stored.len() == KEY_PAGE;
         let last = stored.last().cloned();
         let mut keys: std::collections::BTreeSet<String> = stored.into_iter().collect();

@@ -15,12 +15,8 @@ use crate::contract::probe::SessionCall;
 use crate::contract::task::CallReport;
 
 impl TaskSession {
-    /// The handler commits its unit of work and begins another.
-    ///
-    /// # Errors
-    /// [`PortError::Conflict`] when a state key changed meanwhile: the unit is undone, uncharged.
-    /// Another error when the store does not write; then too the unit is undone.
-    pub async fn commit(&self) -> Result<(), PortError> {
+    /// [`Self::commit`] on a host.
+    pub(super) async fn commit_live(&self) -> Result<(), PortError> {
         self.probe(SessionCall::Commit)?;
         self.commit_rest().await
     }
@@ -54,26 +50,14 @@ impl TaskSession {
             }
         }
     }
-
-    /// The handler undoes its unit of work and begins another: a failed unit, with blame.
-    pub async fn backout(&self) {
-        let end = CallEnd::Stopped {
-            outcome: Outcome::BackedOut,
-            detail: "the handler backed its unit of work out".to_owned(),
-            backtrace: None,
-        };
-        self.undo_unit(&CallReport {
-            end,
-            fuel: 0,
-            log_tail: String::new(),
-        })
-        .await;
-    }
 }
 
 /// Ends the unit of work of a trigger-style call: committed when it returned ok, else undone. The
 /// caller then finishes the session.
 pub async fn end(session: &Arc<TaskSession>, report: CallReport) {
+    if let Some(mut player) = session.player() {
+        return player.ended(&report.end);
+    }
     session.first_get_answered();
     session.fuel.fetch_add(report.fuel, Ordering::Relaxed);
     let time = session.shared.now().since(session.started);

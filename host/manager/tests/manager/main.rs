@@ -35,6 +35,7 @@ mod plugins;
 mod properties;
 mod recovery;
 mod repeats;
+mod replay;
 mod requests;
 mod retention;
 mod rig;

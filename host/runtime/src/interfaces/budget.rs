@@ -1,6 +1,7 @@
 //! `oncue:handler/budget`: what is left of fuel and time. Linked by hand, because fuel is the
 //! `wasmtime::Store`'s.
 
+use oncue_manager::contract::recording::GuestClock;
 use wasmtime::StoreContextMut;
 use wasmtime::component::Linker;
 
@@ -13,7 +14,11 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
     })?;
     budget.func_wrap("time-left", |store: StoreContextMut<'_, Guest>, (): ()| {
         let left = store.data().deadline.left().as_millis();
-        Ok((u64::try_from(left).unwrap_or(u64::MAX),))
+        let left = u64::try_from(left).unwrap_or(u64::MAX);
+        let session = store.data().session.as_ref();
+        Ok((session.map_or(left, |session| {
+            session.read_clock(GuestClock::TimeLeft, left)
+        }),))
     })?;
     Ok(())
 }

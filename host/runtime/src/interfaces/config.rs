@@ -39,7 +39,11 @@ impl Host for Guest {
     fn get(&mut self, key: String) -> wasmtime::Result<Result<Option<String>, Error>> {
         let attributes = &self.session()?.spec().attributes;
         let secret = || self.log.secrets().get(&key).map(str::to_owned);
-        Ok(Ok(attributes.config.get(&key).cloned().or_else(secret)))
+        let value = attributes.config.get(&key).cloned().or_else(secret);
+        if value.is_none() {
+            self.session()?.config_is_unset(&key);
+        }
+        Ok(Ok(value))
     }
 
     fn get_all(&mut self) -> wasmtime::Result<Result<Vec<(String, String)>, Error>> {

@@ -36,6 +36,10 @@ use wasmtime_wasi_http::{
 use super::Guest;
 use crate::sink::cut;
 
+mod errors;
+mod record;
+mod replay;
+
 /// Time to get a connection: a free place, the name, TCP; and again for TLS.
 const CONNECT_TIME: Duration = Duration::from_secs(10);
 /// Time from the request to the first byte of the answer. The message's deadline is mostly nearer.
@@ -121,11 +125,14 @@ fn code(error: &wasmtime::Error, gate: &mut Gate) -> Option<ErrorCode> {
         Error::HttpResponseTimeout => ErrorCode::HttpResponseTimeout,
         Error::ConnectionReadTimeout => ErrorCode::ConnectionReadTimeout,
         Error::InternalError(why) => ErrorCode::InternalError(why.clone()),
+        Error::HttpResponseIncomplete => ErrorCode::HttpResponseIncomplete,
+        Error::ConnectionTerminated => ErrorCode::ConnectionTerminated,
         _ => ErrorCode::HttpProtocolError,
     })
 }
 
 /// Lets requests through, or not.
+#[derive(Default)]
 struct Gate {
     /// None while a component is only tried out: nothing is granted then.
     session: Option<Arc<TaskSession>>,
@@ -196,7 +203,14 @@ impl WasiHttpHooks for Gate {
         match self.admit(&request) {
             Ok(to) => {
                 *request.uri_mut() = to;
-                Box::new(send(request, times(options), self.places()))
+                let session = self.session.clone();
+                if let Some(session) = session.as_ref().filter(|session| session.is_replay()) {
+                    return replay::answer(session, request, times(options));
+                }
+                let exchange =
+                    session.and_then(|session| record::Exchange::begin(session, &request));
+                let sending = send(request, times(options), self.places());
+                Box::new(record::recorded(exchange, sending))
             }
             Err(error) => Box::new(ready(Err(error))),
         }

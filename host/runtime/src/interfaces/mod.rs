@@ -23,12 +23,14 @@ use crate::task::limits::Limits;
 
 pub(crate) mod bindings;
 mod budget;
+mod clocks;
 mod config;
 mod held;
 mod http;
 pub(crate) mod keyvalue;
 mod logging;
 mod queues;
+mod random;
 pub(crate) mod types;
 mod unit_of_work;
 pub(crate) mod wasi;
@@ -157,6 +159,7 @@ pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
     use bindings::oncue::handler;
 
     wasi::add_to_linker(linker)?;
+    random::add_to_linker(linker)?;
     http::add_to_linker(linker)?;
     queues::add_to_linker(linker)?;
     budget::add_to_linker(linker)?;

@@ -91,6 +91,7 @@ pub(crate) fn context(session: Option<&Arc<TaskSession>>, log: &Log) -> WasiCtxB
                 wasi.env(name, value);
             }
         }
+        super::clocks::add_to_context(&mut wasi, session);
         let session = Arc::clone(session);
         // A socket may be made, so that its address is told here; it may not be used.
         wasi.allow_tcp(true);

@@ -115,6 +115,9 @@ async fn call(
     };
     let program = indices.load(&mut *store, instance)?;
     let ended = program.call_run(&mut *store).await;
+    if let Some(status) = failure_status(&ended) {
+        store.data().session()?.exited(status);
+    }
     let starved = store.data().limiter.denied().is_some();
     match verdict(ended, &written.log, starved)? {
         Ok(()) => {}
@@ -125,6 +128,15 @@ async fn call(
         Some(body) => output::put(store.data(), message, body, PutOptions::default()),
         None => output::reply_empty(store.data(), message, PutOptions::default()),
     }
+}
+
+/// The status of a run that exited with a failure. Only `exit-with-code` passes one other than 1.
+fn failure_status(ended: &wasmtime::Result<Result<(), ()>>) -> Option<i32> {
+    let status = match ended {
+        Ok(result) => i32::from(result.is_err()),
+        Err(error) => error.downcast_ref::<I32Exit>()?.0,
+    };
+    (status != 0).then_some(status)
 }
 
 /// What the end of a run means for its message. `starved`: it was denied memory on the way.

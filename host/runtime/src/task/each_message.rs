@@ -151,6 +151,9 @@ impl Handler for EachMessage<'_> {
         let call = invoke(&self.run, &mut live, message);
         let ended = within(call, &self.run.deadline, self.run.session.stopped()).await;
         let report = self.run.report(&live.store, ended);
+        if live.uses > 0 && report.end != CallEnd::Ok {
+            self.run.session.instance_was_reused();
+        }
         live.uses += 1;
         if report.end == CallEnd::Ok && live.instance.is_some() && live.uses < self.version.reuse {
             self.live = Some(live);

@@ -179,6 +179,7 @@ impl Run {
             log_cut,
             // The session counts these itself.
             refused: Vec::new(),
+            notes: Vec::new(),
         }
     }
 }

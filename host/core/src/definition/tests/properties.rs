@@ -167,6 +167,7 @@ fn process_attributes() -> impl Strategy<Value = ProcessAttributes> {
             deadline: times.0,
             task_deadline: times.1,
             log_limit: times.2,
+            recordings: crate::definition::Recordings::Memory,
             max_puts: counts.0,
             max_handles: counts.1,
             max_unit: 1_000_001 - counts.1,

@@ -1,0 +1,106 @@
+//! The recording of a failed task: from memory, else from the task's row in the store.
+
+use oncue_core::code::Code;
+use oncue_core::message::{Body, MessageId};
+use oncue_core::outcome::Outcome;
+
+use super::Handle;
+use super::failures::MAX_FOUND;
+use crate::contract::error::ApiError;
+use crate::contract::recording::Recording;
+use crate::contract::task::TaskId;
+use crate::contract::task_record::TaskRecord;
+use crate::observe::failed_units::FailedUnit;
+use crate::observe::stored_recordings::{self, MAX_BYTES};
+
+impl Handle {
+    /// The recording of a task's last failure, or of its last one on `message`.
+    ///
+    /// # Errors
+    /// `unknown-task`, or `no-case` with the reason why there is none.
+    pub async fn recording(
+        &self,
+        id: TaskId,
+        message: Option<MessageId>,
+    ) -> Result<Recording, ApiError> {
+        let units = self.shared.failures.of(id);
+        let unit = units
+            .iter()
+            .rfind(|unit| message.is_none_or(|message| unit.had(message)));
+        let mut found = unit.and_then(|unit| serde_json::from_slice(unit.recording.as_ref()?).ok());
+        if found.is_none() {
+            let rows = self.shared.store.tasks(Some(id.0.saturating_add(1)), 1)?;
+            let mut stored = rows
+                .iter()
+                .flat_map(|(_, row)| stored_recordings::read(row));
+            found = stored.rfind(|stored| {
+                stored.task == id
+                    && message.is_none_or(|message| stored.failed_on.contains(&message))
+            });
+        }
+        let Some(mut recording) = found else {
+            return Err(not_recorded(&self.task(id).await?, message));
+        };
+        self.add_long_bodies(&mut recording, unit.map(|unit| &**unit));
+        Ok(recording)
+    }
+
+    /// Fills in the bodies that were left out, from the failed unit or from where they are now.
+    fn add_long_bodies(&self, recording: &mut Recording, unit: Option<&FailedUnit>) {
+        let (mut left, mut notes) = (MAX_FOUND, Vec::new());
+        let has_secrets = !recording.process.grants.secrets.is_empty();
+        for delivered in recording.messages_mut() {
+            let Body::Stored { size, .. } = delivered.message.body else {
+                continue;
+            };
+            let id = delivered.message.header.id;
+            let mut kept = unit
+                .iter()
+                .flat_map(|unit| unit.messages.iter().chain(&unit.replies));
+            let body = match kept.find(|kept| kept.header.id == id && kept.body.is_whole()) {
+                Some(kept) => Some(kept.body.clone()),
+                None if size <= left => self.whole_body(&delivered.queue, id),
+                None => None,
+            };
+            let Some(body) = body else {
+                notes.push(format!(
+                    "the body of message {id} ({size} bytes) is left out: it has left its queue, \
+                     or is too long"
+                ));
+                continue;
+            };
+            left = left.saturating_sub(size);
+            delivered.message.body = body.bytes.into();
+            match unit {
+                Some(unit) => unit.secrets.mask_whole(&mut delivered.message),
+                None if has_secrets => notes.push(format!(
+                    "the body of message {id} is as it is in its queue, not searched for secrets"
+                )),
+                None => {}
+            }
+        }
+        recording.notes.extend(notes);
+    }
+}
+
+fn not_recorded(record: &TaskRecord, message: Option<MessageId>) -> ApiError {
+    let id = record.id;
+    let on = message.map_or(String::new(), |message| format!(" on message {message}"));
+    let text = match record.outcome {
+        None => {
+            format!("task \"{id}\" still runs and has no recorded failure{on}; ask again later")
+        }
+        Some(outcome) if outcome.is_charged() || outcome == Outcome::Rejected => format!(
+            "task \"{id}\" has no recording of a failure{on}: beyond the host's last failures only \
+             {} KiB a task are kept, for persistent messages and recordings = \"stored\"; redrive \
+             the message and replay its next failure",
+            MAX_BYTES >> 10
+        ),
+        Some(outcome) => format!(
+            "task \"{id}\" ended {} and has no recording, since only failures of handlers are \
+             recorded; take one of: oncue tasks --failed",
+            outcome.as_str()
+        ),
+    };
+    ApiError::new(Code::NoCase, text)
+}

@@ -1,0 +1,49 @@
+//! Runs a recording again: one task of a manager that has an empty store and whose loop never runs.
+
+use std::sync::Arc;
+
+use oncue_core::definition::QueueAttributes;
+use oncue_core::queue::Counts;
+use oncue_store::memory::MemoryStore;
+
+use super::ManagerConfig;
+use crate::contract::clock::ManualClock;
+use crate::contract::recording::Recording;
+use crate::contract::replay::Replayed;
+use crate::contract::task::TaskSpec;
+use crate::queues::QueueState;
+use crate::scheduler::main_loop::Manager;
+use crate::tasks::{StartError, TaskHost, TaskSession};
+
+/// Bytes of that store, to which no message is ever committed.
+const STORE_BYTES: u64 = 1 << 20;
+
+/// Replays with the component and the process attributes that the recording names; change those
+/// first to try others. Blocks until the task has ended, which its deadline bounds.
+///
+/// # Errors
+/// The task could not be run.
+pub fn replay(recording: Recording, host: Arc<dyn TaskHost>) -> Result<Replayed, StartError> {
+    let store = Arc::new(MemoryStore::new(0, STORE_BYTES));
+    let clock = Arc::new(ManualClock::with_real_timers(recording.time));
+    let opened = Manager::open(ManagerConfig::default(), store, clock, Arc::clone(&host));
+    let (manager, ..) = opened.map_err(|error| StartError(error.message))?;
+    let (queue, attributes) = (
+        &recording.trigger.queue,
+        Arc::new(QueueAttributes::default()),
+    );
+    let queue_state = QueueState::new(queue.clone(), Arc::clone(&attributes), &Counts::default());
+    let spec = TaskSpec {
+        id: recording.task,
+        queue: queue.clone(),
+        queue_attributes: attributes,
+        process: recording.trigger.process.clone(),
+        attributes: Arc::new(recording.process.clone()),
+        component: recording.component.clone(),
+        trigger: recording.trigger.clone(),
+    };
+    let session = TaskSession::new(Arc::clone(&manager.shared), queue_state, spec);
+    let result = session.play(recording);
+    host.start(session)?;
+    pollster::block_on(result).map_err(|_lost| StartError("the sandbox lost the task".to_owned()))
+}

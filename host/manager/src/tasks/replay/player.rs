@@ -1,0 +1,250 @@
+//! Hands the inputs of a recording to a guest again.
+//!
+//! A call gets the first unused answer to an equal call, so that another version may ask in another
+//! order. Clocks and random numbers go on when the recorded ones run out. What the world would have
+//! said to a new question is never guessed: the replay ends there, as diverged.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use oncue_core::names::QueueName;
+use oncue_core::outcome::{CallEnd, Outcome};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::oneshot;
+
+use crate::contract::port::{PortError, PutRequest};
+use crate::contract::recording::{Answer, Call, GuestClock, Recording};
+use crate::contract::replay::{Difference, ReplayEnd, Replayed};
+use crate::contract::task::TaskCost;
+use crate::queues::Phase;
+use crate::tasks::open_unit::OpenUnit;
+use crate::tasks::settle::{backtrace, detail, outcome};
+use crate::tasks::{Handler, TaskSession};
+
+/// Puts that a replay reports.
+const MAX_PUTS: usize = 100;
+
+/// Bytes of each.
+const MAX_PUT_BYTES: usize = 4 << 10;
+
+const NANOS_PER_MILLI: u64 = 1_000_000;
+
+/// How far one clock has been played.
+#[derive(Clone, Copy, Default)]
+struct ClockPosition {
+    next: usize,
+    /// The last recorded reading that was given, and what the real clock showed then.
+    anchor: Option<(u64, u64)>,
+}
+
+pub(crate) struct Player {
+    recording: Recording,
+    used: Vec<bool>,
+    first_unused: usize,
+    clocks: [ClockPosition; 3],
+    more_random: fastrand::Rng,
+    /// The state as the replay has seen or committed it, by stored key.
+    pub(super) state: BTreeMap<String, Option<Bytes>>,
+    puts: Vec<(QueueName, Bytes)>,
+    difference: Option<Difference>,
+    end: Option<ReplayEnd>,
+    done: Option<oneshot::Sender<Replayed>>,
+}
+
+impl Player {
+    /// The place of the first unused answer to an equal call.
+    pub(super) fn find(&self, call: &Call) -> Option<usize> {
+        (self.first_unused..self.used.len())
+            .find(|at| !self.used[*at] && self.recording.calls[*at].call == *call)
+    }
+
+    /// The recorded answer to a call, once.
+    pub(super) fn take(&mut self, call: &Call) -> Option<Answer> {
+        let found = self.find(call);
+        if found != Some(self.first_unused) {
+            self.differs(Some(call));
+        }
+        let found = found?;
+        self.used[found] = true;
+        while self.used.get(self.first_unused) == Some(&true) {
+            self.first_unused += 1;
+        }
+        Some(self.recording.calls[found].answer.clone())
+    }
+
+    /// As [`Self::take`]; a queue that refused the last recorded put refuses further ones too.
+    pub(super) fn take_put(&mut self, request: &PutRequest) -> Option<Answer> {
+        let queue = request.queue.clone();
+        if self.puts.len() < MAX_PUTS {
+            let shown = &request.body[..request.body.len().min(MAX_PUT_BYTES)];
+            self.puts
+                .push((queue.clone(), Bytes::copy_from_slice(shown)));
+        }
+        let call = Call::Put { queue };
+        self.take(&call).or_else(|| {
+            let last = self
+                .recording
+                .calls
+                .iter()
+                .rfind(|entry| entry.call == call)?;
+            matches!(last.answer, Answer::Refused(_)).then(|| last.answer.clone())
+        })
+    }
+
+    fn differs(&mut self, replayed: Option<&Call>) {
+        let recorded = self
+            .recording
+            .calls
+            .get(self.first_unused)
+            .map(|entry| &entry.call);
+        if self.difference.is_none() && self.end.is_none() && recorded != replayed {
+            self.difference = Some(Difference {
+                number: self.first_unused + 1,
+                recorded: recorded.cloned(),
+                replayed: replayed.cloned(),
+            });
+        }
+    }
+
+    pub(crate) fn max_output(&self) -> Option<u64> {
+        self.recording.max_output
+    }
+
+    /// The next reading; past the last one the clock runs on from there, at the pace of `real`.
+    pub(super) fn read(&mut self, clock: GuestClock, real: u64) -> u64 {
+        let position = &mut self.clocks[clock as usize];
+        if let Some(reading) = self.recording.clocks.of(clock).get(position.next) {
+            *position = ClockPosition {
+                next: position.next + 1,
+                anchor: Some((*reading, real)),
+            };
+            return *reading;
+        }
+        let start = match clock {
+            GuestClock::Wall => self.recording.time.0.saturating_mul(NANOS_PER_MILLI),
+            GuestClock::Monotonic => real,
+            GuestClock::TimeLeft => return real,
+        };
+        let (reading, then) = *position.anchor.get_or_insert((start, real));
+        reading.saturating_add(real.saturating_sub(then))
+    }
+
+    pub(super) fn draw(&mut self, bytes: &mut [u8]) {
+        let left = &mut self.recording.random.0;
+        let (recorded, more) = bytes.split_at_mut(bytes.len().min(left.len()));
+        recorded.copy_from_slice(&left.split_to(recorded.len()));
+        self.more_random.fill(more);
+    }
+
+    /// The call has ended. A success that never got a message of the failed unit proves nothing.
+    pub(crate) fn ended(&mut self, end: &CallEnd) {
+        self.differs(None);
+        let entries = || self.recording.calls.iter().zip(&self.used);
+        let was_got = |id| {
+            entries().any(|(entry, used)| match &entry.answer {
+                Answer::Message(got) => *used && got.0.message.header.id == id,
+                _ => false,
+            })
+        };
+        let missed = self.recording.failed_on.iter().find(|id| !was_got(**id));
+        let end = match (outcome(end), missed) {
+            (Outcome::Committed, Some(id)) if self.recording.message.is_none() => {
+                ReplayEnd::Diverged(format!("the handler returned without getting message {id}"))
+            }
+            (outcome, _) => ReplayEnd::Ended {
+                outcome,
+                detail: detail(end),
+                backtrace: backtrace(end),
+            },
+        };
+        self.end.get_or_insert(end);
+    }
+}
+
+impl TaskSession {
+    /// Makes this new session a replay.
+    pub(crate) fn play(&self, recording: Recording) -> oneshot::Receiver<Replayed> {
+        let (done, result) = oneshot::channel();
+        let player = Player {
+            used: vec![false; recording.calls.len()],
+            more_random: fastrand::Rng::with_seed(recording.time.0),
+            recording,
+            first_unused: 0,
+            clocks: Default::default(),
+            state: BTreeMap::new(),
+            puts: Vec::new(),
+            difference: None,
+            end: None,
+            done: Some(done),
+        };
+        self.player.get_or_init(|| Box::new(Mutex::new(player)));
+        result
+    }
+
+    /// Whether its inputs come from a recording. Such a task must reach nothing outside.
+    #[must_use]
+    pub fn is_replay(&self) -> bool {
+        self.player.get().is_some()
+    }
+
+    pub(crate) fn player(&self) -> Option<MutexGuard<'_, Player>> {
+        self.player.get().map(|player| player.lock())
+    }
+
+    /// Ends a replay whose guest needs `what`, which the recording lacks.
+    pub fn diverge(&self, what: &str) -> PortError {
+        let reason = format!("the recording does not have {what}");
+        if let Some(mut player) = self.player() {
+            player
+                .end
+                .get_or_insert(ReplayEnd::Diverged(reason.clone()));
+            self.shared.enter(Phase::Cancelling);
+        }
+        PortError::Cut(reason)
+    }
+
+    /// Calls the handler for the recorded message, in place of a drain.
+    pub(crate) async fn replay_message(&self, handler: &mut impl Handler) {
+        let Some(message) = self
+            .player()
+            .and_then(|player| player.recording.message.clone())
+        else {
+            self.diverge("the message that the handler was called for");
+            return;
+        };
+        self.unit.lock().got(Arc::clone(&message.0), None);
+        let report = handler.call(&message.0).await;
+        if let Some(mut player) = self.player() {
+            player.ended(&report.end);
+        }
+    }
+
+    /// Takes the open unit of a replay away: no store ever sees it.
+    pub(super) fn take_unit(&self) -> OpenUnit {
+        let mut unit = self.unit.lock();
+        let next = OpenUnit::new(unit.owner);
+        std::mem::replace(&mut *unit, next)
+    }
+
+    /// Reports the result of a replay. Of a task that was lost there is none.
+    pub(crate) fn finish_replay(&self, mut cost: TaskCost) {
+        let Some(mut player) = self.player() else {
+            return;
+        };
+        let (Some(done), Some(end)) = (player.done.take(), player.end.take()) else {
+            return;
+        };
+        if let ReplayEnd::Ended { detail, .. } = &end {
+            cost.notes = self.notes(Some(detail), &cost.log_tail);
+        }
+        let (difference, puts) = (player.difference.take(), std::mem::take(&mut player.puts));
+        // Whoever started it may have stopped waiting.
+        let _ = done.send(Replayed {
+            end,
+            difference,
+            puts,
+            cost,
+        });
+    }
+}

@@ -1,0 +1,201 @@
+//! The inputs of the running call. Nobody knows yet whether it will fail, so this must be cheap:
+//! messages and values are shared, nothing is encoded, and the buffers serve the next call.
+
+use oncue_core::definition::Recordings;
+use oncue_core::message::Body;
+
+use crate::contract::recording::{Answer, Blob, Call, Entry, GuestClock, Readings};
+
+/// Bytes of calls and answers.
+pub(super) const MAX_BYTES: usize = 1 << 20;
+
+/// What an entry, a message or a piece of a response counts beside its content, in bytes.
+pub(super) const OVERHEAD: usize = 128;
+
+/// The longest message body in a recording, in bytes. A longer one is read from its queue later.
+pub(super) const MAX_BODY: u64 = 32 << 10;
+
+/// Readings of each clock.
+const MAX_READINGS: usize = 4096;
+
+/// Random bytes.
+const MAX_RANDOM: usize = 32 << 10;
+
+/// The place of a call whose answer is still to come.
+#[derive(Clone, Copy, Debug)]
+pub struct Slot {
+    generation: u64,
+    index: usize,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Recorder {
+    is_on: bool,
+    /// Apart from the rest, so that a handler that makes one put allocates nothing.
+    first: Option<Entry>,
+    rest: Vec<Entry>,
+    pub(super) clocks: Readings,
+    pub(super) random: Vec<u8>,
+    bytes: usize,
+    /// Counts restarts: a response may arrive after the call that asked for it.
+    generation: u64,
+    /// It has a message whose body is gone once its unit commits.
+    needs_store: bool,
+    /// Something did not fit.
+    pub(super) is_cut: bool,
+    /// The instance did work before the first entry.
+    pub(super) is_reused: bool,
+}
+
+impl Recorder {
+    pub(crate) fn new(recordings: Recordings) -> Self {
+        Self {
+            is_on: recordings != Recordings::Off,
+            ..Self::default()
+        }
+    }
+
+    /// Forgets everything: another call begins.
+    pub(crate) fn restart(&mut self) {
+        self.first = None;
+        self.rest.clear();
+        self.clocks.wall.clear();
+        self.clocks.monotonic.clear();
+        self.clocks.time_left.clear();
+        self.random.clear();
+        self.bytes = 0;
+        self.generation += 1;
+        (self.needs_store, self.is_cut, self.is_reused) = (false, false, false);
+    }
+
+    /// A unit of a trigger-style call has ended. Earlier units are kept, since they made the
+    /// instance what it is, for as long as they leave the next one half of the room.
+    pub(super) fn unit_ended(&mut self) {
+        let Readings {
+            wall,
+            monotonic,
+            time_left,
+        } = &self.clocks;
+        let readings = wall.len().max(monotonic.len()).max(time_left.len());
+        let is_crowded = self.bytes > MAX_BYTES / 2
+            || readings > MAX_READINGS / 2
+            || self.random.len() > MAX_RANDOM / 2;
+        if is_crowded || self.is_cut || self.needs_store {
+            self.restart();
+            self.is_reused = true;
+        }
+    }
+
+    pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.first.iter().chain(&self.rest)
+    }
+
+    /// Takes so many bytes of the room, if they are left.
+    pub(super) fn reserve(&mut self, bytes: usize) -> bool {
+        let fits = bytes <= MAX_BYTES - self.bytes;
+        self.bytes += if fits { bytes } else { 0 };
+        self.is_cut |= !fits;
+        fits
+    }
+
+    pub(super) fn add(&mut self, call: Call, answer: Answer) -> Option<Slot> {
+        if !self.is_on || !self.reserve(OVERHEAD + call_bytes(&call)) {
+            return None;
+        }
+        let entry = Entry {
+            call,
+            answer: self.fitted(answer),
+        };
+        match self.first {
+            None => self.first = Some(entry),
+            Some(_) => self.rest.push(entry),
+        }
+        Some(Slot {
+            generation: self.generation,
+            index: self.rest.len(),
+        })
+    }
+
+    pub(super) fn answer(&mut self, slot: Slot, answer: Answer) {
+        let answer = self.fitted(answer);
+        if let Some(place) = self.answer_mut(slot) {
+            *place = answer;
+        }
+    }
+
+    pub(super) fn answer_mut(&mut self, slot: Slot) -> Option<&mut Answer> {
+        let entry = match slot.index {
+            _ if slot.generation != self.generation => None,
+            0 => self.first.as_mut(),
+            index => self.rest.get_mut(index - 1),
+        };
+        entry.map(|entry| &mut entry.answer)
+    }
+
+    fn fitted(&mut self, answer: Answer) -> Answer {
+        if let Answer::Message(got) = &answer {
+            let body = &got.0.message.body;
+            self.needs_store |= body.len() > MAX_BODY || matches!(body, Body::Stored { .. });
+        }
+        if self.reserve(answer_bytes(&answer)) {
+            answer
+        } else {
+            Answer::LeftOut
+        }
+    }
+
+    pub(super) fn read(&mut self, clock: GuestClock, reading: u64) {
+        let readings = self.clocks.of(clock);
+        if self.is_on && readings.len() < MAX_READINGS {
+            readings.push(reading);
+        } else {
+            self.is_cut = true;
+        }
+    }
+
+    pub(super) fn drew(&mut self, bytes: &[u8]) {
+        if self.is_on {
+            let kept = bytes.len().min(MAX_RANDOM - self.random.len());
+            self.random.extend_from_slice(&bytes[..kept]);
+            self.is_cut |= kept < bytes.len();
+        }
+    }
+}
+
+fn call_bytes(call: &Call) -> usize {
+    match call {
+        Call::Get {
+            select: Some(text), ..
+        }
+        | Call::StateKeys { after: Some(text) }
+        | Call::State { key: text } => text.len(),
+        Call::Http { method, url } => method.len() + url.len(),
+        _ => 0,
+    }
+}
+
+fn answer_bytes(answer: &Answer) -> usize {
+    let messages = match answer {
+        Answer::Message(message) => std::slice::from_ref(message),
+        Answer::Page { messages, .. } => messages,
+        Answer::Value(Some(value)) => return value.0.len(),
+        Answer::Keys(keys) => return keys.iter().map(|key| size_of::<String>() + key.len()).sum(),
+        Answer::Response(response) => return header_bytes(&response.headers),
+        Answer::Refused(error) => return error.to_string().len(),
+        _ => return 0,
+    };
+    // A long body is the open unit's to account for: it is not held beyond that unit.
+    let bytes = messages.iter().map(|message| {
+        let message = &message.0.message;
+        let body = Some(message.body.len()).filter(|size| *size <= MAX_BODY);
+        body.unwrap_or(0) + crate::contract::put::property_bytes(&message.header.properties)
+    });
+    bytes.map(|bytes| 4 * OVERHEAD + bytes as usize).sum()
+}
+
+pub(super) fn header_bytes(headers: &[(String, Blob)]) -> usize {
+    headers
+        .iter()
+        .map(|(name, value)| OVERHEAD + name.len() + value.0.len())
+        .sum()
+}
