@@ -75,6 +75,7 @@ pub(crate) fn task(identity: &Identity, mut record: TaskRecord) -> Option<TaskRe
     }
     if !identity.may_on(Right::Browse, &record.queue) {
         record.cost.log_tail.clear();
+        record.cost.notes.clear();
         record.detail = None;
         record.backtrace = None;
         for message in &mut record.messages {

@@ -201,6 +201,7 @@ struct TaskPage {
     sees_host: bool,
     puts: Vec<(String, u64)>,
     refused: Vec<(String, u64)>,
+    notes: Vec<String>,
     flow: Flow,
 }
 
@@ -242,6 +243,7 @@ pub(super) async fn show(
         body: Body::read(&kept.body.bytes, kept.body.size, as_is),
     });
     let told = record.messages.len() as u64;
+    let (refused, notes) = (record.cost.refused.iter(), record.cost.notes.iter());
     page(&TaskPage {
         row: TaskListRow::of(&record, now),
         ended_at: record.ended.map(format::moment),
@@ -257,12 +259,8 @@ pub(super) async fn show(
             .iter()
             .map(|put| (put.queue.to_string(), put.messages))
             .collect(),
-        refused: record
-            .cost
-            .refused
-            .iter()
-            .map(|r| (format::plain(&r.what), r.times))
-            .collect(),
+        refused: refused.map(|r| (format::plain(&r.what), r.times)).collect(),
+        notes: notes.map(|note| format::plain(note)).collect(),
         flow: flow(&record.steps),
         plugin: record.plugin,
         digest: format::digest(&record.digest),

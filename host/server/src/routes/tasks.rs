@@ -8,6 +8,7 @@ use oncue_core::code::Code;
 use oncue_core::message::MessageId;
 use oncue_core::outcome::Outcome;
 use oncue_manager::api::{MAX_TASKS, TaskFilter};
+use oncue_manager::contract::recording::Call;
 use oncue_manager::contract::status::VisibleQueues;
 use oncue_manager::contract::task::TaskId;
 use serde_json::Value;
@@ -24,6 +25,7 @@ use crate::openapi::{Absent, Common, Conflict};
 use crate::wire::case::CaseJson;
 use crate::wire::fields::{boolean, integer, text, word};
 use crate::wire::put::queue_name;
+use crate::wire::recording::RecordingSchema;
 use crate::wire::schema::TaskSchema;
 
 /// Records of one answer when nothing else is asked for.
@@ -34,6 +36,7 @@ pub(super) fn routes() -> OpenApiRouter<App> {
         .routes(routes!(list_tasks))
         .routes(routes!(show_task))
         .routes(routes!(show_case))
+        .routes(routes!(show_recording))
 }
 
 /// Tasks of the queues that the identity may see, newest first: those that run, recent ones, and
@@ -120,12 +123,7 @@ async fn show_case(
     who: Who,
     query: Query,
 ) -> RouteResult<Json<Value>> {
-    let mut message = None;
-    query.read(&["message"], |_, value| {
-        let id = text(value)?.parse::<MessageId>();
-        message = Some(id.map_err(|error| error.to_string())?);
-        Ok(())
-    })?;
+    let message = wanted_message(&query)?;
     let record = app.handle.task(task).await?;
     if !who.0.sees(&record.queue) {
         return Err(unknown(task));
@@ -134,4 +132,47 @@ async fn show_case(
     let mut failure = app.handle.failed_unit(task, message).await?;
     let withheld = sight::failed_unit(&who.0, &mut failure.unit);
     json(&CaseJson::new(&failure, withheld))
+}
+
+fn wanted_message(query: &Query) -> RouteResult<Option<MessageId>> {
+    let mut message = None;
+    query.read(&["message"], |_, value| {
+        let id = text(value)?.parse::<MessageId>();
+        message = Some(id.map_err(|error| error.to_string())?);
+        Ok(())
+    })?;
+    Ok(message)
+}
+
+/// The recording of a failed task, for `oncue replay`: its message, configuration, clock readings,
+/// random numbers, state and the answers to its calls, with secrets masked. A part of it would not
+/// replay, so it needs `browse` on all queues, and `observe`.
+#[utoipa::path(
+    get, path = "/v1/tasks/{task}/recording", tag = "tasks",
+    params(
+        ("task" = u64, Path, description = "The task"),
+        ("message" = Option<String>, Query,
+            description = "Its failure on this message; the last one if left out")
+    ),
+    responses(
+        (status = 200, description = "The recording", body = RecordingSchema),
+        Common, Absent, Conflict
+    )
+)]
+async fn show_recording(
+    State(app): State<App>,
+    TaskPath(task): TaskPath,
+    who: Who,
+    query: Query,
+) -> RouteResult<Json<Value>> {
+    who.must_everywhere(Right::Observe)?;
+    let recording = app.handle.recording(task, wanted_message(&query)?).await?;
+    // A grant of all queues does not reach the manager's own.
+    who.must(Right::Browse, &recording.trigger.queue)?;
+    for entry in &recording.calls {
+        if let Call::Get { queue, .. } | Call::Browse { queue } = &entry.call {
+            who.must(Right::Browse, queue)?;
+        }
+    }
+    json(&recording)
 }

@@ -15,6 +15,7 @@ pub(crate) mod page;
 pub(crate) mod plugin_schema;
 mod property_headers;
 pub(crate) mod put;
+pub(crate) mod recording;
 pub(crate) mod resend;
 pub(crate) mod schema;
 pub(crate) mod text;

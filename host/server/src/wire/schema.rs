@@ -461,6 +461,9 @@ pub(crate) struct TaskCostSchema {
     log_cut: u64,
     /// What was asked for without a grant.
     refused: Vec<RefusalSchema>,
+    /// What the host noticed that may explain the result.
+    #[schema(required = false)]
+    notes: Vec<String>,
 }
 
 /// Something asked for without a grant.

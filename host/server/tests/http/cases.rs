@@ -178,3 +178,27 @@ async fn pausing_a_process_does_not_reveal_its_configuration() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_recording_needs_the_rights_to_all_that_is_in_it_and_reading_it_is_audited() {
+    for (browse, lacks) in [(&["work", "salaries"][..], "browse"), (&["*"], "observe")] {
+        let (guarded, admin, clerk, task) = after_payday(grants(&[], &[], browse)).await;
+        let path = format!("/v1{task}/recording");
+        let refusal = guarded
+            .call(&clerk, "GET", &path)
+            .await
+            .problem(403, "not-permitted");
+        assert!(refusal["detail"].to_string().contains(lacks), "{refusal}");
+        let recording = read(&guarded, &admin, &path).await;
+        for kept in [
+            "march",
+            "year to date oncue-secret-bank",
+            "payslip oncue-secret-bank",
+        ] {
+            assert!(recording.contains(kept), "{kept}: {recording}");
+        }
+        assert!(!recording.contains(SECRET), "{recording}");
+        let audit = read(&guarded, &admin, "/v1/audit?action=task-recording").await;
+        assert!(audit.contains("\"done\""), "{audit}");
+    }
+}

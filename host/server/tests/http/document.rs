@@ -6,7 +6,7 @@ use crate::harness::Server;
 use crate::schema::Document;
 
 /// Every route of the API. The order is that of the formats' table.
-pub(crate) const ROUTES: [&str; 65] = [
+pub(crate) const ROUTES: [&str; 66] = [
     "GET /v1/queues",
     "PUT /v1/queues/{queue}",
     "GET /v1/queues/{queue}",
@@ -53,6 +53,7 @@ pub(crate) const ROUTES: [&str; 65] = [
     "GET /v1/tasks",
     "GET /v1/tasks/{task}",
     "GET /v1/tasks/{task}/case",
+    "GET /v1/tasks/{task}/recording",
     "GET /v1/alarms",
     "GET /v1/status",
     "GET /v1/ledger",

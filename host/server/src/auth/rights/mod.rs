@@ -53,7 +53,7 @@ pub(crate) struct Rule {
     path: &'static str,
     /// What is needed.
     pub(crate) need: Need,
-    /// The action's name in the audit log, if the route changes something that is kept there.
+    /// The action's name in the audit log, if calls of the route are kept there.
     pub(crate) action: Option<&'static str>,
     /// A page for people at a browser, or what it needs.
     is_page: bool,

@@ -210,6 +210,13 @@ pub(super) const TABLE: &[Rule] = &[
     look("/v1/tasks", Someone),
     look("/v1/tasks/{task}", Someone),
     look("/v1/tasks/{task}/case", Someone),
+    // Changes nothing, but takes state and other systems' answers off the host.
+    change(
+        "GET",
+        "/v1/tasks/{task}/recording",
+        Everywhere(Browse),
+        "task-recording",
+    ),
     change("POST", "/v1/pause", Everywhere(Operate), "host-pause"),
     change("POST", "/v1/resume", Everywhere(Operate), "host-resume"),
     look("/v1/status", Everywhere(Observe)),
