@@ -10,5 +10,6 @@ mod matrix;
 mod native;
 mod project;
 mod python_imports;
+mod replay;
 mod script;
 mod templates;

@@ -17,10 +17,13 @@ use crate::work::outcome_of;
 const QUEUE: &str = "matrix";
 const OUTPUT: &str = "matrix.out";
 
-const NPM_INSTALL: &str =
+pub const CARGO_ADD: &str = "cargo add serde_json@1";
+pub const PIP_INSTALL: &str = "python3 -m zipfile -c ./money-1.0-py3-none-any.whl library/* && \
+    echo ./money-1.0-py3-none-any.whl >>requirements.txt";
+pub const NPM_INSTALL: &str =
     "npm install --install-links --prefer-offline --no-audit --no-fund ./library";
 
-fn build(lang: &str, add_dependency: &str) -> Project {
+pub fn build(lang: &str, add_dependency: &str) -> Project {
     let place = tempfile::tempdir().expect("a temporary directory");
     let folder = new_project(place.path(), QUEUE, lang);
     let handlers = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/matrix");
@@ -64,6 +67,7 @@ impl Matrix {
         home.copy(&project.component, "matrix.wasm");
         let host = home.start();
         large_plugin(&host, QUEUE);
+        super::replay::keep_compiled(&home, &project);
         Self {
             host,
             web,
@@ -270,7 +274,7 @@ fn quickjs(lang: &str) -> Matrix {
 #[test]
 fn rust_is_never_wrong_quietly() {
     if has(&["cargo"]) {
-        compiled("rust", "cargo add serde_json@1");
+        compiled("rust", CARGO_ADD);
     }
 }
 
@@ -309,9 +313,7 @@ fn python_is_never_wrong_quietly() {
     if !has(&["python3", "componentize-py"]) {
         return;
     }
-    let wheel = "./money-1.0-py3-none-any.whl";
-    let add = format!("python3 -m zipfile -c {wheel} library/* && echo {wheel} >>requirements.txt");
-    let matrix = Matrix::start("python", &add);
+    let matrix = Matrix::start("python", PIP_INSTALL);
     matrix.common();
     matrix.interfaces("trapped");
     matrix.no_answer_is_dropped();

@@ -3,3 +3,4 @@
 pub mod components;
 pub mod handler_tests;
 pub mod new;
+pub mod replay;

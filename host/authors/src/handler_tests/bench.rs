@@ -52,7 +52,7 @@ const SLOTS: u32 = 16;
 pub(super) struct Bench {
     pub(super) plugin: SinglePlugin,
     runtime: Runtime,
-    tasks: Arc<WasmTaskHost>,
+    pub(super) tasks: Arc<WasmTaskHost>,
 }
 
 impl Bench {

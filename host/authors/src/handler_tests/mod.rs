@@ -15,6 +15,7 @@
 //! | `refusals` | wrong queue names and missing grants |
 //! | `faults`, `fuel`, `verdict` | runs in which something goes wrong, and what they must come to |
 //! | `one_shot`, `suite` | `oncue run`, `oncue test` |
+//! | `replay` | `oncue replay` |
 //! | `trial`, `report`, `junit` | results, what is printed, and what CI systems read |
 
 mod bench;
@@ -32,6 +33,7 @@ mod one_shot;
 mod plugin;
 mod probe;
 mod refusals;
+pub mod replay;
 mod report;
 mod suite;
 mod trial;

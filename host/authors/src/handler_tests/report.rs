@@ -212,6 +212,9 @@ fn trouble(screen: &Screen, task: &TaskRecord) -> Result<(), Failure> {
         let times = number_of(refusal.times, "time");
         screen.text(&format!("not granted: {} ({times})", refusal.what))?;
     }
+    for note in &task.cost.notes {
+        screen.line(&format!("note: {note}"))?;
+    }
     if !task.cost.log_tail.is_empty() {
         let cut = match task.cost.log_cut {
             0 => String::new(),
@@ -328,6 +331,7 @@ pub(super) fn trouble_lines(observed: &Observed) -> Vec<String> {
     for task in &observed.tasks {
         let what = task.cost.refused.iter().map(|refusal| &refusal.what);
         lines.extend(what.map(|what| format!("not granted: {what}")));
+        lines.extend(task.cost.notes.iter().map(|note| format!("note: {note}")));
         lines.extend(
             task.detail
                 .as_ref()

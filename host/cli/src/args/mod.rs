@@ -235,6 +235,8 @@ pub(crate) enum Command {
     /// Show one task, or make a golden case of its failure
     #[command(subcommand)]
     Task(operations::TaskCommand),
+    /// Run a failed task again with its recorded inputs; does another version cure it?
+    Replay(oncue_authors::args::replay::ReplayArgs),
     /// Show what tasks wrote to their logs; -f goes on as tasks end
     Logs(operations::LogsArgs),
     /// Show the state of the host

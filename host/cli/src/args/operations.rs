@@ -39,7 +39,8 @@ Examples:
 
 The host keeps the last failures in memory: what the handler had in hand, the state it read, what \
 it had put. The case is a folder, task-ID, with input.json and expected.json; failure.json tells \
-what happened, with the puts that were undone. What a case cannot hold is said as a note.";
+what happened, with the puts that were undone. What a case cannot hold is said as a note. \
+recording.json has that too, clock and HTTP responses included, for \"oncue replay\".";
 
 const WAIT: &str = "\
 Examples:

@@ -13,7 +13,7 @@ use oncue_terminal::render::text::from_base64;
 use oncue_terminal::render::values::{at, items, plain};
 use serde_json::Value;
 
-use super::Context;
+use super::{Context, replay};
 use crate::args::operations::ExportArgs;
 use crate::client::Request;
 
@@ -28,6 +28,11 @@ pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     let folder = args.directory.join(name(&args.task, args));
     write(&folder, &case)?;
     let screen = &context.screen;
+    // By its message, since a task that still runs may have failed again meanwhile.
+    match replay::fetch(context, &args.task, at(&case, "message").as_str()) {
+        Ok(recording) => replay::save(&folder.join(replay::IN_CASE), &recording)?,
+        Err(failure) => screen.say(&format!("note: no {}: {failure}", replay::IN_CASE)),
+    }
     if screen.is_json() {
         return screen.json(&case);
     }

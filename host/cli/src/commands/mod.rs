@@ -27,6 +27,7 @@ pub(crate) mod plugin;
 mod process;
 mod put;
 mod queue;
+mod replay;
 mod resend;
 mod rollout;
 mod shell;
@@ -106,6 +107,7 @@ fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
         Command::Explain(args) => explain::run(context, args),
         Command::Tasks(args) => task::list(context, args),
         Command::Task(command) => task::run(context, command),
+        Command::Replay(args) => replay::run(context, args),
         Command::Logs(args) => logs::run(context, args),
         Command::Status => status::run(context),
         Command::Top(args) => top::run(context, args),

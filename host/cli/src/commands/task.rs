@@ -83,6 +83,9 @@ pub(super) fn run(context: &Context, command: &TaskCommand) -> Result<(), Failur
     }
     screen.headline(&headline(&task))?;
     screen.table(&facts(&task), "")?;
+    for note in at(&task, "cost.notes").as_array().into_iter().flatten() {
+        screen.line(&format!("note: {}", plain(note)))?;
+    }
     let messages = messages(&task);
     if !messages.is_empty() {
         screen.line("")?;

@@ -183,6 +183,9 @@ impl<'a> News<'a> {
             let (what, times) = (escape_line(&refusal.what), number_of(refusal.times, "time"));
             lines.push(format!("  refused: {what} ({times}); see grants"));
         }
+        for note in &record.cost.notes {
+            lines.push(format!("  note: {}", escape_line(note)));
+        }
         if record.outcome.is_some_and(Outcome::is_failure) {
             let id = record.id;
             lines.push(format!(

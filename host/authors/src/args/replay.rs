@@ -1,0 +1,64 @@
+//! Arguments of `replay`.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+use oncue_core::message::MessageId;
+use oncue_core::names::QueueName;
+use oncue_terminal::fields::queue_name;
+use serde::Serialize;
+
+const EXAMPLES: &str = "\
+Examples:
+  oncue replay 17                           does task 17 fail again in the same way?
+  oncue replay 17 --plugin fixed.wasm       does this version cure it?
+  oncue replay 17 --manifest orders.toml    do these limits and grants?
+  oncue replay 17 --save failure.json       take it to another machine
+  oncue replay failure.json --plugin .      with the project in this folder; no host is asked
+
+The handler runs here, with the recorded message, configuration, clock, random numbers, state and \
+answers. It reaches no queue, no secret and no network.
+
+Exit codes: 0 the verdict is the expected one, 1 it is another, 2 the file is no recording, 3 \
+task, file or component not found, 4 no recording is kept or the plugin is refused.";
+
+/// Arguments of `replay`.
+#[derive(Args, Debug)]
+#[command(after_long_help = EXAMPLES)]
+pub struct ReplayArgs {
+    /// A task's id, a dead letter's id, a saved recording (- for stdin), or an exported case
+    #[arg(value_name = "TASK|FILE")]
+    pub source: PathBuf,
+    /// The task's failure on this message [default: the last one]
+    #[arg(long, value_name = "MESSAGE")]
+    pub message: Option<MessageId>,
+    /// The backout queue that the dead letter is in [default: oncue.dead-letter]
+    #[arg(long, value_name = "QUEUE", value_parser = queue_name)]
+    pub queue: Option<QueueName>,
+    /// The component, or a project's folder [default: the version that failed, if it is here]
+    #[arg(long, value_name = "PLUGIN")]
+    pub plugin: Option<PathBuf>,
+    /// Use what this manifest sets in place of the recorded limits, grants and configuration
+    #[arg(long, value_name = "FILE")]
+    pub manifest: Option<PathBuf>,
+    /// The verdict that exits with 0 [default: cured with --plugin or --manifest, else same-end]
+    #[arg(long, value_enum, value_name = "VERDICT")]
+    pub expect: Option<Verdict>,
+    /// Write the recording to this new file, and run nothing
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["plugin", "manifest", "expect"])]
+    pub save: Option<PathBuf>,
+}
+
+/// What a replay comes to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum Verdict {
+    /// It fails with the same outcome and words
+    SameEnd,
+    /// Another version or manifest succeeds
+    Cured,
+    /// It ends in some other way
+    OtherEnd,
+    /// It needs an answer that was not recorded
+    Diverged,
+}

@@ -1,0 +1,171 @@
+//! `oncue replay`: runs a recording with the component that failed, or with another, and compares
+//! the ends.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use oncue_core::definition::{Patch as _, ProcessAttributes};
+use oncue_manager::contract::recording::{FORMAT, Recording};
+use oncue_manager::queue_manager::replay;
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::Screen;
+use serde::Deserialize;
+
+use self::report::Report;
+use super::bench::Bench;
+use super::plugin;
+use crate::args::replay::{ReplayArgs, Verdict};
+use crate::project::Project;
+
+mod report;
+
+/// Reads a recording.
+///
+/// # Errors
+/// What is wrong with the text, as the rest of a sentence about it.
+pub fn parse(text: &str) -> Result<Recording, String> {
+    #[derive(Deserialize)]
+    #[serde(rename_all = "kebab-case", expecting = "a recording")]
+    struct Version {
+        oncue_recording: u32,
+    }
+    let wrong =
+        |error| format!("is no recording ({error}); make one with: oncue replay TASK --save FILE");
+    let Version {
+        oncue_recording: format,
+    } = serde_json::from_str(text).map_err(wrong)?;
+    if format != FORMAT {
+        return Err(format!(
+            "is a recording of format {format}, and this oncue reads {FORMAT}; use the version of \
+             the host that made it"
+        ));
+    }
+    serde_json::from_str(text).map_err(wrong)
+}
+
+/// Replays and reports. `on_host` are the places at which a host on this machine would have the
+/// component, the best first.
+///
+/// # Errors
+/// The component is not found or is refused, or the verdict is not the expected one.
+pub fn run(
+    screen: &Screen,
+    args: &ReplayArgs,
+    recorded: &Recording,
+    on_host: &[PathBuf],
+) -> Result<(), Failure> {
+    let bench = load(screen, args, recorded, on_host)?;
+    let (plugin, mut tried) = (&bench.plugin, recorded.clone());
+    let (old, new) = (&recorded.component, &plugin.version);
+    tried.component.digest.clone_from(&new.digest);
+    if new.digest != old.digest && new.style.works_the_queue() == old.style.works_the_queue() {
+        tried.component.style = new.style;
+    }
+    let mut by_manifest = recorded.process.clone();
+    plugin.definitions.process.apply(&mut by_manifest);
+    let changes = changed_attributes(&recorded.process, &by_manifest);
+    let is_changed = new.digest != old.digest || (args.manifest.is_some() && !changes.is_empty());
+    if args.manifest.is_some() {
+        tried.process = by_manifest;
+    }
+    let replayed = replay(tried, bench.tasks.clone()).map_err(|error| {
+        let reason = match new.style.works_the_queue() == old.style.works_the_queue() {
+            true => error.0,
+            false => format!(
+                "it is of {} style; name one of {} style",
+                new.style, old.style
+            ),
+        };
+        let file = plugin.component.display();
+        Failure::new(
+            Exit::Refused,
+            format!("\"{file}\" cannot replay this recording: {reason}"),
+        )
+    })?;
+    let mut report = Report::new(recorded, plugin, replayed, is_changed);
+    if !changes.is_empty() {
+        let changes = changes.join(", ");
+        report.notes.push(match args.manifest {
+            Some(_) => format!("taken from the manifest: {changes}"),
+            None => format!("as recorded, unlike the plugin's manifest: {changes}; see --manifest"),
+        });
+    }
+    report.show(screen)?;
+    let tries_a_fix = args.plugin.is_some() || args.manifest.is_some();
+    let usual = if tries_a_fix {
+        Verdict::Cured
+    } else {
+        Verdict::SameEnd
+    };
+    match report.verdict == args.expect.unwrap_or(usual) {
+        true => Ok(()),
+        false => Err(Failure::new(Exit::Failed, "")),
+    }
+}
+
+/// The names of the attributes that differ, but for those that no call depends on.
+fn changed_attributes(old: &ProcessAttributes, new: &ProcessAttributes) -> Vec<&'static str> {
+    const INERT: [&str; 6] = [
+        "component",
+        "description",
+        "style",
+        "reuse",
+        "batch",
+        "recordings",
+    ];
+    let pairs = old.entries().into_iter().zip(new.entries());
+    let changed = pairs.filter(|(old, new)| old != new && !INERT.contains(&old.0));
+    changed.map(|((name, _), _)| name).collect()
+}
+
+fn load(
+    screen: &Screen,
+    args: &ReplayArgs,
+    recorded: &Recording,
+    on_host: &[PathBuf],
+) -> Result<Bench, Failure> {
+    let named = args
+        .plugin
+        .clone()
+        .map_or_else(|| find(recorded, on_host), Ok)?;
+    let (component, manifest) = if named.is_dir() {
+        let project = Project::read(&named)?;
+        (
+            project.component,
+            args.manifest.clone().or(project.manifest),
+        )
+    } else {
+        (named, args.manifest.clone())
+    };
+    if manifest.is_some() || component.with_extension("toml").is_file() {
+        return plugin::load(screen, &component, manifest.as_deref());
+    }
+    // Loading makes a trial instance, for which the default limits may be too low.
+    let usual = ProcessAttributes::default();
+    let memory = usual.memory.max(recorded.process.memory);
+    let table_elements = usual.table_elements.max(recorded.process.table_elements);
+    let limits = format!("[process]\nmemory = {memory}\ntable-elements = {table_elements}\n");
+    let folder = tempfile::tempdir().context("a temporary directory cannot be made")?;
+    let manifest = folder.path().join("recorded.toml");
+    std::fs::write(&manifest, limits).context("a temporary file cannot be written")?;
+    plugin::load(screen, &component, Some(&manifest))
+}
+
+/// The component or project to use when none is named.
+fn find(recorded: &Recording, on_host: &[PathBuf]) -> Result<PathBuf, Failure> {
+    let (name, digest) = (&recorded.component.plugin, &recorded.component.digest);
+    let here = PathBuf::from(format!("{name}.wasm"));
+    let file = on_host.iter().chain([&here]).find(|file| file.is_file());
+    let project = || {
+        Project::read(Path::new("."))
+            .ok()
+            .filter(|project| project.plugin == *name)
+    };
+    file.cloned().or_else(|| Some(project()?.folder)).ok_or_else(|| {
+        let text = format!(
+            "plugin \"{name}\" (version {digest:.12}) is not in the data directory, the plugins \
+             directory or this folder; name its component with --plugin FILE"
+        );
+        Failure::new(Exit::NotFound, text)
+    })
+}

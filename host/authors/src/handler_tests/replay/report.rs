@@ -1,0 +1,228 @@
+//! The verdict of a replay, for people and as JSON.
+
+use anyhow::Context as _;
+use oncue_core::message::MessageId;
+use oncue_core::names::QueueName;
+use oncue_core::outcome::Outcome;
+use oncue_manager::contract::recording::{Answer, Call, Recording};
+use oncue_manager::contract::replay::{ReplayEnd, Replayed};
+use oncue_manager::contract::task::{TaskCost, TaskId};
+use oncue_runtime::plugin::SinglePlugin;
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::Screen;
+use oncue_terminal::render::text::cut_line;
+use serde::Serialize;
+
+use crate::args::replay::Verdict;
+
+/// Characters of a put's body in a line.
+const SHOWN_BODY: usize = 80;
+
+/// Puts and message ids that are printed.
+const SHOWN_ITEMS: usize = 10;
+
+#[derive(Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) struct Report {
+    pub(super) verdict: Verdict,
+    task: TaskId,
+    queue: QueueName,
+    failed_on: Vec<MessageId>,
+    component: String,
+    recorded: End,
+    replayed: End,
+    first_difference: Option<FirstDifference>,
+    puts: Vec<Put>,
+    pub(super) notes: Vec<String>,
+    backtrace: Option<String>,
+    cost: TaskCost,
+}
+
+#[derive(Serialize)]
+struct End {
+    digest: String,
+    /// None of a replay that diverged.
+    outcome: Option<Outcome>,
+    detail: String,
+}
+
+#[derive(Serialize)]
+struct FirstDifference {
+    call: usize,
+    recorded: Option<String>,
+    replayed: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Put {
+    queue: QueueName,
+    /// The beginning of its body.
+    text: String,
+}
+
+impl Report {
+    /// `is_changed`: component or attributes are not the recorded ones.
+    pub(super) fn new(
+        recorded: &Recording,
+        plugin: &SinglePlugin,
+        replayed: Replayed,
+        is_changed: bool,
+    ) -> Self {
+        let (outcome, detail, backtrace) = match replayed.end {
+            ReplayEnd::Ended {
+                outcome,
+                detail,
+                backtrace,
+            } => (Some(outcome), detail, backtrace),
+            ReplayEnd::Diverged(reason) => (None, reason, None),
+        };
+        let verdict = match outcome {
+            None => Verdict::Diverged,
+            Some(same) if same == recorded.outcome && detail == recorded.detail => Verdict::SameEnd,
+            Some(Outcome::Committed) if is_changed => Verdict::Cured,
+            Some(_) => Verdict::OtherEnd,
+        };
+        let puts = replayed.puts.into_iter().map(|(queue, body)| Put {
+            queue,
+            text: String::from_utf8_lossy(&body).into_owned(),
+        });
+        Self {
+            verdict,
+            task: recorded.task,
+            queue: recorded.trigger.queue.clone(),
+            failed_on: recorded.failed_on.clone(),
+            component: plugin.component.display().to_string(),
+            recorded: End {
+                digest: recorded.component.digest.clone(),
+                outcome: Some(recorded.outcome),
+                detail: recorded.detail.clone(),
+            },
+            replayed: End {
+                digest: plugin.version.digest.clone(),
+                outcome,
+                detail,
+            },
+            first_difference: replayed.difference.map(|difference| FirstDifference {
+                call: difference.number,
+                recorded: difference.recorded.as_ref().map(Call::to_string),
+                replayed: difference.replayed.as_ref().map(Call::to_string),
+            }),
+            puts: puts.collect(),
+            notes: caveats(recorded, is_changed),
+            backtrace,
+            cost: replayed.cost,
+        }
+    }
+
+    pub(super) fn show(&self, screen: &Screen) -> Result<(), Failure> {
+        if screen.is_json() {
+            return screen.json(&serde_json::to_value(self).context("write the report")?);
+        }
+        let (task, queue) = (self.task, &self.queue);
+        let (verdict, meaning) = match self.verdict {
+            Verdict::SameEnd => ("same end", "fails again in the same way"),
+            Verdict::Cured => ("cured", "succeeds with this change"),
+            Verdict::OtherEnd => ("other end", "ends differently"),
+            Verdict::Diverged => ("diverged", "leaves the recording, so its end is unknown"),
+        };
+        screen.headline(&format!("{verdict}: task {task} of \"{queue}\" {meaning}"))?;
+        for (name, text) in self.facts() {
+            screen.line(&format!("{name:<10} {text}"))?;
+        }
+        let backtrace = self.backtrace.as_deref().unwrap_or_default();
+        for (title, text) in [
+            ("log:", self.cost.log_tail.as_str()),
+            ("backtrace:", backtrace),
+        ] {
+            if !text.is_empty() {
+                screen.line("")?;
+                screen.headline(title)?;
+                screen.text(text.trim_start_matches('\n'))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn facts(&self) -> Vec<(&'static str, String)> {
+        let (old, new) = (&self.recorded.digest, &self.replayed.digest);
+        let version = match old == new {
+            true => format!("{new:.12}, the one that failed"),
+            false => format!("{new:.12} ({}) in place of {old:.12}", self.component),
+        };
+        let mut facts = vec![
+            ("recorded", self.recorded.sentence()),
+            ("replayed", self.replayed.sentence()),
+            ("version", version),
+        ];
+        facts.extend(first_few(
+            "message",
+            self.failed_on.iter().map(ToString::to_string),
+        ));
+        if let Some(FirstDifference {
+            call,
+            recorded,
+            replayed,
+        }) = &self.first_difference
+        {
+            let [was, is] =
+                [recorded, replayed].map(|call| call.as_deref().unwrap_or("no more calls"));
+            facts.push(("differs", format!("at call {call}: {is}; recorded: {was}")));
+        }
+        let put = |put: &Put| format!("{}: {}", put.queue, cut_line(&put.text, SHOWN_BODY));
+        facts.extend(first_few("tried put", self.puts.iter().map(put)));
+        facts.extend(
+            self.cost
+                .refused
+                .iter()
+                .map(|refusal| ("no grant", refusal.what.clone())),
+        );
+        let notes = self.notes.iter().chain(&self.cost.notes);
+        facts.extend(notes.map(|note| ("note", note.clone())));
+        facts
+    }
+}
+
+fn first_few(
+    name: &'static str,
+    all: impl ExactSizeIterator<Item = String>,
+) -> impl Iterator<Item = (&'static str, String)> {
+    let more = (all.len() > SHOWN_ITEMS).then(|| "and more; see -o json".to_owned());
+    all.take(SHOWN_ITEMS)
+        .chain(more)
+        .map(move |text| (name, text))
+}
+
+impl End {
+    fn sentence(&self) -> String {
+        let outcome = self.outcome.map_or("stopped", Outcome::as_str);
+        match self.detail.as_str() {
+            "" => outcome.to_owned(),
+            detail => format!("{outcome}: {detail}"),
+        }
+    }
+}
+
+/// Why the verdict may not hold on a host.
+fn caveats(recorded: &Recording, is_changed: bool) -> Vec<String> {
+    let mut notes = recorded.notes.clone();
+    if recorded.outcome == Outcome::PastDeadline {
+        notes.push(
+            "a deadline depends on the machine and its load; a call that had no answer by then \
+             gets none in a replay"
+                .to_owned(),
+        );
+    }
+    let sent_something = recorded.calls.iter().any(|entry| match entry.call {
+        Call::Http { .. } | Call::Request { .. } => true,
+        Call::Put { .. } => matches!(entry.answer, Answer::Refused(_)),
+        _ => false,
+    });
+    if is_changed && sent_something {
+        notes.push(
+            "servers and queues answer as recorded, whatever headers and bodies are sent to them \
+             this time"
+                .to_owned(),
+        );
+    }
+    notes
+}

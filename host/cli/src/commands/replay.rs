@@ -1,0 +1,114 @@
+//! `replay`: gets a recording from the host or from a file, and saves it or has it run here.
+
+use std::fs::OpenOptions;
+use std::io::{ErrorKind, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+use oncue_authors::args::replay::ReplayArgs;
+use oncue_authors::handler_tests::replay;
+use oncue_core::message::MessageId;
+use oncue_core::names::QueueName;
+use oncue_core::printable::escape_json;
+use oncue_core::text::decode;
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::input;
+use oncue_terminal::render::values::at;
+use serde_json::json;
+
+use super::Context;
+use crate::client::Request;
+
+/// The recording's file in the folder of an exported case.
+pub(super) const IN_CASE: &str = "recording.json";
+
+/// The longest file, in bytes.
+const MAX_FILE: u64 = 256 << 20;
+
+pub(super) fn run(context: &Context, args: &ReplayArgs) -> Result<(), Failure> {
+    let source = args.source.to_string_lossy();
+    let text = if let Ok(letter) = source.parse::<MessageId>() {
+        let queue = args.queue.clone().unwrap_or_else(QueueName::dead_letter);
+        fetch(context, &last_task(context, &queue, letter)?, Some(letter))?
+    } else if source.parse::<u64>().is_ok() {
+        fetch(context, &source, args.message)?
+    } else {
+        read(&args.source)?
+    };
+    let wrong = |fault| Failure::new(Exit::Usage, format!("\"{source}\" {fault}"));
+    let recording = replay::parse(&text).map_err(wrong)?;
+    if let Some(other) = args.message.filter(|id| !recording.failed_on.contains(id)) {
+        return Err(wrong(format!(
+            "is no failure on message {other}; leave --message out"
+        )));
+    }
+    if let Some(file) = &args.save {
+        save(file, &text)?;
+        let file = file.display().to_string();
+        let sentence = format!("saved \"{file}\"; it holds message bodies, state and responses");
+        return super::done(context, &json!({ "file": file }), &sentence);
+    }
+    let (component, config) = (&recording.component, &context.config);
+    let on_host = [
+        format!(
+            "{}/plugins-kept/{}.wasm",
+            config.text("data-dir"),
+            component.digest
+        )
+        .into(),
+        format!("{}/{}.wasm", config.text("plugins-dir"), component.plugin).into(),
+    ];
+    replay::run(&context.screen, args, &recording, &on_host)
+}
+
+/// The recording of a task, as the text of a file.
+pub(super) fn fetch(
+    context: &Context,
+    task: &str,
+    message: Option<impl ToString>,
+) -> Result<String, Failure> {
+    let request = Request::get(&["tasks", task, "recording"]).query("message", message);
+    Ok(format!("{:#}\n", context.client.ask(request)?))
+}
+
+/// The task that made a message a dead letter.
+fn last_task(context: &Context, queue: &QueueName, id: MessageId) -> Result<String, Failure> {
+    let request = Request::get(&["queues", queue.as_str(), "messages", &id.to_string()]);
+    let letter = context
+        .client
+        .ask(request.header("accept", "application/json"))?;
+    at(&letter, "dead-letter.task").as_str().map(str::to_owned).ok_or_else(|| {
+        let text = format!(
+            "message {id} was not moved to \"{queue}\" by a handler's failure; name one of: oncue \
+             tasks --failed"
+        );
+        Failure::new(Exit::Refused, text)
+    })
+}
+
+fn read(source: &Path) -> Result<String, Failure> {
+    let in_case = source.join(IN_CASE);
+    let file = if source.is_dir() { &in_case } else { source };
+    let bytes = input::read(file, MAX_FILE)?;
+    let text = decode(&bytes).map_err(|error| input::unreadable(file, error))?;
+    Ok(text.into_owned())
+}
+
+/// Writes a recording to a new file that only its owner can read.
+pub(super) fn save(file: &Path, text: &str) -> Result<(), Failure> {
+    let opened = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(file);
+    let written = opened.and_then(|mut opened| opened.write_all(escape_json(text).as_bytes()));
+    written.map_err(|error| {
+        let (exit, fact) = match error.kind() {
+            ErrorKind::AlreadyExists => {
+                (Exit::Refused, "is there already; name another".to_owned())
+            }
+            _ => (Exit::Failed, format!("cannot be written: {error}")),
+        };
+        Failure::new(exit, format!("file \"{}\" {fact}", file.display()))
+    })
+}
