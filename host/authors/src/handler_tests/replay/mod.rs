@@ -114,7 +114,8 @@ fn changed_attributes(old: &ProcessAttributes, new: &ProcessAttributes) -> Vec<&
         "recordings",
     ];
     let pairs = old.entries().into_iter().zip(new.entries());
-    let changed = pairs.filter(|(old, new)| old != new && !INERT.contains(&old.0));
+    let is_inert = |name: &str| INERT.contains(&name) || name.starts_with("rollout.");
+    let changed = pairs.filter(|(old, new)| old != new && !is_inert(old.0));
     changed.map(|((name, _), _)| name).collect()
 }
 
