@@ -340,5 +340,14 @@ impl Timetable {
     }
 }
 
+/// A moment as the clocks of a zone show it: `Mon 2026-02-02 06:00:00 CET`.
+#[must_use]
+pub fn on_clocks_of(zone: Tz, at: Timestamp) -> Option<String> {
+    let local = zone
+        .timestamp_millis_opt(i64::try_from(at.0).ok()?)
+        .single()?;
+    Some(local.format("%a %Y-%m-%d %H:%M:%S %Z").to_string())
+}
+
 #[cfg(test)]
 mod tests;

@@ -1,0 +1,88 @@
+//! The detail of a failure as a list shows it, and which failures have the same cause.
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+/// Longest summary, in characters.
+const MAX_SUMMARY: usize = 240;
+
+/// One line that starts with the handler's own words. What every panic has in common is left out.
+#[must_use]
+pub fn summary(detail: &str) -> String {
+    let whole = match detail.split_once("; its last words: ") {
+        None => detail.to_owned(),
+        Some((trap, words)) if trap.starts_with("panicked or aborted") => text_first(words),
+        Some((trap, words)) => {
+            let trap = trap.split("; then it ").next().unwrap_or(trap);
+            format!("{}; {trap}", text_first(words))
+        }
+    };
+    let mut rest = whole.chars().map(|c| if c == '\n' { ' ' } else { c });
+    let mut line: String = rest.by_ref().take(MAX_SUMMARY).collect();
+    if rest.next().is_some() {
+        line.push_str("...");
+    }
+    line
+}
+
+/// Rust prints a panic as thread, place, text.
+fn text_first(words: &str) -> String {
+    let panic = words.strip_prefix("thread ").and_then(|rest| {
+        let (_, rest) = rest.split_once(" panicked at ")?;
+        rest.split_once(": ")
+    });
+    panic.map_or_else(
+        || words.to_owned(),
+        |(place, text)| format!("{text} ({place})"),
+    )
+}
+
+/// Equal for failures that differ only in words with digits, such as ids and amounts. A place in
+/// the source and an HTTP status do tell causes apart. It may change between releases.
+#[must_use]
+pub fn fingerprint(detail: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    let mut is_status = false;
+    for word in summary(detail).split_whitespace() {
+        let is_place = word.starts_with('(') && word.contains('.') && word.contains(':');
+        if is_place || is_status || !word.contains(|c: char| c.is_ascii_digit()) {
+            word.hash(&mut hasher);
+        }
+        is_status = matches!(word, "status" | "HTTP" | "answered");
+    }
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn panic_at(place: &str, text: &str) -> String {
+        format!("panicked or aborted; its last words: thread 'x' (1) panicked at {place}: {text}")
+    }
+
+    #[test]
+    fn a_summary_starts_with_the_handlers_words() {
+        assert_eq!(
+            summary(&panic_at("a.rs:1:2", "no: way")),
+            "no: way (a.rs:1:2)"
+        );
+        assert_eq!(
+            summary("wanted 2 MiB; then it died; its last words: oh"),
+            "oh; wanted 2 MiB"
+        );
+        assert_eq!(summary("two\nlines"), "two lines");
+        assert_eq!(summary(&"ä".repeat(999)).chars().count(), MAX_SUMMARY + 3);
+    }
+
+    #[test]
+    fn ids_do_not_tell_causes_apart_and_words_places_and_statuses_do() {
+        let same = |a: &str, b: &str| fingerprint(a) == fingerprint(b);
+        assert!(same("order o-1 has no total", "order o-22 has no total"));
+        assert!(!same("order o-1 has no total", "order o-1 has no lines"));
+        assert!(!same("status 404", "status 503"));
+        assert!(!same(
+            &panic_at("a.rs:1:2", "no"),
+            &panic_at("a.rs:9:2", "no")
+        ));
+    }
+}
