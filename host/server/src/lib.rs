@@ -42,6 +42,7 @@ mod doctor;
 mod error;
 mod exposition;
 mod extract;
+mod failures;
 mod files;
 mod guard;
 mod json_answer;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use oncue_core::cause::fingerprint;
 use oncue_core::message::{Attempts, DeadLetter, MessageId};
 use oncue_core::names::{PluginName, QueueName};
 use oncue_core::unit_of_work::Disposition;
@@ -29,6 +30,8 @@ pub struct DeadLetterFilter {
     pub ids: Vec<MessageId>,
     /// Only those that came from this queue.
     pub from: Option<QueueName>,
+    /// Only those whose cause has this [`fingerprint`].
+    pub cause: Option<u64>,
     /// Only those with this reason, or whose last attempt ended so: `rejected`, `trapped`.
     pub reason: Option<String>,
     /// Only those whose detail contains this text.
@@ -46,6 +49,9 @@ impl DeadLetterFilter {
         let id = browsed.message.header.id;
         (self.ids.is_empty() || self.ids.contains(&id))
             && self.from.as_ref().is_none_or(|from| record.queue == *from)
+            && self
+                .cause
+                .is_none_or(|cause| fingerprint(&record.detail) == cause)
             && self
                 .reason
                 .as_deref()
@@ -85,6 +91,18 @@ impl Handle {
     /// # Errors
     /// `unknown-queue`, or a failed read.
     pub fn dead_letters(&self, queue: &QueueName) -> Result<DeadLettersView, ApiError> {
+        self.grouped(queue, false)
+    }
+
+    /// The same with a group for each cause.
+    ///
+    /// # Errors
+    /// As [`Handle::dead_letters`].
+    pub fn dead_letters_by_cause(&self, queue: &QueueName) -> Result<DeadLettersView, ApiError> {
+        self.grouped(queue, true)
+    }
+
+    fn grouped(&self, queue: &QueueName, by_cause: bool) -> Result<DeadLettersView, ApiError> {
         let mut groups = Groups::default();
         let mut view = DeadLettersView {
             queue: queue.clone(),
@@ -101,7 +119,7 @@ impl Handle {
             view.scanned += page.messages.len() as u64;
             for browsed in &page.messages {
                 match &browsed.message.dead_letter {
-                    Some(record) => groups.add(browsed, record),
+                    Some(record) => groups.add(browsed, record, by_cause),
                     None => view.without_record += 1,
                 }
             }
@@ -246,10 +264,12 @@ type GroupKey = (
     &'static str,
     Option<&'static str>,
     Option<String>,
+    Option<u64>,
 );
 
 impl Groups {
-    fn add(&mut self, browsed: &Browsed, record: &DeadLetter) {
+    fn add(&mut self, browsed: &Browsed, record: &DeadLetter, by_cause: bool) {
+        let cause = by_cause.then(|| fingerprint(&record.detail));
         let (reason, outcome) = record.reason.words();
         let header = &browsed.message.header;
         let key = (
@@ -257,12 +277,14 @@ impl Groups {
             reason,
             outcome,
             record.process.clone(),
+            cause,
         );
         let group = self.0.entry(key).or_insert_with(|| DeadLetterGroup {
             reason,
             outcome,
             queue: record.queue.clone(),
             process: record.process.clone(),
+            cause,
             count: 0,
             oldest: header.put_time,
             newest: header.put_time,

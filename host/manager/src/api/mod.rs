@@ -31,6 +31,7 @@ use crate::queues::{ManagerState, Phase, QueueState};
 
 mod backups;
 mod bulk;
+mod dead_letter_counts;
 mod dead_letters;
 mod failures;
 mod import;
@@ -86,6 +87,8 @@ pub struct QueueFlow {
     pub queue: QueueName,
     /// Messages that applications and handlers put since the host started.
     pub puts: u64,
+    /// Failed attempts since the host started.
+    pub failed: u64,
     /// Messages that are there.
     pub depth: u64,
 }
@@ -324,6 +327,7 @@ impl Handle {
             flows.push(QueueFlow {
                 queue: queue_state.name.clone(),
                 puts: queue_state.puts(),
+                failed: self.shared.failing.total(&queue_state.name),
                 depth: queue_state.depth(),
             });
         });

@@ -5,6 +5,7 @@
 pub mod command;
 pub mod definition_set;
 pub mod error;
+pub mod failures;
 pub mod idempotency;
 pub mod numbers;
 pub mod plugin;

@@ -12,6 +12,7 @@ use oncue_core::process_table::ComponentState;
 use serde::Serialize;
 use tokio::sync::watch;
 
+use super::failures::FailuresView;
 use super::rollout::{NextVersion, RolloutReport, RolloutView};
 use super::task::{ComponentVersion, TaskId};
 
@@ -151,6 +152,8 @@ pub struct PluginView {
     pub digest: Option<String>,
     /// How it is called.
     pub style: Option<oncue_core::definition::Style>,
+    /// What failed lately on the queues that it serves.
+    pub failures: Option<FailuresView>,
     /// Its process definition.
     pub process: ProcessName,
     /// Queues bound to it by its manifest.
@@ -185,6 +188,7 @@ impl From<&PluginUpdate> for PluginView {
             reason,
             digest: serving.map(|version| version.digest.clone()),
             style: serving.map(|version| version.style),
+            failures: None,
             process: ProcessName::from(&update.name),
             queues: update
                 .definitions

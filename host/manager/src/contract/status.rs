@@ -13,6 +13,7 @@ use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::LeaseToken;
 use serde::Serialize;
 
+use super::failures::FailuresView;
 use super::task::TaskId;
 
 #[derive(Clone, Debug, Serialize)]
@@ -47,6 +48,10 @@ pub struct QueueView {
     pub oldest_age: Option<Millis>,
     /// When the queue manager itself puts the next message.
     pub next_scheduled: Option<Timestamp>,
+    /// The same on the clocks of the schedule's zone.
+    pub next_scheduled_local: Option<String>,
+    /// What failed lately, and its dead letters.
+    pub failures: Option<FailuresView>,
     /// Messages by state.
     pub counts: Counts,
     /// The attributes that hold.
@@ -105,6 +110,10 @@ pub struct QueueFilter {
     pub non_empty: bool,
     /// Only those that the queue manager does not keep for itself.
     pub no_reserved: bool,
+    /// Only those with a schedule.
+    pub scheduled: bool,
+    /// Only those that are failing, cannot start their handler, or have dead letters.
+    pub troubled: bool,
     /// In which order.
     pub sort: QueueSort,
     /// The other way round.
@@ -129,11 +138,19 @@ pub enum QueueSort {
     OldestAge,
     /// By tasks in process.
     Running,
+    /// Highest are failing queues, then those that cannot start, have dead letters, failed lately.
+    Failures,
 }
 
 impl QueueSort {
     /// Every order.
-    pub const ALL: [Self; 4] = [Self::Name, Self::Depth, Self::OldestAge, Self::Running];
+    pub const ALL: [Self; 5] = [
+        Self::Name,
+        Self::Depth,
+        Self::OldestAge,
+        Self::Running,
+        Self::Failures,
+    ];
 
     /// The permanent name.
     #[must_use]
@@ -143,6 +160,7 @@ impl QueueSort {
             Self::Depth => "depth",
             Self::OldestAge => "oldest-age",
             Self::Running => "running",
+            Self::Failures => "failures",
         }
     }
 }
@@ -205,6 +223,8 @@ pub struct Explanation {
     pub next_check: Option<Timestamp>,
     /// When the queue manager itself puts the next message.
     pub next_scheduled: Option<Timestamp>,
+    /// The same on the clocks of the schedule's zone.
+    pub next_scheduled_local: Option<String>,
     /// When this was true.
     pub now: Timestamp,
 }
@@ -263,6 +283,9 @@ pub struct DeadLetterGroup {
     /// When the last one was moved here.
     pub last: Timestamp,
     pub message: MessageId,
+    /// The fingerprint of their cause, where they are grouped by it.
+    #[serde(skip)]
+    pub cause: Option<u64>,
     /// Its detail, the start of it.
     pub detail: String,
 }
@@ -352,6 +375,8 @@ pub struct StatusView {
     pub asked: u64,
     /// Tasks ended since the start, by outcome.
     pub outcomes: BTreeMap<&'static str, u64>,
+    /// Queues that are failing.
+    pub failing_queues: u64,
     /// Messages in the dead-letter queue.
     pub dead_letters: u64,
     /// Alarms that are raised now.

@@ -30,6 +30,7 @@ pub(crate) fn consumer_failed(
         random: shared.random.fork().u64(..),
     };
     let decision = backout::after_failure(&case, trouble);
+    shared.attempt_failed(&queue_state, trouble, 1, None);
     if decision.is_parked() {
         shared.alarm_parked(queue, message.header.id);
     }

@@ -8,6 +8,7 @@ pub(crate) mod backups;
 pub mod consumer_trace;
 pub mod dead_letters;
 pub mod event;
+pub(crate) mod failing;
 mod history;
 pub mod in_flight;
 pub(crate) mod lease_end;
@@ -76,6 +77,8 @@ pub struct ManagerState {
     pub records: Records,
     /// What the last failed units held.
     pub failures: Failures,
+    /// Which queues fail, and where their dead letters are.
+    pub(crate) failing: failing::FailingQueues,
     /// Messages that handlers work on.
     pub in_flight: InFlight,
     /// Which message led to which.
@@ -188,6 +191,7 @@ impl ManagerState {
             records: Records::new(record_bytes),
             failures: Failures::default(),
             in_flight,
+            failing: failing::FailingQueues::default(),
             history: History::default(),
             metrics: Metrics::default(),
             alarm_counts: AlarmCounts::default(),
@@ -250,6 +254,7 @@ impl ManagerState {
     /// Removes the state of a deleted queue. Gets that wait on it learn that it is gone.
     pub fn remove_queue_state(&self, queue: &QueueName) {
         let removed = self.queues.write().remove(queue);
+        self.failing.forget(queue);
         if let Some(queue_state) = removed {
             queue_state.gone.store(true, Ordering::SeqCst);
             queue_state.arrivals.notify_waiters();

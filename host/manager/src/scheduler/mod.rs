@@ -10,6 +10,7 @@ pub mod commits;
 pub mod definition_set;
 pub mod definitions;
 pub mod due;
+mod failure_views;
 pub(crate) mod holders;
 pub mod main_loop;
 pub mod numbers;

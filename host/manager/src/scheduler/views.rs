@@ -13,6 +13,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::trigger::{ConditionSource, HoldReason, Verdict};
 
 use super::definitions::unknown_process;
+use super::failure_views::Urgency;
 use super::main_loop::Manager;
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
@@ -22,9 +23,6 @@ use crate::contract::status::{
 };
 use crate::contract::task_record::TaskRecord;
 use crate::queues::Phase;
-
-/// Longest part of a failure's detail in the sentence of an explanation, in characters.
-const SHOWN_DETAIL: usize = 200;
 
 impl Manager {
     /// Answers a question. An answer that nobody waits for any more is no error.
@@ -53,6 +51,7 @@ impl Manager {
                 let plugins =
                     plugins.filter(|(name, _)| after.as_ref().is_none_or(|it| *name > it));
                 let views = plugins.map(|(_, plugin)| self.plugin_view(plugin));
+                let views = views.map(self.with_failures());
                 let _ = answer.send(views.take(max).collect());
             }
             Command::PluginOne(name, answer) => {
@@ -68,7 +67,7 @@ impl Manager {
                         };
                         ApiError::new(Code::UnknownPlugin, format!("plugin \"{name}\" {fact}"))
                     });
-                let _ = answer.send(view);
+                let _ = answer.send(view.map(self.with_failures()));
             }
             Command::Handlers(queues, answer) => {
                 let _ = answer.send(self.handlers(queues.as_ref()));
@@ -117,6 +116,8 @@ impl Manager {
         let wanted = |entry: &QueueEntry| {
             (!filter.non_empty || entry.counts.depth() > 0)
                 && !(filter.no_reserved && entry.name.is_reserved())
+                && (!filter.scheduled || entry.attributes.schedule.is_some())
+                && (!filter.troubled || self.urgency(entry) >= Urgency::DeadLetters)
                 && (search.is_empty() || entry.name.as_str().to_ascii_lowercase().contains(&search))
         };
         let (mut found, mut defined): (Vec<(u64, &QueueEntry)>, u64) = (Vec::new(), 0);
@@ -159,6 +160,7 @@ impl Manager {
     fn sort_key(&self, entry: &QueueEntry, sort: QueueSort) -> u64 {
         match sort {
             QueueSort::Name => 0,
+            QueueSort::Failures => self.urgency(entry) as u64,
             QueueSort::Depth => u64::try_from(entry.counts.depth()).unwrap_or(0),
             QueueSort::Running => u64::from(entry.gate.running()),
             // An empty queue has none, which its counts say without the store.
@@ -195,10 +197,18 @@ impl Manager {
             oldest_age: oldest.map(|oldest| now.since(oldest)),
             next_scheduled: self.schedules.next(&entry.name, self.shared.to_wall(now)),
             warnings: self.unserved_warning(entry).into_iter().collect(),
+            next_scheduled_local: self.next_scheduled_local(entry, now),
+            failures: self.shared.failures_of(&entry.name, &entry.counts),
             counts: *entry.counts,
             attributes: (*entry.attributes).clone(),
             origins: origins(&entry.definition, QUEUE_ATTRIBUTES.iter().map(|a| a.name)),
         }
+    }
+
+    fn next_scheduled_local(&self, entry: &QueueEntry, now: Timestamp) -> Option<String> {
+        let zone = entry.attributes.schedule.as_ref()?.zone;
+        let next = self.schedules.next(&entry.name, self.shared.to_wall(now))?;
+        oncue_core::schedule::on_clocks_of(zone, next)
     }
 
     /// A process definition for people.
@@ -276,6 +286,7 @@ impl Manager {
             last_fired: self.shared.to_wall(entry.gate.last_fired()),
             next_check: self.shared.to_wall(note.next_check),
             next_scheduled: self.schedules.next(name, self.shared.to_wall(now)),
+            next_scheduled_local: self.next_scheduled_local(entry, now),
             now: self.shared.to_wall(now),
         })
     }
@@ -323,13 +334,7 @@ impl Manager {
         })?;
         let (task, outcome) = (record.id, record.outcome?.as_str());
         let detail = record.detail.as_deref().unwrap_or_default();
-        let mut shown: String = detail
-            .lines()
-            .next()
-            .unwrap_or_default()
-            .chars()
-            .take(SHOWN_DETAIL)
-            .collect();
+        let mut shown = oncue_core::cause::summary(detail);
         if !shown.is_empty() {
             shown.insert_str(0, ": ");
         }
@@ -382,6 +387,7 @@ impl Manager {
             triggers: self.triggers,
             asked: self.asked,
             outcomes: self.outcomes.clone(),
+            failing_queues: self.queue_failures().filter(|(_, it)| it.failing).count() as u64,
             dead_letters,
             alarms: self.shared.alarm_counts.active(),
             store: crate::contract::status::store_word(store.stopped),

@@ -110,6 +110,12 @@ impl TaskSession {
             .map(|member| member.message.attempts)
             .collect();
         let decisions = backout::after_failed_unit(&case, &attempts, &trouble);
+        self.shared.attempt_failed(
+            &queue_state,
+            &trouble,
+            members.len() as u64,
+            Some(self.spec.id),
+        );
         for (member, decision) in members.iter().zip(&decisions) {
             if decision.is_parked() {
                 self.shared

@@ -36,7 +36,7 @@ pub enum Right {
     Bind,
     /// See the host: status, ledger, definitions, plugins, tasks, metrics; no message.
     Observe,
-    /// Everything else: the audit log.
+    /// Everything else: the audit log, tokens.
     Admin,
 }
 
@@ -163,7 +163,7 @@ pub struct Grants {
 }
 
 impl Grants {
-    fn of(&self, right: Right) -> &[Pattern] {
+    pub(crate) fn of(&self, right: Right) -> &[Pattern] {
         match right {
             Right::Put => &self.put,
             Right::Get => &self.get,

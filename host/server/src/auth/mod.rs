@@ -205,6 +205,12 @@ impl Access {
             .collect()
     }
 
+    /// The tokens file and the tokens that hold, of a host that asks for them.
+    pub(crate) fn tokens(&self) -> Option<(PathBuf, Vec<tokens::Token>)> {
+        let path = self.0.path.clone().filter(|_| self.is_enforced())?;
+        Some((path, self.0.held.load().tokens.all().to_vec()))
+    }
+
     /// How the file looks now.
     fn stamp(&self) -> Option<Stamp> {
         self.0.path.as_deref().and_then(Stamp::of)

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use oncue_core::definition::Grants;
 use oncue_core::names::QueueName;
-use oncue_manager::contract::status::{DeadLettersView, ProcessView};
+use oncue_manager::contract::failures::FailuresView;
+use oncue_manager::contract::status::{DeadLettersView, Explanation, ProcessView};
 use oncue_manager::contract::task_record::TaskRecord;
 use oncue_manager::observe::failed_units::FailedUnit;
 
@@ -101,6 +102,28 @@ pub(crate) fn task(identity: &Identity, mut record: TaskRecord) -> Option<TaskRe
         sentence(identity, text);
     }
     Some(record)
+}
+
+/// Adds the handler's words to failures, for somebody who may browse their queue.
+pub(crate) fn reveal_cause(identity: &Identity, failures: Option<&mut FailuresView>) {
+    if let Some(FailuresView { last, .. }) = failures
+        && identity.may_on(Right::Browse, &last.queue)
+    {
+        sentence(identity, last.cause.insert(last.words.clone()));
+    }
+}
+
+/// An explanation, without the words of the last failure unless the identity may browse the queue.
+pub(crate) fn explanation(identity: &Identity, mut view: Explanation) -> Explanation {
+    const BEFORE: &str = " was the last to fail";
+    let text = &mut view.sentence;
+    if !identity.may_on(Right::Browse, &view.queue)
+        && let Some(start) = text.find(BEFORE).map(|at| at + BEFORE.len())
+        && let Some(length) = text[start..].rfind("; \"oncue task show")
+    {
+        text.replace_range(start..start + length, "");
+    }
+    view
 }
 
 /// Tasks as an identity may see them.

@@ -179,7 +179,7 @@ impl From<&Grants> for WrittenGrants {
     }
 }
 
-fn patterns(right: &str, texts: &[String]) -> Result<Vec<Pattern>, String> {
+pub(crate) fn patterns(right: &str, texts: &[String]) -> Result<Vec<Pattern>, String> {
     if texts.len() > MAX_PATTERNS {
         let count = texts.len();
         return Err(format!(
@@ -199,7 +199,7 @@ struct WrittenFile {
 }
 
 /// One token, without what could be used.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
     /// Who has it.
     pub identity: Arc<Identity>,
@@ -349,7 +349,7 @@ fn check_name(name: &str) -> Result<(), String> {
 
 /// A new token must not pass for the host in the audit log or as a message's putter. Tokens that
 /// are in a file already keep their names.
-fn check_new_name(name: &str) -> Result<(), &'static str> {
+pub(crate) fn check_new_name(name: &str) -> Result<(), &'static str> {
     let lower = name.to_ascii_lowercase();
     if [LOCAL, HOST, PLUGINS_DIRECTORY].contains(&lower.as_str())
         || lower.starts_with(RESERVED_PREFIX)
@@ -402,6 +402,20 @@ pub fn create(path: &Path, new: NewToken) -> Result<String, TokensError> {
         Ok(())
     })?;
     Ok(token)
+}
+
+/// Gives a token other rights and another end, unless it has changed since it was read as `known`.
+/// Its secret stays.
+pub(crate) fn alter(path: &Path, known: &Token, wanted: NewToken) -> Result<(), TokensError> {
+    change(path, |tokens| {
+        let Some(token) = tokens.all.iter_mut().find(|token| *token == known) else {
+            let cure = "was changed by somebody else meanwhile; look at it again";
+            return Err(TokensError::Refused(wanted.identity.name, cure));
+        };
+        token.identity = Arc::new(wanted.identity);
+        token.expires = wanted.expires;
+        Ok(())
+    })
 }
 
 /// Takes a token out of the file; answers how many are left. The file stays, also when it is empty:

@@ -4,6 +4,7 @@
 //! outlive a token that is revoked or expires meanwhile; so it asks here, and ends with it.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::FromRequestParts;
@@ -11,6 +12,7 @@ use axum::http::request::Parts;
 use oncue_core::code::Code;
 use tokio::time::timeout;
 
+use super::identity::Identity;
 use super::tokens::Hash;
 use super::{Access, now, ran};
 use crate::app::App;
@@ -40,6 +42,8 @@ pub(crate) enum Proof {
 pub(crate) struct WaitingCaller {
     access: Access,
     proof: Proof,
+    /// With the rights that it had when it came.
+    identity: Option<Arc<Identity>>,
 }
 
 impl FromRequestParts<App> for WaitingCaller {
@@ -51,13 +55,14 @@ impl FromRequestParts<App> for WaitingCaller {
         Ok(Self {
             access: app.options.security.access.clone(),
             proof: proof.unwrap_or_default(),
+            identity: parts.extensions.get().cloned(),
         })
     }
 }
 
 impl WaitingCaller {
-    /// Resolves once it is over: the token was revoked or has expired, the session was ended, or
-    /// the host began to ask for tokens.
+    /// Resolves once it is over: the token was revoked, altered or has expired, the session was
+    /// ended, or the host began to ask for tokens.
     pub(crate) async fn lost(&self) {
         let mut changes = self.access.changes();
         loop {
@@ -65,15 +70,26 @@ impl WaitingCaller {
             let Some(end) = self.access.stands_until(&self.proof, now) else {
                 return;
             };
+            if self.was_altered() {
+                return;
+            }
             let left = Duration::from_millis(end.saturating_sub(now)).min(LOOK);
             // The sender lives as long as the access that is held here.
             let _ = timeout(left, changes.changed()).await;
         }
     }
 
+    fn was_altered(&self) -> bool {
+        let (Proof::Token(token) | Proof::Session { token, .. }) = &self.proof else {
+            return false;
+        };
+        let now = self.access.identity(token).ok();
+        self.identity.is_some() && self.identity != now
+    }
+
     /// What whoever waited is told.
     pub(crate) fn problem() -> Problem {
-        let detail = "the token was revoked or has expired while the request waited";
+        let detail = "the token was altered, was revoked or has expired while the request waited";
         Problem::new(Code::NotAuthorized, detail)
     }
 }

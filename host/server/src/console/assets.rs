@@ -32,9 +32,12 @@ const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// All of them.
-const ASSETS: [Asset; 6] = [
+const ASSETS: [Asset; 9] = [
     asset!("console.css", CSS),
+    asset!("chart.js", SCRIPT),
     asset!("console.js", SCRIPT),
+    asset!("find.js", SCRIPT),
+    asset!("live.js", SCRIPT),
     asset!("htmx-4.0.1.min.js", SCRIPT),
     asset!("uplot-1.6.32.min.css", CSS),
     asset!("uplot-1.6.32.min.js", SCRIPT),

@@ -1,6 +1,7 @@
 //! Dead letters as the page needs them: by groups, and settled by a filter. A look of the page's
 //! own never goes past [`MAX_LOOKED_AT`] messages.
 
+use oncue_core::cause::fingerprint;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
@@ -19,6 +20,8 @@ pub(super) struct Filter {
     pub(super) ids: Vec<MessageId>,
     /// Only those that came from this queue.
     pub(super) from: Option<QueueName>,
+    /// Only those whose cause has this fingerprint.
+    pub(super) cause: Option<u64>,
     /// Only those with this reason, or whose last attempt ended so.
     pub(super) reason: Option<String>,
     /// Only those whose detail contains this text.
@@ -30,6 +33,7 @@ impl Filter {
         DeadLetterFilter {
             ids: self.ids.clone(),
             from: self.from.clone(),
+            cause: self.cause,
             reason: self.reason.clone(),
             detail: self.detail.clone(),
             max: 0,
@@ -45,6 +49,9 @@ impl Filter {
         (self.ids.is_empty() || self.ids.contains(&id))
             && self.from.as_ref().is_none_or(|from| record.queue == *from)
             && self
+                .cause
+                .is_none_or(|cause| fingerprint(&record.detail) == cause)
+            && self
                 .reason
                 .as_ref()
                 .is_none_or(|word| reason_of(record) == word)
@@ -55,12 +62,13 @@ impl Filter {
     }
 }
 
-/// Dead letters that have reason, origin and process in common.
+/// Dead letters that have reason, cause, origin and process in common.
 #[derive(Clone, Debug)]
 pub(super) struct DeadLetterSummary {
     pub(super) reason: &'static str,
     pub(super) queue: QueueName,
     pub(super) process: Option<String>,
+    pub(super) cause: Option<u64>,
     pub(super) count: u64,
     /// When the oldest was put.
     pub(super) oldest: Timestamp,
@@ -84,11 +92,12 @@ pub(super) struct Groups {
 
 /// Looks at a queue's dead letters.
 pub(super) fn groups(handle: &Handle, queue: &QueueName) -> Result<Groups, ApiError> {
-    let view = handle.dead_letters(queue)?;
+    let view = handle.dead_letters_by_cause(queue)?;
     let groups = view.groups.into_iter().map(|group| DeadLetterSummary {
         reason: group.outcome.unwrap_or(group.reason),
         queue: group.queue,
         process: group.process,
+        cause: group.cause,
         count: group.count,
         oldest: group.oldest,
         last: group.last,

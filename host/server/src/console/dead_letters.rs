@@ -38,7 +38,7 @@ use crate::wire::message::MessageContext;
 const PATH: &str = "/dead-letters";
 
 /// Dead letters of one page.
-const ROWS: usize = 50;
+const ROWS: usize = 25;
 
 /// Dead letters that are read at a time.
 const STEP: usize = 500;
@@ -46,8 +46,8 @@ const STEP: usize = 500;
 /// Lines of a file that wait for a slow client.
 const WAITING_LINES: usize = 16;
 
-/// Characters of a sentence in a list.
-const BRIEF: usize = 200;
+/// Groups of one page, the largest.
+const GROUPS: usize = 20;
 
 #[derive(Debug)]
 struct GroupRow {
@@ -59,15 +59,18 @@ struct GroupRow {
     last: String,
     detail: String,
     address: String,
+    /// Of all that came from its queue.
+    origin: String,
     is_chosen: bool,
 }
 
 /// Which dead letters are meant: the queue they are on, where they came from and why.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct DeadLetterQuery {
     queue: QueueName,
     from: Option<QueueName>,
     reason: Option<String>,
+    cause: Option<u64>,
     detail: Option<String>,
 }
 
@@ -76,10 +79,22 @@ impl DeadLetterQuery {
         let name = |text: &str| QueueName::new(text).map_err(Problem::from);
         let queue = params.get("queue").map(name).transpose()?;
         let text = |field| params.get(field).map(str::to_owned);
+        // Passing over one that cannot be read would widen what is discarded.
+        let cause = params
+            .get("cause")
+            .map(str::parse)
+            .transpose()
+            .map_err(|_| {
+                Problem::new(
+                    Code::InvalidParameter,
+                    "the cause is unknown; choose a group again",
+                )
+            })?;
         Ok(Self {
             queue: queue.unwrap_or_else(QueueName::dead_letter),
             from: params.get("from").map(name).transpose()?,
             reason: text("reason"),
+            cause,
             detail: text("detail"),
         })
     }
@@ -88,13 +103,17 @@ impl DeadLetterQuery {
         Filter {
             from: self.from.clone(),
             reason: self.reason.clone(),
+            cause: self.cause,
             detail: self.detail.clone(),
             ..Filter::default()
         }
     }
 
     fn is_all(&self) -> bool {
-        self.from.is_none() && self.reason.is_none() && self.detail.is_none()
+        self.from.is_none()
+            && self.reason.is_none()
+            && self.cause.is_none()
+            && self.detail.is_none()
     }
 
     fn address(&self, path: &str, from: Option<&str>, reason: &str, cursor: &str) -> String {
@@ -104,10 +123,13 @@ impl DeadLetterQuery {
             self.queue.as_str()
         };
         let detail = self.detail.as_deref().unwrap_or_default();
+        let cause = self.cause.filter(|_| !reason.is_empty());
+        let cause = cause.map(|cause| cause.to_string()).unwrap_or_default();
         let fields = [
             ("queue", queue),
             ("from", from.unwrap_or_default()),
             ("reason", reason),
+            ("cause", &cause),
             ("detail", detail),
             ("cursor", cursor),
         ];
@@ -127,6 +149,10 @@ impl DeadLetterQuery {
 
     fn group(&self, group: &dead_letter_groups::DeadLetterSummary, now: Timestamp) -> GroupRow {
         let reason = group.reason;
+        let of_cause = Self {
+            cause: group.cause,
+            ..self.clone()
+        };
         GroupRow {
             reason,
             queue: group.queue.to_string(),
@@ -134,10 +160,12 @@ impl DeadLetterQuery {
             count: format::number(group.count),
             oldest: ago(group.oldest, now),
             last: ago(group.last, now),
-            detail: format::brief(&group.detail, BRIEF),
-            address: self.address(PATH, Some(group.queue.as_str()), reason, ""),
+            detail: format::cause(&group.detail),
+            origin: self.address(PATH, Some(group.queue.as_str()), "", ""),
+            address: of_cause.address(PATH, Some(group.queue.as_str()), reason, ""),
             is_chosen: self.from.as_ref() == Some(&group.queue)
-                && self.reason.as_deref() == Some(reason),
+                && self.reason.as_deref() == Some(reason)
+                && self.cause.is_none_or(|cause| group.cause == Some(cause)),
         }
     }
 }
@@ -153,6 +181,10 @@ struct DeadLettersPage {
     reason: String,
     detail: String,
     is_all: bool,
+    cause: Option<u64>,
+    /// A group that has grown since the redrive that led here.
+    again: Option<GroupRow>,
+    more_groups: usize,
     groups: Vec<GroupRow>,
     scanned: String,
     more_unscanned: bool,
@@ -181,7 +213,11 @@ pub(super) async fn show(
         let (rows, next) = find(&handle, &queue, &filter, from, ROWS)?;
         Ok((view, rows, next))
     };
-    let (view, rows, next) = off_the_loop(read).await??;
+    let (mut view, rows, next) = off_the_loop(read).await??;
+    view.groups
+        .retain(|group| asked.from.as_ref().is_none_or(|from| group.queue == *from));
+    let redriven = params.number("redriven").map(Timestamp);
+    let again = redriven.and_then(|time| view.groups.iter().find(|group| group.last > time));
     let now = app.handle.now();
     page(&DeadLettersPage {
         frame: Frame::new(&app, PATH, &params, &viewer).await?,
@@ -195,9 +231,13 @@ pub(super) async fn show(
         reason: asked.reason.clone().unwrap_or_default(),
         detail: asked.detail.clone().unwrap_or_default(),
         is_all: asked.is_all(),
+        cause: asked.cause,
+        again: again.map(|group| asked.group(group, now)),
+        more_groups: view.groups.len().saturating_sub(GROUPS),
         groups: view
             .groups
             .iter()
+            .take(GROUPS)
             .map(|group| asked.group(group, now))
             .collect(),
         scanned: format::number(view.looked_at),
@@ -258,6 +298,9 @@ pub(super) async fn redrive(
     who: Who,
     form: Form,
 ) -> Result<Response, PageError> {
+    let after = page_after(&form);
+    let mark = if after.contains('?') { '&' } else { '?' };
+    let after = format!("{after}{mark}redriven={}", app.handle.now().0);
     let done = match meant(&form, &who) {
         Ok((asked, filter)) => dead_letter_groups::redrive(&handle, &asked.queue, &filter)
             .await
@@ -267,6 +310,7 @@ pub(super) async fn redrive(
     Ok(settled(
         &app,
         &form,
+        &after,
         done,
         "went back to where they came from",
     ))
@@ -284,14 +328,26 @@ pub(super) async fn discard(
             .map_err(PageError::from),
         Err(error) => Err(error),
     };
-    Ok(settled(&app, &form, done, "are discarded for good"))
+    Ok(settled(
+        &app,
+        &form,
+        &page_after(&form),
+        done,
+        "are discarded for good",
+    ))
 }
 
 /// The way back after an action on dead letters; the audit log is told of which queue, how many.
-fn settled(app: &App, form: &Form, done: Result<Done, PageError>, what: &str) -> Response {
+fn settled(
+    app: &App,
+    form: &Form,
+    after: &str,
+    done: Result<Done, PageError>,
+    what: &str,
+) -> Response {
     let messages = done.as_ref().ok().map(|done| done.done);
     let said = done.map(|done| said(done, what));
-    let response = back(app, &page_after(form), said);
+    let response = back(app, after, said);
     let named = form.get("queue").map(QueueName::new);
     let queue = match named {
         Some(Ok(queue)) => queue,
@@ -328,16 +384,9 @@ fn said(done: Done, what: &str) -> String {
     format!("{letters} {what}.{stayed}{plugins}")
 }
 
-/// The page without what was just settled.
+/// The page that the form was on, with its filter.
 fn page_after(form: &Form) -> String {
-    let queue = form.text("queue");
-    let is_usual = queue == QueueName::dead_letter().as_str();
-    let queue = if is_usual || QueueName::new(queue).is_err() {
-        ""
-    } else {
-        queue
-    };
-    address(PATH, &[("queue", queue)])
+    DeadLetterQuery::of(form).map_or_else(|_| PATH.to_owned(), |asked| asked.here(PATH, ""))
 }
 
 /// The dead letters that are meant as a file: one a line, in JSON, with their bodies.

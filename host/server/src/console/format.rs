@@ -133,6 +133,11 @@ pub(super) fn brief(text: &str, characters: usize) -> String {
     plain(&brief)
 }
 
+/// The detail of a failure in a line, the handler's own words first.
+pub(super) fn cause(detail: &str) -> String {
+    plain(&oncue_core::cause::summary(detail))
+}
+
 /// So much of a digest as tells versions apart.
 pub(super) fn digest(digest: &str) -> String {
     digest.chars().take(12).collect()

@@ -15,13 +15,15 @@ use crate::auth::identity::Right;
 pub(super) const NOTE: &str = "note";
 
 /// The sections of the navigation: address and name.
-const SECTIONS: [(&str, &str); 7] = [
+const SECTIONS: [(&str, &str); 9] = [
     ("/", "Overview"),
     ("/queues", "Queues"),
     ("/tasks", "Tasks"),
     ("/plugins", "Plugins"),
     ("/dead-letters", "Dead letters"),
+    ("/schedules", "Schedules"),
     ("/ledger", "Ledger"),
+    ("/tokens", "Tokens"),
     ("/audit", "Audit"),
 ];
 
@@ -55,6 +57,7 @@ pub(super) struct Host {
     pub(super) version: &'static str,
     pub(super) up: String,
     pub(super) dead_letters: u64,
+    failing_queues: u64,
     pub(super) warnings: Vec<Warning>,
     /// Alarms that are raised, in words.
     pub(super) alarms: Option<String>,
@@ -75,6 +78,7 @@ impl Host {
             version: status.version,
             up: format::duration(status.now.since(status.started)),
             dead_letters: status.dead_letters,
+            failing_queues: status.failing_queues,
             warnings: warnings(status),
             alarms: match status.alarms {
                 0 => None,
@@ -94,6 +98,7 @@ impl Frame {
         viewer: &Viewer,
     ) -> Result<Self, PageError> {
         let status = if viewer.may(Right::Observe) {
+            crate::failures::recount(app, None).await;
             Some(app.handle.status().await?)
         } else {
             None
@@ -153,9 +158,14 @@ impl Frame {
 
     /// Address, name, whether it is this page's, and a number to show beside the name.
     pub(super) fn sections(&self) -> Vec<(&'static str, &'static str, bool, Option<String>)> {
-        let letters = self.host.as_ref().map_or(0, |host| host.dead_letters);
-        let badge =
-            |address| (address == "/dead-letters" && letters > 0).then(|| format::number(letters));
+        let badge = |address| {
+            let count = match address {
+                "/dead-letters" => self.host.as_ref()?.dead_letters,
+                "/queues" => self.host.as_ref()?.failing_queues,
+                _ => 0,
+            };
+            (count > 0).then(|| format::number(count))
+        };
         let sections = self.sections.iter();
         sections
             .map(|(address, name)| (*address, *name, *address == self.section, badge(*address)))

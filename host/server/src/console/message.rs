@@ -51,6 +51,8 @@ pub(super) struct Why {
     pub(super) process: String,
     pub(super) attempts: u32,
     pub(super) detail: String,
+    /// The same in a line, the handler's own words first.
+    pub(super) cause: String,
     pub(super) backtrace: Option<String>,
     pub(super) log: Option<String>,
     pub(super) task: Option<String>,
@@ -68,6 +70,7 @@ impl Why {
             process: record.process.clone().unwrap_or_default(),
             attempts: record.attempts,
             detail: format::plain(&record.detail),
+            cause: format::cause(&record.detail),
             backtrace: record.backtrace.as_deref().map(format::plain),
             log: record.log_tail.as_deref().map(format::plain),
             task: record.task.clone(),

@@ -8,13 +8,15 @@
 //! | Module | What |
 //! |---|---|
 //! | `overview`, `queues`, `queue`, `messages`, `message`, `tasks` | one page each |
-//! | `plugins`, `dead_letters`, `ledger`, `audit` | the same |
+//! | `plugins`, `dead_letters`, `ledger`, `audit`, `schedules`, `tokens`, `find` | the same |
+//! | `failures` | what failed, as every page shows it |
+//! | `editor`, `define`, `schedule_fields`, `token_form` | forms with a dry run |
 //! | `frame` | what stands around each page |
 //! | `viewer` | who looks, and what that one may |
 //! | `flow`, `spark` | drawings |
 //! | `lineage`, `resend` | a message's way from queue to queue; its edited copy |
 //! | `body` | bodies, as text, JSON or in hexadecimal |
-//! | `rates` | what was put and taken in the last minutes |
+//! | `rates` | what was put, left and failed in the last minutes and the last day |
 //! | `assets` | style, script and the vendored libraries, in the binary |
 //! | `form`, `multipart`, `csrf`, `notes` | actions |
 //! | `queue_actions`, `put_form` | what is done to a queue |
@@ -34,6 +36,10 @@ mod body;
 mod csrf;
 mod dead_letter_groups;
 mod dead_letters;
+mod define;
+mod editor;
+mod failures;
+mod find;
 mod flow;
 mod form;
 mod format;
@@ -57,8 +63,12 @@ mod queues;
 mod rates;
 mod resend;
 mod rollout;
+mod schedule_fields;
+mod schedules;
 mod spark;
 mod tasks;
+mod token_form;
+mod tokens;
 mod viewer;
 
 pub(crate) use csrf::Csrf;
@@ -125,6 +135,17 @@ pub(crate) fn routes() -> Router<App> {
         .route("/dead-letters/redrive", post(dead_letters::redrive))
         .route("/dead-letters/discard", post(dead_letters::discard))
         .route("/dead-letters/export", get(dead_letters::export))
+        .route("/find", get(find::show))
+        .route("/schedules", get(schedules::list))
+        .route("/define", get(define::show).post(define::apply))
+        .route("/define/preview", post(define::preview))
+        .route("/tokens", get(tokens::list))
+        .route("/tokens/revoke", post(tokens::revoke))
+        .route(
+            "/tokens/define",
+            get(token_form::show).post(token_form::apply),
+        )
+        .route("/tokens/define/preview", post(token_form::preview))
         .route("/ledger", get(ledger::show))
         .route("/audit", get(audit::show))
         .route(live::PATH, get(live::watch))

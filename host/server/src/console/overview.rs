@@ -1,4 +1,4 @@
-//! The first page: what runs, what waits and why, what failed.
+//! The first page: what fails and why, what waits, what runs.
 
 use askama::Template;
 use axum::extract::State;
@@ -13,6 +13,7 @@ use super::frame::Frame;
 use super::page::{PageError, PageResult, page};
 use super::params::Params;
 use super::queues::QueueListRow as QueueRow;
+use super::rates::Window;
 use super::spark::Chart;
 use super::tasks::TaskListRow as TaskRow;
 use super::viewer::Viewer;
@@ -21,6 +22,9 @@ use crate::auth::identity::Right;
 
 /// Rows of each part of the page.
 const ROWS: usize = 10;
+
+/// Failed tasks on the page: their queues stand on top of it already.
+const FAILED_ROWS: usize = 5;
 
 /// A plugin that is not as it was meant.
 #[derive(Debug)]
@@ -86,7 +90,11 @@ impl OfHost {
         let ledger = app.handle.ledger().await?;
         let plugins = app.handle.plugins().await?;
         let bad = plugins.into_iter().filter(|plugin| plugin.state != "ready");
-        let raised = app.handle.alarms().await?;
+        let mut raised = app.handle.alarms().await?;
+        let unlisted = raised.active.saturating_sub(raised.alarms.len() as u64);
+        // Those have their line among the plugins.
+        raised.alarms.retain(|alarm| alarm.alarm != "quarantined");
+        raised.alarms.sort_by_key(|alarm| !alarm.needs_a_person);
         let failures = status.outcomes.iter().filter(|(word, _)| is_failure(word));
         Ok(Self {
             triggers: format::number(status.triggers),
@@ -104,7 +112,7 @@ impl OfHost {
                     reason: plugin.reason.unwrap_or_default(),
                 })
                 .collect(),
-            more_alarms: raised.active.saturating_sub(ROWS as u64),
+            more_alarms: unlisted + raised.alarms.len().saturating_sub(ROWS) as u64,
             alarms: raised
                 .alarms
                 .into_iter()
@@ -124,11 +132,19 @@ struct OverviewPage {
     running: u64,
     host: Option<OfHost>,
     chart: Option<Chart>,
+    troubled: Vec<QueueRow>,
+    more_troubled: u64,
     waiting: Vec<QueueRow>,
     more_waiting: u64,
     tasks: Vec<TaskRow>,
     more_tasks: u64,
     failed: Vec<TaskRow>,
+}
+
+impl OverviewPage {
+    fn bad_plugins(&self) -> &[BadPlugin] {
+        self.host.as_ref().map_or(&[], |host| &host.bad_plugins)
+    }
 }
 
 /// Messages and queues that whoever looks may know of, without those that the queue manager keeps
@@ -153,7 +169,7 @@ async fn tasks(app: &App, viewer: &Viewer) -> Result<(Vec<TaskRecord>, Vec<TaskR
     let failed = app.handle.tasks(TaskFilter {
         seen: viewer.seen(),
         failed: true,
-        max: ROWS,
+        max: FAILED_ROWS,
         ..TaskFilter::default()
     });
     Ok((running, viewer.tasks(failed.await?)))
@@ -161,6 +177,16 @@ async fn tasks(app: &App, viewer: &Viewer) -> Result<(Vec<TaskRecord>, Vec<TaskR
 
 /// The first page.
 pub(super) async fn show(State(app): State<App>, viewer: Viewer, params: Params) -> PageResult {
+    crate::failures::recount(&app, None).await;
+    let troubled = app.handle.queue_page(QueueFilter {
+        seen: viewer.seen(),
+        troubled: true,
+        sort: QueueSort::Failures,
+        descending: true,
+        max: Some(ROWS),
+        ..QueueFilter::default()
+    });
+    let troubled = troubled.await?;
     let (mut status, mut host) = (None, None);
     if viewer.may(Right::Observe) {
         let known = app.handle.status().await?;
@@ -186,15 +212,19 @@ pub(super) async fn show(State(app): State<App>, viewer: Viewer, params: Params)
     let (depth, queues) = seen(&app, &viewer);
     let running_now = running.len() as u64;
     let rates = &app.console.rates;
-    let chart = status.as_ref().and_then(|_| Chart::of(&rates.of_all()));
-    let queue_rows = waiting.queues.iter().map(|view| QueueRow::of(view, rates));
+    let chart = status
+        .as_ref()
+        .and_then(|_| Chart::of(Window::asked(&params), |window| rates.of_all(window)));
+    let row = |view| QueueRow::of(view, &app, &viewer);
     page(&OverviewPage {
         depth: format::number(depth),
         queues: format::of(queues, "queue"),
         running: status.as_ref().map_or(running_now, |status| status.running),
         more_waiting: waiting.matching.saturating_sub(waiting.queues.len() as u64),
         chart,
-        waiting: queue_rows.collect(),
+        waiting: waiting.queues.iter().map(row).collect(),
+        troubled: troubled.queues.iter().map(row).collect(),
+        more_troubled: troubled.matching.saturating_sub(ROWS as u64),
         more_tasks: (running.len().saturating_sub(ROWS)) as u64,
         tasks: rows(&running),
         failed: rows(&failed),

@@ -14,6 +14,7 @@ use oncue_manager::contract::error::ApiError;
 use oncue_manager::contract::plugin::PluginView;
 use oncue_manager::contract::status::ProcessView;
 
+use super::failures::Failures;
 use super::form::{Form, back};
 use super::format;
 use super::frame::Frame;
@@ -54,6 +55,7 @@ struct PluginRow {
     memory: String,
     fuel: String,
     grants: String,
+    failures: Option<Failures>,
 }
 
 /// How much a plugin's state matters to a person.
@@ -99,7 +101,17 @@ impl PluginRow {
                 .map(|set| format::count(set.fuel))
                 .unwrap_or_default(),
             grants: process.map(grants).unwrap_or_default(),
+            failures: None,
         }
+    }
+
+    fn with_failures(mut self, plugin: Option<&PluginView>, app: &App, viewer: &Viewer) -> Self {
+        let failures = plugin.and_then(|plugin| plugin.failures.as_ref());
+        self.failures = failures.map(|it| Failures::of(it, viewer, app.handle.now()));
+        if self.state == "ready" && failures.is_some_and(|it| it.failing) {
+            (self.state, self.tone) = ("failing", "bad");
+        }
+        self
     }
 }
 
@@ -136,6 +148,7 @@ struct PluginsPage {
 
 /// The list of plugins, and the process definitions that stand without one.
 pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params) -> PageResult {
+    crate::failures::recount(&app, None).await;
     let plugins = app.handle.plugins().await?;
     let processes = app.handle.processes().await?;
     let mut processes: BTreeMap<String, ProcessView> = processes
@@ -144,9 +157,20 @@ pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params)
         .collect();
     let rows = plugins.iter().map(|plugin| {
         let process = processes.remove(plugin.process.as_str());
-        PluginRow::of(plugin.name.to_string(), Some(plugin), process.as_ref())
+        PluginRow::of(plugin.name.to_string(), Some(plugin), process.as_ref()).with_failures(
+            Some(plugin),
+            &app,
+            &viewer,
+        )
     });
-    let plugins = rows.collect();
+    let mut plugins: Vec<_> = rows.collect();
+    plugins.sort_by_key(|row| {
+        (
+            row.state != "failing",
+            row.state == "ready",
+            row.failures.is_none(),
+        )
+    });
     let others = processes.into_iter();
     page(&PluginsPage {
         frame: Frame::new(&app, PATH, &params, &viewer).await?,
@@ -195,6 +219,7 @@ pub(super) async fn show(
     params: Params,
 ) -> PageResult {
     let PluginPath(name) = plugin?;
+    crate::failures::recount(&app, None).await;
     let asked = app.handle.plugin(name.clone()).await;
     let plugin = if_there(asked.clone(), Code::UnknownPlugin)?;
     let process = app.handle.process(ProcessName::from(&name)).await;
@@ -211,7 +236,7 @@ pub(super) async fn show(
         .map(|plugin| plugin.previous.as_slice())
         .unwrap_or_default();
     page(&PluginPage {
-        row: PluginRow::of(name.to_string(), plugin, process),
+        row: PluginRow::of(name.to_string(), plugin, process).with_failures(plugin, &app, &viewer),
         is_plugin: plugin.is_some(),
         rollout: plugin.and_then(super::rollout::Panel::of),
         file: plugin.map(|plugin| plugin.file.clone()).unwrap_or_default(),

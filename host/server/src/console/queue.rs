@@ -11,21 +11,24 @@ use oncue_manager::api::TaskFilter;
 use oncue_manager::contract::status::{ConditionView, Explanation, QueueView};
 use serde_json::Value;
 
+use super::failures::Failures;
 use super::flow::{Flow, flow};
 use super::format;
 use super::frame::Frame;
 use super::page::{PageResult, page};
 use super::params::Params;
 use super::queues::{TriggerBadge, ago, tone_of};
+use super::rates::Window;
 use super::spark::Chart;
 use super::tasks::TaskListRow as TaskRow;
 use super::viewer::{Offers, Viewer};
 use crate::app::App;
+use crate::auth::{Who, sight};
 use crate::error::Problem;
 use crate::extract::QueuePath;
 
 /// Latest tasks on the page.
-const TASKS: usize = 8;
+const TASKS: usize = 5;
 
 /// A condition of the trigger rule.
 #[derive(Debug, PartialEq, Eq)]
@@ -136,6 +139,9 @@ struct QueuePage {
     max_tasks: u32,
     process: Option<String>,
     badge: TriggerBadge,
+    failures: Option<Failures>,
+    /// The next scheduled put, and the same in the zone of the schedule.
+    next_run: Option<(u64, String)>,
     control: &'static str,
     is_on: bool,
     paused: bool,
@@ -153,14 +159,23 @@ struct QueuePage {
     tasks: Vec<TaskRow>,
 }
 
+impl QueuePage {
+    fn is_failing(&self) -> bool {
+        self.failures.as_ref().is_some_and(|it| it.failing)
+    }
+}
+
 pub(super) async fn show(
     State(app): State<App>,
     queue: Result<QueuePath, Problem>,
+    who: Who,
     viewer: Viewer,
     params: Params,
 ) -> PageResult {
     let QueuePath(queue) = queue?;
     let explanation = app.handle.explain_to(queue.clone(), viewer.seen()).await?;
+    let explanation = sight::explanation(&who.0, explanation);
+    crate::failures::recount(&app, Some(&queue)).await;
     let view = app.handle.queue(queue.clone()).await?;
     let tasks = app.handle.tasks(TaskFilter {
         queue: Some(queue.clone()),
@@ -171,7 +186,13 @@ pub(super) async fn show(
     let now = explanation.now;
     let frame = Frame::new(&app, "/queues", &params, &viewer).await?;
     let mut page_of = about(frame, viewer.offers(&queue), &view, explanation);
-    page_of.chart = Chart::of(&app.console.rates.of(&queue));
+    page_of.chart = Chart::of(Window::asked(&params), |window| {
+        app.console.rates.of(&queue, window)
+    });
+    page_of.failures = view
+        .failures
+        .as_ref()
+        .map(|it| Failures::of(it, &viewer, now));
     page_of.tasks = tasks.iter().map(|task| TaskRow::of(task, now)).collect();
     page(&page_of)
 }
@@ -201,6 +222,11 @@ fn about(frame: Frame, offers: Offers, view: &QueueView, explained: Explanation)
             .map(|condition| Condition::of(condition, reason))
             .collect(),
         chart: None,
+        failures: None,
+        next_run: view
+            .next_scheduled
+            .map(|time| time.0)
+            .zip(view.next_scheduled_local.clone()),
         flow: flow(&ended(explained.last_trace, view.running)),
         last_fired: explained.last_fired.map(|fired| ago(fired, now)),
         next_check: explained

@@ -6,11 +6,12 @@ use oncue_core::definition::TriggerType;
 use oncue_core::time::Timestamp;
 use oncue_manager::contract::status::{QueueFilter, QueueSort, QueueView};
 
+use super::failures::Failures;
 use super::format;
 use super::frame::Frame;
 use super::page::{PageResult, page};
 use super::params::{Params, address};
-use super::rates::Rates;
+use super::rates::Window;
 use super::spark::{SMALL, Spark};
 use super::viewer::Viewer;
 use crate::app::App;
@@ -34,6 +35,7 @@ pub(super) struct QueueListRow {
     pub(super) trigger: &'static str,
     pub(super) process: Option<String>,
     pub(super) state: TriggerBadge,
+    pub(super) failures: Option<Failures>,
 }
 
 /// What the trigger does, in words.
@@ -48,6 +50,14 @@ pub(super) struct TriggerBadge {
 }
 
 impl TriggerBadge {
+    /// Whether it says more than that all goes its usual way.
+    pub(super) fn is_notable(&self) -> bool {
+        !matches!(
+            self.word.as_str(),
+            "idle" | "no trigger" | "runs" | "starts"
+        )
+    }
+
     /// How a queue stands.
     pub(super) fn of(view: &QueueView) -> Self {
         let text = view.reason_text.clone().unwrap_or_default();
@@ -107,10 +117,19 @@ pub(super) fn tone_of(reason: &str) -> &'static str {
 }
 
 impl QueueListRow {
+    pub(super) fn is_failing(&self) -> bool {
+        self.failures.as_ref().is_some_and(|it| it.failing)
+    }
+
     /// A queue's row.
-    pub(super) fn of(view: &QueueView, rates: &Rates) -> Self {
+    pub(super) fn of(view: &QueueView, app: &App, viewer: &Viewer) -> Self {
+        let points = app.console.rates.of(&view.name, Window::Minutes);
         Self {
-            spark: Spark::of(&rates.of(&view.name), SMALL),
+            spark: Spark::of(&points, SMALL, Window::Minutes),
+            failures: view
+                .failures
+                .as_ref()
+                .map(|it| Failures::of(it, viewer, app.handle.now())),
             name: view.name.to_string(),
             depth: format::number(view.depth),
             oldest: view.oldest_age.map(format::age),
@@ -152,6 +171,7 @@ struct QueuesPage {
     defined: u64,
     /// Not all queues of the host are shown to whoever looks.
     is_part: bool,
+    defines: bool,
     before: Option<String>,
     after: Option<String>,
 }
@@ -172,7 +192,7 @@ impl<'a> QueuesQuery<'a> {
         let sort = QueueSort::ALL
             .into_iter()
             .find(|sort| sort.as_str() == word);
-        let sort = sort.unwrap_or_default();
+        let sort = sort.unwrap_or(QueueSort::Failures);
         let order = params.get("order");
         Self {
             search: params.text("search"),
@@ -202,6 +222,7 @@ impl<'a> QueuesQuery<'a> {
     fn heads(&self) -> Vec<Head> {
         let columns = [
             (QueueSort::Name, "Queue"),
+            (QueueSort::Failures, "State"),
             (QueueSort::Depth, "Depth"),
             (QueueSort::OldestAge, "Oldest"),
             (QueueSort::Running, "Tasks"),
@@ -214,7 +235,7 @@ impl<'a> QueuesQuery<'a> {
                 name,
                 address: self.address(sort, turned, 0),
                 order: is_this.then(|| order_word(self.descending)),
-                is_number: sort != QueueSort::Name,
+                is_number: !matches!(sort, QueueSort::Name | QueueSort::Failures),
             }
         };
         columns.into_iter().map(head).collect()
@@ -232,6 +253,7 @@ fn order_word(descending: bool) -> &'static str {
 /// The list of queues.
 pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params) -> PageResult {
     let asked = QueuesQuery::of(&params);
+    crate::failures::recount(&app, None).await;
     let first = asked.number.saturating_mul(ROWS);
     let found = app.handle.queue_page(QueueFilter {
         seen: viewer.seen(),
@@ -251,7 +273,7 @@ pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params)
         rows: found
             .queues
             .iter()
-            .map(|view| QueueListRow::of(view, &app.console.rates))
+            .map(|view| QueueListRow::of(view, &app, &viewer))
             .collect(),
         heads: asked.heads(),
         search: asked.search.to_owned(),
@@ -261,6 +283,7 @@ pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params)
         shown: (first + usize::from(last > first), last),
         matching: found.matching,
         defined: found.defined,
+        defines: viewer.may_open("/define"),
         is_part: !viewer.may(Right::Observe),
         before: asked.number.checked_sub(1).map(to),
         after: ((last as u64) < found.matching).then(|| to(asked.number + 1)),
@@ -287,13 +310,13 @@ mod tests {
     fn a_head_turns_the_order_of_its_own_column_only() {
         let params = Params::parse(b"sort=depth&search=a%26b&hide-empty=1&page=3");
         let heads = QueuesQuery::of(&params).heads();
-        assert_eq!(heads[1].order, Some("descending"));
+        assert_eq!(heads[2].order, Some("descending"));
         let wanted = "/queues?search=a%26b&hide-empty=1&sort=depth&order=ascending";
-        assert_eq!(heads[1].address, wanted);
+        assert_eq!(heads[2].address, wanted);
         assert_eq!(heads[0].order, None);
         assert!(heads[0].address.ends_with("sort=name&order=ascending"));
         assert!(
-            heads[2]
+            heads[3]
                 .address
                 .ends_with("sort=oldest-age&order=descending")
         );

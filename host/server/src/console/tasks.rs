@@ -26,10 +26,7 @@ use crate::extract::TaskPath;
 use crate::routes::tasks::unknown;
 
 /// Tasks of one page.
-const ROWS: usize = 100;
-
-/// Characters of a sentence in a list.
-const BRIEF: usize = 140;
+const ROWS: usize = 30;
 
 /// A task in a list.
 #[derive(Debug)]
@@ -67,7 +64,7 @@ impl TaskListRow {
             failed: record.failed,
             fuel: format::count(record.cost.fuel),
             memory: format::bytes(record.cost.peak_memory),
-            detail: format::brief(record.detail.as_deref().unwrap_or_default(), BRIEF),
+            detail: format::cause(record.detail.as_deref().unwrap_or_default()),
         }
     }
 }
@@ -280,7 +277,7 @@ fn worked(record: &TaskRecord) -> Vec<Worked> {
             id: message.id.to_string(),
             outcome: message.outcome.as_str(),
             tone: tone_of(Some(message.outcome)),
-            detail: format::plain(message.detail.as_deref().unwrap_or_default()),
+            detail: format::cause(message.detail.as_deref().unwrap_or_default()),
         })
         .collect()
 }

@@ -7,6 +7,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{Extensions, Method};
 use oncue_core::names::QueueName;
+use oncue_manager::contract::failures::FailuresView;
 use oncue_manager::contract::status::{HostEvent, VisibleQueues};
 use oncue_manager::contract::task_record::TaskRecord;
 
@@ -110,6 +111,13 @@ impl Viewer {
     pub(super) fn tasks(&self, records: Vec<TaskRecord>) -> Vec<TaskRecord> {
         let records = records.into_iter();
         records.filter_map(|record| self.task(record)).collect()
+    }
+
+    /// The words of the last failure, if it may read them.
+    pub(super) fn cause(&self, failures: &FailuresView) -> Option<String> {
+        let mut failures = failures.clone();
+        sight::reveal_cause(self.identity.as_ref()?, Some(&mut failures));
+        failures.last.cause
     }
 
     /// The text of an error as it may read it.

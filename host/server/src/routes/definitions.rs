@@ -130,7 +130,11 @@ async fn look_at_definitions(
 
 /// Looks what would change, and holds the identity to the rights that it takes. What is done later
 /// is what was looked at, so that nothing slips in between.
-async fn looked_at(app: &App, who: &Who, set: DefinitionSet) -> RouteResult<Vec<DefinitionChange>> {
+pub(crate) async fn looked_at(
+    app: &App,
+    who: &Who,
+    set: DefinitionSet,
+) -> RouteResult<Vec<DefinitionChange>> {
     for (queue, _) in &set.queues {
         who.must(Right::Define, queue)?;
     }

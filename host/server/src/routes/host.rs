@@ -97,6 +97,7 @@ async fn resume_host(State(app): State<App>, query: Query) -> RouteResult<Json<V
 )]
 async fn show_status(State(app): State<App>, query: Query) -> RouteResult<Json<Value>> {
     query.nothing()?;
+    crate::failures::recount(&app, None).await;
     json(&app.handle.status().await?)
 }
 

@@ -15,7 +15,7 @@ use crate::guard::{self, Api};
 pub(crate) mod audit;
 mod backups;
 mod dead_letters;
-mod definitions;
+pub(crate) mod definitions;
 mod doctor;
 pub(crate) mod events;
 pub(crate) mod health;
@@ -28,6 +28,7 @@ mod plugins;
 mod processes;
 mod queues;
 pub(crate) mod repairs;
+pub(crate) mod schedules;
 mod targets;
 pub(crate) mod tasks;
 mod triggering;
@@ -41,6 +42,7 @@ fn all() -> OpenApiRouter<App> {
     OpenApiRouter::with_openapi(crate::openapi::base())
         .merge(queues::routes())
         .merge(definitions::routes())
+        .merge(schedules::routes())
         .merge(messages::routes())
         .merge(dead_letters::routes())
         .merge(lineage::routes())

@@ -15,8 +15,9 @@ use utoipa_axum::routes;
 
 use super::{RouteResult, json};
 use crate::app::App;
-use crate::auth::{WaitingCaller, Who};
+use crate::auth::{WaitingCaller, Who, sight};
 use crate::extract::{PluginPath, Query};
+use crate::failures::recount;
 use crate::openapi::{Absent, Common, Conflict, Unprocessable};
 use crate::pool::Holder;
 use crate::wire::fields::{millis, text};
@@ -69,8 +70,12 @@ async fn list_plugins(
     if let Some(wait) = wait {
         until_loaded(&app, &who, &caller, None, wait).await?;
     }
+    recount(&app, None).await;
     let mut plugins = app.handle.plugins_after(after, page.max + 1).await?;
     let next = cut(&mut plugins, page.max, &LIST, |last| last.name.to_string());
+    for plugin in &mut plugins {
+        sight::reveal_cause(&who.0, plugin.failures.as_mut());
+    }
     json(&PluginsPage {
         plugins,
         ignored: app.handle.ignored_files(),
@@ -100,7 +105,10 @@ async fn show_plugin(
     if let Some(wait) = wait {
         until_loaded(&app, &who, &caller, Some(&plugin), wait).await?;
     }
-    json(&app.handle.plugin(plugin).await?)
+    recount(&app, None).await;
+    let mut view = app.handle.plugin(plugin).await?;
+    sight::reveal_cause(&who.0, view.failures.as_mut());
+    json(&view)
 }
 
 /// Serves the version before the present one, until the plugin's file changes. During a rollout it

@@ -18,9 +18,10 @@ use utoipa_axum::routes;
 use super::{RouteResult, json};
 use crate::app::App;
 use crate::audit::AuditDetail;
-use crate::auth::Who;
+use crate::auth::{Who, sight};
 use crate::error::Problem;
 use crate::extract::{Fields, NoBody, Query, QueuePath};
+use crate::failures::recount;
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
 use crate::wire::fields::{boolean, text, word};
 use crate::wire::page::{Paging, QueuesPage};
@@ -134,7 +135,8 @@ fn read_place(text: &str) -> Option<QueuePlace> {
             description = "Only those whose name contains this text, in capitals or not"),
         ("hide-empty" = Option<bool>, Query, description = "Only those that hold messages"),
         ("sort" = Option<String>, Query,
-            description = "`name`, `depth`, `oldest-age` or `running`; `name` if left out"),
+            description = "`name`, `depth`, `oldest-age`, `running` or `failures`; \
+                           `name` if left out"),
         ("order" = Option<String>, Query,
             description = "`ascending` or `descending`; ascending for names and descending for \
                            numbers if left out")
@@ -148,6 +150,8 @@ async fn list_queues(
 ) -> RouteResult<Json<Value>> {
     let asked = ListRequest::read(&query)?;
     let list = asked.list();
+    recount(&app, None).await;
+    let reader = std::sync::Arc::clone(&identity);
     let found = app.handle.queue_page(QueueFilter {
         seen: VisibleQueues::by(move |queue| identity.sees(queue)),
         search: asked.search.clone(),
@@ -158,7 +162,10 @@ async fn list_queues(
         max: Some(asked.page.max),
         ..QueueFilter::default()
     });
-    let found = found.await?;
+    let mut found = found.await?;
+    for queue in &mut found.queues {
+        sight::reveal_cause(&reader, queue.failures.as_mut());
+    }
     json(&QueuesPage {
         queues: found.queues,
         matching: found.matching,
@@ -215,11 +222,15 @@ pub(super) fn defined(view: Json<Value>, made: bool, location: &str) -> RouteRes
 )]
 async fn show_queue(
     State(app): State<App>,
+    who: Who,
     QueuePath(queue): QueuePath,
     query: Query,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    json(&app.handle.queue(queue).await?)
+    recount(&app, Some(&queue)).await;
+    let mut view = app.handle.queue(queue).await?;
+    sight::reveal_cause(&who.0, view.failures.as_mut());
+    json(&view)
 }
 
 /// Alters a queue: attributes that are given replace an operator's earlier values, null takes one

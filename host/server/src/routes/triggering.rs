@@ -53,8 +53,10 @@ async fn explain_queue(
     query: Query,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
+    let reader = std::sync::Arc::clone(&identity);
     let seen = VisibleQueues::by(move |other| identity.sees(other));
-    json(&app.handle.explain_to(queue, seen).await?)
+    let explanation = app.handle.explain_to(queue, seen).await?;
+    json(&crate::auth::sight::explanation(&reader, explanation))
 }
 
 /// Turns a queue's trigger on or off. On also re-arms a trigger that is off by depth.

@@ -6,6 +6,7 @@
 pub(crate) mod case;
 pub(crate) mod cloud_event;
 pub(crate) mod event_json;
+mod failures;
 pub(crate) mod fields;
 pub(crate) mod header;
 pub(crate) mod import;

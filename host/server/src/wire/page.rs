@@ -36,6 +36,14 @@ impl Default for Paging {
 }
 
 impl Paging {
+    /// A page of the usual size, from that cursor on.
+    pub(crate) fn at(cursor: Option<&str>) -> Self {
+        Self {
+            cursor: cursor.map(str::to_owned),
+            ..Self::default()
+        }
+    }
+
     /// Reads one of the parameters `cursor` and `max`; any other name is read as `max`.
     ///
     /// # Errors

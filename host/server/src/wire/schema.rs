@@ -10,6 +10,8 @@ use utoipa::openapi::schema::AdditionalProperties;
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
 
+use super::failures::FailuresSchema;
+
 /// An object of attributes, from the one list of them.
 fn attributes(table: &[AttributeInfo], what: &str) -> RefOr<Schema> {
     let mut object = ObjectBuilder::new()
@@ -112,6 +114,10 @@ pub(crate) struct QueueSchema {
     oldest_age: Option<u64>,
     /// When the queue manager itself puts the next message.
     next_scheduled: Option<u64>,
+    /// The same on the clocks of the schedule's zone, for people.
+    next_scheduled_local: Option<String>,
+    /// What failed lately, and its dead letters; null if there is neither.
+    failures: Option<FailuresSchema>,
     /// Messages by state.
     counts: CountsSchema,
     /// The attributes that hold.
@@ -198,6 +204,8 @@ pub(crate) struct ExplanationSchema {
     next_check: Option<u64>,
     /// When the queue manager itself puts the next message.
     next_scheduled: Option<u64>,
+    /// The same on the clocks of the schedule's zone, for people.
+    next_scheduled_local: Option<String>,
     /// When this was true.
     now: u64,
 }
@@ -299,6 +307,8 @@ pub(crate) struct StatusSchema {
     outcomes: BTreeMap<String, u64>,
     /// Messages in the dead-letter queue.
     dead_letters: u64,
+    /// Queues that are failing.
+    failing_queues: u64,
     /// Alarms that are raised now.
     alarms: u64,
     /// `ok`, or why the store does not write.
@@ -364,6 +374,8 @@ pub(crate) struct PluginSchema {
     digest: Option<String>,
     /// How it is called: `message`, `trigger`, `command` or another word of the attribute `style`.
     style: Option<String>,
+    /// What failed lately on the queues that it serves.
+    failures: Option<FailuresSchema>,
     /// Its process definition.
     process: String,
     /// Queues bound to it by its manifest.

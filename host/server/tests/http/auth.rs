@@ -125,6 +125,7 @@ async fn each_role_is_refused_what_it_has_no_right_to() {
     );
     // Its own lists are empty, and a task that is not there is not there.
     let own_lists = [
+        "/v1/schedules",
         "/v1/queues",
         "/v1/tasks",
         "/v1/tasks/{task}",

@@ -33,6 +33,14 @@ impl HtmlPage {
         self
     }
 
+    /// The first text between those two.
+    #[track_caller]
+    pub(crate) fn between(&self, before: &str, after: char) -> &str {
+        let rest = self.text.split(before).nth(1);
+        rest.and_then(|rest| rest.split(after).next())
+            .unwrap_or_else(|| panic!("no {before} in\n{}", self.text))
+    }
+
     /// Where the browser is sent.
     #[track_caller]
     pub(crate) fn location(&self) -> &str {
@@ -90,7 +98,10 @@ pub(crate) async fn act(server: &Server, path: &str, form: &str) -> HtmlPage {
 }
 
 /// Every page that needs no object.
-const PAGES: [&str; 7] = [
+const PAGES: [&str; 10] = [
+    "/schedules",
+    "/tokens",
+    "/define",
     "/audit",
     "/dead-letters",
     "/",
@@ -100,7 +111,12 @@ const PAGES: [&str; 7] = [
     "/ledger",
 ];
 
-const ACTIONS: [&str; 13] = [
+const ACTIONS: [&str; 18] = [
+    "/define",
+    "/define/preview",
+    "/tokens/define",
+    "/tokens/define/preview",
+    "/tokens/revoke",
     "/queues/q/trigger",
     "/queues/q/pause",
     "/queues/q/enable",

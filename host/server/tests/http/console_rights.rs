@@ -10,7 +10,7 @@ use crate::guarded::{Guarded, grants};
 
 impl Guarded {
     /// A page, asked for with a token.
-    async fn page(&self, token: &str, path: &str) -> HtmlPage {
+    pub(crate) async fn page(&self, token: &str, path: &str) -> HtmlPage {
         let request = Request::builder()
             .uri(path)
             .header("accept", "text/html")
@@ -20,7 +20,7 @@ impl Guarded {
     }
 
     /// Sends a form, with the token that forms of a page carry.
-    async fn form(&self, token: &str, page: &str, path: &str, form: &str) -> HtmlPage {
+    pub(crate) async fn form(&self, token: &str, page: &str, path: &str, form: &str) -> HtmlPage {
         let page = self.page(token, page).await;
         let carried = page.text.split("name=\"csrf\" value=\"").nth(1);
         let carried = carried.and_then(|rest| rest.split('"').next());
@@ -136,7 +136,7 @@ async fn an_action_of_the_console_that_was_not_done_is_written_down_so() {
 }
 
 /// Starts a task of queue `work` that traps, and waits for its end.
-async fn fail(guarded: &Guarded, admin: &str) {
+pub(crate) async fn fail(guarded: &Guarded, admin: &str) {
     crate::tasks::plugin(&guarded.server).await;
     let mut events = guarded.server.handle.events();
     let bearer = format!("Bearer {admin}");

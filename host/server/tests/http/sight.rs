@@ -59,15 +59,18 @@ async fn words_of_handlers_are_for_those_who_may_browse_on_every_page_and_route(
         "/v1/tasks",
         &format!("/v1/tasks/{task}"),
         "/v1/dead-letters",
+        "/queues",
+        "/plugins",
+        "/v1/queues",
+        "/v1/queues/work",
+        "/v1/plugins",
+        "/v1/plugins/p",
     ] {
         assert!(!says(&made[0], path).await, "an observer reads {path}");
         assert!(says(&made[1], path).await, "an operator does not: {path}");
     }
     for path in [
-        "/queues",
-        "/plugins",
         "/ledger",
-        "/v1/queues",
         "/v1/queues/work/explain",
         "/v1/alarms",
         "/v1/status",

@@ -1,0 +1,98 @@
+//! Counts dead letters by the queue they came from. The store has no such index, so they are read:
+//! off the loop, only when somebody looks, and only after a change.
+
+use std::collections::BTreeSet;
+
+use oncue_core::cause;
+use oncue_core::names::QueueName;
+
+use super::{Handle, MAX_DEAD_LETTERS};
+use crate::contract::error::ApiError;
+use crate::contract::failures::{FailuresView, LastFailure};
+use crate::queues::QueueState;
+use crate::queues::failing::Census;
+
+/// Up to so many messages are counted after every change. Of more, a count holds a millisecond for
+/// each message that was read.
+const ALWAYS_COUNTED: u64 = 500;
+
+impl Handle {
+    /// The dead-letter and backout queues, of one queue or of all, that are due for a count.
+    #[must_use]
+    pub fn uncounted_holders(&self, queue: Option<&QueueName>) -> BTreeSet<QueueName> {
+        let mut holders = BTreeSet::from([QueueName::dead_letter()]);
+        holders.extend(self.shared.failing.censuses.lock().keys().cloned());
+        let mut add =
+            |state: &QueueState| holders.extend(state.attributes.load().backout_queue.clone());
+        match queue {
+            Some(queue) => self
+                .shared
+                .queue_state(queue)
+                .iter()
+                .for_each(|state| add(state)),
+            None => self.shared.each_queue_state(add),
+        }
+        holders.retain(|holder| self.due_for_count(holder).is_some());
+        holders
+    }
+
+    /// What a count would be of, if one is due.
+    fn due_for_count(&self, holder: &QueueName) -> Option<(u64, u64, i64)> {
+        let state = self.shared.queue_state(holder)?;
+        let depth = state.depth();
+        let of = (depth, state.removals(), self.shared.time.skew().0);
+        let last = self.shared.failing.censuses.lock().get(holder).copied();
+        let is_due = last.map_or(depth > 0, |last| {
+            last.of != of && (depth <= ALWAYS_COUNTED || last.rests_until <= self.shared.now())
+        });
+        is_due.then_some(of)
+    }
+
+    /// Counts what those queues hold, for the views of queues and plugins. It waits for the disk.
+    /// Once it has read twice [`MAX_DEAD_LETTERS`], the remaining queues wait for the next call.
+    ///
+    /// # Errors
+    /// A failed read.
+    pub fn count_dead_letters(&self, holders: BTreeSet<QueueName>) -> Result<(), ApiError> {
+        let failing = &self.shared.failing;
+        let _alone = failing.counting.lock();
+        let mut holders = Vec::from_iter(holders);
+        holders.sort_by_cached_key(|holder| {
+            failing.censuses.lock().get(holder).map(|it| it.rests_until)
+        });
+        let mut read = 0;
+        for holder in holders {
+            let Some(of) = self.due_for_count(&holder) else {
+                continue;
+            };
+            let view = self.dead_letters(&holder)?;
+            let groups = view.groups.into_iter().map(|group| FailuresView {
+                failing: false,
+                last_hour: 0,
+                dead_letters: group.count,
+                more_dead_letters: view.more,
+                holder: Some(holder.clone()),
+                last: LastFailure {
+                    queue: group.queue,
+                    reason: group.outcome.unwrap_or(group.reason),
+                    time: group.last,
+                    task: None,
+                    words: cause::summary(&group.detail),
+                    cause: None,
+                },
+            });
+            failing.set_dead_letters(&holder, groups.collect());
+            let census = Census {
+                of,
+                rests_until: self.shared.now().after(view.scanned),
+                is_partial: view.more,
+            };
+            failing.censuses.lock().insert(holder, census);
+            read += view.scanned;
+            if read >= 2 * MAX_DEAD_LETTERS as u64 {
+                break;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,175 @@
+//! Failed attempts and dead letters by queue. A queue on which nothing failed has no entry.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oncue_core::backout::Trouble;
+use oncue_core::cause;
+use oncue_core::failing::{Evidence, LastHour};
+use oncue_core::message::DeadLetterReason;
+use oncue_core::names::QueueName;
+use oncue_core::outcome::Outcome;
+use oncue_core::queue::Counts;
+use oncue_core::time::Timestamp;
+use parking_lot::Mutex;
+
+use super::{ManagerState, QueueState};
+use crate::contract::failures::{FailuresView, LastFailure};
+use crate::contract::task::TaskId;
+
+/// Queues whose failed attempts are remembered; the one that failed longest ago makes room.
+const MAX_QUEUES: usize = 1_000;
+
+#[derive(Clone, Debug)]
+struct Attempts {
+    total: u64,
+    last_hour: LastHour,
+    last: LastFailure,
+    /// The queue's removals at the last failure.
+    removals: u64,
+}
+
+/// One count of the dead letters that a queue holds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Census {
+    /// The holder's depth and removals, and the clock's skew: while they stay, the count is right.
+    pub(crate) of: (u64, u64, i64),
+    /// It is not repeated before this.
+    pub(crate) rests_until: Timestamp,
+    pub(crate) is_partial: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct FailingQueues {
+    attempts: Mutex<BTreeMap<QueueName, Attempts>>,
+    /// By the queue they came from, then by their holder.
+    dead_letters: Mutex<BTreeMap<QueueName, BTreeMap<QueueName, FailuresView>>>,
+    /// By holder.
+    pub(crate) censuses: Mutex<BTreeMap<QueueName, Census>>,
+    /// Held while counting, so that many readers cause one count.
+    pub(crate) counting: Mutex<()>,
+}
+
+impl FailingQueues {
+    /// The queue is deleted. Dead letters that came from it are still there.
+    pub(super) fn forget(&self, queue: &QueueName) {
+        self.attempts.lock().remove(queue);
+        if self.censuses.lock().remove(queue).is_some() {
+            self.set_dead_letters(queue, Vec::new());
+        }
+    }
+
+    /// Replaces what is known of the dead letters on `holder`.
+    pub(crate) fn set_dead_letters(&self, holder: &QueueName, groups: Vec<FailuresView>) {
+        let mut origins = self.dead_letters.lock();
+        origins.retain(|_, holders| {
+            holders.remove(holder);
+            !holders.is_empty()
+        });
+        for group in groups {
+            let holders = origins.entry(group.last.queue.clone()).or_default();
+            let sum = holders
+                .remove(holder)
+                .into_iter()
+                .fold(group, FailuresView::and);
+            holders.insert(holder.clone(), sum);
+        }
+    }
+
+    /// Every queue that may have something to show.
+    pub(crate) fn queues(&self) -> BTreeSet<QueueName> {
+        let mut queues: BTreeSet<_> = self.attempts.lock().keys().cloned().collect();
+        queues.extend(self.dead_letters.lock().keys().cloned());
+        queues
+    }
+
+    /// Failed attempts of a queue since the host started.
+    pub(crate) fn total(&self, queue: &QueueName) -> u64 {
+        self.attempts
+            .lock()
+            .get(queue)
+            .map_or(0, |known| known.total)
+    }
+}
+
+impl ManagerState {
+    /// Counts an attempt on so many messages, if the trouble is a failure.
+    pub(crate) fn attempt_failed(
+        &self,
+        queue: &QueueState,
+        trouble: &Trouble,
+        messages: u64,
+        task: Option<TaskId>,
+    ) {
+        let (consumer, _) = DeadLetterReason::Consumer.words();
+        let (reason, detail) = match trouble {
+            Trouble::Failed {
+                outcome, detail, ..
+            } => (outcome.as_str(), detail.as_str()),
+            Trouble::Rejected(why) => (Outcome::Rejected.as_str(), why.as_str()),
+            Trouble::Nack(why) => (consumer, why.as_str()),
+            Trouble::LeaseExpired => (consumer, "the lease ended before the message was settled"),
+            Trouble::Deferred(_) | Trouble::Interrupted { .. } | Trouble::Released => return,
+        };
+        let last = LastFailure {
+            queue: queue.name.clone(),
+            reason,
+            time: self.now(),
+            task,
+            words: cause::summary(detail),
+            cause: None,
+        };
+        let mut all = self.failing.attempts.lock();
+        let known = all.remove(&queue.name).map(|it| (it.total, it.last_hour));
+        let (total, mut last_hour) = known.unwrap_or_default();
+        last_hour.add(messages, last.time);
+        if all.len() >= MAX_QUEUES
+            && let Some(oldest) = all.values().min_by_key(|it| it.last.time)
+        {
+            let oldest = oldest.last.queue.clone();
+            all.remove(&oldest);
+        }
+        let attempts = Attempts {
+            total: total + messages,
+            last_hour,
+            last,
+            removals: queue.removals(),
+        };
+        all.insert(queue.name.clone(), attempts);
+    }
+
+    /// What failed on a queue; dead letters as they were counted last.
+    pub(crate) fn failures_of(&self, queue: &QueueName, counts: &Counts) -> Option<FailuresView> {
+        let holders = self.failing.dead_letters.lock().get(queue).cloned();
+        let dead = holders.and_then(|holders| holders.into_values().reduce(FailuresView::and));
+        let Some(attempts) = self.failing.attempts.lock().get(queue).cloned() else {
+            return dead;
+        };
+        let last_hour = attempts.last_hour.count(self.now());
+        if last_hour == 0 && counts.retrying == 0 {
+            return dead;
+        }
+        let state = self.queue_state(queue)?;
+        let holder = state.attributes.load().backout_queue.clone();
+        let holder = holder.unwrap_or_else(QueueName::dead_letter);
+        let census = self.failing.censuses.lock().get(&holder).copied();
+        let more_dead_letters = census.is_some_and(|census| census.is_partial);
+        let evidence = Evidence {
+            attempts: last_hour,
+            is_retrying: counts.retrying > 0,
+            has_work_left: counts.depth() > 0 || dead.is_some() || more_dead_letters,
+            removals_since: state.removals().saturating_sub(attempts.removals),
+        };
+        let recent = FailuresView {
+            failing: evidence.is_failing(),
+            last_hour,
+            dead_letters: 0,
+            more_dead_letters,
+            holder: Some(holder),
+            last: LastFailure {
+                time: self.to_wall(attempts.last.time),
+                ..attempts.last
+            },
+        };
+        Some(dead.into_iter().fold(recent, FailuresView::and))
+    }
+}

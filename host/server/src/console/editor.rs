@@ -1,0 +1,140 @@
+//! A form whose changes are shown before they are made. "Apply" carries a digest of what was
+//! shown, and does nothing if the changes would be others by then.
+
+use askama::Template;
+use oncue_core::code::Code;
+use sha2::{Digest as _, Sha256};
+
+use super::frame::Frame;
+use super::page::{PageError, PageResult, not_done, page};
+use super::params::Params;
+use super::viewer::Viewer;
+use crate::error::Problem;
+use crate::routes::schedules::ScheduledRun;
+
+/// Bytes of a field that are read. No value may be as long, so one that is cut is refused.
+const MAX_FIELD: usize = 256 << 10;
+
+#[derive(Debug, Default)]
+pub(super) struct Field {
+    pub(super) name: &'static str,
+    /// The value in force.
+    pub(super) was: String,
+    /// What was typed instead.
+    pub(super) typed: Option<String>,
+    pub(super) hint: String,
+    pub(super) placeholder: String,
+    pub(super) choices: Vec<&'static str>,
+    pub(super) has_lines: bool,
+    /// It is folded away while it is empty.
+    pub(super) is_rare: bool,
+    pub(super) is_fixed: bool,
+}
+
+impl Field {
+    /// A field with what the form has for it.
+    pub(super) fn new(name: &'static str, was: String, hint: &str, form: &Params) -> Self {
+        // Browsers send every end of a line as CR LF.
+        let lines = |text: &str| text.replace("\r\n", "\n").replace('\r', "\n");
+        let sent = form.all(name).next();
+        let sent = sent.map(|text| lines(&text[..text.floor_char_boundary(MAX_FIELD)]));
+        Self {
+            name,
+            typed: sent.filter(|text| *text != lines(&was)),
+            has_lines: was.contains(['\n', '\r']),
+            was,
+            hint: hint.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn text(&self) -> &str {
+        self.typed.as_deref().unwrap_or(&self.was)
+    }
+
+    fn is_folded(&self) -> bool {
+        self.is_rare && self.was.is_empty() && self.typed.is_none()
+    }
+}
+
+/// One line of a dry run; a side without a value is empty.
+#[derive(Debug)]
+pub(super) struct Change {
+    pub(super) what: &'static str,
+    pub(super) from: String,
+    pub(super) to: String,
+}
+
+#[derive(Template)]
+#[template(path = "editor.html")]
+pub(super) struct Editor {
+    frame: Frame,
+    title: String,
+    /// Where "Apply" is sent; a preview goes to `preview` below it.
+    action: &'static str,
+    pub(super) intro: &'static str,
+    pub(super) hidden: Vec<(&'static str, String)>,
+    pub(super) fields: Vec<Field>,
+    /// Of a schedule that is previewed.
+    pub(super) runs: Vec<ScheduledRun>,
+    pub(super) changes: Option<Vec<Change>>,
+    faults: Vec<String>,
+}
+
+impl Editor {
+    pub(super) fn new(frame: Frame, title: String, action: &'static str) -> Self {
+        Self {
+            frame: frame.still(),
+            title,
+            action,
+            intro: "",
+            hidden: Vec::new(),
+            fields: Vec::new(),
+            runs: Vec::new(),
+            changes: None,
+            faults: Vec::new(),
+        }
+    }
+
+    /// The text of a field, trimmed.
+    pub(super) fn text(&self, name: &str) -> &str {
+        let field = self.fields.iter().find(|field| field.name == name);
+        field.map_or("", |field| field.text().trim())
+    }
+
+    fn digest(&self) -> String {
+        let digest = Sha256::digest(format!("{:?} {:?}", self.text("name"), self.changes));
+        digest.iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    fn has_folded(&self) -> bool {
+        self.fields.iter().any(Field::is_folded)
+    }
+
+    /// Faults begin with the quoted path of their value.
+    fn is_faulty(&self, field: &Field) -> bool {
+        let mut paths = self
+            .faults
+            .iter()
+            .filter_map(|fault| fault.split('"').nth(1));
+        paths.any(|path| path == field.name || path.ends_with(&format!(".{}", field.name)))
+    }
+
+    /// Refuses unless the changes are those that the form's sender was shown.
+    pub(super) fn check_agreed(&self, form: &Params) -> Result<(), PageError> {
+        if form.text("agreed") == self.digest() {
+            return Ok(());
+        }
+        let detail = "the form or the definition changed after the preview; look at it again";
+        Err(Problem::new(Code::DefinitionsChanged, detail).into())
+    }
+
+    /// The form again, with what was typed and why nothing was done.
+    pub(super) fn refused(mut self, viewer: &Viewer, error: &PageError) -> PageResult {
+        let text = viewer.error(error.text());
+        self.faults = text.split("; also ").map(str::to_owned).collect();
+        let mut response = page(&self)?;
+        *response.status_mut() = error.status();
+        Ok(not_done(response, error))
+    }
+}

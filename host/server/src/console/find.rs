@@ -1,0 +1,105 @@
+//! Finds a message or task by its id, and a queue or plugin by a part of its name.
+
+use askama::Template;
+use axum::extract::State;
+use axum::response::{IntoResponse as _, Redirect};
+use oncue_core::message::MessageId;
+use oncue_core::names::QueueName;
+use oncue_manager::contract::status::{QueueFilter, QueueSort};
+use oncue_manager::contract::task::TaskId;
+
+use super::frame::Frame;
+use super::page::{PageError, PageResult, page};
+use super::params::Params;
+use super::viewer::Viewer;
+use crate::app::App;
+use crate::auth::identity::Right;
+
+/// Hits of each kind.
+const HITS: usize = 8;
+
+struct Hit {
+    /// Its plural is the first step of its address.
+    kind: &'static str,
+    name: String,
+    failing: bool,
+}
+
+#[derive(Template)]
+#[template(path = "find.html")]
+struct FindPage {
+    frame: Frame,
+    text: String,
+    hits: Vec<Hit>,
+}
+
+/// Lists the hits; with `go`, opens the first.
+pub(super) async fn show(State(app): State<App>, viewer: Viewer, params: Params) -> PageResult {
+    let text = params.text("q").trim().trim_matches('"').to_owned();
+    let hits = hits(&app, &viewer, &text).await?;
+    if let Some(Hit { kind, name, .. }) = hits.first().filter(|_| params.is_on("go")) {
+        return Ok(Redirect::to(&format!("/{kind}s/{name}")).into_response());
+    }
+    page(&FindPage {
+        frame: Frame::bare("/find", &viewer),
+        text,
+        hits,
+    })
+}
+
+/// Whole names first, then what fails.
+async fn hits(app: &App, viewer: &Viewer, text: &str) -> Result<Vec<Hit>, PageError> {
+    let mut hits = Vec::new();
+    let mut add = |kind, name: String, failing| {
+        hits.push(Hit {
+            kind,
+            name,
+            failing,
+        })
+    };
+    let lower = text.to_ascii_lowercase();
+    if let Ok(id) = lower.parse::<MessageId>() {
+        add("message", id.to_string(), false);
+    } else if let Ok(id) = text.parse().map(TaskId)
+        && let Ok(record) = app.handle.task(id).await
+        && viewer.sees(&record.queue)
+    {
+        add("task", id.to_string(), false);
+    }
+    let found = app.handle.queue_page(QueueFilter {
+        seen: viewer.seen(),
+        search: lower.clone(),
+        sort: QueueSort::Failures,
+        descending: true,
+        max: Some(HITS),
+        ..QueueFilter::default()
+    });
+    let mut queues = found.await?.queues;
+    if let Ok(name) = QueueName::new(text)
+        && viewer.sees(&name)
+        && queues.iter().all(|queue| queue.name != name)
+    {
+        queues.extend(app.handle.queue(name).await.ok());
+    }
+    for queue in queues {
+        add(
+            "queue",
+            queue.name.to_string(),
+            queue.failures.is_some_and(|it| it.failing),
+        );
+    }
+    if viewer.may(Right::Observe) && !text.is_empty() {
+        let mut plugins = app.handle.plugins().await?;
+        plugins.retain(|plugin| plugin.name.as_str().to_ascii_lowercase().contains(&lower));
+        plugins.sort_by_key(|plugin| plugin.name.as_str().len());
+        for plugin in plugins.into_iter().take(HITS) {
+            add(
+                "plugin",
+                plugin.name.to_string(),
+                plugin.failures.is_some_and(|it| it.failing),
+            );
+        }
+    }
+    hits.sort_by_key(|hit| (!hit.name.eq_ignore_ascii_case(text), !hit.failing));
+    Ok(hits)
+}

@@ -1,0 +1,77 @@
+//! A schedule as the fields of a form, and back.
+
+use oncue_core::definition::{Fault, Raw};
+use oncue_core::schedule::{Missed, Schedule};
+
+use super::editor::Field;
+use super::params::Params;
+
+pub(super) fn fields(schedule: Option<&Schedule>, form: &Params) -> Vec<Field> {
+    let field = |name, hint, read: fn(&Schedule) -> String| {
+        Field::new(name, schedule.map(read).unwrap_or_default(), hint, form)
+    };
+    let cron = "Minute, hour, day, month, weekday: 0 6 * * MON-FRI. Or @hourly, @daily, @monthly.";
+    let zone = "Such as Europe/Berlin; UTC if empty.";
+    let missed = "Times missed while the host was down: put once for all of them, or skip.";
+    let properties = |schedule: &Schedule| {
+        let pairs = schedule.properties.iter();
+        pairs
+            .map(|(name, value)| format!("{name}={value}\n"))
+            .collect()
+    };
+    vec![
+        field("cron", cron, |it| it.cron.clone()),
+        field("zone", zone, |it| it.zone.name().to_owned()),
+        Field {
+            choices: Missed::WORDS.iter().map(|(word, _)| *word).collect(),
+            ..field("missed", missed, |it| it.missed.as_str().to_owned())
+        },
+        field("content-type", "Of each message.", |it| {
+            it.content_type.clone().unwrap_or_default()
+        }),
+        Field {
+            has_lines: true,
+            ..field("body", "Of each message.", |it| it.body.clone())
+        },
+        Field {
+            has_lines: true,
+            ..field("properties", "One NAME=VALUE a line.", properties)
+        },
+    ]
+}
+
+/// The value of the attribute `schedule` that those fields stand for.
+pub(super) fn value(fields: &[Field], before: Option<&Schedule>) -> Result<Raw, Fault> {
+    let mut table = Vec::new();
+    for field in fields.iter().filter(|field| !field.text().is_empty()) {
+        let value = match (field.name, before) {
+            // A value may have several lines, which the field cannot tell from several properties.
+            ("properties", Some(before)) if field.typed.is_none() => {
+                let pairs = before.properties.iter();
+                Raw::Table(
+                    pairs
+                        .map(|(name, text)| (name.clone(), Raw::text(text)))
+                        .collect(),
+                )
+            }
+            ("properties", _) => properties(field.text())?,
+            ("body", _) => Raw::text(field.text()),
+            _ => Raw::text(field.text().trim()),
+        };
+        table.push((field.name.to_owned(), value));
+    }
+    Ok(Raw::Table(table))
+}
+
+fn properties(text: &str) -> Result<Raw, Fault> {
+    let lines = text.lines().filter(|line| !line.trim().is_empty());
+    let pairs = lines.map(|line| {
+        let (name, value) = line.split_once('=')?;
+        Some((name.trim().to_owned(), Raw::text(value)))
+    });
+    let fault = || Fault::new("properties", "has a line without =; write NAME=VALUE");
+    pairs
+        .collect::<Option<_>>()
+        .map(Raw::Table)
+        .ok_or_else(fault)
+}

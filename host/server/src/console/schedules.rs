@@ -1,0 +1,53 @@
+//! Schedules with their next runs. The page's script shows those in the reader's time zone.
+
+use askama::Template;
+use axum::extract::State;
+
+use super::format;
+use super::frame::Frame;
+use super::page::{PageResult, page};
+use super::params::{Params, address};
+use super::viewer::Viewer;
+use crate::app::App;
+use crate::auth::identity::Right;
+use crate::routes::schedules::{QueueSchedule, page_of};
+use crate::wire::page::Paging;
+
+const PATH: &str = "/schedules";
+
+struct ScheduleRow {
+    schedule: QueueSchedule,
+    /// Until the next run.
+    wait: Option<String>,
+    alters: bool,
+}
+
+#[derive(Template)]
+#[template(path = "schedules.html")]
+struct SchedulesPage {
+    frame: Frame,
+    rows: Vec<ScheduleRow>,
+    defines: bool,
+    next: Option<String>,
+}
+
+pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params) -> PageResult {
+    let found = page_of(&app, viewer.seen(), &Paging::at(params.get("cursor"))).await?;
+    let now = app.handle.now().0;
+    let rows = found.schedules.into_iter().map(|schedule| ScheduleRow {
+        wait: schedule
+            .runs
+            .first()
+            .map(|run| format::age(run.time.saturating_sub(now))),
+        alters: viewer.may_on(Right::Define, &schedule.queue),
+        schedule,
+    });
+    let mut rows: Vec<_> = rows.collect();
+    rows.sort_by_key(|row| row.schedule.warnings.is_empty());
+    page(&SchedulesPage {
+        frame: Frame::new(&app, PATH, &params, &viewer).await?,
+        rows,
+        defines: viewer.may_open("/define"),
+        next: found.next.map(|next| address(PATH, &[("cursor", &next)])),
+    })
+}

@@ -1,0 +1,201 @@
+//! Makes a token or alters one, after a dry run.
+
+use std::path::PathBuf;
+
+use axum::extract::State;
+use oncue_core::code::Code;
+use oncue_core::quantity::parse_millis_or_never;
+use oncue_manager::{Clock as _, SystemClock};
+
+use super::editor::{Change, Editor, Field};
+use super::form::{Form, back};
+use super::frame::Frame;
+use super::page::{PageError, PageResult, page};
+use super::params::Params;
+use super::tokens::{PATH, audited, check_role, end_of, find, granted, listed, write};
+use super::viewer::Viewer;
+use crate::app::App;
+use crate::auth::identity::{Grants, Identity, Right, Role};
+use crate::auth::tokens::{self, NewToken, Token};
+use crate::error::Problem;
+
+const GRANTS: [(Right, &str); 6] = [
+    (Right::Put, "Queues it may put to."),
+    (Right::Get, "Queues it may get from."),
+    (Right::Browse, "Queues whose messages it may read."),
+    (Right::Define, "Queues it may define, alter and delete."),
+    (Right::Operate, "Queues it may pause, clear and redrive."),
+    (Right::Bind, "Queues it may bind a process to."),
+];
+
+const ROLES: &str = "An application has only its grants. An observer sees the host, but no \
+                     message. An operator also browses, defines and operates every queue.";
+
+/// A form, and the token that it names as it is now.
+struct Draft {
+    editor: Editor,
+    path: PathBuf,
+    known: Option<Token>,
+    is_new: bool,
+}
+
+fn fields(known: Option<&Token>, form: &Params) -> Vec<Field> {
+    let field = |name, hint, read: &dyn Fn(&Token) -> String| {
+        Field::new(name, known.map(read).unwrap_or_default(), hint, form)
+    };
+    let name = "Stands in the audit log and on each message that it puts.";
+    let mut fields = vec![
+        Field {
+            is_fixed: known.is_some(),
+            ..field("name", name, &|it| it.identity.name.clone())
+        },
+        Field {
+            choices: [Role::Application, Role::Observer, Role::Operator]
+                .map(Role::as_str)
+                .to_vec(),
+            ..field("role", ROLES, &|it| it.identity.role.to_string())
+        },
+        field("expires", "From now, such as 90d; never if empty.", &end_of),
+    ];
+    fields.extend(GRANTS.map(|(right, hint)| {
+        field(right.as_str(), hint, &|it| {
+            granted(&it.identity.grants, right)
+        })
+    }));
+    fields
+}
+
+impl Draft {
+    async fn of(app: &App, viewer: &Viewer, form: &Params) -> Result<Self, PageError> {
+        let name = form.text("name").trim();
+        let (path, known) = find(app, name)?;
+        let is_new = known.is_none() || form.is_on("new");
+        let title = if is_new {
+            "New token".to_owned()
+        } else {
+            format!("Alter token {name}")
+        };
+        let mut editor = Editor::new(
+            Frame::new(app, PATH, form, viewer).await?,
+            title,
+            "/tokens/define",
+        );
+        editor.intro = "Grants are names or patterns between commas, such as: orders, audit.*";
+        editor
+            .hidden
+            .extend(is_new.then(|| ("new", "1".to_owned())));
+        editor.fields = fields(known.as_ref().filter(|_| !is_new), form);
+        Ok(Self {
+            editor,
+            path,
+            known,
+            is_new,
+        })
+    }
+
+    /// The token as it shall be, or all faults of the form.
+    fn wanted(&self) -> Result<NewToken, Vec<String>> {
+        let mut faults = Vec::new();
+        let name = self.editor.text("name").to_owned();
+        if self.is_new {
+            let taken = self.known.as_ref().map(|_| "is taken; choose another");
+            let fault = taken.or(tokens::check_new_name(&name).err());
+            faults.extend(fault.map(|fact| format!("\"name\" {fact}")));
+        }
+        let role = self.editor.text("role").parse::<Role>();
+        let role = role.map_err(|fact| faults.push(format!("\"role\" {fact}")));
+        let created = SystemClock.now().0;
+        let expires = match (self.editor.text("expires"), &self.known) {
+            ("", _) => Ok(None),
+            (text, Some(known)) if text == end_of(known) => Ok(known.expires),
+            (text, _) => parse_millis_or_never(text)
+                .map(|life| life.map(|life| created.saturating_add(life).min(i64::MAX as u64))),
+        };
+        let expires = expires.map_err(|error| faults.push(format!("\"expires\" {}", error.fact())));
+        let [put, get, browse, define, operate, bind] = GRANTS.map(|(right, _)| {
+            let texts = self.editor.text(right.as_str()).split([',', ' ']);
+            let texts: Vec<_> = texts
+                .filter(|it| !it.is_empty())
+                .map(str::to_owned)
+                .collect();
+            let read = tokens::patterns(right.as_str(), &texts);
+            read.map_err(|fault| faults.push(fault)).unwrap_or_default()
+        });
+        let grants = Grants {
+            put,
+            get,
+            browse,
+            define,
+            operate,
+            bind,
+        };
+        match (role, expires) {
+            (Ok(role), Ok(expires)) if faults.is_empty() => Ok(NewToken {
+                identity: Identity { name, role, grants },
+                created,
+                expires,
+            }),
+            _ => Err(faults),
+        }
+    }
+
+    /// The dry run; the form shows what it found.
+    fn look(&mut self) -> Result<NewToken, PageError> {
+        let wanted = self
+            .wanted()
+            .map_err(|faults| Problem::new(Code::InvalidParameter, faults.join("; also ")))?;
+        check_role(wanted.identity.role)?;
+        if let Some(known) = &self.known {
+            check_role(known.identity.role)?;
+        }
+        let changes = self.editor.fields.iter().filter_map(|field| {
+            Some(Change {
+                what: field.name,
+                from: field.was.clone(),
+                to: field.typed.clone()?,
+            })
+        });
+        self.editor.changes = Some(changes.collect());
+        Ok(wanted)
+    }
+
+    /// Answers with the secret of a token that is new.
+    async fn apply(&mut self, app: &App, form: &Params) -> Result<Option<String>, PageError> {
+        let wanted = self.look()?;
+        self.editor.check_agreed(form)?;
+        let known = self.known.clone();
+        write(app, self.path.clone(), move |path| match known {
+            Some(known) => tokens::alter(path, &known, wanted).map(|()| None),
+            None => tokens::create(path, wanted).map(Some),
+        })
+        .await
+    }
+}
+
+pub(super) async fn show(State(app): State<App>, viewer: Viewer, params: Params) -> PageResult {
+    page(&Draft::of(&app, &viewer, &params).await?.editor)
+}
+
+pub(super) async fn preview(State(app): State<App>, viewer: Viewer, form: Form) -> PageResult {
+    let mut draft = Draft::of(&app, &viewer, &form).await?;
+    match draft.look() {
+        Ok(_) => page(&draft.editor),
+        Err(error) => draft.editor.refused(&viewer, &error),
+    }
+}
+
+pub(super) async fn apply(State(app): State<App>, viewer: Viewer, form: Form) -> PageResult {
+    let mut draft = Draft::of(&app, &viewer, &form).await?;
+    // Before the token is made: nothing may fail between that and showing it.
+    let frame = Frame::new(&app, PATH, &form, &viewer).await?;
+    let response = match draft.apply(&app, &form).await {
+        Ok(None) => back(
+            &app,
+            PATH,
+            Ok("The token is altered; its secret stays.".to_owned()),
+        ),
+        Ok(secret) => listed(&app, frame, secret)?,
+        Err(error) => draft.editor.refused(&viewer, &error)?,
+    };
+    Ok(audited(&form, response))
+}

@@ -1,0 +1,149 @@
+//! Schedules, with their next runs.
+
+use axum::Json;
+use axum::extract::State;
+use oncue_core::names::QueueName;
+use oncue_core::schedule::{Schedule, on_clocks_of};
+use oncue_core::time::Timestamp;
+use oncue_manager::contract::status::{QueueFilter, QueuePlace, QueueView, VisibleQueues};
+use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::RouteResult;
+use crate::app::App;
+use crate::auth::Who;
+use crate::content::off_the_loop;
+use crate::extract::Query;
+use crate::openapi::Common;
+use crate::wire::page::{Paging, cut};
+
+/// Runs that are listed of each schedule.
+const RUNS: usize = 3;
+
+/// What a cursor of the list belongs to.
+const LIST: [&str; 1] = ["schedules"];
+
+pub(super) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::default().routes(routes!(list_schedules))
+}
+
+/// A page of the schedules.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct SchedulesPage {
+    /// The schedules, by queue.
+    pub(crate) schedules: Vec<QueueSchedule>,
+    /// When this was true.
+    now: u64,
+    /// The cursor of the next page; absent at the end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next: Option<String>,
+}
+
+/// The schedule of a queue.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct QueueSchedule {
+    /// Where the messages are put.
+    #[schema(value_type = String)]
+    pub(crate) queue: QueueName,
+    /// The cron expression.
+    pub(crate) cron: String,
+    /// The time zone in which it is read.
+    pub(crate) zone: &'static str,
+    /// `once` or `skip`: what becomes of missed times.
+    pub(crate) missed: &'static str,
+    /// The next three runs.
+    pub(crate) runs: Vec<ScheduledRun>,
+    /// Why a run may come to nothing.
+    pub(crate) warnings: Vec<String>,
+}
+
+/// A time at which a message will be put.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ScheduledRun {
+    /// When.
+    pub(crate) time: u64,
+    /// The same on the clocks of the schedule's zone, for people.
+    pub(crate) local: String,
+}
+
+/// A schedule's runs from the `first` on.
+pub(crate) fn runs(schedule: &Schedule, first: Option<Timestamp>) -> Vec<ScheduledRun> {
+    let timetable = schedule.timetable();
+    let times = std::iter::successors(first, |time| timetable.next(*time));
+    let run = |time: Timestamp| ScheduledRun {
+        time: time.0,
+        local: on_clocks_of(schedule.zone, time).unwrap_or_default(),
+    };
+    times.take(RUNS).map(run).collect()
+}
+
+fn schedule_of(view: QueueView) -> Option<QueueSchedule> {
+    let schedule = view.attributes.schedule.as_deref()?;
+    let obstacles = [
+        (
+            view.failures.is_some_and(|it| it.failing),
+            "the queue is failing",
+        ),
+        (view.paused || view.reason == Some("paused"), "paused"),
+        (!view.attributes.put, "put is disabled"),
+    ];
+    let obstacles = obstacles.into_iter().filter(|(holds, _)| *holds);
+    Some(QueueSchedule {
+        queue: view.name,
+        cron: schedule.cron.clone(),
+        zone: schedule.zone.name(),
+        missed: schedule.missed.as_str(),
+        runs: runs(schedule, view.next_scheduled),
+        warnings: obstacles
+            .map(|(_, text)| text.to_owned())
+            .chain(view.warnings)
+            .collect(),
+    })
+}
+
+/// A page of the schedules of those queues.
+pub(crate) async fn page_of(
+    app: &App,
+    seen: VisibleQueues,
+    page: &Paging,
+) -> RouteResult<SchedulesPage> {
+    let after = page.after(&LIST, |name| QueueName::new(name).ok())?;
+    crate::failures::recount(app, None).await;
+    let found = app.handle.queue_page(QueueFilter {
+        seen,
+        scheduled: true,
+        after: after.map(|name| QueuePlace { key: 0, name }),
+        max: Some(page.max + 1),
+        ..QueueFilter::default()
+    });
+    let mut queues = found.await?.queues;
+    let next = cut(&mut queues, page.max, &LIST, |last| last.name.to_string());
+    let schedules = off_the_loop(|| queues.into_iter().filter_map(schedule_of).collect()).await?;
+    Ok(SchedulesPage {
+        schedules,
+        now: app.handle.now().0,
+        next,
+    })
+}
+
+/// The schedules of the queues that the identity may see, page by page.
+#[utoipa::path(
+    get, path = "/v1/schedules", tag = "queues",
+    params(
+        ("cursor" = Option<String>, Query, description = "`next` of the page before"),
+        ("max" = Option<u32>, Query, description = "At most so many, 1 to 1000; 100 if left out")
+    ),
+    responses((status = 200, description = "A page", body = SchedulesPage), Common)
+)]
+async fn list_schedules(
+    State(app): State<App>,
+    Who(identity): Who,
+    query: Query,
+) -> RouteResult<Json<SchedulesPage>> {
+    let mut page = Paging::default();
+    query.read(&["cursor", "max"], |name, value| page.read(name, value))?;
+    let seen = VisibleQueues::by(move |queue| identity.sees(queue));
+    page_of(&app, seen, &page).await.map(Json)
+}

@@ -1,0 +1,50 @@
+//! The list of schedules.
+
+use oncue_server::auth::identity::Role;
+use serde_json::json;
+
+use crate::guarded::{Guarded, grants};
+
+#[tokio::test]
+async fn schedules_are_listed_in_their_zone_page_by_page_to_who_sees_their_queue() {
+    let (guarded, admin, made) =
+        Guarded::with(&[("shop", Role::Application, grants(&["b"], &[], &[]))]).await;
+    for path in ["/v1/queues/a", "/v1/queues/b"] {
+        guarded
+            .json(
+                &admin,
+                "PATCH",
+                path,
+                json!({"schedule": "0 6 1 * * Europe/Berlin"}),
+            )
+            .await
+            .is(200);
+    }
+    let first = guarded
+        .call(&admin, "GET", "/v1/schedules?max=1")
+        .await
+        .is(200)
+        .json();
+    let runs = &first["schedules"][0]["runs"];
+    assert_eq!(
+        runs[0],
+        json!({"time": 1_801_458_000_000_u64, "local": "Mon 2027-02-01 06:00:00 CET"})
+    );
+    assert_eq!(runs[2]["local"], "Thu 2027-04-01 06:00:00 CEST");
+    let rest = format!(
+        "/v1/schedules?max=1&cursor={}",
+        first["next"].as_str().expect("a cursor")
+    );
+    let rest = guarded.call(&admin, "GET", &rest).await.is(200).json();
+    assert_eq!(rest["schedules"][0]["queue"], "b");
+    assert_eq!(
+        guarded.call(&made[0], "GET", "/v1/schedules").await.json(),
+        rest
+    );
+    guarded
+        .page(&made[0], "/schedules")
+        .await
+        .has("/queues/b")
+        .has_not("/queues/a")
+        .has_not("/define");
+}
