@@ -5,17 +5,23 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 /// Longest summary, in characters.
 const MAX_SUMMARY: usize = 240;
 
-/// One line that starts with the handler's own words. What every panic has in common is left out.
+/// A detail with the handler's own words first. What every panic has in common is left out.
 #[must_use]
-pub fn summary(detail: &str) -> String {
-    let whole = match detail.split_once("; its last words: ") {
+pub fn words_first(detail: &str) -> String {
+    match detail.split_once("; its last words: ") {
         None => detail.to_owned(),
         Some((trap, words)) if trap.starts_with("panicked or aborted") => text_first(words),
         Some((trap, words)) => {
             let trap = trap.split("; then it ").next().unwrap_or(trap);
             format!("{}; {trap}", text_first(words))
         }
-    };
+    }
+}
+
+/// The same in one line of bounded length.
+#[must_use]
+pub fn summary(detail: &str) -> String {
+    let whole = words_first(detail);
     let mut rest = whole.chars().map(|c| if c == '\n' { ' ' } else { c });
     let mut line: String = rest.by_ref().take(MAX_SUMMARY).collect();
     if rest.next().is_some() {

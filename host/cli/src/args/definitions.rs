@@ -64,6 +64,13 @@ pub(crate) enum QueueCommand {
     Retry(QueueArg),
 }
 
+/// What to do with schedules.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ScheduleCommand {
+    /// List schedules with their next run: in their own time zone, in yours (TZ) and in UTC
+    List,
+}
+
 /// Arguments of `queue list`.
 #[derive(Args, Debug)]
 pub(crate) struct ListQueuesArgs {
@@ -73,9 +80,9 @@ pub(crate) struct ListQueuesArgs {
     /// Only those that hold messages
     #[arg(long)]
     pub(crate) hide_empty: bool,
-    /// What they are sorted by
-    #[arg(long, value_enum, default_value_t, value_name = "WORD")]
-    pub(crate) sort: QueueSort,
+    /// What they are sorted by [default: failures; name with --order or -o json]
+    #[arg(long, value_enum, value_name = "WORD")]
+    pub(crate) sort: Option<QueueSort>,
     /// In which order; names ascend, numbers descend if it is left out
     #[arg(long, value_enum, value_name = "ORDER")]
     pub(crate) order: Option<SortOrder>,
@@ -85,10 +92,9 @@ pub(crate) struct ListQueuesArgs {
 }
 
 /// By what a list of queues is sorted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum QueueSort {
     /// By name
-    #[default]
     Name,
     /// By depth
     Depth,
@@ -96,6 +102,8 @@ pub(crate) enum QueueSort {
     OldestAge,
     /// By tasks in process
     Running,
+    /// What fails first, then by name
+    Failures,
 }
 
 impl QueueSort {
@@ -106,6 +114,7 @@ impl QueueSort {
             Self::Depth => "depth",
             Self::OldestAge => "oldest-age",
             Self::Running => "running",
+            Self::Failures => "failures",
         }
     }
 }

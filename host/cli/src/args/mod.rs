@@ -203,6 +203,9 @@ pub(crate) enum Command {
     /// Define, show and change queues
     #[command(subcommand)]
     Queue(definitions::QueueCommand),
+    /// Show when the host itself puts messages
+    #[command(subcommand)]
+    Schedule(definitions::ScheduleCommand),
     /// Define, show and change processes: what runs when a trigger fires
     #[command(subcommand)]
     Process(definitions::ProcessCommand),

@@ -1,8 +1,9 @@
 //! `browse`: the messages of a queue, left where they are.
 
+use oncue_core::cause::words_first;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
-use oncue_terminal::render::text::{fit_line, last_words};
+use oncue_terminal::render::text::fit_line;
 use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
 
@@ -127,7 +128,7 @@ fn state(state: &Value) -> Cell {
 /// Why the last attempt at a dead letter failed.
 fn detail(message: &Value) -> Cell {
     let detail = plain(at(message, "dead-letter.detail"));
-    Cell::new(fit_line(last_words(&detail), DETAIL_LENGTH))
+    Cell::new(fit_line(&words_first(&detail), DETAIL_LENGTH))
 }
 
 /// The reason of a dead letter, with the last attempt's outcome.

@@ -4,12 +4,13 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use anyhow::Context as _;
+use oncue_core::cause::words_first;
 use oncue_core::message::MessageId;
 use oncue_core::printable::escape_json;
 use oncue_manager::api::MAX_REDRIVE;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::table::{Cell, Table, Tone};
-use oncue_terminal::render::text::{fit_line, last_words};
+use oncue_terminal::render::text::fit_line;
 use oncue_terminal::render::time::{duration_cell, format_number};
 use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::{Map, Value, json};
@@ -140,7 +141,7 @@ fn groups(view: &Value) -> Table {
             age(group, "oldest"),
             age(group, "newest"),
             cell(group, "message"),
-            Cell::new(fit_line(last_words(&detail), DETAIL_LENGTH)),
+            Cell::new(fit_line(&words_first(&detail), DETAIL_LENGTH)),
         ]);
     }
     table

@@ -75,14 +75,18 @@ fn footer(explanation: &Value) -> String {
     if !steps.is_empty() {
         lines.push(format!("last steps: {steps}"));
     }
-    for (field, what) in [
-        ("next-check", "next check"),
-        ("next-scheduled", "next scheduled put"),
+    for (field, what, local) in [
+        ("next-check", "next check", String::new()),
+        (
+            "next-scheduled",
+            "next scheduled put",
+            super::schedule::beside_utc(explanation),
+        ),
     ] {
         if let Some(next) = at(explanation, field).as_u64() {
             let left = now.map(|now| next.saturating_sub(now)).map(format_duration);
             let left = left.map(|left| format!(" (in {left})")).unwrap_or_default();
-            lines.push(format!("{what}: {}{left}", format_timestamp(next)));
+            lines.push(format!("{what}: {}{local}{left}", format_timestamp(next)));
         }
     }
     lines.join("\n")

@@ -2,9 +2,10 @@
 
 use std::collections::HashSet;
 
+use oncue_core::cause::words_first;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::Screen;
-use oncue_terminal::render::text::{escape_line, fit_line, last_words};
+use oncue_terminal::render::text::{escape_line, fit_line};
 use oncue_terminal::render::time::{format_bytes, format_timestamp};
 use oncue_terminal::render::values::{at, items, plain};
 use serde_json::Value;
@@ -152,7 +153,7 @@ fn headline(record: &Value) -> String {
     if !detail.is_empty() {
         line.push_str(&format!(
             ", {}",
-            fit_line(last_words(&detail), DETAIL_LENGTH)
+            fit_line(&words_first(&detail), DETAIL_LENGTH)
         ));
     }
     line

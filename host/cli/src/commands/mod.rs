@@ -16,6 +16,7 @@ mod definitions;
 pub(crate) mod doctor;
 mod explain;
 mod export;
+mod failures;
 mod get;
 mod import;
 mod lease;
@@ -30,6 +31,7 @@ mod queue;
 mod replay;
 mod resend;
 mod rollout;
+mod schedule;
 mod shell;
 mod status;
 mod target;
@@ -93,6 +95,7 @@ fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
         Command::Redrive(args) => dead_letters::redrive_plainly(context, args),
         Command::Dlq(command) => dead_letters::run(context, command),
         Command::Queue(command) => queue::run(context, command),
+        Command::Schedule(command) => schedule::run(context, command),
         Command::Process(command) => process::run(context, command),
         Command::Export(args) => definitions::export(context, args),
         Command::Apply(args) => definitions::apply(context, args),

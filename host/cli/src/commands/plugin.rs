@@ -8,7 +8,7 @@ use oncue_terminal::render::text::NEXT_FAULT;
 use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
 
-use super::{Context, done, rollout, short_digest};
+use super::{Context, done, failures, rollout, short_digest};
 use crate::args::millis;
 use crate::args::operations::{PluginArg, PluginCommand, WaitArgs};
 use crate::client::Request;
@@ -49,32 +49,44 @@ fn list(context: &Context) -> Result<(), Failure> {
 }
 
 fn table(answer: &Value) -> Table {
-    let mut table = Table::new(&[
-        "PLUGIN", "STATE", "DIGEST", "STYLE", "QUEUES", "FILE", "REASON",
-    ]);
-    for plugin in items(answer) {
-        table.row(vec![
+    let mut titles = vec!["PLUGIN", "STATE", "DIGEST", "STYLE", "QUEUES", "FILE"];
+    let has_failures = items(answer).iter().any(failures::has_any);
+    if has_failures {
+        titles.extend(failures::COUNTS);
+    }
+    titles.push("REASON");
+    let mut table = Table::new(&titles);
+    let mut plugins: Vec<_> = items(answer).iter().collect();
+    plugins.sort_by_key(|plugin| {
+        (
+            !failures::is_failing(plugin),
+            at(plugin, "state") == "ready",
+            !failures::has_any(plugin),
+        )
+    });
+    for plugin in plugins {
+        let mut row = vec![
             cell(plugin, "name"),
             state(plugin),
             Cell::new(short_digest(&plain(at(plugin, "digest")))),
             cell(plugin, "style"),
             cell(plugin, "queues"),
             cell(plugin, "file"),
-            Cell::new(reason(plugin)),
-        ]);
+        ];
+        if has_failures {
+            row.extend(failures::counts(plugin));
+        }
+        let refusal = Some(reason(plugin)).filter(|text| !text.is_empty());
+        row.push(refusal.map_or_else(|| failures::cause(plugin), Cell::new));
+        table.row(row);
     }
     for file in items(at(answer, "ignored")) {
         let none = || Cell::new("");
         let state = Cell::new("ignored").tone(Tone::Bad);
-        table.row(vec![
-            none(),
-            state,
-            none(),
-            none(),
-            none(),
-            cell(file, "file"),
-            cell(file, "reason"),
-        ]);
+        let mut row = vec![none(), state, none(), none(), none(), cell(file, "file")];
+        row.resize_with(titles.len() - 1, none);
+        row.push(cell(file, "reason"));
+        table.row(row);
     }
     table
 }
@@ -103,6 +115,7 @@ fn reason(plugin: &Value) -> String {
 
 fn state(plugin: &Value) -> Cell {
     let tone = match plain(at(plugin, "state")).as_str() {
+        _ if failures::is_failing(plugin) => Tone::Bad,
         "ready" => Tone::Good,
         "quarantined" => Tone::Bad,
         _ => Tone::Warn,
@@ -119,6 +132,9 @@ fn state_text(plugin: &Value) -> String {
     }
     if !at(plugin, "rollout").is_null() {
         text.push_str(", rolling out");
+    }
+    if failures::is_failing(plugin) {
+        text.push_str(", failing");
     }
     for (fact, told) in [("pinned", "pinned"), (NEXT_VERSION, "compiling the next")] {
         if has_fact(plugin, fact) {
@@ -150,6 +166,9 @@ fn show(context: &Context, args: &PluginArg) -> Result<(), Failure> {
         if !fault.is_empty() {
             context.screen.text(&format!("  {fault}"))?;
         }
+    }
+    if let Some(line) = failures::line(&view) {
+        context.screen.text(&line)?;
     }
     rollout::show(context, &view)?;
     let mut facts = Table::new(&["", ""]);
@@ -246,13 +265,13 @@ mod tests {
         ]);
         let text = table(&answer).render(None, false);
         let lines: Vec<&str> = text.lines().collect();
-        assert!(lines[1].starts_with("a       ready                    0123456789ab  message"));
-        assert!(lines[2].contains("quarantined, serving on"), "{text}");
+        assert!(lines[3].starts_with("a       ready                    0123456789ab  message"));
+        assert!(lines[1].contains("quarantined, serving on"), "{text}");
         assert!(
-            lines[2].ends_with("file \"b.wasm\" is no component"),
+            lines[1].ends_with("file \"b.wasm\" is no component"),
             "{text}"
         );
-        assert!(lines[3].contains("quarantined  "), "{text}");
+        assert!(lines[2].contains("quarantined  "), "{text}");
         let held = json!({
             "state": "ready", "facts": [["size", "1"], ["pinned", "by"], ["next version", "is"]],
         });

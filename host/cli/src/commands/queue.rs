@@ -7,10 +7,10 @@ use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
 
 use super::process::warn;
-use super::{Context, attributes, bulk, done, messages};
+use super::{Context, attributes, bulk, done, failures, messages};
 use crate::args::definitions::{
     AlterQueueArgs, ClearQueueArgs, DefineQueueArgs, DeleteQueueArgs, ListQueuesArgs, QueueArg,
-    QueueCommand, SortOrder,
+    QueueCommand, QueueSort, SortOrder,
 };
 use crate::client::Request;
 
@@ -28,10 +28,16 @@ pub(super) fn run(context: &Context, command: &QueueCommand) -> Result<(), Failu
 }
 
 fn list(context: &Context, args: &ListQueuesArgs) -> Result<(), Failure> {
+    let by_name = context.screen.is_json() || args.order.is_some();
+    let usual = if by_name {
+        QueueSort::Name
+    } else {
+        QueueSort::Failures
+    };
     let query = [
         ("search", args.search.as_deref()),
         ("hide-empty", args.hide_empty.then_some("true")),
-        ("sort", Some(args.sort.word())),
+        ("sort", Some(args.sort.unwrap_or(usual).word())),
         ("order", args.order.map(SortOrder::word)),
     ];
     let most = args.max.map(|max| max as usize);
@@ -57,15 +63,20 @@ fn list(context: &Context, args: &ListQueuesArgs) -> Result<(), Failure> {
 }
 
 fn table(answer: &Value) -> Table {
-    let mut table = Table::new(&[
+    let mut titles = vec![
         "QUEUE", ">DEPTH", ">RUNNING", "TRIGGER", "STATE", ">OLDEST", "PROCESS",
-    ]);
+    ];
+    if items(answer).iter().any(failures::has_any) {
+        titles.extend(failures::COUNTS);
+        titles.push("LAST FAILURE");
+    }
+    let mut table = Table::new(&titles);
     for queue in items(answer) {
         let age = at(queue, "oldest-age")
             .as_u64()
             .map(duration_cell)
             .unwrap_or_default();
-        table.row(vec![
+        let mut row = vec![
             cell(queue, "name"),
             cell(queue, "depth"),
             cell(queue, "running"),
@@ -73,7 +84,12 @@ fn table(answer: &Value) -> Table {
             state(queue),
             Cell::new(age),
             cell(queue, "attributes.process"),
-        ]);
+        ];
+        if failures::has_any(queue) {
+            row.extend(failures::counts(queue));
+            row.push(failures::cause(queue));
+        }
+        table.row(row);
     }
     table
 }
@@ -90,6 +106,12 @@ fn trigger(queue: &Value) -> Cell {
 /// The verdict in a word or a reason.
 fn state(queue: &Value) -> Cell {
     match (at(queue, "verdict").as_str(), at(queue, "reason").as_str()) {
+        (_, None | Some("empty")) if failures::is_failing(queue) => {
+            Cell::new("failing").tone(Tone::Bad)
+        }
+        (_, Some(reason)) if failures::is_failing(queue) => {
+            Cell::new(format!("failing, {reason}")).tone(Tone::Bad)
+        }
         (Some("fire"), _) => Cell::new("fire").tone(Tone::Good),
         (_, Some("empty")) => Cell::new("empty"),
         (_, Some(reason)) => Cell::new(reason).tone(Tone::Warn),
@@ -106,6 +128,9 @@ fn show(context: &Context, args: &QueueArg) -> Result<(), Failure> {
     }
     warn(context, &view);
     context.screen.headline(&headline(&view))?;
+    if let Some(line) = failures::line(&view) {
+        context.screen.text(&line)?;
+    }
     context.screen.table(&counts(&view), "")?;
     context.screen.line("")?;
     context.screen.table(&attributes(&view), "")
@@ -138,7 +163,7 @@ fn counts(view: &Value) -> Table {
     if let Some(next) = at(view, "next-scheduled").as_u64() {
         table.row(vec![
             Cell::new("next-scheduled"),
-            Cell::new(format_timestamp(next)),
+            Cell::new(format_timestamp(next) + &super::schedule::beside_utc(view)),
         ]);
     }
     for name in ["start-owed", "paused"] {

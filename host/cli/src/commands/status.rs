@@ -3,11 +3,14 @@
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
 use oncue_terminal::render::time::{bytes_cell, format_duration, format_number};
-use oncue_terminal::render::values::{at, fields, plain};
+use oncue_terminal::render::values::{at, fields, items, plain};
 use serde_json::Value;
 
-use super::Context;
+use super::{Context, failures};
 use crate::client::Request;
+
+/// Queues with failures that are named; `queue list` has the rest.
+const NAMED_QUEUES: usize = 10;
 
 /// Shows the state of the host.
 pub(super) fn run(context: &Context) -> Result<(), Failure> {
@@ -18,6 +21,18 @@ pub(super) fn run(context: &Context) -> Result<(), Failure> {
     context
         .screen
         .headline(&headline(&status, context.client.base()))?;
+    let worst = [("sort", Some("failures"))];
+    // An older host does not know that order, and its status is shown all the same.
+    let queues = context
+        .client
+        .list("queues", &worst, Some(NAMED_QUEUES))
+        .unwrap_or_default();
+    for queue in items(&queues) {
+        if let Some(line) = failures::line(queue) {
+            let name = plain(at(queue, "name"));
+            context.screen.text(&format!("queue \"{name}\", {line}"))?;
+        }
+    }
     context.screen.table(
         &fields(&status, &["name", "version", "phase", "paused", "now"]),
         "",

@@ -1,8 +1,9 @@
 //! `tasks` and `task show`: what ran, how it ended, what it cost.
 
+use oncue_core::cause::words_first;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
-use oncue_terminal::render::text::{fit_line, last_words};
+use oncue_terminal::render::text::fit_line;
 use oncue_terminal::render::time::{duration_cell, format_bytes, format_number, format_timestamp};
 use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
@@ -49,7 +50,7 @@ fn table(answer: &Value) -> Table {
             cell(task, "started"),
             Cell::new(duration(task)),
             cell(task, "start-latency"),
-            Cell::new(fit_line(last_words(&detail), DETAIL_LENGTH)),
+            Cell::new(fit_line(&words_first(&detail), DETAIL_LENGTH)),
         ]);
     }
     table

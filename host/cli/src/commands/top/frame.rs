@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use crate::args::top::Sort;
 use crate::client::{Client, Request};
+use crate::commands::failures::is_failing;
 
 /// Running tasks that are shown.
 const TASKS: usize = 10;
@@ -282,7 +283,7 @@ fn rows<'a>(look: &'a TopSnapshot, before: Option<&TopSnapshot>, view: View) -> 
     let mut rows: Vec<TopRow<'_>> = items(&look.queues)
         .iter()
         .map(row)
-        .filter(|row| view.all || is_busy(row))
+        .filter(|row| view.all || is_busy(row) || is_failing(row.queue))
         .collect();
     // The host lists them by name, and a stable sort keeps that among equals.
     match view.sort {
@@ -293,6 +294,7 @@ fn rows<'a>(look: &'a TopSnapshot, before: Option<&TopSnapshot>, view: View) -> 
         Sort::Put => sort_by_rate(&mut rows, |rates| rates.put),
         Sort::Left => sort_by_rate(&mut rows, |rates| rates.left),
     }
+    rows.sort_by_key(|row| !is_failing(row.queue));
     rows
 }
 
@@ -307,6 +309,7 @@ fn queues<'a>(rows: impl Iterator<Item = &'a TopRow<'a>>) -> Table {
     ]);
     for row in rows {
         let (state, tone) = match at(row.queue, "reason").as_str() {
+            _ if is_failing(row.queue) => ("failing", Tone::Bad),
             Some(reason) if row.depth > 0 => (reason, Tone::Warn),
             Some(reason) => (reason, Tone::Plain),
             None => ("fire", Tone::Good),
