@@ -5,6 +5,7 @@ import assert from "node:assert/strict";
 import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import axe from "axe-core";
 import { chromium } from "playwright-core";
 
 const FLAGS = [
@@ -14,6 +15,16 @@ const FLAGS = [
 
 /** How long a page may take to show something, in milliseconds; machines of tests are slow. */
 export const PATIENCE = 60_000;
+
+/** Holds the page, as it is now, to every rule that axe-core applies by default. */
+export async function checkAccess(page) {
+  if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(axe.source);
+  const faults = await page.evaluate(async () => {
+    const { violations } = await window.axe.run({ resultTypes: ["violations"], preload: false });
+    return violations.map(({ id, nodes }) => `${id}: ${nodes[0].html} ${nodes[0].failureSummary}`);
+  });
+  assert.deepEqual(faults, [], page.url());
+}
 
 /** Starts the browser with a profile of its own, calls `use` with a maker of pages, and ends it. */
 export async function withBrowser({ url, shots, executable }, use) {
@@ -31,6 +42,8 @@ export async function withBrowser({ url, shots, executable }, use) {
       javaScriptEnabled: script,
       isMobile: width < 600,
       hasTouch: width < 600,
+      locale: "en-GB",
+      timezoneId: "Asia/Tokyo",
       acceptDownloads: true,
     });
     profiles.push({ profile, context });

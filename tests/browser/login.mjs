@@ -2,7 +2,7 @@
 // tests/e2e/console.rs.
 
 import assert from "node:assert/strict";
-import { withBrowser } from "./browser.mjs";
+import { checkAccess, withBrowser } from "./browser.mjs";
 
 const { ONCUE_URL: url, ONCUE_SHOTS: shots, ONCUE_CHROMIUM: executable, ONCUE_TOKEN: token } = process.env;
 
@@ -36,6 +36,16 @@ await withBrowser({ url, shots, executable }, async ({ open, shoot }) => {
   await page.getByRole("button", { name: "Resume the host" }).click();
   await page.getByRole("button", { name: "Pause the host" }).waitFor();
   await shoot(page, "in-session");
+
+  console.log("- a token is made after a dry run");
+  await page.goto(`${url}/tokens/define`);
+  await page.getByLabel("name").fill("shop");
+  await page.getByLabel("put").fill("orders, audit.*");
+  await page.getByRole("button", { name: "Preview" }).click();
+  await page.getByRole("button", { name: "Apply" }).click();
+  assert.match(await page.locator("#secret").innerText(), /^oncue_/);
+  await checkAccess(page);
+  await shoot(page, "tokens");
 
   console.log("- and nobody is in after leaving");
   await page.getByRole("button", { name: "Log out" }).click();

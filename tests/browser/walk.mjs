@@ -161,7 +161,7 @@ async function tour({ open, shoot }, pages, name, options) {
 }
 
 /** The keyboard alone: the skip link comes first, and the focus is seen. */
-async function keyboard({ open, shoot }) {
+async function keyboard({ open }) {
   console.log("- by keyboard");
   const page = await open();
   await page.goto(`${url}/queues/invoices`);

@@ -5,8 +5,10 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::auth::token;
-use crate::host::{Dirs, Host};
+use serde_json::json;
+
+use crate::auth::{run, token};
+use crate::host::{Dirs, Host, oncue};
 use crate::wait::until;
 use crate::work::sample;
 
@@ -21,7 +23,7 @@ fn missing(tests: &Path) -> Option<String> {
     if !Path::new(CHROMIUM).exists() {
         return Some(format!("{CHROMIUM} is not there; apt-get install chromium"));
     }
-    let client = tests.join("node_modules/playwright-core");
+    let client = tests.join("node_modules/axe-core");
     (!client.exists()).then(|| format!("npm ci --prefix {} was not run", tests.display()))
 }
 
@@ -72,4 +74,60 @@ fn the_console_is_entered_with_a_token_and_left() {
         host.get("/v1/status").status == 401
     });
     walk("login.mjs", &host, &[("ONCUE_TOKEN", Path::new(&admin))]);
+}
+
+#[test]
+fn three_failing_queues_among_forty_are_seen_first_at_every_width() {
+    let home = Dirs::new();
+    for name in ["traps", "spins", "route-orders", "echo"] {
+        home.copy(Path::new(sample(name).component), &format!("{name}.wasm"));
+    }
+    home.write("torn.wasm", "not a component");
+    walk("failing.mjs", &home.start(), &[]);
+}
+
+#[test]
+fn commands_name_what_fails_first_in_the_panics_words_also_after_a_restart() {
+    let home = Dirs::new();
+    home.drop_sample(sample("traps"));
+    let host = home.start();
+    host.wait_for_plugin("traps", "ready");
+    host.dead_letter(&host.put("traps", b"x"));
+    let check = |host: &Host, is_failing: bool| {
+        for command in [&["queue", "list"][..], &["plugin", "list"], &["status"]] {
+            let (_, out, _) = oncue(host, command);
+            let first = out.lines().nth(1).unwrap_or_default();
+            assert!(first.contains("trapped: cannot handle"), "{out}");
+            assert_eq!(first.contains("failing"), is_failing, "{out}");
+        }
+    };
+    check(&host, true);
+    host.stop();
+    let host = home.start();
+    host.wait_for_plugin("traps", "ready");
+    check(&host, false);
+}
+
+#[test]
+fn commands_tell_a_schedule_in_its_zone_beside_utc() {
+    let home = Dirs::new();
+    let host = home.start();
+    host.define("night", json!({"schedule": "0 6 * * * Asia/Tokyo"}));
+    let environment = [("ONCUE_URL", host.url.as_str()), ("TZ", "Asia/Kolkata")];
+    for command in [
+        &["schedule", "list"][..],
+        &["queue", "show", "night"],
+        &["explain", "night"],
+    ] {
+        let (_, out, _) = run(&home, command, &environment);
+        assert!(
+            out.contains("06:00:00 JST") && out.contains("21:00:00.000Z"),
+            "{out}"
+        );
+        assert_eq!(
+            out.contains("02:30:00 IST"),
+            command[0] == "schedule",
+            "{out}"
+        );
+    }
 }
