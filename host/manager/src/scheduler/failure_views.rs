@@ -19,12 +19,14 @@ pub(super) enum Urgency {
     Failing,
 }
 
-/// Whether messages wait for something that only a person can mend.
+/// Whether messages wait for something that is broken.
 fn is_stuck(entry: &QueueEntry) -> bool {
     entry.counts.depth() > 0
         && match entry.reason {
             Some("no-process") => entry.attributes.process.is_some(),
-            Some("component-missing" | "component-quarantined" | "start-failed") => true,
+            Some(
+                "component-missing" | "component-quarantined" | "start-failed" | "circuit-open",
+            ) => true,
             _ => entry.counts.parked > 0,
         }
 }

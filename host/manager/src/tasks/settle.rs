@@ -102,6 +102,12 @@ impl TaskSession {
             now: self.shared.now(),
             random: self.shared.random.fork().u64(..),
         };
+        self.shared.attempt_failed(
+            &queue_state,
+            &trouble,
+            members.len() as u64,
+            Some(self.spec.id),
+        );
         if let Some(uncharged) = self.tell_failure(members, &case, &trouble, outcome(&report.end)) {
             return uncharged;
         }
@@ -110,12 +116,6 @@ impl TaskSession {
             .map(|member| member.message.attempts)
             .collect();
         let decisions = backout::after_failed_unit(&case, &attempts, &trouble);
-        self.shared.attempt_failed(
-            &queue_state,
-            &trouble,
-            members.len() as u64,
-            Some(self.spec.id),
-        );
         for (member, decision) in members.iter().zip(&decisions) {
             if decision.is_parked() {
                 self.shared
