@@ -87,8 +87,8 @@ alarms! {
         "free disk space; after a failed sync look at the disk and restart the host";
     /// The store has met damage since the host started.
     StoreDamaged = "store-damaged",
-        "check the disk; restore a copy, or restart once with --accept-loss, which rebuilds \
-         indexes and counts and leaves out unreadable messages";
+        "check the disk and stop the host; restore a backup, or keep what can be read: oncue \
+         repair --accept-loss";
     /// The tokens file is there and cannot be used.
     TokensUnusable = "tokens-unusable",
         "mend the owner, mode or text of tokens.toml; the host reads it again by itself";

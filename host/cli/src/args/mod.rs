@@ -24,6 +24,7 @@ pub(crate) mod target;
 pub(crate) mod tips;
 pub(crate) mod token;
 pub(crate) mod top;
+pub(crate) mod verify;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -268,6 +269,10 @@ pub(crate) enum Command {
     Backup(backup::BackupArgs),
     /// Make a data directory from a backup, or check the backup
     Restore(backup::RestoreArgs),
+    /// Check the store of a stopped host for damage
+    Verify(verify::VerifyArgs),
+    /// Keep what can be read of a damaged store
+    Repair(verify::RepairArgs),
     /// Show the settings that hold, and where each comes from
     #[command(subcommand)]
     Config(serve::ConfigCommand),

@@ -86,6 +86,9 @@ pub(crate) struct ServeArgs {
     /// Disk space kept to end cleanly when the disk is full [default: 64 MiB]
     #[arg(long, value_name = "SIZE")]
     store_ballast: Option<String>,
+    /// Recent commits that are kept in memory and replayed at a start [default: 128 MiB]
+    #[arg(long, value_name = "SIZE")]
+    store_log: Option<String>,
     /// Task records that are kept: the newest of so many bytes [default: 64 MiB]
     #[arg(long, value_name = "SIZE")]
     task_records: Option<String>,
@@ -162,6 +165,7 @@ impl ServeArgs {
             ("plugin-keys", self.plugin_keys.clone()),
             ("store-reserve", self.store_reserve.clone()),
             ("store-ballast", self.store_ballast.clone()),
+            ("store-log", self.store_log.clone()),
             ("task-records", self.task_records.clone()),
             ("task-records-age", self.task_records_age.clone()),
             ("body-limit", self.body_limit.clone()),

@@ -39,6 +39,7 @@ mod task;
 mod token;
 mod top;
 mod trigger;
+mod verify;
 
 use oncue_authors::handler_tests;
 use oncue_terminal::exit::Failure;
@@ -117,6 +118,8 @@ fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
         Command::Token(command) => token::run(context, cli, command),
         Command::Audit(args) => audit::run(context, args),
         Command::Backup(args) => backup::save(context, args),
+        Command::Verify(args) => verify::verify(context, cli, args),
+        Command::Repair(args) => verify::repair(context, cli, args),
         Command::Restore(args) => backup::restore(context, cli, args),
         Command::Ledger => status::ledger(context),
         Command::Target(command) => target::run(context, command),

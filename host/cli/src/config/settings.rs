@@ -164,6 +164,12 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "Disk space kept to end cleanly when it is full.",
     ),
     setting(
+        "store-log",
+        "128 MiB",
+        SettingKind::Size,
+        "Recent commits that are kept in memory and replayed at a start: 64 KiB to 4 GiB.",
+    ),
+    setting(
         "task-records",
         "64 MiB",
         SettingKind::Size,

@@ -164,6 +164,9 @@ fn open_store(config: &Config, home: &Home) -> Result<Arc<dyn Store>, Failure> {
         ballast_bytes: config
             .number("store-ballast")
             .unwrap_or(defaults.ballast_bytes),
+        layer_bytes: config
+            .number("store-log")
+            .map_or(defaults.layer_bytes, EmbeddedOptions::layer_of),
         ..defaults
     };
     let opened = EmbeddedStore::open(&home::store_path(&home.data)?, options);

@@ -8,6 +8,14 @@ use crate::log::Position;
 /// What a row takes in memory beside its key and value, about, in bytes.
 const ROW_BYTES: u64 = 128;
 
+/// Full layers at which the older one is folded.
+pub(super) const LAYERS_TO_FOLD: usize = 2;
+/// Full layers at which commits wait for the fold.
+pub(super) const LAYERS_TO_WAIT: usize = 4;
+/// Full layers at which all commits are refused. Until then gets go on when a fold has no room,
+/// because they are what makes room.
+pub(super) const LAYERS_MAX: usize = 16;
+
 /// How much to fold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Extent {

@@ -139,6 +139,7 @@ fn make_tables(dir: &DataDir, options: &EmbeddedOptions) -> Result<(), OpenError
     } else if dir.has_format {
         return Err(dir.beyond_repair("its tables and its log are missing".to_owned()));
     } else {
+        tracing::info!("there is no store yet; an empty one is made");
         LsmTables::open(&new, 0).map_err(disk)?;
     }
     fail_point::abort_at(fail_point::UPGRADE_ABORT);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use super::layers::LAYERS_TO_WAIT;
 use crate::clock::{Clock, SystemClock};
 use crate::random::Random;
 
@@ -38,6 +39,14 @@ pub struct EmbeddedOptions {
     pub random: Random,
     /// The store makes no threads: the caller steps its committer, fold and disk guard.
     pub stepped: bool,
+}
+
+impl EmbeddedOptions {
+    /// The layer with which commits wait at so many bytes of log, within 64 KiB and 4 GiB.
+    #[must_use]
+    pub fn layer_of(log_bytes: u64) -> u64 {
+        log_bytes.clamp(64 << 10, 4 << 30) / LAYERS_TO_WAIT as u64
+    }
 }
 
 impl Default for EmbeddedOptions {

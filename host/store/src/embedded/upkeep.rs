@@ -7,19 +7,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use parking_lot::{Condvar, Mutex};
 
 use super::engine::{Engine, WriteFault};
-use super::layers::Extent;
+use super::layers::{Extent, LAYERS_MAX, LAYERS_TO_FOLD, LAYERS_TO_WAIT};
 use super::layout::Space;
 use super::shared::StoreState;
 use crate::StopReason;
 use crate::disk::is_damage;
-
-/// Full layers at which the older one is folded.
-const LAYERS_TO_FOLD: usize = 2;
-/// Full layers at which commits wait for the fold.
-const LAYERS_TO_WAIT: usize = 4;
-/// Full layers at which all commits are refused. Until then gets go on when a fold has no room,
-/// because they are what makes room.
-const LAYERS_MAX: usize = 16;
 
 /// What the two threads are asked to do.
 #[derive(Default)]

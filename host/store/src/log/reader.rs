@@ -77,7 +77,7 @@ impl Reader {
         match high_water {
             Some(known) if !canary("ignore-high-water") => self.expect_up_to(known.number),
             _ => self.findings.remarks.push(
-                "the high-water file is missing or damaged; a loss of the log's end may go unnoticed".to_owned(),
+                "the high-water file is missing or damaged; a loss may go unnoticed".to_owned(),
             ),
         }
         match &resume {

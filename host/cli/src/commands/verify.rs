@@ -1,0 +1,116 @@
+//! `verify` and `repair`, on the store of a stopped host.
+
+use std::path::{Path, PathBuf};
+
+use oncue_core::code::Code;
+use oncue_store::Store;
+use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError, Verdict};
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::time::number_of;
+use serde_json::json;
+
+use super::Context;
+use crate::args::Cli;
+use crate::args::token::DataArgs;
+use crate::args::verify::{RepairArgs, VerifyArgs};
+use crate::config::Config;
+use crate::serve::home::{check_user, store_path};
+
+const REPAIR: &str = "restore a backup, or keep what can be read: oncue repair --accept-loss";
+
+pub(super) fn verify(context: &Context, cli: &Cli, args: &VerifyArgs) -> Result<(), Failure> {
+    let store = find_store(cli, &args.data)?;
+    report(context, &store, check(context, &store)?, &[], REPAIR)
+}
+
+pub(super) fn repair(context: &Context, cli: &Cli, args: &RepairArgs) -> Result<(), Failure> {
+    let store = find_store(cli, &args.data)?;
+    if !args.accept_loss {
+        return report(context, &store, check(context, &store)?, &[], REPAIR);
+    }
+    context
+        .screen
+        .progress(|| "rebuilding indexes and counts".to_owned());
+    let options = EmbeddedOptions {
+        accept_loss: true,
+        ballast_bytes: 0,
+        ..EmbeddedOptions::default()
+    };
+    let opened = EmbeddedStore::open(&store, options).map_err(refused)?;
+    // After a crash the next host must still look for the messages that were in flight.
+    if !opened.recovered().unclean {
+        opened.close();
+    }
+    let losses = opened.accepted_losses();
+    drop(opened);
+    report(
+        context,
+        &store,
+        check(context, &store)?,
+        &losses,
+        "restore a backup",
+    )
+}
+
+fn find_store(cli: &Cli, data: &DataArgs) -> Result<PathBuf, Failure> {
+    let config = Config::load(data.flags(), cli.globals.config.as_deref())?;
+    let data = Path::new(config.text("data-dir"));
+    check_user(data)?;
+    let store = store_path(data)?;
+    if store.try_exists().is_ok_and(|exists| !exists) {
+        let message = format!(
+            "\"{}\" holds no store; name the host's data directory with --data-dir",
+            data.display()
+        );
+        return Err(Failure::new(Exit::NotFound, message));
+    }
+    Ok(store)
+}
+
+fn check(context: &Context, store: &Path) -> Result<Verdict, Failure> {
+    context
+        .screen
+        .progress(|| "reading the whole store".to_owned());
+    let verdict = EmbeddedStore::verify(store, &EmbeddedOptions::default());
+    context.screen.end_progress();
+    verdict.map_err(refused)
+}
+
+fn refused(error: OpenError) -> Failure {
+    let exit = match error {
+        OpenError::InUse { .. } => Exit::of_code(Code::StoreInUse),
+        _ => Exit::Failed,
+    };
+    Failure::new(exit, error.to_string())
+}
+
+fn report(
+    context: &Context,
+    store: &Path,
+    verdict: Verdict,
+    losses: &[String],
+    cure: &str,
+) -> Result<(), Failure> {
+    let (screen, store) = (&context.screen, store.display());
+    if screen.is_json() {
+        let mut answer = json!(verdict);
+        answer["accepted-losses"] = json!(losses);
+        screen.json(&answer)?;
+    } else {
+        for line in losses.iter().chain(&verdict.remarks) {
+            screen.line(line)?;
+        }
+    }
+    if !verdict.faults.is_empty() {
+        let message = format!("\"{store}\" is damaged; {cure} [store-corrupt]");
+        return Err(Failure::new(Exit::Failed, message).with_faults(verdict.faults));
+    }
+    if screen.is_json() || verdict.rows == 0 {
+        return Ok(());
+    }
+    let (messages, queues) = (
+        number_of(verdict.messages, "message"),
+        number_of(verdict.queues as u64, "queue"),
+    );
+    screen.line(&format!("\"{store}\" is sound: {messages} in {queues}"))
+}
