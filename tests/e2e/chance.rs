@@ -13,5 +13,12 @@ pub fn chance(test: &str) -> fastrand::Rng {
 
 /// How often a host is killed: `ONCUE_KILLS`, or 15.
 pub fn kills() -> u32 {
-    std::env::var("ONCUE_KILLS").map_or(15, |text| text.parse().expect("ONCUE_KILLS is a number"))
+    number_from("ONCUE_KILLS", 15)
+}
+
+/// The number in an environment variable, or the usual one.
+pub fn number_from(variable: &str, usual: u32) -> u32 {
+    std::env::var(variable).map_or(usual, |text| {
+        text.parse().expect("the variable is a number")
+    })
 }

@@ -35,6 +35,22 @@ pub fn manifest(sample: &Artifact, changes: &[(&str, &str)]) -> String {
 }
 
 impl Dirs {
+    /// Runs a command on the data directory; answers its exit code and all that it printed.
+    pub fn offline(&self, arguments: &[&str]) -> (i32, String) {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_oncue"));
+        let output = command
+            .args(arguments)
+            .arg("--data-dir")
+            .arg(self.data())
+            .output()
+            .expect("the binary runs");
+        let text = [output.stdout, output.stderr].concat();
+        (
+            output.status.code().unwrap_or(-1),
+            String::from_utf8_lossy(&text).into_owned(),
+        )
+    }
+
     /// Writes a file into the plugins directory, whole at once.
     pub fn write(&self, name: &str, text: impl AsRef<[u8]>) {
         let partial = self.plugins().join(format!(".{name}.partial"));
