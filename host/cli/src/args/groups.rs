@@ -6,13 +6,10 @@ use clap::Command;
 
 /// Headings, and their commands in order.
 const GROUPS: [(&str, &str); 6] = [
-    (
-        "Messages",
-        "put get browse find message lease retry dlq redrive",
-    ),
+    ("Messages", "put get browse message lease dlq redrive"),
     (
         "Queues and plugins",
-        "queue process plugin schedule pool target trigger pause resume export apply mqsc",
+        "queue process plugin schedule target trigger pause resume export apply mqsc",
     ),
     (
         "See what happens",

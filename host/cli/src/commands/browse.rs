@@ -111,7 +111,7 @@ pub(super) fn table(page: &Value) -> Table {
         row.extend(dead.then(|| cell(message, "dead-letter.queue")));
         row.extend(dead.then(|| detail(message)));
         let preview = at(message, "preview").as_str().unwrap_or("(binary)");
-        row.extend(bodies.then(|| Cell::new(cut_line(preview, DETAIL_LENGTH))));
+        row.extend(bodies.then(|| Cell::new(fit_line(preview, DETAIL_LENGTH))));
         table.row(row);
     }
     table
