@@ -6,7 +6,7 @@
 //! and the store is closed. What was owed is owed again at the next start, because owed is
 //! computed.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -67,6 +67,8 @@ pub struct ManagerConfig {
     pub retention: Retention,
     /// The in-flight file; `None` for a volatile manager.
     pub in_flight: Option<PathBuf>,
+    /// Stands for that file in a simulation: what [`Manager::in_flight`] said at the last end.
+    pub left_in_flight: Option<Vec<(QueueName, MessageId)>>,
     /// Seed of all chance, lease tokens included: for tests. A host has `None`.
     pub seed: Option<u64>,
     /// Real memory headroom in bytes, if it can be measured.
@@ -98,6 +100,7 @@ impl Default for ManagerConfig {
             sweep_period: 1000,
             retention: Retention::default(),
             in_flight: None,
+            left_in_flight: None,
             seed: None,
             headroom: None,
             traces: None,
@@ -141,7 +144,7 @@ impl Manager {
     ) -> Result<(Self, Handle, mpsc::Receiver<PluginCommand>), ApiError> {
         let recovered = store.take_recovered();
         let checkpoint = Checkpoint::of(&recovered, config.in_flight.as_deref())?;
-        let (in_flight, suspects) = open_in_flight(config.in_flight.as_deref())?;
+        let (in_flight, suspects) = open_in_flight(&mut config)?;
         let random = Random::new(config.seed);
         let shared = ManagerState::new(StateParts {
             store,
@@ -162,6 +165,12 @@ impl Manager {
         let mut manager = Self::new(config, shared, task_host, checkpoint.alarms, rollouts);
         manager.take_over(&recovered, &suspects).await?;
         Ok((manager, handle, plugin_commands))
+    }
+
+    /// The messages that would be suspects if the process died now.
+    #[must_use]
+    pub fn in_flight(&self) -> Vec<(QueueName, MessageId)> {
+        self.shared.in_flight.marked()
     }
 
     /// A loop that knows nothing of the store yet.
@@ -315,9 +324,13 @@ impl QueueManager {
 
 /// The in-flight file, and the messages that stood in it after an unclean end.
 fn open_in_flight(
-    path: Option<&Path>,
+    config: &mut ManagerConfig,
 ) -> Result<(InFlight, Vec<(QueueName, MessageId)>), ApiError> {
-    let Some(path) = path else {
+    if let Some(left) = config.left_in_flight.take() {
+        let internal = |error| ApiError::new(oncue_core::code::Code::Internal, error);
+        return Ok((InFlight::in_memory().map_err(internal)?, left));
+    }
+    let Some(path) = &config.in_flight else {
         return Ok((InFlight::none(), Vec::new()));
     };
     InFlight::open(path).map_err(|error| {

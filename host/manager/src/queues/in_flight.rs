@@ -19,6 +19,9 @@ use parking_lot::Mutex;
 /// not suspects after a crash, which loses a diagnosis and no message.
 const SLOTS: usize = 8192;
 
+/// The same without a file.
+const SLOTS_IN_MEMORY: usize = 256;
+
 /// Bytes of one slot: a used flag, the length of the queue's name, origin, sequence, the name.
 const SLOT: usize = 160;
 
@@ -66,22 +69,28 @@ impl InFlight {
         )]
         // SAFETY: the mapping is private to this process by the data directory's lock.
         let mut map = unsafe { MmapMut::map_mut(&file)? };
-        let mut found = Vec::new();
-        for slot in map.chunks_exact_mut(SLOT) {
-            if slot.first() == Some(&1) {
-                found.extend(read(slot));
-            }
-            slot.fill(0);
-        }
-        let free = (0..SLOTS as u32).rev().collect();
-        Ok((
-            Self(Some(Mutex::new(Slots {
-                map,
-                free,
-                accuses: true,
-            }))),
-            found,
-        ))
+        let found = marked(&map);
+        map.fill(0);
+        Ok((Self::over(map), found))
+    }
+
+    /// Marks that end with the process, for a simulation.
+    pub(crate) fn in_memory() -> io::Result<Self> {
+        MmapMut::map_anon(SLOTS_IN_MEMORY * SLOT).map(Self::over)
+    }
+
+    fn over(map: MmapMut) -> Self {
+        Self(Some(Mutex::new(Slots {
+            free: (0..(map.len() / SLOT) as u32).rev().collect(),
+            map,
+            accuses: true,
+        })))
+    }
+
+    /// The messages that are marked now.
+    pub(crate) fn marked(&self) -> Vec<(QueueName, MessageId)> {
+        let slots = self.0.as_ref();
+        slots.map_or_else(Vec::new, |slots| marked(&slots.lock().map))
     }
 
     /// Marks a message as in flight; answers its slot.
@@ -129,6 +138,12 @@ impl InFlight {
             slots.free.push(number);
         }
     }
+}
+
+fn marked(map: &[u8]) -> Vec<(QueueName, MessageId)> {
+    let slots = map.chunks_exact(SLOT);
+    let used = slots.filter(|slot| slot.get(USED) == Some(&1));
+    used.filter_map(read).collect()
 }
 
 fn read(slot: &[u8]) -> Option<(QueueName, MessageId)> {
