@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use oncue_core::backout::{self, Case, Culprit, Decision, Trouble};
+use oncue_core::canary::canary;
 use oncue_core::definition::{QueueDefinition, QueuePatch, Raw};
 use oncue_core::message::MessageId;
 use oncue_core::names::{ProcessName, QueueName};
@@ -14,7 +15,7 @@ use oncue_core::queue_table::QueueEntry;
 use oncue_core::schedule::Position;
 use oncue_core::trigger::{ControlRecord, TaskId};
 use oncue_core::unit_of_work::{RecordKind, Settle, Unit};
-use oncue_store::Recovered;
+use oncue_store::{MessageState, Recovered};
 
 use super::main_loop::Manager;
 use super::rows::{HOST_ROW, HostRow, ProcessRow, QueueRow, TASKS_PER_START, row};
@@ -160,6 +161,16 @@ impl Manager {
         self.carry_out_now(staged).await
     }
 
+    /// A mark outlasts the commit of its attempt by a moment. A message that is gone, waits or is
+    /// leased was settled before the end, and is no suspect.
+    fn is_free(&self, queue: &QueueName, id: MessageId) -> Result<bool, ApiError> {
+        let state = self.shared.store.find(queue, id)?.map(|found| found.state);
+        Ok(matches!(
+            state,
+            Some(MessageState::Ready | MessageState::GroupHeld)
+        ))
+    }
+
     /// Messages that were in flight at an unclean end: each becomes a suspect, and is charged only
     /// when it was the only suspect in flight.
     pub(crate) async fn suspect(
@@ -169,10 +180,12 @@ impl Manager {
         let owner = self.shared.new_owner();
         let mut taken = Vec::new();
         for (queue, id) in in_flight {
-            if self.queues.get(queue).is_none() {
+            if self.queues.get(queue).is_none() || canary("suspects-forgotten") {
                 continue;
             }
-            // One that is gone was settled before the end.
+            if !self.is_free(queue, *id)? && !canary("settled-message-suspected") {
+                continue;
+            }
             if let Some(message) = self.shared.store.take_any(owner, queue, *id)? {
                 taken.push((queue, message));
             }

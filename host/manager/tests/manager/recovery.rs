@@ -371,3 +371,19 @@ fn task_ids_grow_over_restarts_and_failed_tasks_are_remembered() {
     assert_eq!(records.len(), 2);
     assert!(records[0].id > before);
 }
+
+#[test]
+fn a_mark_that_outlasts_the_commit_of_its_failure_makes_no_suspect() {
+    let [directory, at_the_kill] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let mut rig = Rig::with(config(&directory));
+    serve(&mut rig, &[]);
+    rig.put("echo", "one");
+    rig.run(|_| {
+        let [from, to] = [&directory, &at_the_kill].map(|it| it.path().join("in-hand"));
+        std::fs::copy(from, to).unwrap();
+        trapped()
+    });
+    let mut rig = rig.reopen(config(&at_the_kill), Vec::new());
+    assert_eq!(rig.attempts("echo"), (1, 0));
+    assert_eq!(rig.reason("echo"), Some("retry-delay"));
+}
