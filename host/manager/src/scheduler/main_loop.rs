@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use oncue_core::admission::{Grant, Ledger};
+use oncue_core::canary::canary;
 use oncue_core::fairness::Fairness;
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_core::process_table::ProcessTable;
@@ -137,7 +138,8 @@ impl Manager {
     /// One turn. Answers with the steady time at which the next one is wanted, events aside.
     pub fn turn(&mut self) -> Timestamp {
         let now = self.read_clocks();
-        self.host.draining = self.shared.phase() != Phase::Running;
+        self.host.draining =
+            self.shared.phase() != Phase::Running && !canary("start-while-draining");
         self.poll_commits();
         // First what time alone has changed, so that the rule sees the state as it is now.
         let due = self.apply_due(now);
@@ -205,7 +207,9 @@ impl Manager {
             next = next.min(now.after(super::suspects::LOOK_PERIOD));
         }
         match due {
-            Some(due) if !self.host.store_stopped => next.min(due),
+            Some(due) if !self.host.store_stopped && !canary("loop-sleeps-past-due") => {
+                next.min(due)
+            }
             _ => next,
         }
     }
@@ -257,6 +261,7 @@ impl Manager {
                 self.poll_commits();
             }
             Event::CircuitChanged(target) => self.target_changed(&target, now),
+            Event::TaskEnded(_) if canary("forget-step-68") => {}
             Event::TaskEnded(end) => self.task_ended(*end, now),
             Event::Command(command) => self.command(*command, now),
             Event::StoreStopped(why) => {
@@ -266,6 +271,10 @@ impl Manager {
                     tracing::error!(state, "the store does not write");
                 } else {
                     tracing::info!("the store writes again");
+                    // This turn has passed over what fell due meanwhile.
+                    if !canary("freed-disk-leaves-dues") {
+                        self.shared.inbox.wake_loop();
+                    }
                 }
                 self.shared.emit(|| HostEvent::Store { state, time: now });
                 self.check_store_alarm(why.is_some().then_some(state), now);
