@@ -309,6 +309,10 @@ impl Engine {
         Ok(true)
     }
 
+    pub(super) fn is_folding(&self) -> bool {
+        self.folding.is_locked()
+    }
+
     /// Hands an error on, and remembers it if it is damage.
     pub(super) fn note(&self, error: StoreError) -> StoreError {
         self.damage.note(error)

@@ -94,7 +94,8 @@ impl StoreState {
         if !self.options.stepped {
             self.upkeep
                 .wait_until(|it| it.fold_failed || layers() < LAYERS_TO_WAIT);
-        } else if layers() >= LAYERS_TO_WAIT {
+        } else if layers() >= LAYERS_TO_WAIT && !engine.is_folding() {
+            // A simulation commits from within a fold, too.
             self.step_upkeep(engine);
         }
         layers() < LAYERS_MAX
