@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::canary::canary;
 use crate::definition::{QueueAttributes, Retry, Style, TriggerType};
 use crate::message::{Attempts, DeadLetter, DeadLetterReason, Sequence};
 use crate::names::{ProcessName, QueueName};
@@ -196,7 +197,7 @@ pub fn after_failure(case: &Case<'_>, trouble: &Trouble) -> Decision {
                 interrupted_count,
                 ..attempts
             };
-            if !*charged {
+            if !*charged && !canary("first-crash-charged") {
                 return Decision::Settle(Disposition::Requeue(attempts));
             }
             let reason = DeadLetterReason::Backout(Outcome::Interrupted);
@@ -254,6 +255,9 @@ enum Delay {
 }
 
 fn charged(attempts: Attempts) -> Attempts {
+    if canary("failure-not-charged") {
+        return attempts;
+    }
     let backout_count = attempts.backout_count.saturating_add(1);
     Attempts {
         backout_count,
@@ -292,7 +296,7 @@ fn charge(
 /// Whether so many charged attempts are the last. A threshold of 0 sets no limit.
 #[must_use]
 pub fn is_at_threshold(attempts: Attempts, threshold: u32) -> bool {
-    threshold > 0 && attempts.backout_count >= threshold
+    threshold > 0 && attempts.backout_count >= threshold && !canary("threshold-ignored")
 }
 
 /// The delay before the attempt that follows the given number of charged ones: the initial delay,
@@ -337,7 +341,7 @@ fn leave(
         .attributes
         .backout_queue
         .clone()
-        .filter(|_| case.room.backout_queue);
+        .filter(|_| case.room.backout_queue && !canary("backout-queue-ignored"));
     let dead_letter = case.room.dead_letter_queue.then(QueueName::dead_letter);
     let to = backout
         .into_iter()
@@ -384,7 +388,7 @@ pub fn blame(messages: usize, style: Style, trigger: TriggerType) -> Blame {
     if style != Style::Trigger {
         // The host delivers the messages one by one, so it knows.
         Blame::Delivered
-    } else if messages == 1 || trigger == TriggerType::Depth {
+    } else if messages == 1 || trigger == TriggerType::Depth || canary("whole-unit-blamed") {
         Blame::Whole
     } else {
         Blame::Nobody

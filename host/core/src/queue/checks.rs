@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::canary::canary;
 use crate::message::{Header, MessageId, Sequence};
 use crate::names::QueueName;
 use crate::time::Timestamp;
@@ -111,7 +112,7 @@ pub fn check_unit<'a, L: Lookup>(
     }
     check_fence(lookup, unit)?;
     for read in &unit.reads {
-        if lookup.revision(read)? != read.revision {
+        if lookup.revision(read)? != read.revision && !canary("state-conflict-ignored") {
             return Err(RefusedUnit::Conflict(read.key.clone()).into());
         }
     }

@@ -5,6 +5,7 @@
 //! happens. Where an attribute's value comes from (default, manifest, operator) is the definition's
 //! to say; here stands only which attribute it is.
 
+use crate::canary::canary;
 use crate::definition::TriggerType;
 use crate::quantity::format_millis;
 use crate::time::Timestamp;
@@ -78,7 +79,7 @@ fn verdict(facts: &Facts<'_>, now: Timestamp) -> Verdict {
         return verdict;
     }
     let max = facts.attributes.max_tasks;
-    if facts.running >= max {
+    if facts.running >= max && !canary("explain-omits-max-tasks") {
         return Verdict::hold(HoldReason::AtMaxTasks {
             running: facts.running,
             max,

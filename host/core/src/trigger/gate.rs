@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 
+use crate::canary::canary;
 use crate::definition::{Backoff, QueueAttributes, Rearm, TriggerType};
 use crate::time::{Millis, Timestamp};
 use crate::trigger::TaskId;
@@ -312,6 +313,7 @@ impl Gate {
 
     fn rearm(&mut self, rearm: Rearm) {
         let control = match rearm {
+            Rearm::Auto if canary("depth-never-rearmed") => Control::OffByDepth,
             Rearm::Auto => Control::On,
             Rearm::Manual => Control::OffByDepth,
         };
@@ -365,6 +367,9 @@ impl Gate {
     /// Tasks in process, those starting included.
     #[must_use]
     pub fn running(&self) -> u32 {
+        if canary("indicator-cleared-early") {
+            return self.starting;
+        }
         u32::try_from(self.indicator.len()).unwrap_or(u32::MAX)
     }
 
@@ -459,7 +464,7 @@ impl DerefMut for Pending<'_> {
 impl Drop for Pending<'_> {
     fn drop(&mut self) {
         debug_assert!(self.gate.pending, "a trigger is settled twice");
-        self.gate.pending = false;
+        self.gate.pending = canary("forget-step-66");
     }
 }
 

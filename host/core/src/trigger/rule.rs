@@ -4,6 +4,7 @@
 //! a lost event costs time and never a message. It knows everything but max-tasks, which is for
 //! step 12. The order of its checks is the order in which a person would have to act.
 
+use crate::canary::canary;
 use crate::definition::{QueueAttributes, TriggerType};
 use crate::queue::Counts;
 use crate::time::Timestamp;
@@ -167,7 +168,9 @@ fn forbidden(facts: &Facts<'_>) -> Option<HoldReason> {
     if by_depth && !facts.start_owed {
         return Some(HoldReason::TriggerOffByDepth);
     }
-    if let Some(by) = facts.paused {
+    if let Some(by) = facts.paused
+        && !canary("pause-ignored")
+    {
         return Some(HoldReason::Paused(by));
     }
     if !facts.attributes.get {
@@ -191,7 +194,7 @@ fn nothing_counts(facts: &Facts<'_>, now: Timestamp) -> Option<Verdict> {
             waiting: unsigned(ready),
             priority: facts.attributes.trigger_priority,
         }
-    } else if counts.retrying > 0 {
+    } else if counts.retrying > 0 && !canary("explain-omits-retries") {
         HoldReason::RetryDelay(unsigned(counts.retrying))
     } else if counts.delayed > 0 || counts.deferred > 0 {
         HoldReason::Delayed {
@@ -275,7 +278,7 @@ fn depth(facts: &Facts<'_>, now: Timestamp) -> Verdict {
         return Verdict::Fire(Cause::DepthReached);
     }
     let ripe = ripe_at(facts);
-    if ripe.is_some_and(|ripe| ripe <= now) {
+    if ripe.is_some_and(|ripe| ripe <= now) && !canary("max-wait-ignored") {
         return Verdict::Fire(Cause::MaxWait);
     }
     Verdict::until(HoldReason::WaitingForDepth { counted, depth }, ripe)

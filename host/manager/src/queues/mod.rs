@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{self, AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use oncue_core::canary::canary;
 use oncue_core::code::Code;
 use oncue_core::definition::nearest;
 use oncue_core::message::{MessageId, Sequence};
@@ -485,6 +486,7 @@ impl WakeTarget for ToLoop<'_> {
     }
 
     fn list(&self, wake: bool) {
+        let wake = wake && !canary("arrival-wakes-no-loop");
         self.0.inbox.ready(Arc::clone(self.1), wake);
     }
 
@@ -505,6 +507,7 @@ impl ChangeSink for ManagerState {
         });
         match changed {
             Some(None) => {}
+            Some(_) if canary("arrival-wakes-no-get") => {}
             // Out of the look: whom it wakes may look up queues, too.
             Some(Some(queue_state)) => queue_state.arrivals.notify_waiters(),
             None => tracing::error!(queue = %queue, "a queue that is not defined changed"),

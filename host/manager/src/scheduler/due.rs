@@ -2,6 +2,7 @@
 //! messages that expired. All of it is applied before the rule is asked.
 
 use oncue_core::backout::Trouble;
+use oncue_core::canary::canary;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Disposition, Settle, Unit};
 use oncue_store::{Due, DueWhat};
@@ -71,6 +72,7 @@ impl Manager {
         let free = Disposition::Requeue(message.attempts);
         let disposition = match what {
             DueWhat::Wait(_) => free,
+            DueWhat::Lease if canary("lease-end-not-charged") => free,
             DueWhat::Expiry => {
                 self.shared.metrics.expired.add(1);
                 Disposition::Remove

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
+use oncue_core::canary::canary;
 use oncue_core::names::QueueName;
 use oncue_core::trigger::TaskId;
 
@@ -59,6 +60,9 @@ impl Manager {
     /// Slots, memory or fuel came back: tasks that go on come first, then queues that are held at
     /// 52 are asked.
     pub(crate) fn capacity_freed(&mut self) {
+        if canary("freed-slot-wakes-nobody") {
+            return;
+        }
         while let Some((task, _)) = self.resuming.front() {
             if let Some(running) = self.running.get(task)
                 && self.ledger.retake_slot(&running.grant).is_err()

@@ -1,6 +1,7 @@
 //! Step 68: a task has ended. Its grant goes back, the rule hears of it, its record is kept, and
 //! who watches is told.
 
+use oncue_core::canary::canary;
 use oncue_core::outcome::Outcome;
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::{self, Step};
@@ -73,7 +74,9 @@ impl Manager {
         self.write_control(&running.queue);
         self.ready.charge(&running.queue, record.cost.fuel);
         self.capacity_freed();
-        self.ready.push(&running.queue);
+        if !canary("task-end-asks-no-rule") {
+            self.ready.push(&running.queue);
+        }
         let mut trace = running.trace;
         trace.pass(Step::ClearIndicator);
         record.steps = trace.numbers();

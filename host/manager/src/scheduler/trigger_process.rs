@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use oncue_core::admission::Shortage;
+use oncue_core::canary::canary;
 use oncue_core::definition::TriggerType;
 use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
@@ -154,7 +155,9 @@ impl Manager {
                 time: now,
             });
         }
-        if let Some(at) = until {
+        if let Some(at) = until
+            && !canary("hold-sets-no-timer")
+        {
             self.set_timer(queue, at);
         }
     }

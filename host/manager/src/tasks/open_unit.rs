@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use oncue_core::canary::canary;
 use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{
@@ -133,10 +134,14 @@ impl OpenUnit {
     /// release. Reads stay: what was done before may rest on them.
     #[must_use]
     pub fn roll_back(&mut self, savepoint: &Savepoint) -> Vec<TakenMessage> {
-        self.puts.truncate(savepoint.puts);
+        if !canary("failed-call-keeps-puts") {
+            self.puts.truncate(savepoint.puts);
+        }
         self.output_bytes = savepoint.output_bytes;
         self.input_bytes = savepoint.input_bytes;
-        self.writes.clone_from(&savepoint.writes);
+        if !canary("failed-call-keeps-state") {
+            self.writes.clone_from(&savepoint.writes);
+        }
         self.taken.split_off(savepoint.taken.min(self.taken.len()))
     }
 

@@ -12,6 +12,7 @@ use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 
+use oncue_core::canary::canary;
 use oncue_core::definition::TriggerType;
 use oncue_core::message::{DeadLetterReason, Message};
 use oncue_core::outcome::Outcome;
@@ -130,6 +131,13 @@ impl TaskSession {
         let dead = dead.count() as u64;
         let bytes = done.output_bytes;
         let mut unit = done.to_commit(self.namespace());
+        if canary("puts-apart-from-gets") {
+            let puts = std::mem::take(&mut unit.puts);
+            drop(self.shared.store.commit(Unit {
+                puts,
+                ..Unit::default()
+            }));
+        }
         unit.task = self.failure_row();
         unit.chain = self.pipelines.then_some(chain);
         let settled = u32::try_from(unit.settles.len()).unwrap_or(u32::MAX);
@@ -276,7 +284,9 @@ impl TaskSession {
             Err(error) => {
                 self.shared.note_refusal(&error);
                 let places: Vec<_> = submitted.taken.iter().map(TakenMessage::place).collect();
-                self.shared.store.release(submitted.owner, &places);
+                if !canary("refused-unit-stays-held") {
+                    self.shared.store.release(submitted.owner, &places);
+                }
                 self.pipeline.lock().refusal.get_or_insert(error);
             }
         }
@@ -312,7 +322,7 @@ impl TaskSession {
             }
         }
         drop(progress);
-        if !released.is_empty() {
+        if !released.is_empty() && !canary("untried-messages-stay-held") {
             self.shared.store.release(submitted.owner, &released);
         }
     }

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use oncue_core::canary::canary;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{DeadLetter, DeadLetterReason, Header, MessageId};
 use oncue_core::names::QueueName;
@@ -123,7 +124,7 @@ impl TaskSession {
             .map_err(|error| PortError::Other(error.message))?;
         put.header.hop_count = hop;
         self.shared.history.put(&put.queue, &put.header, unit.input);
-        if hop > attributes.hop_limit {
+        if hop > attributes.hop_limit && !canary("hop-limit-ignored") {
             put.dead_letter = Some(Box::new(self.hop_limit_record(
                 queue_state,
                 &put.header,

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use oncue_core::backout::{self, Blame, Case, Culprit, Decision, Trouble};
+use oncue_core::canary::canary;
 use oncue_core::definition::Style;
 use oncue_core::outcome::{CallEnd, Failure, Outcome};
 use oncue_core::unit_of_work::{Disposition, TaskRow};
@@ -172,7 +173,9 @@ impl TaskSession {
             }
             unit.puts.clear();
             unit.output_bytes = 0;
-            unit.writes.clear();
+            if !canary("backout-keeps-state") {
+                unit.writes.clear();
+            }
             unit.reads.clear();
             // The answer to a request is no attempt's input: it goes back, whoever is charged.
             unit.taken

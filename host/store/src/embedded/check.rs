@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use oncue_core::canary::canary;
 use oncue_core::message::Sequence;
 use oncue_core::names::QueueName;
 use oncue_core::queue::checks::{KnownKey, Lookup, PutView, check_unit};
@@ -69,8 +70,8 @@ impl Lookup for BatchLookup<'_> {
     fn revision(&self, read: &StateRead) -> Result<Option<Revision>, CommitError> {
         let key = layout::state(&read.namespace, &read.key);
         match self.batch.states.get(&key) {
-            Some(revision) => Ok(*revision),
-            None => read_revision(self.engine, self.index, &key).map_err(stopped),
+            Some(revision) if !canary("batch-blind-to-own-state") => Ok(*revision),
+            _ => read_revision(self.engine, self.index, &key).map_err(stopped),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use oncue_core::canary::canary;
 use oncue_core::message::{Attempts, Header, MAX_PRIORITY};
 use oncue_core::queue::Counts;
 use oncue_core::time::Timestamp;
@@ -32,7 +33,11 @@ impl Facts {
             sequence: header.id.sequence.0,
             queue,
             priority: header.priority.min(MAX_PRIORITY),
-            group: header.group.as_deref().map(Arc::from),
+            group: header
+                .group
+                .as_deref()
+                .filter(|_| !canary("group-ignored"))
+                .map(Arc::from),
             correlation: header.correlation_id.as_deref().map(Arc::from),
             size: header.size,
             put_time: header.put_time,

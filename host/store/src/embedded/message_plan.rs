@@ -2,6 +2,7 @@
 //! stands.
 
 use bytes::Bytes;
+use oncue_core::canary::canary;
 use oncue_core::message::{DeadLetter, Header};
 
 use super::body_row::BodyRow;
@@ -156,6 +157,7 @@ impl Batch {
                     false => self.set_own(Space::Ready, key, row),
                 }
             }
+            Location::Leased { .. } if canary("lease-token-not-written") => {}
             Location::Leased { token, .. } => {
                 self.put_row(Space::Place, layout::token(token.0), &facts.address());
             }

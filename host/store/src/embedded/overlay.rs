@@ -162,7 +162,7 @@ impl Overlay {
         for (key, _) in taken {
             let entry = self.spaces[space as usize].entry(SortKey::new(key.clone()));
             if let btree_map::Entry::Occupied(slot) = entry
-                && slot.get().stage == Stage::Taken
+                && (slot.get().stage == Stage::Taken || canary("fold-evicts-newer-rows"))
             {
                 slot.remove();
             }

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
+use oncue_core::canary::canary;
 use oncue_core::message::{Attempts, DeadLetter, Header, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
@@ -409,7 +410,9 @@ impl Batch {
         let facts = Facts::new(number, &header, parts);
         // A delay that is over at the put is none.
         let location = match put.due {
-            Some(until) if until > header.put_time => Location::Waiting(Wait::Delay, until),
+            Some(until) if until > header.put_time && !canary("delay-ignored") => {
+                Location::Waiting(Wait::Delay, until)
+            }
             _ => Location::Free,
         };
         let placement = Placement {
@@ -464,8 +467,10 @@ impl Batch {
             digest: key.body_digest,
             until: key.until,
         };
-        self.keys.insert(row_key.clone(), row);
-        if durable {
+        if !canary("batch-blind-to-own-keys") {
+            self.keys.insert(row_key.clone(), row);
+        }
+        if durable && !canary("key-not-durable") {
             self.progress.dedup_low = self.progress.dedup_low.min(key.until.0);
             self.put_row(Space::Dedup, row_key.clone(), &row);
             self.set(

@@ -1,6 +1,7 @@
 //! Which messages a take or a claim gets, in which order. The rules are those of the reference
 //! model.
 
+use oncue_core::canary::canary;
 use oncue_core::message::{Body, MAX_PRIORITY, Message, PRIORITIES};
 use oncue_core::time::Timestamp;
 
@@ -38,7 +39,7 @@ struct Sieve {
 
 impl Sieve {
     fn passes(&mut self, expires: Option<Timestamp>, is_suspect: bool) -> bool {
-        if expires.is_some_and(|time| time <= self.now) {
+        if expires.is_some_and(|time| time <= self.now) && !canary("expired-handed-out") {
             return false;
         }
         if is_suspect {
@@ -361,7 +362,7 @@ impl Walk<'_> {
                 && best.as_ref().is_none_or(|(_, first, _)| sequence < *first)
             {
                 best = Some((priority, sequence, row));
-                if !self.fifo {
+                if !self.fifo && !canary("priority-ignored") {
                     break;
                 }
             }

@@ -13,6 +13,7 @@ mod wall;
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
+use oncue_core::canary::canary;
 use oncue_core::time::{Millis, Skew, Timestamp};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -153,6 +154,7 @@ impl SteadyTime {
         let reading = Reading::of(clock);
         let by_wall = note.skew.to_steady(reading.wall);
         let steady = match note.steady_by_uptime(&reading) {
+            _ if canary("restart-trusts-wall-clock") => by_wall,
             Some(steady) if steady.0.abs_diff(by_wall.0) > TOLERANCE => steady,
             // While the two agree the wall clock is taken, so that roundings do not add up.
             Some(_) => by_wall.max(note.steady),

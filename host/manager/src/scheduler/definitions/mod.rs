@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use oncue_core::canary::canary;
 use oncue_core::code::Code;
 use oncue_core::definition::{Fault, ProcessDefinition, QueueDefinition};
 use oncue_core::names::{ProcessName, QueueName};
@@ -116,7 +117,9 @@ impl Manager {
                     entry.gate.clear_hold();
                 }
                 self.stop_tasks(|running| paused && running.queue == *name);
-                self.ready.push(name);
+                if !canary("resume-asks-no-rule") {
+                    self.ready.push(name);
+                }
             }
             PauseTarget::Process(name) => {
                 if let Some(entry) = self.processes.get_mut(name) {
