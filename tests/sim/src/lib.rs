@@ -1,0 +1,29 @@
+//! The simulator: the production manager, core and store in one thread, under faults drawn from a
+//! seed. `tests/sim/README.md` says how to use it.
+//!
+//! | Part | Job |
+//! |---|---|
+//! | `plan` | what a seed stands for: a setup and a list of steps |
+//! | `world` | carries a plan out |
+//! | `machine` | what outlives a process: disk, tables, clock |
+//! | `host` | one process: the product, with scripted handlers and clients |
+//! | `oracle` | predicts, without calling a rule of the product |
+//! | `auditor` | compares what the host does with the prediction |
+//! | `shrink`, `report` | make a failure short and repeatable |
+
+#![cfg(feature = "canaries")]
+
+mod auditor;
+pub mod canaries;
+mod host;
+mod machine;
+mod oracle;
+mod plan;
+pub mod report;
+mod shrink;
+mod world;
+
+pub use auditor::{Finding, Promise};
+pub use plan::Plan;
+pub use shrink::shrink;
+pub use world::{Run, run, run_traced};

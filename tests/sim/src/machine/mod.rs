@@ -1,0 +1,104 @@
+//! What outlives a host's process.
+
+mod disk;
+mod file;
+mod tables;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use oncue_core::message::MessageId;
+use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
+use oncue_manager::{Clock, ManualClock};
+use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
+use oncue_store::random::Random;
+use oncue_store::tables::{MapTables, Rows, Space};
+
+use self::disk::SimulatedDisk;
+pub(crate) use self::disk::with_slow_syncs;
+use self::tables::SimulatedTables;
+use crate::plan::Setup;
+
+const RESERVE_BYTES: u64 = 1 << 20;
+const FREE_BYTES: u64 = 1 << 40;
+
+pub(crate) struct Machine {
+    pub(crate) clock: Arc<ManualClock>,
+    pub(crate) disk: SimulatedDisk,
+    tables: Arc<SimulatedTables>,
+    free_bytes: Arc<AtomicU64>,
+    /// What the in-flight file says.
+    pub(crate) in_flight: Vec<(QueueName, MessageId)>,
+    clock_was_set: bool,
+    /// It has booted with a clock that was set, so the next host cannot know the time.
+    pub(crate) misleads: bool,
+}
+
+impl Machine {
+    pub(crate) fn new(seed: u64) -> Self {
+        let disk = SimulatedDisk::new(seed);
+        Self {
+            clock: Arc::new(ManualClock::new(Timestamp(1_000_000_001))),
+            tables: Arc::new(SimulatedTables {
+                map: MapTables::default(),
+                disk: disk.clone(),
+            }),
+            disk,
+            free_bytes: Arc::new(AtomicU64::new(FREE_BYTES)),
+            in_flight: Vec::new(),
+            clock_was_set: false,
+            misleads: false,
+        }
+    }
+
+    pub(crate) fn open_store(&self, setup: &Setup, seed: u64) -> Result<EmbeddedStore, OpenError> {
+        let options = EmbeddedOptions {
+            reserve_bytes: RESERVE_BYTES,
+            ballast_bytes: 0,
+            free_bytes: Some(Arc::clone(&self.free_bytes)),
+            window_rows: setup.window_rows,
+            layer_bytes: setup.layer_bytes,
+            clock: self.clock.clone(),
+            random: Random::new(Some(seed)),
+            stepped: true,
+            ..EmbeddedOptions::default()
+        };
+        EmbeddedStore::open_on(Arc::new(self.disk.clone()), self.tables.clone(), options)
+    }
+
+    /// How many bodies the tables hold.
+    pub(crate) fn bodies(&self) -> usize {
+        self.tables.scan(Space::Body, &[], &[u8::MAX]).count()
+    }
+
+    pub(crate) fn set_clock(&mut self, by: i64) {
+        self.clock
+            .set(Timestamp(self.clock.now().0.saturating_add_signed(by)));
+        self.clock_was_set = true;
+    }
+
+    pub(crate) fn fill_disk(&self, completely: bool) {
+        self.free_bytes.store(0, Ordering::Relaxed);
+        self.disk.state().is_full = completely;
+    }
+
+    pub(crate) fn free_disk(&self) {
+        self.free_bytes.store(FREE_BYTES, Ordering::Relaxed);
+        self.disk.state().is_full = false;
+    }
+
+    /// Ends the faults of the disk, those to come too.
+    pub(crate) fn heal(&self) {
+        self.free_disk();
+        let mut disk = self.disk.state();
+        (disk.fails_after, disk.dies_after) = (None, None);
+    }
+
+    pub(crate) fn cut_power(&mut self) {
+        self.disk.state().cut_power();
+        self.clock.reboot();
+        self.in_flight.clear();
+        self.misleads = self.clock_was_set;
+    }
+}

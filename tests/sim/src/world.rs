@@ -1,0 +1,339 @@
+//! Carries a plan out on a machine.
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use fastrand::Rng;
+use oncue_core::time::Millis;
+use oncue_manager::Clock;
+use oncue_store::embedded::OpenError;
+use oncue_store::{StopReason, Store};
+
+use crate::auditor::{Auditor, Contents, Finding, Promise, SharedAuditor};
+use crate::host::{DiskIs, Host};
+use crate::machine::Machine;
+use crate::plan::{Action, End, Plan, SERVED, Setup, Step};
+
+/// By how much the clock advances at once. Every length of time in a plan is a multiple.
+const TICK: Millis = 10;
+const GUARD_INTERVAL: Millis = 100;
+/// Moves without time passing that count as spinning.
+const MAX_MOVES: usize = 10_000;
+/// Within which a sound host has stopped, or handled everything.
+const PATIENCE: Millis = 60_000;
+
+/// How a run went.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Run {
+    pub finding: Option<Finding>,
+    /// How often each situation came about.
+    pub reached: BTreeMap<&'static str, u64>,
+    /// Empty unless asked for.
+    pub trace: Vec<String>,
+}
+
+/// Runs a plan up to the first broken promise.
+#[must_use]
+pub fn run(plan: &Plan) -> Run {
+    World::new(plan, false).run(plan)
+}
+
+/// The same run, with a line for all that happens.
+#[must_use]
+pub fn run_traced(plan: &Plan) -> Run {
+    World::new(plan, true).run(plan)
+}
+
+type Checked<T = ()> = Result<T, Finding>;
+
+struct World {
+    setup: Setup,
+    machine: Machine,
+    host: Option<Rc<Host>>,
+    auditor: SharedAuditor,
+    chance: Rng,
+    /// How the host ends when it dies in a call to its disk.
+    death: End,
+}
+
+impl World {
+    fn new(plan: &Plan, is_traced: bool) -> Self {
+        let machine = Machine::new(plan.seed);
+        let auditor = Auditor::new(plan.setup, Arc::clone(&machine.clock), is_traced);
+        Self {
+            setup: plan.setup,
+            machine,
+            host: None,
+            auditor: Arc::new(auditor.into()),
+            chance: Rng::with_seed(!plan.seed),
+            death: End::PowerCut,
+        }
+    }
+
+    fn run(mut self, plan: &Plan) -> Run {
+        oncue_core::canary::plant(plan.canary);
+        let ended = catch_unwind(AssertUnwindSafe(|| {
+            let checked = self.play(plan);
+            self.end(End::Kill);
+            checked
+        }));
+        oncue_core::canary::plant(None);
+        let checked = ended.unwrap_or_else(|panic| {
+            // Its destructors may panic again.
+            std::mem::forget(self.host.take());
+            let text = panic.downcast_ref::<String>().map(String::as_str);
+            let text = text.or(panic.downcast_ref::<&str>().copied());
+            self.fail(
+                Promise::StaysUp,
+                format!("panic: {}", text.unwrap_or_default()),
+            )
+        });
+        let mut auditor = self.auditor.lock();
+        Run {
+            finding: checked.err(),
+            reached: std::mem::take(&mut auditor.reached),
+            trace: auditor.trace.take().unwrap_or_default(),
+        }
+    }
+
+    fn play(&mut self, plan: &Plan) -> Checked {
+        self.note(format_args!("{:?}", plan.setup));
+        // The very first start may be cut short, too.
+        let calls = self.chance.u32(..100);
+        self.machine.disk.state().dies_after = (calls < 20).then_some(calls);
+        self.start()?;
+        plan.steps.iter().try_for_each(|step| self.step(step))?;
+        self.finish()
+    }
+
+    fn host(&self) -> &Rc<Host> {
+        self.host.as_ref().expect("a host runs between steps")
+    }
+
+    fn note(&self, line: std::fmt::Arguments<'_>) {
+        self.auditor.lock().note(line);
+    }
+
+    fn fail(&self, promise: Promise, detail: String) -> Checked {
+        Err(self.auditor.lock().fail(promise, detail))
+    }
+
+    fn stop_reason(&self) -> Option<StopReason> {
+        self.host().store().status().stopped
+    }
+
+    fn step(&mut self, step: &Step) -> Checked {
+        self.note(format_args!("step {}: {:?}", step.number, step.action));
+        self.chance.seed(step.chance);
+        *self.host().chance.borrow_mut() = self.chance.fork();
+        self.machine.disk.state().rng = self.chance.fork();
+        match step.action {
+            Action::Ask(ref request) => self.host().ask(step.number, request, false),
+            Action::AskAndVanish(ref request) => self.host().ask(step.number, request, true),
+            Action::Order(queue, order) => self.host().order(step.number, queue, order),
+            Action::Pass(millis) => self.pass(millis, DiskIs::Answering)?,
+            Action::Stall(millis) => self.pass(millis, DiskIs::Busy)?,
+            Action::Freeze(millis) => {
+                self.machine.clock.advance(millis);
+                self.auditor.lock().host_thaws();
+            }
+            Action::SetClock { by } => self.machine.set_clock(by),
+            Action::Audit => self.audit()?,
+            Action::FailNextStart => self.host().fail_next_start(),
+            Action::FillDisk { completely } => self.machine.fill_disk(completely),
+            Action::FreeDisk => self.machine.free_disk(),
+            Action::FailDisk { after_calls } => {
+                self.machine.disk.state().fails_after = Some(after_calls)
+            }
+            Action::Die { after_calls, end } => {
+                self.machine.disk.state().dies_after = Some(after_calls);
+                self.death = end;
+            }
+            Action::Restart(end) => self.restart(end)?,
+            Action::Damage => self.damage()?,
+        }
+        for _ in 0..step.moves {
+            if !self.make_a_move(DiskIs::Answering)? {
+                break;
+            }
+        }
+        // An operator follows the alarm's advice, sooner or later.
+        if self.stop_reason() == Some(StopReason::SyncFailed) && self.chance.bool() {
+            let end = [End::Stop, End::Kill, End::PowerCut][self.chance.usize(..3)];
+            self.restart(end)?;
+        }
+        Ok(())
+    }
+
+    /// The faults end. Then every message is handled, and the result survives a power cut.
+    fn finish(&mut self) -> Checked {
+        self.note(format_args!("the faults end"));
+        self.machine.heal();
+        self.pass_until("the store has room", |world| {
+            world.stop_reason() != Some(StopReason::Full)
+        })?;
+        if self.stop_reason() == Some(StopReason::SyncFailed) {
+            self.restart(End::Kill)?;
+        }
+        for queue in SERVED {
+            let rules = self.auditor.lock().rules[queue];
+            for order in rules.cures() {
+                self.note(format_args!("{order:?} for {queue}"));
+                self.host().order(0, queue, order);
+                self.come_to_rest(DiskIs::Answering)?;
+            }
+        }
+        self.pass_until("every message is handled", |world| {
+            let oracle = &world.auditor.lock().oracle;
+            SERVED.iter().all(|queue| oracle.on(queue).next().is_none())
+        })?;
+        self.audit()?;
+        self.restart(End::PowerCut)?;
+        self.host()
+            .store()
+            .fold_all()
+            .expect("a sound disk takes a fold");
+        let auditor = self.auditor.lock();
+        auditor.check_bodies(self.machine.bodies());
+        auditor.verdict()
+    }
+
+    fn make_a_move(&mut self, disk: DiskIs) -> Checked<bool> {
+        let is_dead = self.machine.disk.state().is_dead;
+        if is_dead {
+            self.restart(self.death)?;
+        }
+        let has_moved = self.host().make_a_move(disk);
+        self.note_disk_faults();
+        self.auditor.lock().verdict().map(|()| has_moved)
+    }
+
+    /// True when there were any.
+    fn note_disk_faults(&self) -> bool {
+        let failed = std::mem::take(&mut self.machine.disk.state().failed);
+        for call in &failed {
+            self.note(format_args!("  disk: {call}"));
+            self.auditor.lock().reach(call);
+        }
+        !failed.is_empty()
+    }
+
+    fn come_to_rest(&mut self, disk: DiskIs) -> Checked {
+        for _ in 0..MAX_MOVES {
+            if !self.make_a_move(disk)? {
+                return Ok(());
+            }
+        }
+        self.fail(Promise::StaysUp, "the host spins".to_owned())
+    }
+
+    fn pass(&mut self, millis: Millis, disk: DiskIs) -> Checked {
+        for _ in 0..millis / TICK {
+            self.come_to_rest(disk)?;
+            match disk == DiskIs::Answering && self.stop_reason().is_none() {
+                true => self.auditor.lock().check_service(),
+                false => self.auditor.lock().excuse_delays(),
+            }
+            self.machine.clock.advance(TICK);
+            if disk == DiskIs::Answering && self.machine.clock.ran() % GUARD_INTERVAL < TICK {
+                self.host().guard_disk();
+            }
+        }
+        Ok(())
+    }
+
+    fn pass_until(&mut self, what: &str, is_so: impl Fn(&Self) -> bool) -> Checked {
+        for _ in 0..PATIENCE / TICK {
+            self.come_to_rest(DiskIs::Answering)?;
+            if is_so(self) {
+                return Ok(());
+            }
+            self.pass(TICK, DiskIs::Answering)?;
+        }
+        self.fail(
+            Promise::Service,
+            format!("not within {PATIENCE} ms: {what}"),
+        )
+    }
+
+    fn audit(&mut self) -> Checked {
+        self.come_to_rest(DiskIs::Answering)?;
+        // Each question costs a turn, and the first may remove what has expired.
+        self.host().turn();
+        self.come_to_rest(DiskIs::Answering)?;
+        self.host().audit();
+        self.auditor.lock().verdict()
+    }
+
+    fn restart(&mut self, end: End) -> Checked {
+        if end == End::Stop {
+            self.host().drain();
+            self.pass_until("the tasks end", |world| world.auditor.lock().tasks() == 0)?;
+            self.host().store().close();
+        }
+        self.end(end);
+        self.start()
+    }
+
+    fn end(&mut self, end: End) {
+        if let Some(host) = self.host.take() {
+            host.kill(&mut self.machine);
+        }
+        self.note_disk_faults();
+        self.note(format_args!("  the host ends: {end:?}"));
+        self.auditor.lock().host_ended(end == End::Kill);
+        if end == End::PowerCut {
+            self.machine.cut_power();
+        }
+        self.machine.disk.state().is_dead = false;
+        self.machine.clock.advance(self.chance.u64(..3) * TICK);
+    }
+
+    /// A start may fail only when a call to the disk did.
+    fn start(&mut self) -> Checked {
+        while let Err(error) = self.try_to_start() {
+            if !self.note_disk_faults() {
+                return self.fail(
+                    Promise::StaysUp,
+                    format!("the host does not start: {error}"),
+                );
+            }
+            self.auditor.lock().reach("start cut short");
+            self.end(self.death);
+            self.machine.free_disk();
+        }
+        self.auditor.lock().verdict()
+    }
+
+    fn try_to_start(&mut self) -> Result<(), Box<dyn std::error::Error>> {
+        let seed = self.chance.u64(..);
+        let store = self.machine.open_store(&self.setup, seed)?;
+        self.auditor.lock().store_opened(&Contents::of(&store)?);
+        let host = Host::open(store, &mut self.machine, &self.auditor, (self.setup, seed))?;
+        Ok(self.host.insert(host).load_plugins()?)
+    }
+
+    /// The store loses nothing by it, or refuses to open until the file is restored.
+    fn damage(&mut self) -> Checked {
+        self.machine.heal();
+        self.come_to_rest(DiskIs::Answering)?;
+        if self.stop_reason().is_some() {
+            return Ok(());
+        }
+        // Above the high-water mark, damage cannot be told from a write that was cut short.
+        self.host().guard_disk();
+        self.end(End::PowerCut);
+        let damage = self.machine.disk.state().damage();
+        if let Some(damage) = damage {
+            self.note(format_args!("  {}", damage.what));
+            let opened = self.machine.open_store(&self.setup, 0);
+            if let Err(OpenError::Damaged { .. } | OpenError::Lost { .. }) = opened {
+                self.auditor.lock().reach("damage refused");
+                self.machine.disk.state().restore(damage);
+            }
+        }
+        self.start()
+    }
+}
