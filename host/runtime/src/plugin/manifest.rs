@@ -3,7 +3,6 @@
 //! It reads TOML into core's `Raw` and remembers where each value stood; what attributes mean is
 //! core's alone. It knows nothing of components and of other plugins.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
@@ -98,9 +97,14 @@ pub(crate) fn parse(bytes: &[u8], file: &str, plugin: &PluginName) -> Manifest {
             };
         }
     };
-    let mut places = Places::new(file, &text);
     let (table, errors) = DeTable::parse_recoverable(&text);
-    let raw = places.convert_table(table.get_ref(), "");
+    let root = DeValue::Table(table.into_inner());
+    let places = Places {
+        file,
+        text: &text,
+        root: &root,
+    };
+    let raw = to_raw(&root);
     let component = component_of(&raw);
     // After a fault of syntax the values are guesses: their faults would mislead.
     if !errors.is_empty() {
@@ -120,8 +124,13 @@ pub(crate) fn parse(bytes: &[u8], file: &str, plugin: &PluginName) -> Manifest {
     let definitions = if faults.is_empty() {
         Ok(definitions)
     } else {
-        let mut placed: Vec<_> = faults.iter().map(|fault| places.place(fault)).collect();
+        let listed = faults.iter().take(limits::MAX_FAULTS);
+        let mut placed: Vec<_> = listed.map(|fault| places.place(fault)).collect();
         placed.sort_by_key(|fault| (fault.line, fault.column));
+        if faults.len() > placed.len() {
+            let message = "there are more faults; correct these first".to_owned();
+            placed.push(places.fault(0, message));
+        }
         Err(placed)
     };
     Manifest {
@@ -208,6 +217,9 @@ fn read_queues(
         return queues;
     }
     for (name, value) in entries {
+        if faults.len() > limits::MAX_FAULTS {
+            break;
+        }
         let path = [QUEUE, name.as_str()];
         let mut fault = |message: String| {
             faults.push(Fault {
@@ -256,77 +268,61 @@ fn under(faults: Vec<Fault>, outer: &[&str]) -> Vec<Fault> {
     faults.into_iter().map(|fault| fault.under(outer)).collect()
 }
 
-/// Where every value of a text stands.
+fn to_raw(value: &DeValue<'_>) -> Raw {
+    let inner = |value: &Spanned<DeValue<'_>>| to_raw(value.get_ref());
+    match value {
+        DeValue::String(text) => Raw::Text(text.clone().into_owned()),
+        DeValue::Boolean(value) => Raw::Boolean(*value),
+        DeValue::Integer(number) => match i64::from_str_radix(number.as_str(), number.radix()) {
+            Ok(number) => Raw::Integer(number),
+            // Past 64 bits: shown in the refusal, used nowhere.
+            Err(_) => Raw::Float(number.as_str().parse().unwrap_or(f64::INFINITY)),
+        },
+        DeValue::Float(number) => Raw::Float(number.as_str().parse().unwrap_or(f64::NAN)),
+        DeValue::Datetime(time) => Raw::Text(time.to_string()),
+        DeValue::Array(values) => Raw::List(values.iter().map(inner).collect()),
+        DeValue::Table(table) => {
+            let entries = table
+                .iter()
+                .map(|(name, value)| (name.get_ref().to_string(), inner(value)));
+            Raw::Table(entries.collect())
+        }
+    }
+}
+
+/// The byte at which the name at the end of a path starts, or inside a list the value itself. The
+/// steps are joined with dots, which a name may hold too.
+fn start_of(outer: &DeValue<'_>, path: &str) -> Option<usize> {
+    let follow = |name: &str, start: usize, value: &DeValue<'_>| match path.strip_prefix(name)? {
+        "" => Some(start),
+        rest => start_of(value, rest.strip_prefix('.')?),
+    };
+    match outer {
+        DeValue::Table(table) => table
+            .iter()
+            .find_map(|(name, value)| follow(name.get_ref(), name.span().start, value.get_ref())),
+        DeValue::Array(values) => {
+            let index = path.split('.').next()?;
+            let value = values.get(index.parse::<usize>().ok()?)?;
+            follow(index, value.span().start, value.get_ref())
+        }
+        _ => None,
+    }
+}
+
+/// Where the values of a text stand.
 struct Places<'a> {
     file: &'a str,
     text: &'a str,
-    /// By path, joined with dots as faults join theirs: the byte at which its name starts, or the
-    /// value itself inside a list.
-    starts: BTreeMap<String, usize>,
+    root: &'a DeValue<'a>,
 }
 
-impl<'a> Places<'a> {
-    fn new(file: &'a str, text: &'a str) -> Self {
-        Self {
-            file,
-            text,
-            starts: BTreeMap::new(),
-        }
-    }
-
-    fn convert_table(&mut self, table: &DeTable<'_>, path: &str) -> Raw {
-        let mut entries = Vec::with_capacity(table.len());
-        for (name, value) in table {
-            let text: &str = name.get_ref();
-            let inner = join(path, text);
-            self.starts
-                .entry(inner.clone())
-                .or_insert(name.span().start);
-            entries.push((text.to_owned(), self.convert(value, &inner)));
-        }
-        Raw::Table(entries)
-    }
-
-    fn convert(&mut self, value: &Spanned<DeValue<'_>>, path: &str) -> Raw {
-        match value.get_ref() {
-            DeValue::String(text) => Raw::Text(text.clone().into_owned()),
-            DeValue::Boolean(value) => Raw::Boolean(*value),
-            DeValue::Integer(number) => {
-                match i64::from_str_radix(number.as_str(), number.radix()) {
-                    Ok(number) => Raw::Integer(number),
-                    // Past 64 bits: shown in the refusal, used nowhere.
-                    Err(_) => Raw::Float(number.as_str().parse().unwrap_or(f64::INFINITY)),
-                }
-            }
-            DeValue::Float(number) => Raw::Float(number.as_str().parse().unwrap_or(f64::NAN)),
-            DeValue::Datetime(time) => Raw::Text(time.to_string()),
-            DeValue::Array(values) => {
-                let mut list = Vec::with_capacity(values.len());
-                for (index, value) in values.iter().enumerate() {
-                    let inner = join(path, &index.to_string());
-                    self.starts
-                        .entry(inner.clone())
-                        .or_insert(value.span().start);
-                    list.push(self.convert(value, &inner));
-                }
-                Raw::List(list)
-            }
-            DeValue::Table(table) => self.convert_table(table, path),
-        }
-    }
-
+impl Places<'_> {
     /// Gives a fault its place: that of the value, or else of the nearest one around it.
     fn place(&self, fault: &Fault) -> ManifestFault {
-        let mut path = fault.path.as_slice();
-        let mut start = 0;
-        while !path.is_empty() {
-            if let Some(found) = self.starts.get(&path.join(".")) {
-                start = *found;
-                break;
-            }
-            path = &path[..path.len() - 1];
-        }
-        self.fault(start, fault.to_string())
+        let mut lengths = (1..=fault.path.len()).rev();
+        let start = lengths.find_map(|length| start_of(self.root, &fault.path[..length].join(".")));
+        self.fault(start.unwrap_or_default(), fault.to_string())
     }
 
     fn syntax(&self, error: &toml::de::Error) -> ManifestFault {
@@ -343,14 +339,6 @@ impl<'a> Places<'a> {
             column: before[line_start..].chars().count() + 1,
             message,
         }
-    }
-}
-
-fn join(path: &str, name: &str) -> String {
-    if path.is_empty() {
-        name.to_owned()
-    } else {
-        format!("{path}.{name}")
     }
 }
 

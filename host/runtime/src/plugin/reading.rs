@@ -3,6 +3,7 @@
 //! Bodies of functions are passed over: the compiler checks them. A file that is no component is
 //! refused here, with words for the person who dropped it. Neighbour: `shape` judges.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
 
 use oncue_core::code::Code;
@@ -22,6 +23,10 @@ const MAGIC: &[u8; 4] = b"\0asm";
 const ELF: &[u8; 4] = b"\x7fELF";
 /// The shortest component: magic, version and layer.
 const HEADER: usize = 8;
+
+/// Memory for the types of a component's exports, in bytes. The file names a type that is used many
+/// times once; here it is spelled out at each use.
+const MAX_TYPE_BYTES: usize = 16 << 20;
 
 /// A component from outside.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,7 +74,10 @@ pub(crate) fn read(bytes: &[u8], file: &str) -> Result<Interfaces, String> {
         let text = "is a core module, not a component; make one of it: oncue plugin componentize";
         return Err(refuse(text.to_owned()));
     }
-    walk(bytes).map_err(|error| refuse(malformed(&error, bytes.len(), "component")))
+    let too_large = "has types that are too large to be read; export only the handler";
+    walk(bytes)
+        .map_err(|error| refuse(malformed(&error, bytes.len(), "component")))?
+        .ok_or_else(|| refuse(too_large.to_owned()))
 }
 
 /// What the first bytes tell of a file that is no component.
@@ -95,7 +103,8 @@ pub(crate) fn refuse_header(bytes: &[u8]) -> Option<String> {
     None
 }
 
-fn walk(bytes: &[u8]) -> wasmparser::Result<Interfaces> {
+/// `None` past [`MAX_TYPE_BYTES`].
+fn walk(bytes: &[u8]) -> wasmparser::Result<Option<Interfaces>> {
     // All that is known of the component model is read, so that a component which uses more than
     // the sandbox allows is refused for that and not called invalid.
     let mut validator = Validator::new_with_features(WasmFeatures::all());
@@ -114,7 +123,7 @@ fn walk(bytes: &[u8]) -> wasmparser::Result<Interfaces> {
         }
     }
     // The parser answers an error before it runs out of payloads without an end.
-    Ok(Interfaces::default())
+    Ok(Some(Interfaces::default()))
 }
 
 /// The outermost names, in the file's order.
@@ -142,10 +151,11 @@ impl<'a> Names<'a> {
         Ok(())
     }
 
-    fn resolve(&self, types: TypesRef<'_>) -> Interfaces {
+    fn resolve(&self, types: TypesRef<'_>) -> Option<Interfaces> {
         let mut reader = TypeReader {
             types,
             resources: HashMap::new(),
+            room: Cell::new(MAX_TYPE_BYTES),
         };
         let mut interfaces = Interfaces::default();
         for name in &self.imports {
@@ -173,7 +183,7 @@ impl<'a> Names<'a> {
                 kind,
             });
         }
-        interfaces
+        (reader.room.get() > 0).then_some(interfaces)
     }
 }
 
@@ -182,9 +192,23 @@ struct TypeReader<'a> {
     types: TypesRef<'a>,
     /// Names of imported resources.
     resources: HashMap<ResourceId, String>,
+    /// What is left of [`MAX_TYPE_BYTES`]. At 0 nothing more is copied, and the result is void.
+    room: Cell<usize>,
 }
 
 impl TypeReader<'_> {
+    fn has_room_for(&self, bytes: usize) -> bool {
+        self.room.set(self.room.get().saturating_sub(bytes));
+        self.room.get() > 0
+    }
+
+    fn copy(&self, name: &str) -> String {
+        match self.has_room_for(size_of::<String>() + name.len()) {
+            true => name.to_owned(),
+            false => String::new(),
+        }
+    }
+
     fn items(&self, id: ComponentInstanceTypeId) -> BTreeMap<&str, ComponentEntityType> {
         let exports = self.types.get(id).map(|instance| &instance.exports);
         let items = exports.into_iter().flat_map(|exports| exports.iter());
@@ -197,7 +221,7 @@ impl TypeReader<'_> {
             if let ComponentEntityType::Type { created, .. } = entity
                 && let ComponentAnyTypeId::Resource(id) = created
             {
-                found.push((id.resource(), name.to_owned()));
+                found.push((id.resource(), self.copy(name)));
             }
         };
         note(name, &entity);
@@ -228,7 +252,7 @@ impl TypeReader<'_> {
     fn functions(&self, id: ComponentInstanceTypeId) -> BTreeMap<String, Function> {
         let items = self.items(id).into_iter();
         let functions = items.filter_map(|(name, item)| match item {
-            ComponentEntityType::Func(id) => Some((name.to_owned(), self.function(id)?)),
+            ComponentEntityType::Func(id) => Some((self.copy(name), self.function(id)?)),
             _ => None,
         });
         functions.collect()
@@ -240,14 +264,17 @@ impl TypeReader<'_> {
         Some(Function {
             asynchronous: function.async_,
             parameters: parameters
-                .map(|(name, ty)| (name.to_string(), self.read(*ty)))
+                .map(|(name, ty)| (self.copy(name.as_str()), self.read(*ty)))
                 .collect(),
             result: function.result.map(|ty| self.read(ty)),
         })
     }
 
-    /// The recursion and the size of the tree are bounded by the validator's limits on types.
+    /// The recursion is bounded by the validator's limits on types.
     fn read(&self, ty: ComponentValType) -> Type {
+        if !self.has_room_for(size_of::<Type>()) {
+            return Type::Other("too large a type");
+        }
         let id = match ty {
             ComponentValType::Primitive(primitive) => {
                 return Type::Primitive(primitive.to_string());
@@ -264,7 +291,7 @@ impl TypeReader<'_> {
                 let fields = record.fields.iter();
                 Type::Record(
                     fields
-                        .map(|(name, ty)| (name.to_string(), self.read(*ty)))
+                        .map(|(name, ty)| (self.copy(name.as_str()), self.read(*ty)))
                         .collect(),
                 )
             }
@@ -273,7 +300,7 @@ impl TypeReader<'_> {
                 let case = |carried: Option<ComponentValType>| carried.map(|ty| self.read(ty));
                 Type::Variant(
                     cases
-                        .map(|(name, it)| (name.to_string(), case(it.ty)))
+                        .map(|(name, it)| (self.copy(name.as_str()), case(it.ty)))
                         .collect(),
                 )
             }
@@ -286,10 +313,10 @@ impl TypeReader<'_> {
                 Type::Tuple(tuple.types.iter().map(|ty| self.read(*ty)).collect())
             }
             Some(ComponentDefinedType::Enum(names)) => {
-                Type::Enum(names.iter().map(ToString::to_string).collect())
+                Type::Enum(names.iter().map(|name| self.copy(name.as_str())).collect())
             }
             Some(ComponentDefinedType::Flags(names)) => {
-                Type::Flags(names.iter().map(ToString::to_string).collect())
+                Type::Flags(names.iter().map(|name| self.copy(name.as_str())).collect())
             }
             Some(ComponentDefinedType::Own(id)) => Type::Own(self.resource(id.resource())),
             Some(ComponentDefinedType::Borrow(id)) => Type::Borrow(self.resource(id.resource())),
@@ -303,7 +330,7 @@ impl TypeReader<'_> {
     fn resource(&self, id: ResourceId) -> String {
         self.resources
             .get(&id)
-            .cloned()
+            .map(|name| self.copy(name))
             .unwrap_or_else(|| "a resource of its own".to_owned())
     }
 }
