@@ -157,7 +157,7 @@ impl Schedule {
 /// The fact and the cure, as they follow after the text in a sentence.
 pub fn zone(name: &str) -> Result<Tz, String> {
     Tz::from_str(name).map_err(|_unknown| {
-        format!("names \"{name}\", which is no time zone; use one like Europe/Berlin, or UTC")
+        format!("names \"{name:.60}\", which is no time zone; use one like Europe/Berlin, or UTC")
     })
 }
 
@@ -199,7 +199,7 @@ fn fault(text: &str) -> String {
             .to_owned();
     }
     if text.starts_with('@') {
-        return format!("is no cron expression (\"{text}\" is not known); use {NICKNAMES}");
+        return format!("is no cron expression (\"{text:.60}\" is not known); use {NICKNAMES}");
     }
     let Some(names) = FIELDS.get(MAX_FIELDS.saturating_sub(fields.len())..) else {
         return format!("is no cron expression; {CURE}");
@@ -221,7 +221,7 @@ fn fault(text: &str) -> String {
     });
     match wrong.and_then(|(place, name)| Some((name, fields.get(place)?))) {
         Some(((name, range), field)) => format!(
-            "is no cron expression ({name} is \"{field}\"; use {range}, *, a-b, a list with \
+            "is no cron expression ({name} is \"{field:.60}\"; use {range}, *, a-b, a list with \
              commas, or steps such as */5); {CURE}"
         ),
         None => format!("is no cron expression; {CURE}"),

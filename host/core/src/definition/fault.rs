@@ -11,6 +11,9 @@ use super::limits::MAX_FAULTS;
 use super::raw::cut_text;
 use crate::code::Code;
 
+/// How much of a path is shown, in characters: all of any valid one.
+const MAX_SHOWN_PATH: usize = 400;
+
 /// One fault, or one warning, about one value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
@@ -46,7 +49,8 @@ impl fmt::Display for Fault {
         if self.path.is_empty() {
             return write!(formatter, "the definition {}", self.message);
         }
-        write!(formatter, "\"{}\" {}", self.path.join("."), self.message)
+        let path = self.path.join(".");
+        write!(formatter, "\"{path:.MAX_SHOWN_PATH$}\" {}", self.message)
     }
 }
 

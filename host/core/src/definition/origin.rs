@@ -56,7 +56,7 @@ impl WebOrigin {
             _ => {
                 let scheme = shown_text(scheme);
                 return Err(format!(
-                    "{}, whose scheme {scheme} is unknown; use https or http",
+                    "{}, whose scheme {scheme:.60} is unknown; use https or http",
                     is()
                 ));
             }

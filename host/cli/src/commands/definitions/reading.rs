@@ -59,6 +59,13 @@ pub(super) fn definitions(text: &str) -> Result<Vec<FileDefinition>, Vec<String>
         }
     }
     wanted.sort_by(|one, other| (one.what, &one.name).cmp(&(other.what, &other.name)));
+    // TOML refuses that by itself, and JSON does not.
+    for same in wanted.chunk_by(|one, other| (one.what, &one.name) == (other.what, &other.name)) {
+        if let [first, _, ..] = same {
+            let fault = Fault::new(&first.name, "is given twice; remove one");
+            faults.push(fault.under(&[first.what.word()]));
+        }
+    }
     let mut shown: Vec<String> = faults
         .iter()
         .take(limits::MAX_FAULTS)
