@@ -17,6 +17,9 @@ const MAX_FIRST_LINE: u64 = 32;
 /// Longest record with its data, in bytes.
 const MAX_FRAME: u64 = 256 << 20;
 
+/// Bytes that are allocated before they are read.
+const MAX_RESERVED: u64 = 1 << 20;
+
 /// Why a file is no whole backup. The sentences follow the file's name.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
@@ -117,8 +120,12 @@ impl<R: BufRead> Frames<R> {
     }
 
     fn bytes(&mut self, length: u64) -> Result<Vec<u8>, FileError> {
-        let mut bytes = vec![0; usize::try_from(length).expect("a frame fits into memory")];
-        self.fill(&mut bytes).map(|()| bytes)
+        // No checksum has vouched for the length yet.
+        let mut bytes = Vec::with_capacity(length.min(MAX_RESERVED) as usize);
+        let read = self.input.by_ref().take(length).read_to_end(&mut bytes)?;
+        (read as u64 == length)
+            .then_some(bytes)
+            .ok_or(FileError::Cut(self.offset))
     }
 
     fn fill(&mut self, buffer: &mut [u8]) -> Result<(), FileError> {

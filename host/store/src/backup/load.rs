@@ -1,9 +1,10 @@
 //! From records to units of work, so that a store builds its indexes as it always does: a message
 //! is put, and then taken and settled into the state that it had.
 
+use std::collections::BTreeSet;
 use std::io::BufRead;
 
-use oncue_core::message::MessageId;
+use oncue_core::message::{Body, MessageId, Sequence};
 use oncue_core::unit_of_work::{OwnerId, RecordChange, Settle, StateWrite, TaskRow, Unit};
 
 use super::{FileError, Key, Reader, Record};
@@ -46,6 +47,7 @@ struct Batch {
     settles: Vec<(MessageId, Settle)>,
     tasks: Vec<TaskRow>,
     keys: Vec<Key>,
+    sequences: BTreeSet<Sequence>,
     records: usize,
 }
 
@@ -62,6 +64,11 @@ pub(crate) fn load<R: BufRead>(
         {
             data.extend_from_slice(&more);
         }
+        if let Record::Message(message) = &record
+            && !batch.is_new(target.store, message.id.sequence)
+        {
+            return Err(FileError::Damaged(reader.offset(), "two messages have one id").into());
+        }
         batch.add(record, data);
         if batch.records >= BATCH_RECORDS || reader.offset() - written >= BATCH_BYTES {
             std::mem::take(&mut batch).write(target)?;
@@ -73,6 +80,12 @@ pub(crate) fn load<R: BufRead>(
 }
 
 impl Batch {
+    /// Notes a sequence. A second message with the same one would overwrite the first.
+    fn is_new(&mut self, store: &dyn Store, sequence: Sequence) -> bool {
+        let stored = Body::Stored { sequence, size: 1 };
+        self.sequences.insert(sequence) && store.read_body(&stored, 0, 0).is_err()
+    }
+
     fn add(&mut self, record: Record, data: Vec<u8>) {
         self.records += 1;
         match record {

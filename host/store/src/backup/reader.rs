@@ -3,9 +3,13 @@
 use std::io::BufRead;
 
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
+use oncue_core::message::MAX_PRIORITY;
 
 use super::frame::Frames;
 use super::{FileError, Record, Summary};
+
+/// No store counts so far, and at twice as much its ids would begin again.
+const MAX_SEQUENCE: u64 = 1 << 63;
 
 /// Reads a backup. It is whole only once [`Reader::read`] has answered `None`.
 pub struct Reader<R> {
@@ -26,6 +30,9 @@ impl<R: BufRead> Reader<R> {
         let (Record::Begin(summary), _) = frames.read()? else {
             return Err(frames.damaged("its first record is missing"));
         };
+        if summary.contents.next_id.sequence.0 > MAX_SEQUENCE {
+            return Err(frames.damaged("its next id is impossible"));
+        }
         Ok(Self {
             frames,
             summary,
@@ -73,9 +80,10 @@ impl<R: BufRead> Reader<R> {
             Record::Body {} => self.owed,
             Record::Message(message) => {
                 if message.size > MAX_MESSAGE_LENGTH
+                    || message.priority > MAX_PRIORITY
                     || message.id.sequence >= contents.next_id.sequence
                 {
-                    return Err("a message has an impossible size or id");
+                    return Err("a message has an impossible size, priority or id");
                 }
                 self.messages += 1;
                 message.size

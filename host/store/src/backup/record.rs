@@ -90,7 +90,7 @@ pub struct MessageRecord {
     pub size: u64,
     put_time: Timestamp,
     #[serde(default, skip_serializing_if = "is_default")]
-    priority: u8,
+    pub(super) priority: u8,
     #[serde(default, skip_serializing_if = "is_default")]
     correlation_id: Option<String>,
     #[serde(default, skip_serializing_if = "is_default")]

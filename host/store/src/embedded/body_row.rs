@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::message::{Header, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::codec::{Record, Row, corrupt, seal};
 use super::growth;
 use super::layout::Space;
+use super::look::PART_BYTES;
 use crate::StoreError;
 
 /// Bytes before the header in a body row's payload.
@@ -88,7 +90,13 @@ impl BodyRow {
             body_start: BODY_PREFIX_BYTES + length,
             record,
         };
-        if row.parts == 0 && row.inline_length() as u64 != row.header.size {
+        // Readers allocate by the size.
+        let size = row.header.size;
+        let is_possible = match u64::from(parts) {
+            0 => size == row.inline_length() as u64,
+            parts => size <= MAX_MESSAGE_LENGTH && size.div_ceil(PART_BYTES) == parts,
+        };
+        if !is_possible {
             return Err(wrong());
         }
         Ok(row)

@@ -17,14 +17,14 @@ use oncue_core::unit_of_work::{LeaseToken, Wait};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::growth;
 use super::layout::Space;
+use super::{growth, stored_counts};
 use crate::StoreError;
 use crate::log::Position;
 use crate::tables::Slice;
 
 /// Bytes before the payload.
-const SEAL_BYTES: usize = 4;
+pub(super) const SEAL_BYTES: usize = 4;
 
 /// What most small rows fit into, in bytes: they are encoded without a detour over the heap.
 const SMALL_ROW_BYTES: usize = 320;
@@ -211,10 +211,14 @@ pub(super) struct Address {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct GroupCountsRow {
     /// Free members by priority.
+    #[serde(deserialize_with = "stored_counts::by_priority")]
     pub(super) free: [i64; PRIORITIES],
     /// Those of them before the barrier.
+    #[serde(deserialize_with = "stored_counts::by_priority")]
     pub(super) ahead: [i64; PRIORITIES],
+    #[serde(deserialize_with = "stored_counts::one")]
     pub(super) set_back: i64,
+    #[serde(deserialize_with = "stored_counts::one")]
     pub(super) leased: i64,
     /// The first member that is set back.
     pub(super) barrier: Option<u64>,
@@ -268,6 +272,7 @@ pub(super) struct Cursors {
 pub(super) struct QueueRow {
     pub(super) name: String,
     /// Persistent messages, as if nobody had taken any.
+    #[serde(deserialize_with = "stored_counts::of_queue")]
     pub(super) counts: Counts,
     pub(super) cursors: Vec<Cursors>,
 }

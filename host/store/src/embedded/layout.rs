@@ -322,11 +322,12 @@ pub(super) fn first_number(key: &[u8]) -> Option<u64> {
         .map(|bytes| u64::from_be_bytes(*bytes))
 }
 
-/// The queue number after a tag of one byte.
+/// The queue number after a tag of one byte. No queue has the last, which nothing could follow.
 pub(super) fn tagged_queue(key: &[u8]) -> Option<QueueNo> {
     key.get(1..)?
         .first_chunk::<4>()
         .map(|bytes| u32::from_be_bytes(*bytes))
+        .filter(|number| *number < QueueNo::MAX)
 }
 
 /// Where an [`ordered`] key stands; for a [`member`] key without its tag too.

@@ -134,7 +134,8 @@ pub(super) fn read_body_row(
 ) -> Result<Option<BodyRow>, StoreError> {
     let key = layout::body(sequence);
     let record = engine.get(view, Space::Body, &key)?;
-    record.map(|record| BodyRow::read(&key, record)).transpose()
+    let row = record.map(|record| BodyRow::read(&key, record)).transpose();
+    row.map_err(|error| engine.note(error))
 }
 
 /// Where a persistent message that nobody has taken stands; `None` when it is not in that queue.

@@ -67,6 +67,7 @@ mod select;
 mod shared;
 mod snapshot;
 mod store;
+mod stored_counts;
 mod task_plan;
 mod uncommitted;
 mod upkeep;

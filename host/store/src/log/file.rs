@@ -193,6 +193,11 @@ impl Log for FileLog {
 
     fn claim(&self, seen: u32) -> io::Result<u32> {
         let mut writer = self.writer.lock();
+        // No log gets so far, and a file with a longer name would never be read.
+        if writer.tail.end.number > segment::NUMBER_MAX / 2 {
+            let what = "the log has an impossible batch number; look for a stray *.wal file";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+        }
         match writer.tail.resume.take() {
             Some((first, last)) => writer.segment = Some(self.resume(first, last)?),
             None => self.roll(&mut writer).map(drop)?,

@@ -63,7 +63,7 @@ impl Reader {
         let high_water = HighWater::read(disk, self.salt)?;
         let files = segment::list(disk)?;
         let folded = files
-            .partition_point(|first| *first <= self.accounted + 1)
+            .partition_point(|first| *first <= self.accounted.saturating_add(1))
             .saturating_sub(1);
         let mut bytes = Vec::new();
         let mut resume = None;
@@ -87,7 +87,7 @@ impl Reader {
         let mut end = self.findings.end;
         if !self.findings.losses.is_empty() {
             // Damaged files stay as they are; the next one gets a name that none of them has.
-            (resume, end.number) = (None, self.accounted + 1);
+            (resume, end.number) = (None, self.accounted.saturating_add(1));
         }
         let epoch = high_water.unwrap_or_default().epoch;
         Ok((self.findings, Tail { end, epoch, resume }))

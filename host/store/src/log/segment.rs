@@ -7,6 +7,8 @@ use crate::disk::{Disk, DiskFile, is_shortage};
 /// Not `.log`, which people and their tools delete when a disk is full.
 const SUFFIX: &str = ".wal";
 const DIGITS: usize = 16;
+/// The last batch that a name has room for.
+pub(super) const NUMBER_MAX: u64 = 10_u64.pow(DIGITS as u32) - 1;
 
 /// Written ahead of small frames. Those then change neither the file's size nor its blocks, which
 /// spares their syncs a commit of the file system's journal.
