@@ -43,6 +43,13 @@ use oncue_terminal::render::text::escape_line;
 
 use args::{Cli, Command};
 
+/// The way of `tests/fuzz` to parsers that are private.
+#[doc(hidden)]
+pub mod fuzzing {
+    pub use crate::commands::definitions::fuzzing::rewrite_definitions;
+    pub use crate::commands::mqsc::fuzzing::rewrite_mqsc;
+}
+
 /// A sample plugin that the demo runs.
 #[derive(Clone, Debug)]
 pub struct Sample {

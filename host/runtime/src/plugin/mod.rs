@@ -27,6 +27,8 @@ mod componentize;
 pub(crate) mod contract;
 mod digest;
 mod directory;
+#[doc(hidden)]
+pub mod fuzzing;
 mod inspect;
 mod keeper;
 mod kept;

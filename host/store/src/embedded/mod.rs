@@ -43,6 +43,8 @@ mod fill;
 mod finish;
 mod fold;
 mod forget;
+#[doc(hidden)]
+pub mod fuzzing;
 mod group;
 mod group_plan;
 mod growth;

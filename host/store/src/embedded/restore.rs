@@ -9,7 +9,7 @@ use super::codec::{DedupRow, encode, seal};
 use super::engine::Change;
 use super::layout::{self, Space};
 use super::recovery::SEQUENCE_BITS;
-use super::{EmbeddedOptions, EmbeddedStore, closed};
+use super::{EmbeddedOptions, EmbeddedStore, OpenError, closed};
 use crate::backup::{Key, Reader, RestoreError, Target, load};
 use crate::{Store as _, StoreError};
 
@@ -31,8 +31,19 @@ impl EmbeddedStore {
                 stepped: false,
                 ..options.clone()
             };
-            Self::open(path, options).map_err(RestoreError::store)
+            Self::open(path, options)
         };
+        Self::restore_into(open, reader, progress)
+    }
+
+    /// The same into whichever new store `open` opens, each time that it is called.
+    #[doc(hidden)]
+    pub fn restore_into<R: BufRead>(
+        open: impl Fn() -> Result<Self, OpenError>,
+        reader: &mut Reader<R>,
+        progress: impl FnMut(&Reader<R>),
+    ) -> Result<(), RestoreError> {
+        let open = || open().map_err(RestoreError::store);
         open()?.close_above(reader.summary().contents.next_id)?;
         let store = open()?;
         let target = Target {

@@ -5,6 +5,7 @@
 
 mod apply;
 mod export;
+pub(crate) mod fuzzing;
 mod reading;
 mod written;
 

@@ -9,6 +9,7 @@ mod display;
 mod does;
 mod events;
 mod foreign;
+pub(crate) mod fuzzing;
 mod ignored;
 mod lines;
 mod parse;

@@ -17,7 +17,7 @@ const GAPS_MAX: usize = 16;
 
 /// What is wrong with the journals of a folder.
 #[derive(Default)]
-pub(super) struct Findings {
+pub(crate) struct Findings {
     /// Files that must be cut, each with the length of its good front.
     cuts: Vec<(PathBuf, u64)>,
     damage: Vec<String>,
@@ -26,7 +26,7 @@ pub(super) struct Findings {
 
 impl Findings {
     /// What is lost of acknowledged commits. A torn last batch is no loss: nobody was answered.
-    pub(super) fn loss(&self) -> Option<String> {
+    pub(crate) fn loss(&self) -> Option<String> {
         let all = [self.damage.as_slice(), self.gaps.as_slice()].concat();
         (!all.is_empty()).then(|| all.join("; "))
     }
@@ -40,7 +40,7 @@ impl Findings {
     }
 
     /// Cuts each journal before its first batch that is damaged or torn.
-    pub(super) fn cut(&self) -> io::Result<()> {
+    pub(crate) fn cut(&self) -> io::Result<()> {
         for (path, length) in &self.cuts {
             tracing::warn!(journal = %path.display(), length, "cut behind its last whole batch");
             let file = OpenOptions::new()
@@ -56,7 +56,7 @@ impl Findings {
 }
 
 /// Reads all journals of the engine's folder.
-pub(super) fn check(folder: &Path) -> io::Result<Findings> {
+pub(crate) fn check(folder: &Path) -> io::Result<Findings> {
     let journals = journal::numbered(folder)?;
     let mut check = JournalCheck::default();
     if journals.is_empty() && folder.try_exists()? {

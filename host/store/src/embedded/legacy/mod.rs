@@ -6,7 +6,7 @@
 
 mod engine_files;
 mod journal;
-mod journal_check;
+pub(super) mod journal_check;
 mod journal_reader;
 mod marks;
 

@@ -1,0 +1,26 @@
+//! Reader and writer of definitions without a host between them, for `tests/fuzz`.
+
+use super::reading::{self, FileDefinition};
+use super::{Defined, written};
+
+/// Reads as `apply` does, and writes as `export` does.
+pub fn rewrite_definitions(text: &str) -> Result<String, String> {
+    let definitions = reading::definitions(text).map_err(|faults| faults.join("\n"))?;
+    let table = |FileDefinition {
+                     what,
+                     name,
+                     entries,
+                 }| {
+        written::table(
+            &Defined {
+                what,
+                name,
+                holds: Vec::new(),
+                has_plugin: false,
+            },
+            &entries,
+            false,
+        )
+    };
+    Ok(definitions.into_iter().map(table).collect())
+}

@@ -1,0 +1,32 @@
+//! The way of `tests/fuzz` to parsers that are private.
+
+use std::borrow::Cow;
+
+use oncue_core::definition::Style;
+use oncue_core::names::PluginName;
+use oncue_manager::contract::plugin::PluginDefinitions;
+
+use super::{manifest, packed, reading, shape};
+
+/// Reads the manifest of a plugin named `fuzz`.
+pub fn read_manifest(bytes: &[u8]) -> Result<PluginDefinitions, String> {
+    let plugin = PluginName::new("fuzz").map_err(|error| error.to_string())?;
+    match manifest::parse(bytes, "fuzz.toml", &plugin).definitions {
+        Ok(manifest::Definitions { process, queues }) => Ok(PluginDefinitions { process, queues }),
+        Err(faults) => Err(manifest::reason(&faults)),
+    }
+}
+
+#[must_use]
+pub fn embedded_manifest(component: &[u8]) -> Option<&[u8]> {
+    packed::find(component)
+}
+
+pub fn detect_style(component: &[u8]) -> Result<Style, String> {
+    let interfaces = reading::read(component, "fuzz.wasm")?;
+    Ok(shape::judge(&interfaces, Style::Auto, "fuzz.wasm")?.style)
+}
+
+pub fn repair(component: &[u8]) -> Result<Vec<u8>, String> {
+    crate::repair::repair(component).map(Cow::into_owned)
+}

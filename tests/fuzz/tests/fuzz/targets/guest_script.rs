@@ -1,0 +1,141 @@
+//! A guest that makes the calls that its message lists, with arguments as the canonical ABI has
+//! them: no bindings stand between it and the host.
+//!
+//! A script has a call on each line. A number is one argument, any other word is the address and
+//! the length of that text, and `[ ... ]` is the address of such values as words of 32 bits.
+//! Missing arguments are zero, which is also a good address for a result.
+
+use std::path::Path;
+
+use oncue_runtime::plugin::{World, componentize};
+
+const TYPES: &str = "oncue:handler/types@0.1.0";
+const QUEUES: &str = "oncue:handler/queues@0.1.0";
+const STORE: &str = "wasi:keyvalue/store@0.2.0-draft2";
+const ATOMICS: &str = "wasi:keyvalue/atomics@0.2.0-draft2";
+
+/// The word in a script, the import, and the width of each parameter in bytes.
+const CALLS: &[(&str, &str, &str, &str)] = &[
+    ("body", TYPES, "[method]message.body", "44"),
+    ("metadata", TYPES, "[method]message.metadata", "44"),
+    ("text", TYPES, "[method]message.text", "44"),
+    ("read", TYPES, "[method]message.read", "4844"),
+    ("drop", TYPES, "[resource-drop]message", "4"),
+    ("get", QUEUES, "get", "444484444444"),
+    ("browse", QUEUES, "browse", "4444444"),
+    ("put", QUEUES, "put", "44"),
+    ("request", QUEUES, "request", "44"),
+    ("forward", QUEUES, "forward", "4444"),
+    ("depth", QUEUES, "depth", "444"),
+    ("open", STORE, "open", "444"),
+    ("value", STORE, "[method]bucket.get", "4444"),
+    ("set", STORE, "[method]bucket.set", "444444"),
+    ("delete", STORE, "[method]bucket.delete", "4444"),
+    ("exists", STORE, "[method]bucket.exists", "4444"),
+    ("keys", STORE, "[method]bucket.list-keys", "44444"),
+    ("close", STORE, "[resource-drop]bucket", "4"),
+    ("increment", ATOMICS, "increment", "44484"),
+    ("cas", ATOMICS, "[static]cas.new", "4444"),
+    ("current", ATOMICS, "[method]cas.current", "44"),
+    ("swap", ATOMICS, "swap", "4444"),
+    ("log", "wasi:logging/logging@0.1.0-draft", "log", "44444"),
+    ("config", "wasi:config/store@0.2.0-rc.1", "get", "444"),
+];
+
+/// Where the guest's first allocation is: the body of its message.
+const BODY_ADDRESS: usize = 4096;
+/// Where zeros stand, which as a result mean success.
+const SUCCESS_ADDRESS: u64 = 2048;
+/// Numbers of 64 bits in a step: which call it is, and its arguments.
+const STEP_NUMBERS: usize = 13;
+
+pub(super) fn component() -> Vec<u8> {
+    let (mut imports, mut cases) = (String::new(), String::new());
+    for (number, (word, interface, function, widths)) in CALLS.iter().enumerate() {
+        let (mut types, mut loads) = (String::new(), String::new());
+        for (width, offset) in widths.chars().zip((8..).step_by(8)) {
+            let kind = if width == '8' { "i64" } else { "i32" };
+            types += &format!(" {kind}");
+            loads += &format!("({kind}.load offset={offset} (local.get $step))");
+        }
+        imports += &format!(r#"(import "{interface}" "{function}" (func ${word} (param{types})))"#);
+        cases += &format!(
+            "(if (i32.eq (i32.load (local.get $step)) (i32.const {number})) (then
+               (call ${word} {loads})
+               (local.set $step (i32.add (local.get $step) (i32.const {})))
+               (br $next)))",
+            STEP_NUMBERS * 8
+        );
+    }
+    let module = format!(
+        r#"(module {imports}
+          (memory (export "memory") 32)
+          (global $free (mut i32) (i32.const {BODY_ADDRESS}))
+          (func (export "cabi_realloc") (param i32 i32 i32) (param $size i32) (result i32)
+            (global.get $free)
+            (global.set $free (i32.add (global.get $free)
+              (i32.and (i32.add (local.get $size) (i32.const 7)) (i32.const -8)))))
+          (func (export "oncue:handler/on-owned-message@0.1.0#handle")
+            (param $message i32) (result i32) (local $step i32)
+            (call $body (local.get $message) (i32.const 0))
+            (local.set $step (i32.load (i32.const {BODY_ADDRESS})))
+            (loop $next {cases})
+            (i32.load offset=8 (local.get $step))))"#
+    );
+    let wit = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../wit");
+    let world = World {
+        wit: &wit,
+        name: "owned-message-handler",
+    };
+    componentize(module.as_bytes(), "guest.wat", Some(world))
+        .expect("a component")
+        .bytes
+}
+
+/// The body for a script: the address of its steps, its data, its steps. A line that names no
+/// call returns its first argument.
+pub(super) fn assemble(script: &[u8]) -> Vec<u8> {
+    let (mut body, mut steps) = (vec![0; 8], Vec::new());
+    for line in script.split(|byte| *byte == b'\n') {
+        let mut words = line
+            .split(|byte| *byte == b' ')
+            .filter(|word| !word.is_empty());
+        let Some(first) = words.next() else { continue };
+        let call = CALLS.iter().position(|(word, ..)| word.as_bytes() == first);
+        let mut step = vec![call.map_or(u64::MAX, |call| call as u64)];
+        step.extend(arguments(words, &mut body));
+        step.resize(STEP_NUMBERS, 0);
+        steps.extend(step);
+    }
+    steps.extend([u64::MAX, SUCCESS_ADDRESS]);
+    let address = place(&mut body, steps.into_iter().flat_map(u64::to_le_bytes));
+    body[..8].copy_from_slice(&address.to_le_bytes());
+    body
+}
+
+fn arguments<'a>(words: impl Iterator<Item = &'a [u8]>, body: &mut Vec<u8>) -> Vec<u64> {
+    let (mut values, mut brackets) = (Vec::new(), Vec::new());
+    for word in words {
+        match (word, String::from_utf8_lossy(word).parse::<u64>()) {
+            (b"[", _) => brackets.push(values.len()),
+            (b"]", _) => {
+                let inner = values.split_off(brackets.pop().unwrap_or_default());
+                let bytes = inner
+                    .into_iter()
+                    .flat_map(|value: u64| (value as u32).to_le_bytes());
+                values.push(place(body, bytes));
+            }
+            (_, Ok(number)) => values.push(number),
+            _ => values.extend([place(body, word.iter().copied()), word.len() as u64]),
+        }
+    }
+    values
+}
+
+/// Appends bytes, and answers the address that they will have.
+fn place(body: &mut Vec<u8>, bytes: impl Iterator<Item = u8>) -> u64 {
+    body.resize(body.len().next_multiple_of(8), 0);
+    let address = BODY_ADDRESS + body.len();
+    body.extend(bytes);
+    address as u64
+}

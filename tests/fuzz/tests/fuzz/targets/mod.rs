@@ -1,0 +1,16 @@
+//! A file for each family of parsers. Every test states what holds for any input.
+
+pub(crate) mod backups;
+mod components;
+mod definitions;
+mod files;
+pub(crate) mod guest;
+mod guest_script;
+mod host;
+pub(crate) mod http;
+mod journals;
+pub(crate) mod log;
+mod mqsc;
+mod recordings;
+mod rows;
+mod values;
