@@ -151,7 +151,8 @@ impl Manager {
         let mut host: HostRow = find(recovered, RecordKind::Host, HOST_ROW)
             .and_then(|bytes| serde_json::from_slice(bytes).ok())
             .unwrap_or_default();
-        host.starts += 1;
+        // Task ids have room for this many starts, and a restored row may claim any number.
+        host.starts = host.starts % (u64::MAX / TASKS_PER_START - 1) + 1;
         self.host.paused = host.paused;
         self.next_task = TaskId(host.starts * TASKS_PER_START + 1);
         let checkpoint = self.checkpoint_row(self.shared.now());
