@@ -6,8 +6,6 @@ pub(crate) const PREFIX: &str = "oncue-";
 pub(crate) const PROPERTY_PREFIX: &str = "oncue-property-";
 /// Several properties in one header, written as a query is.
 pub(crate) const PROPERTIES: &str = "oncue-properties";
-/// How many properties found no room in the headers; the JSON form has all.
-pub(crate) const PROPERTIES_OMITTED: &str = "oncue-properties-omitted";
 /// Before an attribute of a CloudEvent.
 pub(crate) const EVENT_PREFIX: &str = "ce-";
 /// Names a request in logs and problems; taken from the request if it has one.
@@ -39,8 +37,7 @@ pub(crate) const DEAD_LETTER_REASON: &str = "oncue-dead-letter-reason";
 pub(crate) const DEAD_LETTER_QUEUE: &str = "oncue-dead-letter-queue";
 
 /// Headers that only an answer carries.
-pub(crate) const ANSWER_ONLY: [&str; 12] = [
-    PROPERTIES_OMITTED,
+pub(crate) const ANSWER_ONLY: [&str; 11] = [
     BACKOUT_COUNT,
     PUT_TIME,
     LEASE,

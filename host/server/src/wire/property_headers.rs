@@ -1,5 +1,5 @@
-//! Properties as headers, within what common HTTP clients read. A client that gives up on an answer
-//! never sees its lease, and the message fails until it is a dead letter.
+//! Properties as headers, no more of them than common HTTP clients read. None is left out, however
+//! long: a consumer would acknowledge a message of which it has seen a part.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use oncue_core::trace;
@@ -11,18 +11,7 @@ use super::{header, text};
 /// Headers after which properties share one. Python reads 100, and server and proxies add theirs.
 const MAX_HEADERS: usize = 84;
 
-/// Bytes of all headers. Node.js reads 16 KiB.
-const MAX_BYTES: usize = 15_000;
-
-/// Bytes of one header. aiohttp reads 8190.
-const MAX_LINE: usize = 8_100;
-
-fn line_length(name: &HeaderName, value: &HeaderValue) -> usize {
-    name.as_str().len() + value.len() + ": \r\n".len()
-}
-
-/// Adds a header for each property. Those past [`MAX_HEADERS`] share one, and those for which
-/// there are no bytes left are counted in another.
+/// Adds a header for each property. Those past [`MAX_HEADERS`] share one.
 pub(super) fn add(map: &mut HeaderMap, properties: &[(String, String)]) {
     if properties.is_empty() {
         return;
@@ -32,32 +21,21 @@ pub(super) fn add(map: &mut HeaderMap, properties: &[(String, String)]) {
     let is_standard = |name: &str| is_trace(name) || event_attribute(name, is_event).is_some();
     let standard = properties.iter().filter(|(name, _)| is_standard(name));
     let others = properties.iter().filter(|(name, _)| !is_standard(name));
-    let used = map.iter().map(|(name, value)| line_length(name, value));
-    let mut room = MAX_BYTES.saturating_sub(used.sum());
-    let (mut packed, mut omitted) = (String::new(), 0_usize);
+    let mut packed = String::new();
     for (name, value) in standard.chain(others) {
-        if map.len() >= MAX_HEADERS {
+        if map.len() < MAX_HEADERS
+            && let Some((name, value)) = own_header(name, value, is_event)
+        {
+            map.append(name, value);
+        } else {
             let [name, value] = [name, value].map(|it| utf8_percent_encode(it, text::QUERY_VALUE));
             let pair = format!("&{name}={value}");
-            if packed.len() + pair.len() <= room.min(MAX_LINE) {
-                packed.push_str(&pair);
-                continue;
-            }
-        } else if let Some((name, value)) = own_header(name, value, is_event)
-            && line_length(&name, &value) <= room.min(MAX_LINE)
-        {
-            room -= line_length(&name, &value);
-            map.append(name, value);
-            continue;
+            packed.push_str(&pair);
         }
-        omitted += 1;
     }
     if let Some(packed) = packed.strip_prefix('&') {
         let value = HeaderValue::try_from(packed).expect("percent-encoded text is visible ASCII");
         map.insert(header::PROPERTIES, value);
-    }
-    if omitted > 0 {
-        map.insert(header::PROPERTIES_OMITTED, omitted.into());
     }
 }
 

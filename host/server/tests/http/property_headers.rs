@@ -34,13 +34,14 @@ async fn many_properties_share_a_header_that_a_put_takes_back() {
 }
 
 #[tokio::test]
-async fn properties_too_long_for_headers_are_counted() {
+async fn no_property_is_left_out_for_its_length() {
     let server = started().await;
     let long = "x".repeat(6_000);
     let properties = json!({"a": long.repeat(2), "b": [long, long, long], "c": "short"});
     let unit = json!({"puts": [{"queue": "q", "properties": properties}]});
     server.json("POST", "/v1/units", unit).await.is(201);
     let got = server.post("/v1/queues/q/get").await.is(200);
-    assert_eq!(got.header("oncue-properties-omitted"), "2");
+    assert_eq!(got.header("oncue-property-a"), long.repeat(2));
+    assert_eq!(got.headers.get_all("oncue-property-b").iter().count(), 3);
     assert_eq!(got.header("oncue-property-c"), "short");
 }
