@@ -31,13 +31,26 @@ pub(super) struct Field {
     pub(super) is_fixed: bool,
 }
 
+/// Browsers send every end of a line as CR LF.
+fn lines(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n")
+}
+
+fn digest_of(text: &str) -> String {
+    let digest = Sha256::digest(text.as_bytes());
+    digest.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 impl Field {
-    /// A field with what the form has for it.
+    /// A field with what the form has for it. One that comes back as it was shown takes the value
+    /// in force, so that a form does not undo what others changed while it was open.
     pub(super) fn new(name: &'static str, was: String, hint: &str, form: &Params) -> Self {
-        // Browsers send every end of a line as CR LF.
-        let lines = |text: &str| text.replace("\r\n", "\n").replace('\r', "\n");
         let sent = form.all(name).next();
         let sent = sent.map(|text| lines(&text[..text.floor_char_boundary(MAX_FIELD)]));
+        let shown = form
+            .get(&format!("was.{name}"))
+            .filter(|_| !form.is_on("new"));
+        let sent = sent.filter(|text| shown.is_none_or(|shown| digest_of(text) != shown));
         Self {
             name,
             typed: sent.filter(|text| *text != lines(&was)),
@@ -50,6 +63,10 @@ impl Field {
 
     pub(super) fn text(&self) -> &str {
         self.typed.as_deref().unwrap_or(&self.was)
+    }
+
+    fn was_digest(&self) -> String {
+        digest_of(&lines(&self.was))
     }
 
     fn is_folded(&self) -> bool {
@@ -103,8 +120,7 @@ impl Editor {
     }
 
     fn digest(&self) -> String {
-        let digest = Sha256::digest(format!("{:?} {:?}", self.text("name"), self.changes));
-        digest.iter().map(|byte| format!("{byte:02x}")).collect()
+        digest_of(&format!("{:?} {:?}", self.text("name"), self.changes))
     }
 
     fn has_folded(&self) -> bool {

@@ -215,3 +215,17 @@ async fn tokens_are_for_administrators_whose_own_the_console_cannot_touch() {
         .await;
     host.page(&admin, "/tokens").await.is(200);
 }
+
+#[tokio::test]
+async fn a_form_keeps_what_others_changed_while_it_was_open() {
+    let (host, admin) = Guarded::start().await;
+    let page = host.page(&admin, "/define?name=a").await;
+    let was = page.between("name=\"was.put\" value=\"", '"');
+    host.json(&admin, "PATCH", "/v1/queues/a", json!({"put": "disabled"}))
+        .await
+        .is(200);
+    let form = format!("name=a&max-tasks=2&put=&was.put={was}");
+    host.apply(&admin, "/define", &form).await.is(303);
+    assert_eq!(host.attribute(&admin, "max-tasks").await, 2);
+    assert_eq!(host.attribute(&admin, "put").await, "disabled");
+}
