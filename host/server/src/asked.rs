@@ -69,6 +69,7 @@ impl AuditedRequest {
         let entry = Entry {
             message: self.message.clone(),
             messages: audit_detail.messages,
+            copy: audit_detail.copy,
             ..Entry::new(&action, object, result)
         };
         Some(entry.by(self.name(), self.peer.map(|peer| peer.0.ip())))

@@ -66,6 +66,9 @@ pub(crate) struct Entry {
     /// How many messages were removed or moved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) messages: Option<u64>,
+    /// The copy that a resend put, as `QUEUE/ID`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) copy: Option<String>,
     /// Of a plugin the version that serves since then, if one does.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) digest: Option<String>,
@@ -89,6 +92,8 @@ pub(crate) struct AuditDetail {
     pub(crate) object: Option<String>,
     /// How many messages were removed or moved.
     pub(crate) messages: Option<u64>,
+    /// The copy that a resend put, as `QUEUE/ID`.
+    pub(crate) copy: Option<String>,
 }
 
 impl AuditDetail {
@@ -118,6 +123,7 @@ impl Entry {
             object: object.chars().take(MAX_OBJECT).collect(),
             message: None,
             messages: None,
+            copy: None,
             digest: None,
             result: result.to_owned(),
             status: None,

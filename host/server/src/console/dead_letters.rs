@@ -356,6 +356,7 @@ fn settled(
     let audit_detail = AuditDetail {
         object: Some(queue.to_string()),
         messages,
+        ..AuditDetail::default()
     };
     audit_detail.with(response)
 }

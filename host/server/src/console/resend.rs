@@ -25,6 +25,10 @@ use crate::routes::repairs::{Resent, send_copy};
 /// Longest body that is edited in the page, in bytes.
 const MAX_EDITED: u64 = 256 << 10;
 
+/// The answer to a form that is sent a second time, changed or not.
+const SENT_BEFORE: &str = "This form sends one copy only, and has done so. For another, open \
+                           \"Edit and send again\" anew";
+
 #[derive(Template)]
 #[template(path = "resend.html")]
 struct ResendPage {
@@ -96,15 +100,14 @@ pub(super) async fn send(
     } = &it;
     let error = match send_form(&it, &who, id).await {
         Ok(copy) => {
-            let said = format!(
-                "The copy {} was put to \"{}\". This is the original.",
-                copy.id, copy.queue
-            );
-            return Ok(back(
-                app,
-                &format!("/queues/{queue}/messages/{id}"),
-                Ok(said),
-            ));
+            let put = format!("The copy {} was put to \"{}\"", copy.id, copy.queue);
+            let said = if copy.repeated {
+                format!("Nothing was sent now. {put} earlier. {SENT_BEFORE}.")
+            } else {
+                format!("{put}. This is the original.")
+            };
+            let response = back(app, &format!("/queues/{queue}/messages/{id}"), Ok(said));
+            return Ok(copy.audit_detail().with(response));
         }
         Err(error) => error,
     };
@@ -131,7 +134,12 @@ async fn send_form(it: &OnQueue, who: &Who, id: MessageId) -> Result<Resent, Pag
     let form = it.form.clone();
     let read = move || edit_of(&form, &text.unwrap_or_default());
     let edit = parsing::run(&it.app, &it.payload, read).await??;
-    Ok(send_copy(&it.app, who, &it.queue, id, edit).await?)
+    match send_copy(&it.app, who, &it.queue, id, edit).await {
+        Err(problem) if problem.code() == Code::DuplicateKey => {
+            Err(Problem::new(Code::DuplicateKey, SENT_BEFORE).into())
+        }
+        sent => Ok(sent?),
+    }
 }
 
 fn edit_of(form: &Form, original: &str) -> Result<Edit, Problem> {

@@ -69,7 +69,17 @@ pub(crate) struct Resent {
     /// The queue that it was put to.
     pub(crate) queue: String,
     /// True when an earlier put with the same idempotency key had made it.
-    repeated: bool,
+    pub(crate) repeated: bool,
+}
+
+impl Resent {
+    /// Tells the audit log where the copy went.
+    pub(crate) fn audit_detail(&self) -> AuditDetail {
+        AuditDetail {
+            copy: Some(format!("{}/{}", self.queue, self.id)),
+            ..AuditDetail::default()
+        }
+    }
 }
 
 /// Puts an edited copy of a message; the original stays. The copy names it in the property
@@ -96,7 +106,7 @@ async fn resend_message(
     query: Query,
     headers: HeaderMap,
     fields: Fields,
-) -> RouteResult<(StatusCode, Json<Resent>)> {
+) -> RouteResult<(StatusCode, Extension<AuditDetail>, Json<Resent>)> {
     query.nothing()?;
     refuse_headers(&headers, |_| true, "give it as a field of the JSON")?;
     let invalid = |faults| Problem::with_faults(Code::InvalidMessage, faults);
@@ -113,7 +123,7 @@ async fn resend_message(
     } else {
         StatusCode::CREATED
     };
-    Ok((status, Json(resent)))
+    Ok((status, Extension(resent.audit_detail()), Json(resent)))
 }
 
 /// Resends a message for somebody who may browse it. The console does it here too.

@@ -180,3 +180,34 @@ async fn copies_and_imports_need_the_right_to_put_wherever_they_may_arrive() {
         json!(["queue-import", 1])
     );
 }
+
+#[tokio::test]
+async fn a_form_that_has_sent_its_copy_says_that_it_sends_no_other() {
+    let server = started().await;
+    let id = server.put("q", &[], "x").await;
+    let path = format!("/queues/q/messages/{id}/resend");
+    console::act(&server, &path, "to=r&key=k")
+        .await
+        .has_not("Nothing was sent");
+    console::act(&server, &path, "to=r&key=k&properties=a%3D2")
+        .await
+        .has("Nothing was sent");
+    let form = format!("to=r&key=k&body=y&csrf={}", console::token(&server).await);
+    console::post(&server, &path, &form)
+        .await
+        .is(409)
+        .has("sends one copy only");
+}
+
+#[tokio::test]
+async fn the_audit_log_says_where_a_copy_went() {
+    let (guarded, admin) = Guarded::start().await;
+    let id_of = |answer: Value| answer["id"].as_str().expect("an id").to_owned();
+    let put = guarded.call(&admin, "POST", "/v1/queues/b/messages").await;
+    let path = format!("/v1/queues/b/messages/{}/resend", id_of(put.json()));
+    let copy = guarded
+        .json(&admin, "POST", &path, json!({"to": "a"}))
+        .await;
+    let last = guarded.audited(&admin).await.pop().expect("an entry");
+    assert_eq!(last["copy"], format!("a/{}", id_of(copy.json())));
+}
