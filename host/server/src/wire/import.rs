@@ -19,6 +19,11 @@ const MAX_LETTERS: usize = 1_000;
 /// Longest label, in bytes.
 const MAX_LABEL: usize = 64;
 
+/// Bytes that are kept of a record's texts, which lists carry and no limit of a queue counts.
+const MAX_NAME: usize = 256;
+const MAX_TEXT: usize = 8 << 10;
+const MAX_LOG: usize = 64 << 10;
+
 /// Fields that a put has too.
 const PUT_FIELDS: &[&str] = &[
     "correlation-id",
@@ -126,8 +131,17 @@ impl<'a, 'f> Reader<'a, 'f> {
         self.faults.add(&join(self.path, name), message);
     }
 
-    fn text(&mut self, name: &str) -> Option<String> {
-        self.optional(name, text).map(str::to_owned)
+    /// The first `max` bytes of a text.
+    fn head(&mut self, name: &str, max: usize) -> Option<String> {
+        let whole = self.optional(name, text)?;
+        Some(whole[..whole.floor_char_boundary(max)].to_owned())
+    }
+
+    /// The last `max` bytes of a text.
+    fn tail(&mut self, name: &str, max: usize) -> Option<String> {
+        let whole = self.optional(name, text)?;
+        let start = whole.ceil_char_boundary(whole.len().saturating_sub(max));
+        Some(whole[start..].to_owned())
     }
 
     fn time(&mut self, name: &str) -> Option<Timestamp> {
@@ -225,14 +239,14 @@ fn record(mut fields: Reader<'_, '_>) -> Option<DeadLetter> {
     };
     let task = fields.optional("task", |raw| integer::<u64>(raw, 0, u64::MAX));
     Some(DeadLetter {
-        process: fields.text("process"),
-        digest: fields.text("digest"),
+        process: fields.head("process", MAX_NAME),
+        digest: fields.head("digest", MAX_NAME),
         attempts: fields
             .optional("attempts", |raw| integer(raw, 0, u32::MAX.into()))
             .unwrap_or(0),
-        detail: fields.text("detail").unwrap_or_default(),
-        backtrace: fields.text("backtrace"),
-        log_tail: fields.text("log-tail"),
+        detail: fields.head("detail", MAX_TEXT).unwrap_or_default(),
+        backtrace: fields.head("backtrace", MAX_TEXT),
+        log_tail: fields.tail("log-tail", MAX_LOG),
         task: task.map(|task| task.to_string()),
         // A time in the future becomes that of the import.
         time: fields.time("time").unwrap_or(Timestamp(u64::MAX)),

@@ -211,3 +211,23 @@ async fn the_audit_log_says_where_a_copy_went() {
     let last = guarded.audited(&admin).await.pop().expect("an entry");
     assert_eq!(last["copy"], format!("a/{}", id_of(copy.json())));
 }
+
+#[tokio::test]
+async fn the_texts_of_an_imported_record_are_bounded() {
+    let server = started().await;
+    let long = "ü".repeat(40_000);
+    let record = json!({"reason": "rejected", "queue": "q", "detail": long, "log-tail": long});
+    let letter = json!({"id": "00c0ffee0000000000000042", "body": "x", "dead-letter": record});
+    let path = format!("{DEAD}/import");
+    server
+        .json("POST", &path, json!({"messages": [letter]}))
+        .await
+        .is(200);
+    let kept = first(&server, "oncue.dead-letter").await;
+    for (field, bytes) in [("detail", 8 << 10), ("log-tail", 64 << 10)] {
+        assert_eq!(
+            kept["dead-letter"][field].as_str().map(str::len),
+            Some(bytes)
+        );
+    }
+}
