@@ -115,15 +115,19 @@ pub(crate) fn reveal_cause(identity: &Identity, failures: Option<&mut FailuresVi
 
 /// An explanation, without the words of the last failure unless the identity may browse the queue.
 pub(crate) fn explanation(identity: &Identity, mut view: Explanation) -> Explanation {
+    last_failure(identity, &view.queue, &mut view.sentence);
+    view
+}
+
+fn last_failure(identity: &Identity, queue: &QueueName, text: &mut String) {
     const BEFORE: &str = " was the last to fail";
-    let text = &mut view.sentence;
-    if !identity.may_on(Right::Browse, &view.queue)
+    if !identity.may_on(Right::Browse, queue)
         && let Some(start) = text.find(BEFORE).map(|at| at + BEFORE.len())
         && let Some(length) = text[start..].rfind("; \"oncue task show")
     {
         text.replace_range(start..start + length, "");
     }
-    view
+    sentence(identity, text);
 }
 
 /// Tasks as an identity may see them.
@@ -174,4 +178,24 @@ pub(crate) fn failed_unit(identity: &Identity, unit: &mut FailedUnit) -> Vec<Str
         notes.push("left out: the configuration; it needs the right \"observe\"".to_owned());
     }
     notes
+}
+
+#[cfg(test)]
+mod tests {
+    use oncue_core::definition::Pattern;
+
+    use super::super::identity::Role;
+    use super::*;
+
+    #[test]
+    fn the_last_failure_names_no_queue_that_the_reader_does_not_see() {
+        let mut reader = Identity {
+            role: Role::Application,
+            ..Identity::local()
+        };
+        reader.grants.browse = vec![Pattern::new("a").expect("a pattern")];
+        let mut text = "task 1 was the last to fail, retry: queue \"b\" is full".to_owned();
+        last_failure(&reader, &QueueName::new("a").expect("a name"), &mut text);
+        assert!(text.ends_with("retry: queue (hidden) is full"), "{text}");
+    }
 }

@@ -269,6 +269,7 @@ async fn alter_queue(
 async fn delete_queue(
     State(app): State<App>,
     QueuePath(queue): QueuePath,
+    who: Who,
     query: Query,
 ) -> RouteResult<(Extension<AuditDetail>, StatusCode)> {
     let mut force = false;
@@ -276,6 +277,12 @@ async fn delete_queue(
         force = boolean(value)?;
         Ok(())
     })?;
+    // The limits that it sets for a target would end with it, for other queues too.
+    if let Ok(view) = app.handle.queue(queue.clone()).await
+        && view.attributes.target.is_set()
+    {
+        who.must_set(&queue, "target", &Raw::Null)?;
+    }
     let removed = app.handle.delete_queue(queue, force).await?;
     Ok((
         Extension(AuditDetail::messages(removed)),

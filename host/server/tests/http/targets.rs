@@ -40,3 +40,26 @@ async fn rights_on_one_queue_reach_neither_targets_nor_alarms() {
     let last = guarded.audited(&admin).await.pop().expect("an entry");
     assert_eq!([&last["action"], &last["object"]], ["target-close", "bank"]);
 }
+
+#[tokio::test]
+async fn rights_on_one_queue_do_not_lift_a_shared_limit_by_deleting_it() {
+    let grants = Grants {
+        define: patterns(&["a", "b"]),
+        ..Grants::default()
+    };
+    let (guarded, admin, made) = Guarded::with(&[("shop", Role::Application, grants)]).await;
+    let limit = json!({"target": {"name": "bank", "rate": "1/s"}});
+    guarded
+        .json(&admin, "PATCH", "/v1/queues/a", limit)
+        .await
+        .is(200);
+    guarded
+        .call(&made[0], "DELETE", "/v1/queues/a")
+        .await
+        .is(403);
+    guarded
+        .call(&made[0], "DELETE", "/v1/queues/b")
+        .await
+        .is(204);
+    guarded.call(&admin, "DELETE", "/v1/queues/a").await.is(204);
+}
