@@ -99,6 +99,30 @@ fn an_export_is_imported_once_across_a_crash_and_a_fault_names_its_line() {
 }
 
 #[test]
+fn dead_letters_are_not_imported_to_an_unrelated_queue() {
+    let (_home, host) = with_queues();
+    dead_letter(&host, "q", "broken", b"x");
+    let export = done(&host, &["dlq", "export"]);
+    done(&host, &["dlq", "discard", "--all", "--yes"]);
+    let import = ["dlq", "import", "-", "--queue", "r"];
+    let (code, _, talk) = with_input(&host, &import, &export);
+    assert!(code != 0 && talk.contains("then redrive"), "{talk}");
+    assert_eq!(host.depth("r"), 0);
+    host.alter("q", &json!({"backout-queue": "r"}));
+    assert_eq!(with_input(&host, &import, &export).0, 0);
+    assert_eq!(host.depth("r"), 1);
+}
+
+#[test]
+fn an_empty_pipe_sends_no_copy() {
+    let (_home, host) = with_queues();
+    let id = dead_letter(&host, "q", "broken", b"x");
+    let resend = ["message", "resend", "oncue.dead-letter", &id, "-f", "-"];
+    assert_eq!(with_input(&host, &resend, "").0, 4);
+    assert_eq!(host.depth("q"), 0);
+}
+
+#[test]
 fn the_refusal_of_a_long_body_is_read() {
     let (_home, host) = with_queues();
     let (_, _, talk) = with_input(&host, &["put", "q", "-"], &"x".repeat(17 << 20));

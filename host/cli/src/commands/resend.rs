@@ -22,6 +22,11 @@ pub(super) fn run(context: &Context, args: &ResendArgs) -> Result<(), Failure> {
             Some(path) => Some(input::read(path, MAX_MESSAGE_LENGTH)?),
             None => args.body.clone().map(String::into_bytes),
         };
+        // A command that fails earlier in a pipe leaves nothing to read.
+        if args.file.is_some() && body.as_ref().is_some_and(Vec::is_empty) {
+            let message = "nothing was sent: the input is empty; --body '' sends an empty body";
+            return Err(Failure::new(Exit::Refused, message));
+        }
         return send(context, args, body);
     }
     let (queue, id) = (args.message.queue.as_str(), args.message.id.to_string());

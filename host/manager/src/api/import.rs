@@ -4,6 +4,7 @@
 //! and the body, keeps a repeat from doubling one, even after it was redriven and handled.
 
 use bytes::Bytes;
+use oncue_core::code::Code;
 use oncue_core::message::{DeadLetter, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
@@ -61,7 +62,7 @@ impl Handle {
     /// know nothing of each other.
     ///
     /// # Errors
-    /// As [`Handle::put`].
+    /// `invalid-parameter` if one of them does not belong on `queue`; else as [`Handle::put`].
     pub async fn import(
         &self,
         queue: &QueueName,
@@ -73,6 +74,7 @@ impl Handle {
         let mut counts = Imported::default();
         let (mut puts, mut new) = (Vec::new(), Vec::new());
         for mut letter in letters {
+            self.check_holder(queue, &letter.record.queue)?;
             if letter.expires.is_some_and(|end| end <= self.shared.wall()) {
                 counts.expired += 1;
             } else if self.has_original(queue, &letter)? {
@@ -99,6 +101,19 @@ impl Handle {
         counts.repeated = answers.iter().filter(|answer| answer.repeated).count() as u64;
         counts.imported = answers.len() as u64 - counts.repeated;
         Ok(counts)
+    }
+
+    /// On an unrelated queue, a dead letter would be taken for work by the wrong handler.
+    fn check_holder(&self, queue: &QueueName, origin: &QueueName) -> Result<(), ApiError> {
+        if self.places_after(origin).contains(queue) {
+            return Ok(());
+        }
+        let text = format!(
+            "queue \"{queue}\" is not where dead letters of \"{origin}\" go; import them to \
+             \"{}\", then redrive them",
+            QueueName::dead_letter()
+        );
+        Err(ApiError::new(Code::InvalidParameter, text))
     }
 
     /// Compares the body too: a copied data directory gives the same ids to other messages.
