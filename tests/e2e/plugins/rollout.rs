@@ -162,3 +162,45 @@ fn a_person_ends_a_rollout_either_way() {
     run(&host, "plugin rollback p", 0);
     serves(&host, "p", &version(1));
 }
+
+fn page_at(host: &Host, path: &str) -> String {
+    String::from_utf8(host.get(path).expect(200).body).expect("text")
+}
+
+#[test]
+fn the_console_lists_a_rollout_and_takes_it_back_only_once() {
+    let (home, host) = rolling_out(&version(2), "rollout.share=50");
+    run(&host, "plugin promote p", 0);
+    home.write("p.wasm", version(3));
+    run(&host, "plugin wait p", 0);
+    assert!(page_at(&host, "/plugins").contains("rolling out"));
+    let page = page_at(&host, "/plugins/p");
+    let fields = ["csrf", "versions"].map(|name| {
+        let start = format!("name=\"{name}\" value=\"");
+        let (_, rest) = page.split_once(&start).expect("the field");
+        format!("{name}={}", rest.split('"').next().expect("its value"))
+    });
+    let form = fields.join("&");
+    let headers = [("content-type", "application/x-www-form-urlencoded")];
+    for _ in 0..2 {
+        host.request("POST", "/plugins/p/rollback", &headers, form.as_bytes())
+            .expect("the host answers");
+        let view = plugin_view(&host, "p");
+        assert_eq!(view["rollout"], Value::Null);
+        assert_eq!(view["digest"], digest(&version(2)));
+    }
+}
+
+#[test]
+fn the_lineage_in_the_console_begins_with_the_words_of_a_panic() {
+    let (_home, host) = rolling_out(&component("traps"), "rollout.share=50");
+    run(&host, "plugin promote p", 0);
+    let ids = host.put_together("p", &["x"]);
+    host.wait_for_depth("oncue.dead-letter", 1);
+    let page = page_at(
+        &host,
+        &format!("/queues/oncue.dead-letter/messages/{}", ids[0]),
+    );
+    let (_, lineage) = page.split_once("h-lineage").expect("the panel");
+    assert!(lineage.contains(">cannot handle"), "{lineage}");
+}

@@ -100,10 +100,7 @@ impl Node {
             word,
             tone,
             now_on: relative.now.as_ref().map(|(queue, _)| queue.to_string()),
-            detail: relative
-                .detail
-                .as_deref()
-                .map(|detail| format::brief(detail, 200)),
+            detail: relative.detail.as_deref().map(format::cause),
             events: relative.events.iter().map(line).collect(),
             has_children: next_depth > relative.depth,
             closes: relative.depth.saturating_sub(next_depth),

@@ -56,6 +56,8 @@ struct PluginRow {
     fuel: String,
     grants: String,
     failures: Option<Failures>,
+    /// What the next version of a rollout waits for.
+    next_waits_for: Option<String>,
 }
 
 /// How much a plugin's state matters to a person.
@@ -102,6 +104,9 @@ impl PluginRow {
                 .unwrap_or_default(),
             grants: process.map(grants).unwrap_or_default(),
             failures: None,
+            next_waits_for: plugin
+                .and_then(|plugin| plugin.rollout.as_ref())
+                .map(|rollout| rollout.waits_for.clone()),
         }
     }
 
@@ -168,6 +173,7 @@ pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params)
         (
             row.state != "failing",
             row.state == "ready",
+            row.next_waits_for.is_none(),
             row.failures.is_none(),
         )
     });
@@ -190,6 +196,8 @@ struct PluginPage {
     row: PluginRow,
     is_plugin: bool,
     rollout: Option<super::rollout::Panel>,
+    /// See [`versions_of`].
+    versions: String,
     file: String,
     digest: Option<String>,
     previous: Vec<String>,
@@ -239,6 +247,7 @@ pub(super) async fn show(
         row: PluginRow::of(name.to_string(), plugin, process).with_failures(plugin, &app, &viewer),
         is_plugin: plugin.is_some(),
         rollout: plugin.and_then(super::rollout::Panel::of),
+        versions: plugin.map(versions_of).unwrap_or_default(),
         file: plugin.map(|plugin| plugin.file.clone()).unwrap_or_default(),
         digest: plugin.and_then(|plugin| plugin.digest.clone()),
         more_previous: previous.len().saturating_sub(MAX_VERSIONS),
@@ -284,14 +293,34 @@ async fn tasks_of(
     Ok(found)
 }
 
-/// Serves the version before the present one.
+/// What decides where a rollback leads. Its form carries this.
+fn versions_of(plugin: &PluginView) -> String {
+    let serving = plugin.digest.as_deref().unwrap_or_default();
+    let next = plugin
+        .rollout
+        .as_ref()
+        .map_or("", |it| it.next.digest.as_str());
+    format!("{}-{serving}-{next}", plugin.state)
+}
+
+/// From a page that is out of date, a rollback would take back a good version.
+async fn roll_back_from(app: &App, plugin: &PluginName, shown: &str) -> Result<String, ApiError> {
+    if versions_of(&app.handle.plugin(plugin.clone()).await?) != shown {
+        let text = "nothing was taken back: the versions have changed meanwhile; look again";
+        return Err(ApiError::new(Code::DefinitionsChanged, text));
+    }
+    app.handle.rollback(plugin.clone()).await
+}
+
+/// Takes back the version that the page showed.
 pub(super) async fn roll_back(
     State(app): State<App>,
     plugin: Result<PluginPath, Problem>,
-    _form: Form,
+    form: Form,
 ) -> Result<Response, PageError> {
     let PluginPath(plugin): PluginPath = plugin?;
-    let done = app.handle.rollback(plugin.clone()).await;
+    let shown = form.text("versions").to_owned();
+    let done = roll_back_from(&app, &plugin, &shown).await;
     let done = done.map(|digest| {
         let digest = format::digest(&digest);
         format!("Version {digest} of \"{plugin}\" serves until the plugin's file changes.")
