@@ -56,6 +56,10 @@ fn table(answer: &Value) -> Table {
     }
     titles.push("REASON");
     let mut table = Table::new(&titles);
+    // An ignored file has no other name.
+    if has_failures && items(at(answer, "ignored")).is_empty() {
+        table.set_minor(&["STYLE", "FILE"]);
+    }
     let mut plugins: Vec<_> = items(answer).iter().collect();
     plugins.sort_by_key(|plugin| {
         (

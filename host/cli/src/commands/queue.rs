@@ -66,11 +66,15 @@ fn table(answer: &Value) -> Table {
     let mut titles = vec![
         "QUEUE", ">DEPTH", ">RUNNING", "TRIGGER", "STATE", ">OLDEST", "PROCESS",
     ];
-    if items(answer).iter().any(failures::has_any) {
+    let has_failures = items(answer).iter().any(failures::has_any);
+    if has_failures {
         titles.extend(failures::COUNTS);
         titles.push("LAST FAILURE");
     }
     let mut table = Table::new(&titles);
+    if has_failures {
+        table.set_minor(&["TRIGGER", "PROCESS"]);
+    }
     for queue in items(answer) {
         let age = at(queue, "oldest-age")
             .as_u64()

@@ -59,6 +59,21 @@ impl<T: AsRef<str>> From<T> for Cell {
 /// Columns of a terminal that has room for minor columns.
 const WIDE: u16 = 160;
 
+/// Titles of columns that hold sentences or bodies, where they end a table.
+const PROSE: [&str; 8] = [
+    "BODY",
+    "CURE",
+    "DETAIL",
+    "ITS DETAIL",
+    "LAST FAILURE",
+    "REASON",
+    "WARNING",
+    "WHAT",
+];
+
+/// Fewest characters of a line in which wrapped prose can be read.
+const MIN_PROSE: usize = 36;
+
 /// A table under construction.
 #[derive(Clone, Debug)]
 pub struct Table {
@@ -103,11 +118,60 @@ impl Table {
     }
 
     /// The table as text, with a line end after each line. `width`: wrap to so many columns;
-    /// `None`: never wrap, as programs read lines.
+    /// `None`: never wrap, as programs read lines. Prose without room goes below its row.
     pub fn render(&self, width: Option<u16>, colour: bool) -> String {
+        width
+            .and_then(|width| self.stacked(width, colour))
+            .unwrap_or_else(|| self.grid(width, true, colour))
+    }
+
+    /// Each row in one line with its prose below, unless the prose has room beside it.
+    fn stacked(&self, width: u16, colour: bool) -> Option<String> {
+        let kept = self
+            .header
+            .iter()
+            .rposition(|title| !PROSE.contains(title))?
+            + 1;
+        let titles = self.header.get(kept..).filter(|rest| !rest.is_empty())?;
+        let mut facts = self.clone();
+        facts.header.truncate(kept);
+        for row in &mut facts.rows {
+            row.truncate(kept);
+        }
+        let wrapped = facts.longest_line(width) + titles.len() * MIN_PROSE;
+        if wrapped.min(self.longest_line(width)) <= usize::from(width) {
+            return None;
+        }
+        let grid = facts.grid(Some(width), false, colour);
+        let mut lines = grid.split_inclusive('\n');
+        let mut text = lines.next()?.to_owned();
+        for (line, row) in lines.zip(&self.rows) {
+            text.push_str(line);
+            let prose = titles.iter().zip(row.iter().skip(kept));
+            for (title, cell) in prose.filter(|(_, cell)| !cell.is_empty()) {
+                let labelled = Cell {
+                    text: format!("{}: {}", title.to_lowercase(), cell.text),
+                    tone: cell.tone,
+                };
+                let mut below = Self::new(&["", ""]);
+                below.row(vec![Cell::new(" "), labelled]);
+                text.push_str(&below.grid(Some(width), true, colour));
+            }
+        }
+        Some(text)
+    }
+
+    /// Characters that the columns shown at this width take when nothing wraps.
+    fn longest_line(&self, width: u16) -> usize {
+        let grid = self.grid(Some(width), false, false);
+        let longest = grid.lines().map(|line| line.chars().count()).max();
+        longest.unwrap_or_default() + usize::from(GAP)
+    }
+
+    fn grid(&self, width: Option<u16>, wraps: bool, colour: bool) -> String {
         let mut table = comfy_table::Table::new();
         table.load_style(NOTHING).force_no_tty();
-        match width {
+        match width.filter(|_| wraps) {
             Some(width) => {
                 table
                     .set_content_arrangement(ContentArrangement::Dynamic)
@@ -190,6 +254,18 @@ mod tests {
              orders          12  empty\n\
              a\\u{1b}[2Jb  1 000\n"
         );
+    }
+
+    #[test]
+    fn prose_without_room_goes_below_its_row_and_names_stay_whole() {
+        let name = "payments.europe.incoming.cards";
+        let mut table = Table::new(&["QUEUE", "DETAIL"]);
+        table.row(vec![name.into(), "the bank is down".into()]);
+        table.row(vec!["idle".into(), "".into()]);
+        let narrow = table.render(Some(40), false);
+        let lines: Vec<_> = narrow.lines().map(str::trim).collect();
+        assert_eq!(lines, ["QUEUE", name, "detail: the bank is down", "idle"]);
+        assert_eq!(table.render(Some(80), false).lines().count(), 3);
     }
 
     #[test]
