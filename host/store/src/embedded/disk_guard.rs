@@ -1,10 +1,10 @@
-//! The disk guard: watches free space, checkpoints the log, and has a quiet or full store tidied.
+//! The disk guard: watches free space, checkpoints the log, and has the store tidied.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::engine::Engine;
-use super::reclaim::{GAIN_MIN, Reclaim};
+use super::reclaim::{GAIN_MIN, Load, Reclaim};
 use super::shared::StoreState;
 use crate::StopReason;
 use crate::disk::is_shortage;
@@ -55,8 +55,18 @@ impl DiskGuard {
         shared.look_at_disk();
         self.checkpoint(engine);
         let is_full = shared.stop_reason() == Some(StopReason::Full);
-        if self.is_quiet(engine) || is_full {
-            self.reclaim.consider(&shared, engine, is_full);
+        let load = match self.written_in_period(engine) {
+            _ if is_full => Load::Full,
+            Some(written) if written < GAIN_MIN => Load::Quiet,
+            Some(written) => Load::Busy(written),
+            None => return,
+        };
+        if let Err(error) = engine.tables.delete_replaced() {
+            // The next fold meets it too, and reports it.
+            tracing::debug!(%error, "replaced tables cannot be deleted");
+        }
+        self.reclaim.consider(&shared, engine, load);
+        if matches!(load, Load::Full | Load::Quiet) {
             let unfolded = engine.layers.lock().unfolded_bytes();
             if unfolded >= GAIN_MIN || shared.upkeep.has_fold_failed() {
                 shared.upkeep.ask_to_fold_all();
@@ -76,14 +86,14 @@ impl DiskGuard {
         }
     }
 
-    /// True at most once in [`QUIET_TIME`].
-    fn is_quiet(&mut self, engine: &Engine) -> bool {
+    /// The bytes written in a period of [`QUIET_TIME`], if one ends with this step.
+    fn written_in_period(&mut self, engine: &Engine) -> Option<u64> {
         self.watched.0 += self.shared.options.guard_interval;
         if self.watched.0 < QUIET_TIME {
-            return false;
+            return None;
         }
         let weight = engine.layers.lock().end.weight;
         let (_, before) = std::mem::replace(&mut self.watched, (Duration::ZERO, weight));
-        weight - before < GAIN_MIN
+        Some(weight - before)
     }
 }

@@ -1,7 +1,7 @@
 //! When to give the space of removed messages back.
 //!
-//! Tables are merged as puts add more of them. So a store that is quiet or full would keep a
-//! drained backlog on disk, unless the disk guard asked for a rewrite.
+//! Tables are merged as folds add more of them. So a store that is quiet or full, or whose messages
+//! go before a fold, would keep a drained backlog unless the disk guard asked for a rewrite.
 
 use super::engine::Engine;
 use super::layout::Space;
@@ -14,6 +14,25 @@ const MESSAGE_BYTES: i64 = 256;
 /// Less is not worth a fold or a rewrite, in bytes.
 pub(super) const GAIN_MIN: u64 = 1024 * 1024;
 
+/// What a slow disk rewrites in one period of the guard, in bytes.
+const REWRITTEN_PER_PERIOD: u64 = 256 * 1024 * 1024;
+
+/// Layers that may be written during a rewrite. No other tables are merged meanwhile, and commits
+/// would wait at four times as many.
+const LAYERS_MEANWHILE_MAX: u64 = 16;
+
+/// A rewrite that gains one part in so many may be followed by another.
+const WORTH_REPEATING: u64 = 64;
+
+/// How the disk guard has found the store.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Load {
+    Full,
+    Quiet,
+    /// With the bytes written in the last period.
+    Busy(u64),
+}
+
 #[derive(Default)]
 pub(super) struct Reclaim {
     /// Bytes of messages, and of their tables, when it was last asked for.
@@ -23,13 +42,16 @@ pub(super) struct Reclaim {
 impl Reclaim {
     /// Asks for it when half is to be gained, on a full disk an eighth, and there is room to
     /// rewrite what stays.
-    pub(super) fn consider(&mut self, shared: &StoreState, engine: &Engine, is_full: bool) {
+    pub(super) fn consider(&mut self, shared: &StoreState, engine: &Engine, load: Load) {
         match shared.upkeep.reclaiming() {
             Reclaiming::AfterFold | Reclaiming::Now => return,
             Reclaiming::No => self.asked_at = None,
             Reclaiming::Done => {}
         }
         let size = engine.tables.size(Space::Body);
+        self.asked_at = self
+            .asked_at
+            .filter(|&(_, total)| size.total >= total - total / WORTH_REPEATING);
         if let Some((_, total)) = &mut self.asked_at {
             *total = size.total.min(*total);
         }
@@ -37,9 +59,18 @@ impl Reclaim {
             return;
         }
         let live = live_bytes(shared);
-        let share = if is_full { 8 } else { 2 };
+        let share = if load == Load::Full { 8 } else { 2 };
         // A rewrite moves a quarter of the blob files at most.
         let rewritten = live.min(size.without_blobs + live / 4);
+        if let Load::Busy(written) = load {
+            let layer = shared.options.layer_bytes;
+            let periods = (size.without_blobs + rewritten) / REWRITTEN_PER_PERIOD + 1;
+            if size.total.saturating_sub(live) < layer
+                || written.saturating_mul(periods) / LAYERS_MEANWHILE_MAX > layer
+            {
+                return;
+            }
+        }
         // The estimate knows nothing of large headers, so the gain may not have come true.
         let has_changed = self.asked_at.is_none_or(|(before, total)| {
             live < before - before / share || size.total > total + total / share

@@ -149,7 +149,11 @@ impl Trees {
     ) -> io::Result<()> {
         let tree = self.tree(space);
         tree.change(write).map_err(|error| named(space, error))?;
-        // Replaced files are deleted with the last version that names them.
+        self.delete_replaced(tree)
+    }
+
+    /// Replaced files are deleted with the last version that names them.
+    fn delete_replaced(&self, tree: &Tree) -> io::Result<()> {
         let oldest = self.oldest_read();
         let mut versions = tree.rows.get_version_history_lock();
         // Deleting takes long, and readers wait for this lock: it happens as `replaced` drops.
@@ -214,6 +218,10 @@ impl Tables for LsmTables {
         self.0
             .change(space, |tree| match tree.flush_to_tables(rows)? {
                 Some((tables, blobs)) => {
+                    if blobs.as_ref().is_some_and(|blobs| !blobs.is_empty()) {
+                        // The tree syncs the folder of its tables, but not this one.
+                        sync_folder(&self.0.tree(space).folder.join(files::BLOBS))?;
+                    }
                     tree.register_tables(&tables, blobs.as_deref(), None, &[], 0)
                 }
                 None => Ok(()),
@@ -290,6 +298,13 @@ impl Tables for LsmTables {
             self.0.change(space, merge)?;
         }
         Ok(true)
+    }
+
+    fn delete_replaced(&self) -> io::Result<()> {
+        self.0
+            .trees
+            .iter()
+            .try_for_each(|tree| self.0.delete_replaced(tree))
     }
 
     fn interrupt(&self) {

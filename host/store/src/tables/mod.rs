@@ -76,6 +76,11 @@ pub trait Tables: Rows {
         Ok(true)
     }
 
+    /// Deletes the files that were kept for snapshots which have ended.
+    fn delete_replaced(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Has the present compaction and all later ones fail soon, as the store closes.
     fn interrupt(&self) {}
 }

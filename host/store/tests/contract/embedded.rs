@@ -24,6 +24,7 @@ mod files;
 mod folding;
 mod log_damage;
 mod opening;
+mod space;
 mod together;
 mod uncommitted;
 mod upgrade;

@@ -1,0 +1,151 @@
+//! The files of large bodies: they last, and their space comes back.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use oncue_core::unit_of_work::{OwnerId, Unit};
+use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
+use oncue_store::tables::{LsmTables, Slice, Space, Tables};
+use oncue_store::{Store, Take};
+
+use super::files::contents;
+use super::{new_home, open, options};
+use crate::rig::{Harness, Rig, ids, next, queue, remove, settle};
+
+const LARGE: usize = 500_000;
+/// Just enough to stand in a blob file.
+const SMALL: usize = 17_000;
+
+struct Opened(Arc<EmbeddedStore>);
+
+impl Harness for Opened {
+    fn open(&self) -> Arc<dyn Store> {
+        self.0.clone()
+    }
+}
+
+fn blob_bytes(home: &Path) -> usize {
+    contents(&home.join("tables/body/blobs"))
+        .values()
+        .map(Vec::len)
+        .sum()
+}
+
+/// Opens a store whose guard ends a period with each step, and removes all messages of "q".
+fn drained(home: &Path) -> EmbeddedStore {
+    let settings = EmbeddedOptions {
+        stepped: true,
+        guard_interval: Duration::from_secs(10),
+        layer_bytes: 1 << 20,
+        ..options()
+    };
+    let store = EmbeddedStore::open(home, settings).unwrap();
+    let (q, owner) = (queue("q"), OwnerId(1));
+    let taken = store
+        .take(&Take {
+            max: 100,
+            ..next(&q, owner)
+        })
+        .unwrap();
+    let commit = store.commit(Unit {
+        owner: Some(owner),
+        settles: ids(&taken)
+            .into_iter()
+            .map(|id| settle(&q, id, remove()))
+            .collect(),
+        ..Unit::default()
+    });
+    store.step_committer();
+    commit.wait().unwrap();
+    store
+}
+
+#[test]
+fn a_busy_store_gives_the_space_of_a_drained_backlog_back() {
+    let home = new_home();
+    let store = Arc::new(open(home.path()));
+    let mut rig = Rig::new(Opened(store.clone()));
+    let q = rig.define("q");
+    for count in 1..=7 {
+        rig.draft(&q).body(vec![b'x'; LARGE]).send();
+        // The last three stay in the log, and count as written in the first period.
+        if count == 4 {
+            store.fold_all().unwrap();
+        }
+    }
+    store.close();
+    let store = drained(home.path());
+    assert!(blob_bytes(home.path()) > 4 * LARGE);
+    store.step_disk_guard();
+    store.step_fold();
+    assert_eq!(blob_bytes(home.path()), 0);
+}
+
+#[test]
+fn one_message_left_in_each_blob_file_does_not_keep_them_all() {
+    let home = new_home();
+    let store = Arc::new(open(home.path()));
+    let mut rig = Rig::new(Opened(store.clone()));
+    let (q, other) = (rig.define("q"), rig.define("other"));
+    let mut kept = Vec::new();
+    for _ in 0..8 {
+        rig.draft(&q).body(vec![b'x'; LARGE]).send();
+        kept.push(rig.draft(&other).body(vec![b'y'; SMALL]).send());
+        store.fold_all().unwrap();
+    }
+    store.close();
+    let store = drained(home.path());
+    for _ in 0..8 {
+        store.step_disk_guard();
+        store.step_fold();
+    }
+    assert!(blob_bytes(home.path()) < 4 * LARGE);
+    store.step_disk_guard();
+    assert!(!store.step_fold(), "it goes on without a gain");
+    let take = Take {
+        max: 100,
+        ..next(&other, OwnerId(2))
+    };
+    assert_eq!(ids(&store.take(&take).unwrap()), kept);
+}
+
+fn one_row() -> [(Slice, Option<Slice>); 1] {
+    [(vec![1_u8].into(), Some(vec![b'x'; SMALL].into()))]
+}
+
+#[test]
+fn files_kept_for_a_snapshot_go_after_it_without_another_write() {
+    let home = new_home();
+    let tables = LsmTables::open(home.path(), 0).unwrap();
+    let snapshot = tables.snapshot();
+    for _ in 0..8 {
+        tables.ingest(Space::State, &one_row()).unwrap();
+    }
+    assert!(tables.compact().unwrap());
+    let files_left = || {
+        tables.delete_replaced().unwrap();
+        contents(&home.path().join("state/tables")).len()
+    };
+    assert_eq!(files_left(), 9);
+    drop(snapshot);
+    assert_eq!(files_left(), 1);
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_fold_syncs_the_folder_of_a_new_blob_file() {
+    use super::failing_disk::{Call, fail_once};
+
+    let home = new_home();
+    let tables = LsmTables::open(home.path(), 0).unwrap();
+    // The first sync there is that of the file.
+    fail_once(
+        Call::Fsync,
+        &home.path().join("body/blobs"),
+        1,
+        rustix::io::Errno::IO,
+    );
+    assert!(tables.ingest(Space::Body, &one_row()).is_err());
+    assert_eq!(tables.size(Space::Body).total, 0);
+}
