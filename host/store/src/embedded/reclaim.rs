@@ -33,6 +33,9 @@ pub(super) enum Load {
     Busy(u64),
 }
 
+/// What a rewrite needs beside its rows, for manifests and the ends of tables, in bytes.
+const REWRITE_OVERHEAD: u64 = 32 * 1024;
+
 #[derive(Default)]
 pub(super) struct Reclaim {
     /// Bytes of messages, and of their tables, when it was last asked for.
@@ -80,7 +83,7 @@ impl Reclaim {
             && shared
                 .dir
                 .free_bytes()
-                .is_ok_and(|free| free / 2 > rewritten + GAIN_MIN)
+                .is_ok_and(|free| free / 2 > rewritten + REWRITE_OVERHEAD)
         {
             self.asked_at = Some((live, size.total));
             shared.upkeep.ask_to_reclaim();

@@ -24,6 +24,10 @@ use crate::StopReason;
 use crate::adaptive::AdaptiveMutex;
 use crate::histogram::Histogram;
 
+/// Disk space that the removal of a message takes until its tables are rewritten, in bytes. A plain
+/// message needs about 40; a group, an expiry or a correlation id add theirs.
+const REMOVAL_BYTES: u64 = 128;
+
 /// Shared by all threads of a store.
 pub(super) struct StoreState {
     pub(super) options: EmbeddedOptions,
@@ -156,17 +160,32 @@ impl StoreState {
         let Ok(free) = self.dir.free_bytes() else {
             return;
         };
+        let beyond_reserve = self
+            .room_to_drain()
+            .saturating_sub(self.options.reserve_bytes);
+        let usable = free.saturating_sub(beyond_reserve);
         match self.stop_reason() {
-            None if self.dir.is_full(free) => {
+            None if self.dir.is_full(usable) => {
                 tracing::error!(free, "the disk is nearly full: puts are refused");
                 self.stop(StopReason::Full);
             }
-            Some(StopReason::Full) if self.dir.has_room(free) && !self.upkeep.has_fold_failed() => {
+            Some(StopReason::Full)
+                if self.dir.has_room(usable) && !self.upkeep.has_fold_failed() =>
+            {
                 self.resume();
                 self.dir.make_ballast();
             }
             _ => {}
         }
+    }
+
+    /// The bytes that removing all messages would write. With less, a full disk could stay full.
+    fn room_to_drain(&self) -> u64 {
+        let index = self.index.lock();
+        let depth: i64 = index.queues.values().map(|it| it.durable.depth()).sum();
+        u64::try_from(depth)
+            .unwrap_or(0)
+            .saturating_mul(REMOVAL_BYTES)
     }
 
     /// Gives one message back.

@@ -74,6 +74,33 @@ fn a_full_disk_gets_the_space_of_removed_messages_back() {
 }
 
 #[test]
+fn a_drained_store_needs_next_to_no_room_to_get_its_space_back() {
+    check_space_comes_back(EmbeddedOptions {
+        reserve_bytes: 20 * MEBIBYTE,
+        free_bytes: Some(Arc::new(AtomicU64::new(MEBIBYTE / 8))),
+        ..options()
+    });
+}
+
+#[test]
+fn puts_leave_the_room_that_removing_the_backlog_takes() {
+    let free = Arc::new(AtomicU64::new(100 * MEBIBYTE));
+    let (mut rig, _home) = Embedded::rig(EmbeddedOptions {
+        reserve_bytes: 100,
+        free_bytes: Some(free.clone()),
+        ..options()
+    });
+    let q = rig.define("q");
+    for _ in 0..8 {
+        rig.put(&q);
+    }
+    free.store(1000, Ordering::Relaxed);
+    wait_for(&rig, Some(StopReason::Full));
+    rig.take_and(&q, remove());
+    wait_for(&rig, None);
+}
+
+#[test]
 fn a_quiet_store_gives_the_space_of_removed_messages_back() {
     check_space_comes_back(EmbeddedOptions {
         guard_interval: Duration::from_secs(10),
