@@ -16,7 +16,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -70,6 +70,8 @@ pub(super) struct DataDir {
     /// Held for its lock, until the end.
     lock: Mutex<Option<File>>,
     ballast_bytes: u64,
+    /// There was no room for the ballast when it was to be made.
+    is_ballast_postponed: AtomicBool,
     reserve_bytes: u64,
     free_bytes: Option<Arc<AtomicU64>>,
 }
@@ -122,6 +124,7 @@ impl DataDir {
             has_format: false,
             lock: Mutex::default(),
             ballast_bytes: 0,
+            is_ballast_postponed: AtomicBool::new(false),
             reserve_bytes: options.reserve_bytes,
             free_bytes: options.free_bytes.clone(),
         }
@@ -205,6 +208,7 @@ impl DataDir {
         }
         let make = || -> io::Result<()> {
             if !self.has_room(self.free_bytes()?) {
+                self.is_ballast_postponed.store(true, Ordering::Relaxed);
                 return Ok(());
             }
             let file = File::create(self.ballast())?;
@@ -219,6 +223,13 @@ impl DataDir {
         if let Err(error) = make() {
             tracing::warn!(%error, "no space can be set aside for a full disk");
             self.drop_ballast();
+        }
+    }
+
+    /// Tries again only if room was lacking: a file system that cannot do it is warned of once.
+    pub(super) fn make_postponed_ballast(&self) {
+        if self.is_ballast_postponed.swap(false, Ordering::Relaxed) {
+            self.make_ballast();
         }
     }
 

@@ -175,7 +175,8 @@ impl StoreState {
                 self.resume();
                 self.dir.make_ballast();
             }
-            _ => {}
+            None => self.dir.make_postponed_ballast(),
+            Some(_) => {}
         }
     }
 

@@ -9,7 +9,7 @@ use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 use oncue_store::{CommitError, StopReason, Store};
 
 use super::files::{contents, fold};
-use super::{Embedded, open, options};
+use super::{Embedded, new_home, open, options};
 use crate::rig::{Rig, ids, next, remove};
 
 const MEBIBYTE: u64 = 1024 * 1024;
@@ -98,6 +98,22 @@ fn puts_leave_the_room_that_removing_the_backlog_takes() {
     wait_for(&rig, Some(StopReason::Full));
     rig.take_and(&q, remove());
     wait_for(&rig, None);
+}
+
+#[test]
+fn a_ballast_that_had_no_room_at_the_start_is_made_later() {
+    let (home, free) = (new_home(), Arc::new(AtomicU64::new(MEBIBYTE / 2)));
+    let settings = EmbeddedOptions {
+        ballast_bytes: MEBIBYTE,
+        free_bytes: Some(free.clone()),
+        stepped: true,
+        ..options()
+    };
+    let store = EmbeddedStore::open(home.path(), settings).unwrap();
+    assert!(!home.path().join("ballast").exists());
+    free.store(2 * MEBIBYTE, Ordering::Relaxed);
+    store.step_disk_guard();
+    assert!(home.path().join("ballast").exists());
 }
 
 #[test]
