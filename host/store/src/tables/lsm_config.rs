@@ -10,6 +10,7 @@ use lsm_tree::compaction::{CompactionFilter, Factory, ItemAccessor, Verdict};
 use lsm_tree::{
     AnyTree, Cache, Config, DescriptorTable, KvSeparationOptions, SequenceNumberCounter,
 };
+use rustix::process::{Resource, getrlimit};
 
 use super::{Space, files};
 use crate::disk::{sync_folder, unless_missing};
@@ -20,6 +21,12 @@ const SEPARATION_BYTES: u32 = 16 * 1024;
 
 /// Files that are kept open.
 const DESCRIPTORS_MAX: usize = 256;
+
+/// A quarter of what the process may open, at most: they are not closed when others run short.
+fn descriptors_kept() -> usize {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    usize::try_from(limit / 4).map_or(DESCRIPTORS_MAX, |share| share.min(DESCRIPTORS_MAX))
+}
 
 pub(super) struct Shared {
     /// Numbers rows and versions of all trees.
@@ -38,7 +45,7 @@ impl Shared {
             visible: SequenceNumberCounter::new(1),
             interruption: Interruption::default(),
             cache: Arc::new(Cache::with_capacity_bytes(cache_bytes)),
-            descriptors: Arc::new(DescriptorTable::new(DESCRIPTORS_MAX)),
+            descriptors: Arc::new(DescriptorTable::new(descriptors_kept())),
         }
     }
 

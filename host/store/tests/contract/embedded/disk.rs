@@ -1,11 +1,13 @@
 //! A disk without room, and bounds on what is in memory.
 
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use oncue_core::unit_of_work::{OwnerId, Unit};
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
+use oncue_store::tables::{LsmTables, Rows, Slice, Space, Tables};
 use oncue_store::{CommitError, StopReason, Store};
 
 use super::files::{contents, fold};
@@ -159,6 +161,31 @@ fn check_space_comes_back(settings: EmbeddedOptions) {
     assert_eq!(blob_files(), 0);
     drop(store);
     assert_eq!(ids(&open(&path).take(&take).unwrap()), [kept]);
+}
+
+#[test]
+fn more_tables_are_read_than_the_process_may_have_open() {
+    const IS_LIMITED: &str = "ONCUE_CONTRACT_FEW_FILES";
+    if std::env::var_os(IS_LIMITED).is_none() {
+        let output = Command::new("sh")
+            .args(["-c", r#"ulimit -n 64 && exec "$0" --exact "$1""#])
+            .arg(std::env::current_exe().unwrap())
+            .arg("embedded::disk::more_tables_are_read_than_the_process_may_have_open")
+            .env(IS_LIMITED, "1")
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert!(said.contains(" 1 passed"), "{output:?}");
+        return;
+    }
+    let home = new_home();
+    let tables = LsmTables::open(home.path(), 0).unwrap();
+    for number in 0..80_u8 {
+        let key = Slice::from(vec![number]);
+        let rows = [(key.clone(), Some(key.clone()))];
+        tables.ingest(Space::Body, &rows).unwrap();
+        assert!(tables.get(Space::Body, &key).unwrap().is_some());
+    }
 }
 
 #[test]
