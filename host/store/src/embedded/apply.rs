@@ -32,6 +32,7 @@ impl Index {
             if let Some(queue) = self.queues.get_mut(&number) {
                 queue.durable += &delta;
                 queue.stale = true;
+                self.stored.add(&delta);
             }
         }
         for (key, work) in std::mem::take(&mut batch.groups) {
@@ -66,7 +67,9 @@ impl Index {
             Effect::DeleteQueue(name) => {
                 if let Some(number) = self.numbers.remove(&name) {
                     // Its last change was told when its last message went.
-                    self.queues.remove(&number);
+                    if let Some(queue) = self.queues.remove(&number) {
+                        self.stored.add(&-*queue.durable);
+                    }
                     self.non_persistent
                         .keys
                         .retain(|(queue, _), _| *queue != number);

@@ -138,6 +138,8 @@ pub(super) struct Index {
     pub(super) non_persistent: NonPersistent,
     /// The engine as of the last batch that was applied here.
     pub(super) view: View,
+    /// Messages on disk and the bytes of their bodies, in all queues together.
+    pub(super) stored: Stored,
     pub(super) suspects_in_flight: usize,
     /// So many of those hold up no other.
     pub(super) suspects_overdue: usize,
@@ -159,6 +161,20 @@ pub(super) struct Index {
     untold: BTreeMap<QueueNo, Counts>,
 }
 
+/// Sums that the disk guard asks for too often to walk the queues.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Stored {
+    pub(super) messages: i64,
+    pub(super) bytes: i64,
+}
+
+impl Stored {
+    pub(super) fn add(&mut self, counts: &Counts) {
+        self.messages = self.messages.saturating_add(counts.depth());
+        self.bytes = self.bytes.saturating_add(counts.bytes);
+    }
+}
+
 impl Index {
     pub(super) fn new(view: View, window_rows: usize) -> Self {
         Self {
@@ -171,6 +187,7 @@ impl Index {
             expiry: Window::default(),
             non_persistent: NonPersistent::default(),
             view,
+            stored: Stored::default(),
             suspects_in_flight: 0,
             suspects_overdue: 0,
             highest_put: 0,

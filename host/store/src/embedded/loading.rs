@@ -81,6 +81,7 @@ fn read_records(
 fn add_queue(index: &mut Index, number: QueueNo, name: QueueName, row: &QueueRow) {
     let mut queue = Queue::new(name.clone());
     queue.counts = row.counts.into();
+    index.stored.add(&row.counts);
     queue.durable = row.counts.into();
     for Cursors {
         priority,

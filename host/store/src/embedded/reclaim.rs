@@ -92,10 +92,7 @@ impl Reclaim {
 }
 
 fn live_bytes(shared: &StoreState) -> u64 {
-    let index = shared.index.lock();
-    let counts = index.queues.values().map(|queue| &queue.durable);
-    let bytes: i64 = counts
-        .map(|counts| counts.bytes + counts.depth() * MESSAGE_BYTES)
-        .sum();
+    let stored = shared.index.lock().stored;
+    let bytes = stored.bytes + stored.messages * MESSAGE_BYTES;
     u64::try_from(bytes).unwrap_or(0)
 }

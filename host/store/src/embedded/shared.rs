@@ -182,8 +182,7 @@ impl StoreState {
 
     /// The bytes that removing all messages would write. With less, a full disk could stay full.
     fn room_to_drain(&self) -> u64 {
-        let index = self.index.lock();
-        let depth: i64 = index.queues.values().map(|it| it.durable.depth()).sum();
+        let depth = self.index.lock().stored.messages;
         u64::try_from(depth)
             .unwrap_or(0)
             .saturating_mul(REMOVAL_BYTES)

@@ -140,6 +140,10 @@ impl StoreState {
         });
         self.upkeep.change(|it| {
             it.fold_failed = folded.is_none();
+            if !it.fold_failed && engine.layers.lock().full() >= LAYERS_TO_WAIT {
+                // The committer may wait without having asked, if the fold before this one failed.
+                it.fold.get_or_insert(Extent::Old);
+            }
             it.compact |= reclaims || folded != Some(false);
             if reclaims {
                 it.reclaim = Reclaiming::Now;
