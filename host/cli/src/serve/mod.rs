@@ -340,6 +340,11 @@ fn start_plugins(
     components: &Components,
 ) -> Result<PluginDirectory, Failure> {
     let command = CompileCommand::this_binary().context("find this program, to compile with")?;
+    let command = if home.is_dev {
+        command.in_foreground()
+    } else {
+        command
+    };
     let limits = Capacity {
         total,
         table_elements: sandbox.limits().max_table_elements,

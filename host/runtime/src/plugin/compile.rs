@@ -1,6 +1,7 @@
 //! Compiling, and making components of core modules, apart from the host: in a child process of the
-//! same binary, with bounded memory and time and at the lowest priority. A file that makes the
-//! compiler crash, spin or fill memory costs the child its life and the host a line in its list.
+//! same binary, with bounded memory and time and, beside tasks, at the lowest priority. A file that
+//! makes the compiler crash, spin or fill memory costs the child its life and the host a line in
+//! its list.
 //!
 //! The child gets the bytes on stdin, so that what is compiled is what was hashed, and writes to
 //! stdout, which is a file of the host's. Its exit code says how it ended, its last line on stderr
@@ -30,6 +31,9 @@ use super::{adapt, seam};
 
 /// The hidden subcommand by which the binary becomes the child.
 pub const SUBCOMMAND: &str = "__compile";
+
+/// The first argument of a child that keeps its parent's priority.
+const FOREGROUND: &str = "--foreground";
 
 /// The child compiled.
 const DONE: u8 = 0;
@@ -64,6 +68,13 @@ impl CompileCommand {
             program,
             arguments: vec![SUBCOMMAND.into()],
         })
+    }
+
+    /// For a command that somebody waits for: at the lowest priority a busy machine starves it.
+    #[must_use]
+    pub fn in_foreground(mut self) -> Self {
+        self.arguments.push(FOREGROUND.into());
+        self
     }
 }
 
@@ -334,7 +345,8 @@ fn judge(
     let Some(status) = ended.status else {
         let timeout = format_millis(u64::try_from(bounds.timeout.as_millis()).unwrap_or(u64::MAX));
         return Err(CompileError::Refused(format!(
-            "it was not {done} within {timeout}; make it smaller or raise the bound [{code}]"
+            "it was not {done} within {timeout}; the machine is too busy or the file too large \
+             [{code}]"
         )));
     };
     match status.code().map(u8::try_from) {
@@ -351,8 +363,7 @@ fn judge(
         _ if ended.words.contains("memory allocation of") => {
             let memory = format_bytes(bounds.memory);
             Err(CompileError::Refused(format!(
-                "it needs more than {memory} to be {done}; make it smaller or raise the bound \
-                 [{code}]"
+                "it needs more than {memory} to be {done}; make it smaller [{code}]"
             )))
         }
         _ => Err(CompileError::Refused(format!(
@@ -379,6 +390,8 @@ pub fn compile_child(arguments: &[String]) -> u8 {
 fn work_on_stdin(arguments: &[String]) -> Result<(), (u8, String)> {
     let unable = |words: String| (UNABLE, words);
     let own = || unable(format!("\"{SUBCOMMAND}\" is for the host itself"));
+    let is_foreground = arguments.first().is_some_and(|first| first == FOREGROUND);
+    let arguments = &arguments[usize::from(is_foreground)..];
     let [work, engine, memory, seconds] = arguments else {
         return Err(own());
     };
@@ -388,7 +401,7 @@ fn work_on_stdin(arguments: &[String]) -> Result<(), (u8, String)> {
         text.parse::<u64>()
             .map_err(|_| unable(format!("\"{text}\" is not a number")))
     };
-    confine(number(memory)?, number(seconds)?)
+    confine(number(memory)?, number(seconds)?, is_foreground)
         .map_err(|error| unable(format!("it cannot be confined ({error})")))?;
     let own = seam::compatibility().map_err(|error| unable(error.to_string()))?;
     if *engine != own {
@@ -411,7 +424,7 @@ fn work_on_stdin(arguments: &[String]) -> Result<(), (u8, String)> {
 }
 
 /// Bounds this process, for good.
-fn confine(memory: u64, seconds: u64) -> io::Result<()> {
+fn confine(memory: u64, seconds: u64, is_foreground: bool) -> io::Result<()> {
     use rustix::process::{Resource, Rlimit, nice, setrlimit};
 
     let limit = |most: u64| Rlimit {
@@ -424,8 +437,10 @@ fn confine(memory: u64, seconds: u64) -> io::Result<()> {
     let cores = thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
     setrlimit(Resource::Cpu, limit(seconds.saturating_mul(cores)))?;
     setrlimit(Resource::Core, limit(0))?;
-    // Tasks go first: the lowest priority there is.
-    nice(19)?;
+    if !is_foreground {
+        // Tasks go first: the lowest priority there is.
+        nice(19)?;
+    }
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     Ok(())

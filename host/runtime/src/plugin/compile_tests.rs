@@ -69,10 +69,7 @@ fn every_end_of_the_child_has_its_words() {
     );
     check(
         "echo memory allocation of 9 bytes failed >&2; kill -ABRT $$",
-        &refused(
-            "it needs more than 64 MiB to be compiled; make it smaller or raise the bound \
-             [compile-failed]",
-        ),
+        &refused("it needs more than 64 MiB to be compiled; make it smaller [compile-failed]"),
     );
     check(
         "echo panicked >&2; exit 101",
@@ -89,7 +86,7 @@ fn a_child_past_its_time_is_ended() {
         timeout: Duration::from_millis(30),
         ..BOUNDS
     };
-    let text = "it was not compiled within 30ms; make it smaller or raise the bound \
+    let text = "it was not compiled within 30ms; the machine is too busy or the file too large \
                 [compile-failed]";
     assert_eq!(
         run("exec cat /dev/zero >/dev/null", bounds),
@@ -132,4 +129,15 @@ fn the_child_refuses_what_is_not_its_hosts_call() {
         compile_child(&["x".to_owned(), "y".to_owned(), "z".to_owned()]),
         UNABLE
     );
+}
+
+#[test]
+fn a_child_in_the_foreground_reads_the_same_arguments() {
+    let command = CompileCommand::this_binary()
+        .expect("it is found")
+        .in_foreground();
+    let flag = command.arguments[1].to_str().expect("text");
+    let arguments = [flag, "compile", "engine", "much", "1"].map(str::to_owned);
+    let words = "\"much\" is not a number".to_owned();
+    assert_eq!(work_on_stdin(&arguments), Err((UNABLE, words)));
 }
