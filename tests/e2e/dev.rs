@@ -130,7 +130,7 @@ fn a_project_is_built_served_and_built_again_when_it_changes() {
     put(&host, "trap");
     says(&host, "of work: trapped");
     says(&host, "the body says trap");
-    says(&host, "oncue task export");
+    says(&host, "oncue replay");
     assert_eq!(host.get("/v1/plugins/work").json()["digest"], second);
     // A bad component is said too, and the one before serves on.
     folder.write("prebuilt.wasm", b"no component");

@@ -263,3 +263,22 @@ fn what_cannot_be_replayed_is_refused_with_its_cure() {
         says(&desk.run(&["replay", "file.json"], code), cure);
     }
 }
+
+#[test]
+fn a_fix_is_given_the_state_that_the_failure_never_read() {
+    let desk = Desk::with(&["traps"]);
+    desk.alter("traps", &json!({"grants": {"put": ["totals"]}}));
+    let letter = desk.fails("traps", r#"{"kind":"book","amount":1}"#);
+    let fix = [
+        letter.as_str(),
+        "--plugin",
+        sample("running-total").component,
+    ];
+    says(&desk.replay(&fix, "diverged")["replayed"], "--state");
+    for (state, total) in [("total.book=41", ":42}"), ("total.book", ":1}")] {
+        let report = desk.replay(&[&fix[..], &["--state", state]].concat(), "cured");
+        says(&report["puts"][0]["text"], total);
+    }
+    let twice = ["replay", &letter, "--state", "a", "--state", "a=1"];
+    says(&desk.run(&twice, 2), "given already");
+}

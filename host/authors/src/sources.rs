@@ -4,6 +4,8 @@ use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use oncue_terminal::render::Screen;
+
 use crate::project::{PROJECT_FILE, Project};
 
 /// Folders of build tools, at any depth.
@@ -39,8 +41,19 @@ impl Project {
         by_name || self.ignore.iter().chain(&self.cases).any(|it| it == path)
     }
 
+    /// Says so when the component lacks a change of its sources.
+    pub(crate) fn warn_if_stale(&self, screen: &Screen) {
+        if let (Some(build), Some(source)) = (&self.build, self.newer_source()) {
+            screen.say(&format!(
+                "warning: \"{}\" is newer than the component that is tested; in the project's \
+                 folder run: {build}",
+                source.display()
+            ));
+        }
+    }
+
     /// A source file that was changed after the component was built, if there is one.
-    pub(crate) fn newer_source(&self) -> Option<PathBuf> {
+    fn newer_source(&self) -> Option<PathBuf> {
         let modified = |path: &Path| fs::metadata(path).and_then(|it| it.modified()).ok();
         let built = modified(&self.component);
         let (mut folders, mut left) = (vec![self.folder.clone()], MAX_ENTRIES);

@@ -26,6 +26,7 @@ pub(crate) const FILES: &[(&str, &str)] = files![
     "kits.md",
     "languages.md",
     "queues.wit",
+    "replay.md",
     "testing.md",
     "toolchains.md",
     "types.wit",

@@ -41,6 +41,9 @@ pub struct ReplayArgs {
     /// Use what this manifest sets in place of the recorded limits, grants and configuration
     #[arg(long, value_name = "FILE")]
     pub manifest: Option<PathBuf>,
+    /// State that the recording lacks; KEY alone says that the key is absent; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", conflicts_with = "save")]
+    pub state: Vec<String>,
     /// The verdict that exits with 0 [default: cured with --plugin or --manifest, else same-end]
     #[arg(long, value_enum, value_name = "VERDICT")]
     pub expect: Option<Verdict>,

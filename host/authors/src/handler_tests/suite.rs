@@ -54,13 +54,7 @@ impl Subject {
             );
             return Err(Failure::new(Exit::NotFound, message));
         }
-        if let (Some(build), Some(source)) = (&project.build, project.newer_source()) {
-            screen.say(&format!(
-                "warning: \"{}\" is newer than the component that is tested; in the project's \
-                 folder run: {build}",
-                source.display()
-            ));
-        }
+        project.warn_if_stale(screen);
         Ok(Self {
             plugin: project.component,
             manifest: args.manifest.clone().or(project.manifest),

@@ -56,6 +56,8 @@ pub(super) fn run(context: &Context, args: &ReplayArgs) -> Result<(), Failure> {
             component.digest
         )
         .into(),
+        // Where `oncue dev` keeps it.
+        format!(".oncue/data/plugins-kept/{}.wasm", component.digest).into(),
         format!("{}/{}.wasm", config.text("plugins-dir"), component.plugin).into(),
     ];
     replay::run(&context.screen, args, &recording, &on_host)

@@ -189,7 +189,7 @@ impl<'a> News<'a> {
         if record.outcome.is_some_and(Outcome::is_failure) {
             let id = record.id;
             lines.push(format!(
-                "  more: oncue task show {id}; to run it again: oncue task export {id}"
+                "  more: oncue task show {id}; to run it again: oncue replay {id}"
             ));
         }
         lines

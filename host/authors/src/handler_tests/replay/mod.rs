@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use oncue_core::definition::{Patch as _, ProcessAttributes};
-use oncue_manager::contract::recording::{FORMAT, Recording};
+use oncue_manager::contract::recording::{Answer, Blob, Call, Entry, FORMAT, Recording};
 use oncue_manager::queue_manager::replay;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::Screen;
@@ -68,6 +68,7 @@ pub fn run(
     if args.manifest.is_some() {
         tried.process = by_manifest;
     }
+    add_state(&mut tried, &args.state)?;
     let replayed = replay(tried, bench.tasks.clone()).map_err(|error| {
         let reason = match new.style.works_the_queue() == old.style.works_the_queue() {
             true => error.0,
@@ -90,6 +91,11 @@ pub fn run(
             None => format!("as recorded, unlike the plugin's manifest: {changes}; see --manifest"),
         });
     }
+    if !args.state.is_empty() {
+        report
+            .notes
+            .push("the host's state may differ from --state".to_owned());
+    }
     report.show(screen)?;
     let tries_a_fix = args.plugin.is_some() || args.manifest.is_some();
     let usual = if tries_a_fix {
@@ -101,6 +107,26 @@ pub fn run(
         true => Ok(()),
         false => Err(Failure::new(Exit::Failed, "")),
     }
+}
+
+/// Adds answers for keys that the failed version did not get as far as reading.
+fn add_state(recording: &mut Recording, given: &[String]) -> Result<(), Failure> {
+    for text in given {
+        let (key, value) = match text.split_once('=') {
+            Some((key, value)) => (key, Some(Blob(value.to_owned().into()))),
+            None => (text.as_str(), None),
+        };
+        let call = Call::State {
+            key: key.to_owned(),
+        };
+        if recording.calls.iter().any(|entry| entry.call == call) {
+            let text = format!("state \"{key}\" is recorded or given already; leave it out");
+            return Err(Failure::new(Exit::Usage, text));
+        }
+        let answer = Answer::Value(value);
+        recording.calls.push(Entry { call, answer });
+    }
+    Ok(())
 }
 
 /// The names of the attributes that differ, but for those that no call depends on.
@@ -131,6 +157,7 @@ fn load(
         .map_or_else(|| find(recorded, on_host), Ok)?;
     let (component, manifest) = if named.is_dir() {
         let project = Project::read(&named)?;
+        project.warn_if_stale(screen);
         (
             project.component,
             args.manifest.clone().or(project.manifest),

@@ -69,6 +69,11 @@ impl TaskSession {
 
     /// Ends a replay at a call to which it has no answer.
     pub fn unanswered(&self, call: &Call) -> PortError {
-        self.diverge(&format!("an answer to this {call}"))
+        let cure = if matches!(call, Call::State { .. }) {
+            "; give one with --state KEY=VALUE"
+        } else {
+            ""
+        };
+        self.diverge(&format!("an answer to this {call}{cure}"))
     }
 }
