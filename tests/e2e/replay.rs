@@ -282,3 +282,20 @@ fn a_fix_is_given_the_state_that_the_failure_never_read() {
     let twice = ["replay", &letter, "--state", "a", "--state", "a=1"];
     says(&desk.run(&twice, 2), "given already");
 }
+
+#[test]
+fn an_export_warns_that_its_case_sends_real_requests() {
+    let desk = Desk::with(&["traps"]);
+    for origins in [vec![], vec![closed_port::url()]] {
+        desk.alter("traps", &json!({"grants": {"http": origins}}));
+        let letter = desk.fails("traps", "x");
+        let task = desk.host.record_of("traps", &letter)["id"].to_string();
+        let output = Command::new(env!("CARGO_BIN_EXE_oncue"))
+            .args(["task", "export", &task, "--url", &desk.host.url])
+            .current_dir(desk.home.path())
+            .output()
+            .unwrap();
+        let talk = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(talk.contains("really sends"), !origins.is_empty(), "{talk}");
+    }
+}

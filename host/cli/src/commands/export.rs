@@ -20,6 +20,9 @@ use crate::client::Request;
 /// Longest body within `input.json`, in characters; a longer one has a file of its own.
 const MAX_INLINE: usize = 64 << 10;
 
+const REAL_REQUESTS: &str = "warning: this handler may make HTTP requests, and \"oncue test\" \
+    really sends them, with this message, at every run; \"oncue replay\" sends none";
+
 /// Exports a failed task.
 pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     let request = Request::get(&["tasks", &args.task, "case"])
@@ -30,7 +33,12 @@ pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
     let screen = &context.screen;
     // By its message, since a task that still runs may have failed again meanwhile.
     match replay::fetch(context, &args.task, at(&case, "message").as_str()) {
-        Ok(recording) => replay::save(&folder.join(replay::IN_CASE), &recording)?,
+        Ok(recording) => {
+            replay::save(&folder.join(replay::IN_CASE), &recording)?;
+            if may_send_requests(&recording) {
+                screen.say(REAL_REQUESTS);
+            }
+        }
         Err(failure) => screen.say(&format!("note: no {}: {failure}", replay::IN_CASE)),
     }
     if screen.is_json() {
@@ -49,6 +57,12 @@ pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
         ));
     }
     Ok(())
+}
+
+/// By its grants, since a fix may reach a request that the failure did not.
+fn may_send_requests(recording: &str) -> bool {
+    oncue_authors::handler_tests::replay::parse(recording)
+        .is_ok_and(|recording| !recording.process.grants.http.is_empty())
 }
 
 fn name(task: &str, args: &ExportArgs) -> String {
