@@ -87,6 +87,7 @@ fn the_rust_kit_does_a_handlers_usual_work() {
     if has(&["cargo"]) {
         let kit = Kit::check("rust", "src/lib.rs");
         kit.fails("add", "{}", "not the expected JSON: missing field `name`");
+        kit.puts("fraction", "985.6906946328695", "985.6906946328695");
         kit.fails("forward", "kit out", "[invalid-name]");
         let told = kit.fails("options", "", "retry: no region").to_string();
         assert!(told.contains("src/lib.rs:"), "{told}");
@@ -104,6 +105,9 @@ fn the_javascript_kit_does_a_handlers_usual_work() {
             "busy",
             "retry: busy (in this retry, \"delay\"",
         );
+        let numbers = "[1234567890123456789,-9007199254740993,0.5,1e+30]";
+        kit.fails("json", numbers, numbers);
+        kit.fails("date", "soon", "an invalid date");
         kit.fails("unawaited", "", "a promise; await it (handler.ts:");
         kit.fails(
             "given-options",

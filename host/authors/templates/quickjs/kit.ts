@@ -99,7 +99,10 @@ export class Message {
     }
   }
 
-  /** The parsed body; throws a {@link Reject} if it is not JSON. `T` is not checked. */
+  /**
+   * The parsed body; throws a {@link Reject} if it is not JSON. `T` is not checked. Whole numbers
+   * from 2^53 are `bigint`.
+   */
   json<T = unknown>(): T {
     const text = this.text();
     const json = text.startsWith("\ufeff") ? text.slice(1) : text;
@@ -112,9 +115,16 @@ export class Message {
   }
 }
 
+/** Keeps every digit of a whole number that a `number` would round. */
+function exact(_key: string, value: unknown, context?: { source?: string }): unknown {
+  if (typeof value !== "number" || Math.abs(value) <= Number.MAX_SAFE_INTEGER) return value;
+  const source = context?.source ?? "";
+  return /^-?\d+$/.test(source) ? BigInt(source) : value;
+}
+
 function parse<T>(text: string, failure: (why: string) => Error): T {
   try {
-    return JSON.parse(text);
+    return /\d{16}/.test(text) ? JSON.parse(text, exact) : JSON.parse(text);
   } catch (error) {
     throw error instanceof SyntaxError ? failure(error.message) : error;
   }
@@ -125,14 +135,20 @@ const NOT_JSON = [
   [Promise, "a promise; await it"],
   [Map, "a Map; use Object.fromEntries"],
   [Set, "a Set; use Array.from"],
+  [ArrayBuffer, "an ArrayBuffer; encode it as text"],
+  [Error, "an error; use its message"],
   [Message, "a message; use its forward, text or json"],
 ] as const;
+
+const { rawJSON } = JSON as JSON & { rawJSON(text: string): unknown };
 
 function stringify(value: unknown): string {
   const refuse = (what: unknown): never => {
     throw new TypeError(`JSON cannot hold ${what}`);
   };
-  const checked = (key: string, part: unknown) => {
+  const checked = function (this: Record<string, unknown>, key: string, part: unknown) {
+    if (typeof part === "bigint") return rawJSON(String(part));
+    if (part === null && this[key] instanceof Date) refuse(`an invalid date (at "${key}")`);
     if (typeof part === "number" && !Number.isFinite(part)) refuse(`${part} (at "${key}")`);
     if (typeof part === "object") {
       for (const [kind, what] of NOT_JSON) if (part instanceof kind) refuse(what);
