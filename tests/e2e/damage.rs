@@ -54,7 +54,10 @@ impl Original {
         let mut bodies = BTreeMap::new();
         let [earlier, files] = [0, MESSAGES].map(|first| {
             let host = home.start_with(FLAGS, &[]);
-            host.define_plain("kept");
+            host.define(
+                "kept",
+                json!({"trigger": "none", "idempotency-window": "1d"}),
+            );
             host.define_plain("totals");
             host.wait_for_plugin("running-total", "ready");
             host.put("running-total", br#"{"kind": "all", "amount": 21}"#);
@@ -65,7 +68,7 @@ impl Original {
                     .repeat([10, 1000, 12_000][number % 3])
                     .into_bytes();
                 let option = [
-                    ("oncue-delay", "1h"),
+                    ("oncue-delay", "12h"),
                     ("oncue-group", "g"),
                     ("oncue-expiry", "1d"),
                     ("oncue-correlation-id", "c"),
@@ -133,7 +136,7 @@ impl Original {
         }
     }
 
-    /// Panics at anything that is missing or wrong without a word. `None` when the host has said so.
+    /// Panics at what is missing or wrong without a word. `None` when the host has said so.
     fn check_all_is_there(&self, host: &Host) -> Option<()> {
         let ask = |method, path: &str, headers: &[_], body: &[u8]| {
             let answer = host.request(method, path, headers, body).unwrap();

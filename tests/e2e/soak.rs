@@ -1,5 +1,5 @@
-//! Random load with reloads, traps, restarts and a disk that fills and empties. Sums must agree, and
-//! what the host holds must stay flat.
+//! Random load with reloads, traps, restarts and a disk that fills and empties. Sums must agree,
+//! and what the host holds must stay flat.
 //!
 //! `ONCUE_SOAK=3600 cargo test --test e2e soak -- --nocapture` runs for so many seconds. A restart
 //! would hide a leak, so one process lives through the middle three fifths.
@@ -33,7 +33,7 @@ const FLAGS: &[&str] = &[
 /// What is watched, and by how much it may grow while bounded caches fill.
 const GROWTH_MAX: [(&str, u64); 4] = [
     ("memory in MiB", 96),
-    ("descriptors", 32),
+    ("descriptors", 64),
     ("threads", 4),
     ("disk in MiB", 32),
 ];

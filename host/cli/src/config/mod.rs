@@ -33,6 +33,7 @@ const OTHERS: &[&str] = &[
     "ONCUE_FAIL_POINT",
     "ONCUE_NEED_",
     "ONCUE_SECRET_",
+    "ONCUE_SOAK",
     TOKEN_VARIABLE,
 ];
 
