@@ -19,8 +19,8 @@ pub(super) const MAGIC: [u8; 4] = *b"onc3";
 pub(super) const HEADER_BYTES: usize = 32;
 const LAST_BYTE: u8 = b'\n';
 
-/// A larger buffer is not kept for the next batch, in bytes.
-const KEPT_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// A larger buffer is not kept for the next batch, in bytes. The committer's full batches fit.
+const KEPT_BYTES_MAX: usize = 20 * 1024 * 1024;
 
 /// A batch with room for what the log puts around it, so that it is written in one call.
 #[derive(Debug)]
