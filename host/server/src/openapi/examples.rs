@@ -10,6 +10,7 @@ use utoipa::openapi::request_body::RequestBody;
 /// The example of a parameter.
 fn of_parameter(name: &str, path: &str) -> Option<Value> {
     Some(match name {
+        "queue" if path.ends_with("/import") => json!("oncue.dead-letter"),
         "queue" => json!("orders"),
         "process" | "plugin" => json!("route-orders"),
         "digest" => json!("cc98870281e6"),
