@@ -1,5 +1,5 @@
-//! The store that the first release left (`tests/fixtures/make-data-v2.sh`), opened at the time at
-//! which it was made, so that its leases, delays and keys hold whenever the test runs.
+//! Stores that earlier versions left (`tests/fixtures/make-data-v2.sh`), opened at the time at
+//! which they were made, so that their leases, delays and keys hold whenever the test runs.
 
 use std::fs;
 use std::process::Command;
@@ -20,11 +20,9 @@ use tempfile::TempDir;
 use crate::rig::Rig;
 use crate::values::{name, plain, process_name, request};
 
-fn unpack() -> TempDir {
-    let packed = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../tests/fixtures/data-v2.tar.gz"
-    );
+fn unpack(format: u32) -> TempDir {
+    let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures");
+    let packed = &format!("{fixtures}/data-v{format}.tar.gz");
     let home = tempfile::tempdir().unwrap();
     let status = Command::new("tar")
         .args(["-xzf", packed, "-C"])
@@ -58,7 +56,12 @@ fn start(home: &TempDir, accept_loss: bool) -> (Rig, Arc<EmbeddedStore>) {
 
 #[test]
 fn a84_a_store_of_the_second_format_opens_whole() {
-    check_whole(unpack());
+    check_whole(unpack(2));
+}
+
+#[test]
+fn a84_a_store_of_the_third_format_opens_whole() {
+    check_whole(unpack(3));
 }
 
 #[test]
@@ -72,7 +75,7 @@ fn a_backup_of_the_first_format_is_restored_whole() {
         .output()
         .unwrap()
         .stdout;
-    let home = unpack();
+    let home = unpack(2);
     let path = home.path().join("data/store");
     fs::remove_dir_all(&path).unwrap();
     let options = EmbeddedOptions {
@@ -169,7 +172,7 @@ fn check_whole(home: TempDir) {
 
 #[test]
 fn a_queue_whose_definition_went_with_an_accepted_loss_is_paused_and_keeps_its_messages() {
-    let home = unpack();
+    let home = unpack(2);
     let (mut rig, store) = start(&home, false);
     let log = home.path().join("data/store/0000000000000001.wal");
     let length = || {
