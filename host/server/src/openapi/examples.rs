@@ -84,6 +84,7 @@ fn of_body(method: &str, path: &str) -> Option<Value> {
         }
         ("POST", "/v1/queues/{queue}/import") => json!({ "messages": [{
             "id": "00c0ffee0000000000000042", "body": "{\"order\":4711}",
+            "content-type": "application/json",
             "dead-letter": { "reason": "rejected", "queue": "invoices", "detail": "no amount" },
         }]}),
         ("POST", "/v1/leases/{token}/nack") => {
