@@ -519,7 +519,12 @@ fn top_tells_programs_what_comes_and_what_leaves() {
             "{frame:#}"
         );
         assert!(rate("r", "left") > Some(0.0), "{frame:#}");
-        assert_eq!(rate("q", "left"), Some(0.0), "{frame:#}");
+        // A put under way at a look is in the depth before it is counted, so one may seem to leave.
+        let one_message = 1.0 / 0.5;
+        assert!(
+            rate("q", "left").is_some_and(|left| left <= one_message),
+            "{frame:#}"
+        );
         let idle = json!({ "put": 0.0, "left": 0.0 });
         assert_eq!(frame["rates"]["oncue.dead-letter"], idle, "{frame:#}");
     });
