@@ -495,39 +495,60 @@ fn top_prints_a_frame_into_a_pipe() {
 #[test]
 fn top_tells_programs_what_comes_and_what_leaves() {
     let (_home, host) = with_queues();
-    // Puts and gets go on until a frame has seen some of both, or the test has failed.
-    let (ends, seen) = std::sync::mpsc::sync_channel::<()>(0);
-    std::thread::scope(|scope| {
-        let host = &host;
-        scope.spawn(move || {
-            let going = || matches!(seen.try_recv(), Err(std::sync::mpsc::TryRecvError::Empty));
-            while going() {
-                host.put("q", b"stays");
-                host.put("r", b"goes");
-                let got = host.post("/v1/queues/r/get", &[]).expect(200);
-                let lease = got.header("oncue-lease").expect("a lease").to_owned();
-                host.post(&format!("/v1/leases/{lease}/ack"), &[])
-                    .expect(204);
-            }
-        });
-        let until_here = ends;
-        let frame = json_of(host, &["top", "--once", "--interval", "500ms"]);
-        drop(until_here);
-        let rate = |queue: &str, which: &str| frame["rates"][queue][which].as_f64();
+    let top = Command::new(env!("CARGO_BIN_EXE_oncue"))
+        .args([
+            "top",
+            "--once",
+            "--interval",
+            "3s",
+            "-o",
+            "json",
+            "--url",
+            &host.url,
+        ])
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("it runs");
+    let id = top.id().to_string();
+    let signal = |name: &str| {
         assert!(
-            rate("q", "put") > Some(0.0) && rate("r", "put") > Some(0.0),
-            "{frame:#}"
-        );
-        assert!(rate("r", "left") > Some(0.0), "{frame:#}");
-        // A put under way at a look is in the depth before it is counted, so one may seem to leave.
-        let one_message = 1.0 / 0.5;
-        assert!(
-            rate("q", "left").is_some_and(|left| left <= one_message),
-            "{frame:#}"
-        );
-        let idle = json!({ "put": 0.0, "left": 0.0 });
-        assert_eq!(frame["rates"]["oncue.dead-letter"], idle, "{frame:#}");
+            Command::new("kill")
+                .args([name, &id])
+                .status()
+                .unwrap()
+                .success()
+        )
+    };
+    // It is held between its two looks: a put under way at one is in the depth but not yet counted.
+    until("the first look", || {
+        std::fs::read_to_string(format!("/proc/{id}/wchan"))
+            .unwrap()
+            .contains("nanosleep")
     });
+    signal("-STOP");
+    host.put("q", b"stays");
+    host.put("r", b"goes");
+    let got = host.post("/v1/queues/r/get", &[]).expect(200);
+    let lease = got.header("oncue-lease").expect("a lease");
+    host.post(&format!("/v1/leases/{lease}/ack"), &[])
+        .expect(204);
+    signal("-CONT");
+    let output = top.wait_with_output().expect("it ends");
+    assert!(output.status.success());
+    let frame: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let one = frame["rates"]["q"]["put"].as_f64().expect("a rate");
+    assert!(one > 0.0, "{frame:#}");
+    for (queue, put, left) in [
+        ("q", one, 0.0),
+        ("r", one, one),
+        ("oncue.dead-letter", 0.0, 0.0),
+    ] {
+        assert_eq!(
+            frame["rates"][queue],
+            json!({ "put": put, "left": left }),
+            "{frame:#}"
+        );
+    }
 }
 
 #[test]

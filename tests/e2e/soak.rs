@@ -33,7 +33,7 @@ const FLAGS: &[&str] = &[
 /// What is watched, and by how much it may grow while bounded caches fill.
 const GROWTH_MAX: [(&str, u64); 4] = [
     ("memory in MiB", 96),
-    ("descriptors", 64),
+    ("descriptors", 32),
     ("threads", 4),
     ("disk in MiB", 32),
 ];
