@@ -52,7 +52,9 @@ fn first_to_catch(canary: &'static str) -> Option<u64> {
 
 /// The exit code of `cargo sim`, and what it prints.
 fn sim(arguments: &str) -> (Option<i32>, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_oncue-sim"));
+    // Not `env!`: `.cargo/rustc-wrapper` runs in `sh`, which may drop variables with a dash.
+    let binary = std::env::var_os("CARGO_BIN_EXE_oncue-sim").expect("cargo names the binary");
+    let mut command = Command::new(binary);
     let output = command
         .args(arguments.split(' '))
         .output()
