@@ -75,9 +75,10 @@ fn only_the_runtime_names_wasmtime() {
 }
 
 /// What each crate may depend on, of ours.
-const DIRECTION: [(&str, &[&str]); 8] = [
+const DIRECTION: [(&str, &[&str]); 9] = [
     ("core", &[]),
     ("store", &["core"]),
+    ("postgres", &["core", "store"]),
     ("manager", &["core", "store"]),
     ("runtime", &["core", "manager", "store"]),
     ("server", &["core", "manager", "store"]),
@@ -89,7 +90,7 @@ const DIRECTION: [(&str, &[&str]); 8] = [
     (
         "cli",
         &[
-            "core", "store", "manager", "runtime", "server", "terminal", "authors",
+            "core", "store", "postgres", "manager", "runtime", "server", "terminal", "authors",
         ],
     ),
 ];
