@@ -14,6 +14,7 @@
 mod adaptive;
 pub mod backup;
 pub mod clock;
+pub mod cluster;
 pub mod count;
 pub mod disk;
 pub mod embedded;
@@ -376,6 +377,11 @@ pub enum StopReason {
     Full,
     /// A sync failed: what is on disk is unknown until a restart has read it back.
     SyncFailed,
+    /// The owner of a shared store has not renewed its lease in time. Commits wait, and nothing new
+    /// should begin; it ends by itself.
+    Unconfirmed,
+    /// This host does not own the shared store any more.
+    Moved,
     /// The store was closed.
     Closed,
 }
@@ -476,8 +482,14 @@ pub enum CommitError {
     /// The store does not write any more. Nothing was written.
     #[error("the store has stopped writing: {0} [store-stopped]")]
     Stopped(String),
-    /// A sync failed: the unit may or may not be there after the restart.
-    #[error("it is unknown whether the unit is durable: {0}; restart, then look [commit-unknown]")]
+    /// This host does not own the shared store any more. Nothing was written.
+    #[error("the store is moving to another host; send the request again [store-moved]")]
+    Moved,
+    /// A sync failed, or the line to the database: the unit may or may not be there.
+    #[error(
+        "it is unknown whether the unit is durable: {0}; look before repeating it \
+         [commit-unknown]"
+    )]
     Unknown(String),
 }
 

@@ -83,6 +83,7 @@ impl From<CommitError> for ApiError {
             CommitError::QueueNotEmpty(_) => Code::QueueNotEmpty,
             CommitError::Full => Code::StoreFull,
             CommitError::Busy { .. } => Code::StoreBusy,
+            CommitError::Moved => Code::StoreMoved,
             CommitError::Unknown(_) => Code::CommitUnknown,
             _ => Code::StoreStopped,
         };

@@ -155,6 +155,12 @@ impl Committer {
                 if inbox.closing {
                     return self.progress;
                 }
+                if let Some(log) = &self.shared.shared_log {
+                    self.shared
+                        .arrived
+                        .wait_for(&mut inbox, log.member.beat() / 4);
+                    break;
+                }
                 self.shared.arrived.wait(&mut inbox);
             }
             drop(inbox);
@@ -164,6 +170,7 @@ impl Committer {
 
     /// Writes one batch and answers its units; false when none waited.
     pub(super) fn step(&mut self) -> bool {
+        self.shared.keep_lease();
         let mut units = std::mem::take(&mut self.spare);
         let has_work = self.gather(&mut units);
         if has_work {
@@ -200,18 +207,18 @@ impl Committer {
         true
     }
 
-    fn has_stopped(&self) -> bool {
-        self.shared.stop_reason() == Some(StopReason::SyncFailed)
-    }
-
     /// Does with all of them what can be done.
     fn process(&mut self, units: &mut VecDeque<QueuedUnit>) {
         let shared = self.shared.clone();
         let Some(engine) = &*shared.engine.read() else {
-            return self.refuse(units, &CommitError::Stopped("it is closed".to_owned()));
+            return self.refuse(units, &shared.closed_refusal());
         };
         let has_room = shared.make_room_in_overlay(engine);
-        if self.has_stopped() {
+        let stop = shared.stop_reason();
+        if stop == Some(StopReason::Moved) {
+            return self.refuse(units, &CommitError::Moved);
+        }
+        if stop == Some(StopReason::SyncFailed) {
             let why = "a sync failed; restart, so that what is on disk can be read back";
             return self.refuse(units, &CommitError::Stopped(why.to_owned()));
         }
@@ -407,20 +414,22 @@ impl Committer {
     }
 
     fn write_failed(&self, fault: &WriteFault, prepared: Prepared) {
-        let error = match fault {
+        if matches!(fault, WriteFault::Write(_)) {
+            self.shared.index.lock().unmark(&prepared.batch);
+        }
+        let error = self.shared.shared_refusal(fault).unwrap_or_else(|| match fault {
             WriteFault::Sync(_) => {
                 self.shared.stop_for_good(fault);
-                CommitError::Unknown(format!("a sync failed ({fault})"))
+                CommitError::Unknown(format!("a sync failed ({fault}), so restart the host"))
             }
             WriteFault::Write(error) => {
                 if self.shared.stop_reason().is_none() {
                     tracing::error!(%error, "a write failed: puts are refused until there is room");
                 }
                 self.shared.stop(StopReason::Full);
-                self.shared.index.lock().unmark(&prepared.batch);
                 CommitError::Full
             }
-        };
+        });
         self.shared.refuse_uncommitted(&prepared.noted);
         for (answer, _) in prepared.answers {
             answer.send(Err(error.clone()));

@@ -45,7 +45,7 @@ const BALLAST_FILE: &str = "ballast";
 pub(super) enum Marker {
     /// From an opening until a clean end.
     Running,
-    /// While indexes are made anew; an opening that finds it begins that again.
+    /// While indexes or a copy are made anew; an opening that finds it begins that again.
     Rebuilding,
 }
 
@@ -298,6 +298,21 @@ impl DataDir {
                 let file = file.strip_prefix(store).unwrap_or(&file).display();
                 Ok(Some(format!("\"{file}\" is missing or damaged")))
             }
+        }
+    }
+
+    /// A copy may be deleted at any time, so a store of its own must not be taken for one.
+    pub(super) fn refuse_own_log(&self) -> Result<(), OpenError> {
+        let names = self.disk.list().map_err(|error| self.disk_error(error))?;
+        match names
+            .iter()
+            .any(|name| is_segment(name) || name == ENGINE_FOLDER)
+        {
+            true => Err(OpenError::Foreign {
+                path: self.path.clone(),
+                found: "the store of a single host".to_owned(),
+            }),
+            false => Ok(()),
         }
     }
 

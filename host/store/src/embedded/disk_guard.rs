@@ -33,16 +33,7 @@ impl DiskGuard {
 
     /// Steps once an interval, until the store closes.
     pub(super) fn run(mut self) {
-        loop {
-            let mut inbox = self.shared.inbox.lock();
-            if !inbox.closing {
-                let interval = self.shared.options.guard_interval;
-                self.shared.ending.wait_for(&mut inbox, interval);
-            }
-            if inbox.closing {
-                return;
-            }
-            drop(inbox);
+        while self.shared.rest() {
             self.step();
         }
     }
@@ -52,6 +43,7 @@ impl DiskGuard {
         let Some(engine) = &*shared.engine.read() else {
             return;
         };
+        shared.watch_lease(engine);
         shared.look_at_disk();
         self.checkpoint(engine);
         let is_full = shared.stop_reason() == Some(StopReason::Full);

@@ -20,11 +20,14 @@ use super::overlay::{Overlay, Source};
 pub(super) use super::view::View;
 use crate::StoreError;
 use crate::disk::{is_damage, is_shortage};
-use crate::log::{Appended, Findings, Frame, Log, Position};
+use crate::log::{Appended, Findings, Frame, Log, Position, WRITE_AGAIN};
 use crate::tables::Tables;
 
 /// Room for so many rows is kept from one batch to the next.
 const STAGED_ROWS_KEPT: usize = 16 * 1024;
+
+/// How often a batch is written that turns out absent by chance.
+const WRITES_MAX: usize = 4;
 
 /// Why rows are not on disk.
 #[derive(Debug, thiserror::Error)]
@@ -43,6 +46,13 @@ impl From<io::Error> for WriteFault {
             true => Self::Write(error),
             false => Self::Sync(error),
         }
+    }
+}
+
+impl From<WriteFault> for io::Error {
+    fn from(fault: WriteFault) -> Self {
+        let (WriteFault::Write(error) | WriteFault::Sync(error)) = fault;
+        error
     }
 }
 
@@ -88,7 +98,7 @@ struct Staged {
 
 /// An open engine.
 pub(super) struct Engine {
-    pub(super) log: Box<dyn Log>,
+    pub(super) log: Arc<dyn Log>,
     pub(super) tables: Arc<dyn Tables>,
     pub(super) layers: Mutex<Layers>,
     pub(super) rows_read: Arc<AtomicU64>,
@@ -105,7 +115,7 @@ pub(super) struct Engine {
 impl Engine {
     /// An engine that shows the tables alone, until [`Self::replay`].
     pub(super) fn new(
-        log: Box<dyn Log>,
+        log: Arc<dyn Log>,
         tables: Arc<dyn Tables>,
         folded: &FoldRow,
         layer_bytes: u64,
@@ -122,19 +132,33 @@ impl Engine {
             table_bytes: AtomicU64::new(0),
             damage: Arc::default(),
         };
+        engine.view.overlay.write().end = folded.position;
         engine.measure_tables();
         engine
     }
 
     /// Publishes the batches of the log that the engine has not seen.
     pub(super) fn replay(&self) -> io::Result<Findings> {
-        let seen = self.layers.lock().end.position;
+        self.follow(u64::MAX)
+    }
+
+    /// The same, when the tables can have no row of a batch above `maybe_folded`.
+    pub(super) fn follow(&self, maybe_folded: u64) -> io::Result<Findings> {
         let mut rows = Vec::new();
-        self.log.read_after(seen, &mut |position, batch| {
+        self.log.read_after(self.end(), &mut |position, batch| {
             changes::decode(batch, &mut rows)?;
-            self.show(position, batch.len(), &mut rows, Source::Replayed);
+            let source = match position.number > maybe_folded {
+                true => Source::Appended,
+                false => Source::Replayed,
+            };
+            self.show(position, batch.len(), &mut rows, source);
             Ok(())
         })
+    }
+
+    /// Of the last batch that is published.
+    pub(super) fn end(&self) -> Position {
+        self.layers.lock().end.position
     }
 
     /// All that is published, now and later.
@@ -225,11 +249,7 @@ impl Engine {
                 .apply(0, rows.iter().cloned(), Source::Replayed);
         }
         let begun = stopwatch();
-        let appended = match self.log.append(frame) {
-            Appended::Unknown(_) => self.log.settle(),
-            known => known,
-        };
-        let fault = match appended {
+        let fault = match self.append_and_settle(frame) {
             Appended::Durable(end) => {
                 *position = Some(end);
                 return Ok(stopwatch().saturating_sub(begun));
@@ -240,6 +260,20 @@ impl Engine {
         rows.clear();
         frame.clear();
         Err(fault)
+    }
+
+    fn append_and_settle(&self, frame: &mut Frame) -> Appended {
+        let mut write = || match self.log.append(frame) {
+            Appended::Unknown(_) => self.log.settle(),
+            known => known,
+        };
+        for _ in 1..WRITES_MAX {
+            match write() {
+                Appended::Absent(error) if error.kind() == WRITE_AGAIN => {}
+                appended => return appended,
+            }
+        }
+        write()
     }
 
     /// Shows the batch that was appended last.
@@ -258,10 +292,10 @@ impl Engine {
 
     fn show(&self, position: Position, bytes: usize, rows: &mut Vec<Change>, source: Source) {
         let count = rows.len();
-        self.view
-            .overlay
-            .write()
-            .apply(position.number, rows.drain(..), source);
+        let mut overlay = self.view.overlay.write();
+        overlay.apply(position.number, rows.drain(..), source);
+        overlay.end = position;
+        drop(overlay);
         // Only now may a fold go up to it.
         self.layers.lock().add(position, bytes, count);
     }
@@ -299,6 +333,7 @@ impl Engine {
         Fold {
             overlay,
             tables,
+            log: self.log.as_ref(),
             position,
             salt: self.salt,
         }
@@ -316,6 +351,10 @@ impl Engine {
     /// Hands an error on, and remembers it if it is damage.
     pub(super) fn note(&self, error: StoreError) -> StoreError {
         self.damage.note(error)
+    }
+
+    pub(super) fn failed_read(&self, space: Space, error: &io::Error) -> StoreError {
+        self.damage.failed_read(space, error)
     }
 
     /// The first damage that was met.

@@ -12,7 +12,7 @@ use super::codec::{FoldRow, encode};
 use super::layout::FOLD_KEY;
 use super::overlay::{Item, Overlay, is_written_once};
 use crate::fail_point;
-use crate::log::Position;
+use crate::log::{Log, Position};
 use crate::tables::{Space, Tables};
 
 /// Entries that are taken or evicted before commits and reads get their turn.
@@ -21,6 +21,7 @@ const LOCKED_TOGETHER: usize = 512;
 pub(super) struct Fold<'a> {
     pub(super) overlay: &'a RwLock<Overlay>,
     pub(super) tables: &'a dyn Tables,
+    pub(super) log: &'a dyn Log,
     pub(super) position: Position,
     pub(super) salt: u32,
 }
@@ -49,6 +50,7 @@ impl Fold<'_> {
                 );
             }
             if !rows.is_empty() {
+                self.log.before_fold()?;
                 self.tables.ingest(space, &rows)?;
                 fail_point::abort_at(fail_point::FOLD_ABORT);
             }
@@ -91,7 +93,7 @@ impl Fold<'_> {
     }
 
     fn fold_row(&self) -> Item {
-        let newest = self.overlay.read().newest;
+        let newest = self.overlay.read().end.number;
         let row = FoldRow {
             salt: self.salt,
             position: self.position,

@@ -14,7 +14,9 @@
 //! | `committer`, `prepared`, `apply` | the batch becomes durable, then visible |
 //! | `opening`, `recovery`, `loading` | opening |
 //! | `verify`, `rebuild`, `archive`, `legacy` | finding damage, going on after it; older formats |
-//! | `data_dir`, `disk_guard`, `shared`, `options` | the directory, the disk's room, the threads |
+//! | `data_dir`, `disk_guard`, `options` | the directory, the disk's room |
+//! | `shared`, `drivers` | the threads |
+//! | `follower`, `copy`, `owning`, `base` | on a log that [hosts share](crate::cluster) |
 //!
 //! A persistent message is on disk before its commit is answered. One that is not lives in memory,
 //! within [`EmbeddedOptions::volatile_bytes_max`]; it is counted and taken like the others and is
@@ -26,6 +28,7 @@
 
 mod apply;
 mod archive;
+mod base;
 mod body_row;
 mod browse;
 mod cached;
@@ -33,8 +36,10 @@ mod changes;
 mod check;
 mod codec;
 mod committer;
+mod copy;
 mod data_dir;
 mod disk_guard;
+mod drivers;
 mod due;
 mod encoded;
 mod engine;
@@ -42,6 +47,7 @@ mod facts;
 mod fill;
 mod finish;
 mod fold;
+mod follower;
 mod forget;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -58,6 +64,7 @@ mod message_plan;
 mod opening;
 mod options;
 mod overlay;
+mod owning;
 mod plan;
 mod prepared;
 mod rebuild;
@@ -80,18 +87,18 @@ mod window;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::JoinHandle;
 
 use oncue_core::message::Message;
 use oncue_core::unit_of_work::{Chain, OwnerId};
 use parking_lot::Mutex;
 
+pub use self::follower::{Follower, Step};
 pub use self::options::{EmbeddedOptions, OpenError};
 pub use self::verify::Verdict;
 
-use self::committer::Committer;
+use self::copy::Merging;
 use self::data_dir::{DataDir, Marker};
-use self::disk_guard::DiskGuard;
+use self::drivers::Drivers;
 use self::engine::{Engine, WriteFault};
 use self::facts::Facts;
 use self::index::Index;
@@ -100,6 +107,7 @@ use self::layout::QueueNo;
 use self::look::read_message;
 use self::plan::{Batch, Progress};
 use self::shared::StoreState;
+use crate::cluster::SharedLog;
 use crate::disk::Disk;
 use crate::tables::Tables;
 use crate::{Recovered, Select, StoreError, Take, fail_point};
@@ -112,39 +120,6 @@ pub struct EmbeddedStore {
     shared: Arc<StoreState>,
     recovered: Mutex<Recovered>,
     drivers: Mutex<Option<Drivers>>,
-}
-
-/// Who steps the committer, and the others.
-enum Drivers {
-    Threads(JoinHandle<Progress>, Vec<JoinHandle<()>>),
-    Caller(Box<Committer>, DiskGuard),
-}
-
-impl Drivers {
-    fn spawn(
-        shared: &Arc<StoreState>,
-        committer: Committer,
-        guard: DiskGuard,
-    ) -> std::io::Result<Self> {
-        let named = |name: &str| std::thread::Builder::new().name(name.to_owned());
-        let upkeep = |name, run: fn(&StoreState, &Engine)| {
-            let shared = shared.clone();
-            named(name).spawn(move || {
-                if let Some(engine) = &*shared.engine.read() {
-                    run(&shared, engine);
-                }
-            })
-        };
-        let others = vec![
-            upkeep("oncue-folder", StoreState::run_folder)?,
-            upkeep("oncue-compactor", StoreState::run_compactor)?,
-            named("oncue-disk-guard").spawn(move || guard.run())?,
-        ];
-        Ok(Self::Threads(
-            named("oncue-committer").spawn(move || committer.run())?,
-            others,
-        ))
-    }
 }
 
 impl EmbeddedStore {
@@ -176,8 +151,18 @@ impl EmbeddedStore {
         options: EmbeddedOptions,
     ) -> Result<Self, OpenError> {
         let opened = recovery::open(&dir, tables, &options)?;
+        Self::run(dir, opened, options, None, Merging::default())
+    }
+
+    fn run(
+        dir: DataDir,
+        opened: recovery::Opened,
+        options: EmbeddedOptions,
+        shared_log: Option<Arc<SharedLog>>,
+        merge: Merging,
+    ) -> Result<Self, OpenError> {
         dir.make_ballast();
-        let shared = Arc::new(StoreState::new(
+        let mut shared = StoreState::new(
             options,
             dir,
             opened.engine,
@@ -185,15 +170,12 @@ impl EmbeddedStore {
             opened.recovered.origin,
             opened.first_fresh,
             &opened.progress,
-        ));
-        let committer = Committer::new(shared.clone(), opened.progress);
-        let guard = DiskGuard::new(shared.clone());
+        );
+        shared.shared_log = shared_log;
+        let shared = Arc::new(shared);
         shared.look_at_disk();
-        let drivers = match shared.options.stepped {
-            true => Drivers::Caller(Box::new(committer), guard),
-            false => Drivers::spawn(&shared, committer, guard)
-                .map_err(|error| shared.dir.disk_error(error))?,
-        };
+        let drivers = Drivers::start(&shared, opened.progress, merge)
+            .map_err(|error| shared.dir.disk_error(error))?;
         Ok(Self {
             shared,
             recovered: Mutex::new(opened.recovered),
@@ -204,14 +186,14 @@ impl EmbeddedStore {
     /// Writes one batch of a [stepped](EmbeddedOptions::stepped) store; false when no unit waited.
     pub fn step_committer(&self) -> bool {
         match &mut *self.drivers.lock() {
-            Some(Drivers::Caller(committer, _)) => committer.step(),
+            Some(Drivers::Caller(committer, ..)) => committer.step(),
             _ => false,
         }
     }
 
     /// Has a [stepped](EmbeddedOptions::stepped) store look at its disk once.
     pub fn step_disk_guard(&self) {
-        if let Some(Drivers::Caller(_, guard)) = &mut *self.drivers.lock() {
+        if let Some(Drivers::Caller(_, guard, _)) = &mut *self.drivers.lock() {
             guard.step();
         }
     }
@@ -222,6 +204,13 @@ impl EmbeddedStore {
         engine
             .as_ref()
             .is_some_and(|engine| self.shared.step_upkeep(engine))
+    }
+
+    /// Has a [stepped](EmbeddedOptions::stepped) shared store write a base if due, and prune.
+    pub fn step_base(&self) {
+        if let Some(Drivers::Caller(.., Some(base))) = &mut *self.drivers.lock() {
+            base.step();
+        }
     }
 
     /// Folds the whole log into the tables, in the caller's thread.
@@ -273,7 +262,7 @@ impl EmbeddedStore {
         self.shared.ending.notify_all();
         let (committer, others) = match drivers {
             Drivers::Threads(committer, others) => (committer, others),
-            Drivers::Caller(committer, _) => return Some(committer.run()),
+            Drivers::Caller(committer, ..) => return Some(committer.run()),
         };
         if let Some(engine) = &*self.shared.engine.read() {
             engine.tables.interrupt();

@@ -62,7 +62,7 @@ pub(super) fn is_log_unused(dir: &DataDir) -> Result<bool, OpenError> {
     Ok(is_unused)
 }
 
-fn open_checked(
+pub(super) fn open_checked(
     dir: &DataDir,
     folder: &Path,
     options: &EmbeddedOptions,

@@ -118,6 +118,14 @@ pub enum OpenError {
         /// What is missing.
         what: String,
     },
+    /// The database of a shared store lacks what this host knows to be acknowledged.
+    #[error(
+        "the database lacks acknowledged commits that the copy in \"{}\" has seen: {what}; check \
+         --store, and bring back the server that has them. To go on without them, start each host \
+         once with --accept-loss [store-corrupt]",
+        path.display()
+    )]
+    Diverged { path: PathBuf, what: String },
     /// A row or a file is damaged.
     #[error(
         "data directory \"{}\" is damaged: {what}; restore a backup, or keep what can be read: \

@@ -11,6 +11,7 @@ use oncue_core::canary::canary;
 
 use super::changes::Change;
 use super::codec::{Row, RowKey};
+use crate::log::Position;
 use crate::tables::Space;
 
 /// A key and its row; `None` hides the row in the tables.
@@ -59,8 +60,8 @@ pub(super) enum Source {
 #[derive(Clone, Default)]
 pub(super) struct Overlay {
     spaces: [BTreeMap<SortKey, Entry>; Space::ALL.len()],
-    /// The number of the newest batch in it.
-    pub(super) newest: u64,
+    /// Of the newest batch.
+    pub(super) end: Position,
     /// Counts the times that rows went to the tables: an older scan of those lacks them.
     pub(super) evictions: u64,
 }
@@ -77,7 +78,6 @@ impl Overlay {
         changes: impl Iterator<Item = Change>,
         source: Source,
     ) {
-        self.newest = number;
         let is_news = source == Source::Appended || canary("replayed-rows-cancel");
         for ((space, key), row) in changes {
             match self.spaces[space as usize].entry(SortKey::new(key)) {

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::codec::{FoldRow, FormatRow, Record, encode};
 use super::data_dir::{DataDir, FORMAT, Marker};
-use super::engine::{Engine, WriteFault};
+use super::engine::{Change, Engine, WriteFault};
 use super::index::Index;
 use super::layout::{FOLD_KEY, FORMAT_KEY, OPENING_KEY, Space};
 use super::options::{EmbeddedOptions, OpenError};
@@ -22,7 +22,7 @@ use crate::{Recovered, fail_point};
 pub(super) const SEQUENCE_BITS: u32 = 40;
 
 /// Openings that are passed over after a loss, which may have taken the count of some with it.
-const LOST_OPENINGS_MAX: u32 = 256;
+pub(super) const LOST_OPENINGS_MAX: u32 = 256;
 
 /// Files of the log that make up a layer, about. Only whole files are cut.
 const FILES_PER_LAYER: u64 = 2;
@@ -87,7 +87,7 @@ pub(super) fn replay(
         Some(folded) => folded,
         None => begin_log(dir, tables.as_ref(), options)?,
     };
-    let log = Box::new(file_log(dir, folded.salt, options));
+    let log = Arc::new(file_log(dir, folded.salt, options));
     let engine = Engine::new(log, tables, &folded, options.layer_bytes);
     let mut findings = engine.replay().map_err(|error| dir.read_error(error))?;
     let (end, newest) = (findings.end.number, folded.newest);
@@ -158,7 +158,7 @@ fn begin_log(
 }
 
 /// A row of meta that is never in the log.
-fn stored<T: DeserializeOwned>(
+pub(super) fn stored<T: DeserializeOwned>(
     dir: &DataDir,
     tables: &dyn Tables,
     key: &[u8],
@@ -178,10 +178,7 @@ fn claim(dir: &DataDir, engine: &Engine, seen: u32) -> Result<u32, OpenError> {
         .log
         .claim(seen)
         .map_err(|error| dir.disk_error(error))?;
-    let row = [(
-        (Space::Meta, OPENING_KEY.into()),
-        Some(encode(Space::Meta, OPENING_KEY, &opening)),
-    )];
+    let row = [opening_row(opening)];
     let written = match engine.write_unfolded(row.clone()) {
         Err(WriteFault::Write(_)) => {
             dir.drop_ballast();
@@ -191,6 +188,11 @@ fn claim(dir: &DataDir, engine: &Engine, seen: u32) -> Result<u32, OpenError> {
     };
     written.map_err(|fault| dir.store_error(fault.into()))?;
     Ok(opening)
+}
+
+pub(super) fn opening_row(opening: u32) -> Change {
+    let row = encode(Space::Meta, OPENING_KEY, &opening);
+    ((Space::Meta, OPENING_KEY.into()), Some(row))
 }
 
 /// Claims the log, makes the store agree with what is left, and says what that has cost.

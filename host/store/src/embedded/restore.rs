@@ -8,7 +8,7 @@ use oncue_core::message::MessageId;
 use super::codec::{DedupRow, encode, seal};
 use super::engine::Change;
 use super::layout::{self, Space};
-use super::recovery::SEQUENCE_BITS;
+use super::recovery::{SEQUENCE_BITS, opening_row};
 use super::{EmbeddedOptions, EmbeddedStore, OpenError, closed};
 use crate::backup::{Key, Reader, RestoreError, Target, load};
 use crate::{Store as _, StoreError};
@@ -63,8 +63,7 @@ impl EmbeddedStore {
             ));
         }
         let opening = u32::try_from(id.sequence.0 >> SEQUENCE_BITS).map_err(RestoreError::store)?;
-        let row = encode(Space::Meta, layout::OPENING_KEY, &opening);
-        self.write_rows(vec![((Space::Meta, layout::OPENING_KEY.into()), Some(row))])?;
+        self.write_rows(vec![opening_row(opening)])?;
         self.close();
         Ok(())
     }

@@ -20,9 +20,10 @@ use super::options::EmbeddedOptions;
 use super::plan::{Batch, Effect, Progress};
 use super::uncommitted::Uncommitted;
 use super::upkeep::Upkeep;
-use crate::StopReason;
 use crate::adaptive::AdaptiveMutex;
+use crate::cluster::SharedLog;
 use crate::histogram::Histogram;
+use crate::{CommitError, StopReason};
 
 /// Disk space that the removal of a message takes until its tables are rewritten, in bytes. A plain
 /// message needs about 40; a group, an expiry or a correlation id add theirs.
@@ -32,6 +33,8 @@ const REMOVAL_BYTES: u64 = 128;
 pub(super) struct StoreState {
     pub(super) options: EmbeddedOptions,
     pub(super) dir: DataDir,
+    /// `None` for a store of one host.
+    pub(super) shared_log: Option<Arc<SharedLog>>,
     /// `None` after the end.
     pub(super) engine: RwLock<Option<Engine>>,
     pub(super) index: AdaptiveMutex<Index>,
@@ -77,6 +80,7 @@ impl StoreState {
         Self {
             options,
             dir,
+            shared_log: None,
             rows_read: engine.rows_read.clone(),
             upkeep: Upkeep::default(),
             engine: RwLock::new(Some(engine)),
@@ -111,33 +115,50 @@ impl StoreState {
         let _in_turn = self.announcing.lock();
         {
             let mut stop = self.stop.lock();
-            let is_final = *stop == Some(StopReason::Closed)
-                || (*stop == Some(StopReason::SyncFailed) && why == StopReason::Full);
-            if *stop == Some(why) || is_final {
+            if stop.is_some_and(|old| severity(old) >= severity(why)) {
                 return;
             }
             *stop = Some(why);
         }
         match why {
             StopReason::Full => self.dir.drop_ballast(),
-            StopReason::SyncFailed => self.upkeep.end(),
+            StopReason::SyncFailed | StopReason::Moved => self.upkeep.end(),
+            StopReason::Unconfirmed => tracing::warn!("the lease is overdue: nothing new is begun"),
             StopReason::Closed => {}
         }
         self.emit_stopped(Some(why));
     }
 
-    /// There is room again.
-    pub(super) fn resume(&self) {
+    /// Ends a stop for that reason; false when there is none.
+    pub(super) fn lift(&self, why: StopReason) -> bool {
         let _in_turn = self.announcing.lock();
         {
             let mut stop = self.stop.lock();
-            if *stop != Some(StopReason::Full) {
-                return;
+            if *stop != Some(why) {
+                return false;
             }
             *stop = None;
         }
-        tracing::info!("the store has room again");
         self.emit_stopped(None);
+        true
+    }
+
+    /// Waits for one interval of the guard; false when the store closes.
+    pub(super) fn rest(&self) -> bool {
+        let mut inbox = self.inbox.lock();
+        if !inbox.closing {
+            self.ending
+                .wait_for(&mut inbox, self.options.guard_interval);
+        }
+        !inbox.closing
+    }
+
+    /// The answer to a unit that comes after the end.
+    pub(super) fn closed_refusal(&self) -> CommitError {
+        match self.shared_log {
+            Some(_) => CommitError::Moved,
+            None => CommitError::Stopped("it is closed".to_owned()),
+        }
     }
 
     fn emit_stopped(&self, why: Option<StopReason>) {
@@ -149,7 +170,9 @@ impl StoreState {
 
     /// A sync has failed: nothing is written any more.
     pub(super) fn stop_for_good(&self, error: &dyn std::fmt::Display) {
-        if self.stop_reason() != Some(StopReason::SyncFailed) {
+        if let Some(log) = &self.shared_log {
+            self.resign(log, error);
+        } else if self.stop_reason() != Some(StopReason::SyncFailed) {
             tracing::error!(%error, "a sync failed and writing stops; check the disk and restart");
             self.stop(StopReason::SyncFailed);
         }
@@ -172,7 +195,8 @@ impl StoreState {
             Some(StopReason::Full)
                 if self.dir.has_room(usable) && !self.upkeep.has_fold_failed() =>
             {
-                self.resume();
+                tracing::info!("the store has room again");
+                self.lift(StopReason::Full);
                 self.dir.make_ballast();
             }
             None => self.dir.make_postponed_ballast(),
@@ -211,6 +235,15 @@ impl StoreState {
     /// The next sequence. Never the same twice: each opening of the store has a range of its own.
     pub(super) fn next_sequence(&self) -> u64 {
         self.next_sequence.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+fn severity(reason: StopReason) -> u8 {
+    match reason {
+        StopReason::Full => 0,
+        StopReason::Unconfirmed => 1,
+        StopReason::SyncFailed | StopReason::Moved => 2,
+        StopReason::Closed => 3,
     }
 }
 

@@ -19,8 +19,8 @@ use super::snapshot::Frozen;
 use super::{EmbeddedStore, check, closed, encoded};
 use crate::backup::Snapshot;
 use crate::{
-    Browse, Browsed, ChangeSink, Commit, CommitError, Due, KnownKey, Page, Recovered, StopReason,
-    Store, StoreError, StoreStatus, Take,
+    Browse, Browsed, ChangeSink, Commit, Due, KnownKey, Page, Recovered, StopReason, Store,
+    StoreError, StoreStatus, Take,
 };
 
 impl Store for EmbeddedStore {
@@ -84,7 +84,7 @@ impl Store for EmbeddedStore {
         let bytes = weight(&unit) + encoded::weight(&rows);
         let mut inbox = self.shared.inbox.lock();
         if inbox.closing {
-            return Commit::refused(&unit, CommitError::Stopped("it is closed".to_owned()));
+            return Commit::refused(&unit, self.shared.closed_refusal());
         }
         if unit.refuse_when_busy
             && let Some(busy) = inbox.refuses(bytes, self.shared.options.waiting_bytes_max)
@@ -346,8 +346,10 @@ impl Store for EmbeddedStore {
         };
         let engine = self.shared.engine.write().take();
         let is_sound = self.shared.stop_reason() != Some(StopReason::SyncFailed);
-        if let Some(engine) = engine.filter(|_| is_sound) {
-            match self.end_cleanly(&engine, progress) {
+        if let (Some(log), Some(engine)) = (&self.shared.shared_log, &engine) {
+            self.hand_over(log, engine, progress);
+        } else if let Some(engine) = engine.as_ref().filter(|_| is_sound) {
+            match self.end_cleanly(engine, progress) {
                 Ok(()) => {}
                 Err(fault @ WriteFault::Sync(_)) => self.shared.stop_for_good(&fault),
                 Err(error) => {
@@ -355,6 +357,7 @@ impl Store for EmbeddedStore {
                 }
             }
         }
+        drop(engine);
         self.shared.dir.unlock();
         self.shared.stop(StopReason::Closed);
         // It knows the store, and neither would ever be dropped.

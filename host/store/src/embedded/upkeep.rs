@@ -192,7 +192,7 @@ impl StoreState {
     }
 
     /// Does work on the tables, and answers each kind of failure.
-    fn attempt<T>(
+    pub(super) fn attempt<T>(
         &self,
         engine: &Engine,
         failure: &str,

@@ -27,6 +27,9 @@ pub struct Position {
     pub checksum: u32,
 }
 
+/// The kind of error with which a batch is absent by chance, and worth writing again.
+pub const WRITE_AGAIN: io::ErrorKind = io::ErrorKind::ConnectionAborted;
+
 /// What became of a batch.
 #[derive(Debug)]
 #[must_use]
@@ -54,7 +57,8 @@ pub type Visitor<'a> = dyn FnMut(Position, &[u8]) -> io::Result<()> + 'a;
 
 /// Where batches become durable. One thread appends; others may cut and checkpoint meanwhile.
 pub trait Log: Send + Sync {
-    /// Gives every readable batch after `position` to `visit`, in order. Changes nothing.
+    /// Gives the readable batches after `position` to `visit`, in order: a file all of them, a
+    /// shared log some at each call. Changes nothing.
     fn read_after(&self, position: Position, visit: &mut Visitor<'_>) -> io::Result<Findings>;
 
     /// Makes the caller the writer. All that it has read is durable afterwards, and nothing else
@@ -73,6 +77,11 @@ pub trait Log: Send + Sync {
     /// Records durably how far the log has come, so that a loss of its end would be noticed.
     fn checkpoint(&self) -> io::Result<()>;
 
-    /// Bytes on disk.
+    /// Rows of any batch so far are about to be written to the tables.
+    fn before_fold(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Bytes on this host's disk.
     fn size(&self) -> u64;
 }

@@ -1,0 +1,69 @@
+//! A copy's high-water mark: which store it is of, and the last entry known to be durable. By it
+//! a host notices a database that has lost commits.
+//!
+//! It stands twice, in blocks of its own, so that a power cut leaves one.
+
+use std::io;
+
+use crate::disk::Disk;
+use crate::log::{HIGH_WATER_FILE, Position};
+
+const SLOTS: [u64; 2] = [0, 4096];
+
+/// Origin, number, the entry's checksum, and its own.
+const SLOT_BYTES: usize = 20;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Mark {
+    pub(crate) origin: u32,
+    pub(crate) position: Position,
+}
+
+impl Mark {
+    pub(super) fn read(disk: &dyn Disk) -> io::Result<Option<Self>> {
+        let file = disk.open(HIGH_WATER_FILE)?;
+        let size = file.size()?;
+        for slot in SLOTS
+            .into_iter()
+            .filter(|slot| slot + SLOT_BYTES as u64 <= size)
+        {
+            let mut bytes = [0; SLOT_BYTES];
+            file.read_at(slot, &mut bytes)?;
+            if let Some(mark) = Self::decode(&bytes) {
+                return Ok(Some(mark));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(super) fn write(self, disk: &dyn Disk) -> io::Result<()> {
+        let file = disk.open(HIGH_WATER_FILE)?;
+        SLOTS.into_iter().try_for_each(|slot| {
+            file.write_at(slot, &self.encode())?;
+            file.sync()
+        })
+    }
+
+    fn encode(self) -> [u8; SLOT_BYTES] {
+        let mut bytes = [0; SLOT_BYTES];
+        bytes[..4].copy_from_slice(&self.origin.to_le_bytes());
+        bytes[4..12].copy_from_slice(&self.position.number.to_le_bytes());
+        bytes[12..16].copy_from_slice(&self.position.checksum.to_le_bytes());
+        let checksum = crc32c::crc32c(&bytes[..16]);
+        bytes[16..].copy_from_slice(&checksum.to_le_bytes());
+        bytes
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (origin, rest) = bytes.split_first_chunk()?;
+        let (number, rest) = rest.split_first_chunk()?;
+        let found = Self {
+            origin: u32::from_le_bytes(*origin),
+            position: Position {
+                number: u64::from_le_bytes(*number),
+                checksum: u32::from_le_bytes(*rest.first_chunk()?),
+            },
+        };
+        (found.encode() == bytes).then_some(found)
+    }
+}

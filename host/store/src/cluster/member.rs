@@ -1,0 +1,299 @@
+//! This process among the hosts of a shared store. It outlives its turns as follower and owner.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use oncue_core::time::Timestamp;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::database::{Connection, Database, State};
+use super::roster::{HostReport, Roster};
+use crate::clock::Clock;
+use crate::random::Random;
+
+/// How long an owner may be silent, unless it is set otherwise.
+pub const LEASE: Duration = Duration::from_secs(5);
+
+const BEATS_PER_LEASE: u32 = 5;
+
+/// An owner that has missed so many beats begins nothing new.
+const BEATS_TRUSTED: u32 = 3;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Identity {
+    pub name: String,
+    /// Where other hosts reach it.
+    pub url: String,
+    pub version: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// It knows of no owner, for this reason. If it has the store open, it must close it.
+    Waiting(String),
+    /// That process held the lease at the last look. It may have died since.
+    Following {
+        owner: Identity,
+        nonce: u64,
+    },
+    Owning,
+}
+
+type Carry = Arc<dyn Fn() -> Option<Vec<u8>> + Send + Sync>;
+
+/// What a process remembers from one turn to the next.
+#[derive(Default)]
+pub(crate) struct Memory {
+    pub(crate) report: HostReport,
+    /// By the stopwatch.
+    pub(crate) caught_up: Duration,
+    /// It has made its copy anew because of damage.
+    pub(crate) has_replaced_copy: bool,
+    /// Its copy must be made anew.
+    pub(crate) distrusts_copy: bool,
+    /// Its copy has agreed with the database: a loss from now on is not the one that was accepted.
+    pub(crate) has_joined: bool,
+    pub(super) successor: Option<String>,
+    pub(super) carry: Option<Carry>,
+    pub(super) inherited: Vec<u8>,
+    /// The database's clock, and the stopwatch then.
+    database_time: Option<(Timestamp, Duration)>,
+    roster: Option<Arc<Roster>>,
+    unreachable: Option<String>,
+}
+
+pub struct Member {
+    pub(crate) database: Arc<dyn Database>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) memory: Mutex<Memory>,
+    identity: Identity,
+    nonce: u64,
+    lease: Duration,
+    role: watch::Sender<Role>,
+    /// Milliseconds of the stopwatch.
+    confirmed_until: AtomicU64,
+    roster_line: Mutex<Box<dyn Connection>>,
+}
+
+impl std::fmt::Debug for Member {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.identity.fmt(formatter)
+    }
+}
+
+impl Member {
+    /// It asks the database nothing yet. Only the stopwatch of `clock` decides anything.
+    #[must_use]
+    pub fn new(
+        database: Arc<dyn Database>,
+        identity: Identity,
+        lease: Duration,
+        clock: Arc<dyn Clock>,
+        random: &Random,
+    ) -> Arc<Self> {
+        let nonce = (random.secret() >> 65) as u64 | 1;
+        let starting = "it is starting".to_owned();
+        let memory = Memory {
+            report: HostReport {
+                nonce,
+                identity: identity.clone(),
+                trouble: Some(starting.clone()),
+                ..HostReport::default()
+            },
+            caught_up: clock.stopwatch(),
+            ..Memory::default()
+        };
+        Arc::new(Self {
+            roster_line: Mutex::new(database.connect()),
+            database,
+            clock,
+            memory: Mutex::new(memory),
+            identity,
+            nonce,
+            lease,
+            role: watch::Sender::new(Role::Waiting(starting)),
+            confirmed_until: AtomicU64::new(0),
+        })
+    }
+
+    #[must_use]
+    pub fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
+    #[must_use]
+    pub fn nonce(&self) -> u64 {
+        self.nonce
+    }
+
+    #[must_use]
+    pub fn lease(&self) -> Duration {
+        self.lease
+    }
+
+    /// The time from one beat to the next.
+    #[must_use]
+    pub fn beat(&self) -> Duration {
+        self.lease / BEATS_PER_LEASE
+    }
+
+    /// The role now, and each change of it.
+    #[must_use]
+    pub fn role(&self) -> watch::Receiver<Role> {
+        self.role.subscribe()
+    }
+
+    /// Whether it owns the store, by a beat so recent that nobody can have taken over.
+    #[must_use]
+    pub fn is_confirmed(&self) -> bool {
+        let until = self.confirmed_until.load(Ordering::Acquire);
+        self.clock.stopwatch() < Duration::from_millis(until)
+    }
+
+    /// When the store is closed next, this host has the first claim.
+    pub fn name_successor(&self, name: &str) {
+        self.memory.lock().successor = Some(name.to_owned());
+    }
+
+    /// Until this turn as owner ends, each beat leaves what `carry` answers to the next owner.
+    /// The committer calls it.
+    pub fn carry(&self, carry: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static) {
+        self.memory.lock().carry = Some(Arc::new(carry));
+    }
+
+    /// What the last owner carried, if its lease ran out.
+    #[must_use]
+    pub fn inherited(&self) -> Vec<u8> {
+        self.memory.lock().inherited.clone()
+    }
+
+    /// Sets or removes a short text that all hosts see in the roster.
+    pub fn note(&self, key: &str, text: Option<String>) {
+        let notes = &mut self.memory.lock().report.notes;
+        match text {
+            Some(text) => notes.insert(key.to_owned(), text),
+            None => notes.remove(key),
+        };
+    }
+
+    /// What this host would announce now.
+    #[must_use]
+    pub fn report(&self) -> HostReport {
+        let is_owner = *self.role.borrow() == Role::Owning;
+        let memory = self.memory.lock();
+        let lag = self.clock.stopwatch().saturating_sub(memory.caught_up);
+        HostReport {
+            lag: if is_owner { Duration::ZERO } else { lag },
+            now: self.clock.now(),
+            ..memory.report.clone()
+        }
+    }
+
+    /// The database's clock: its last reading, and the time since. Never `None` for an owner.
+    #[must_use]
+    pub fn database_now(&self) -> Option<Timestamp> {
+        let (read, then) = self.memory.lock().database_time?;
+        let since = self.clock.stopwatch().saturating_sub(then);
+        Some(Timestamp(read.0 + since.as_millis() as u64))
+    }
+
+    /// The roster as it was read last.
+    #[must_use]
+    pub fn roster(&self) -> Option<Arc<Roster>> {
+        self.memory.lock().roster.clone()
+    }
+
+    /// Why the last [`Self::refresh`] failed, if it did.
+    #[must_use]
+    pub fn unreachable(&self) -> Option<String> {
+        self.memory.lock().unreachable.clone()
+    }
+
+    /// Announces this host and reads the roster. It waits for the database.
+    pub fn refresh(&self) -> io::Result<Arc<Roster>> {
+        let mut line = self.roster_line.lock();
+        let roster = line.announce(&self.report()).and_then(|()| line.roster());
+        self.memory.lock().unreachable = roster.as_ref().err().map(ToString::to_string);
+        let roster = Arc::new(roster?);
+        self.read_time(&roster.state);
+        self.memory.lock().roster = Some(roster.clone());
+        Ok(roster)
+    }
+
+    /// Refreshes once a beat, on a thread of its own.
+    pub fn attend(self: &Arc<Self>) -> io::Result<Presence> {
+        let (stop, stopped) = mpsc::sync_channel(0);
+        let member = self.clone();
+        let thread = std::thread::Builder::new().name("oncue-roster".to_owned());
+        let thread = thread.spawn(move || {
+            loop {
+                let is_reached = member.refresh().is_ok();
+                if stopped.recv_timeout(member.beat()) == Err(RecvTimeoutError::Timeout) {
+                    continue;
+                }
+                if is_reached && let Err(error) = member.roster_line.lock().leave(member.nonce) {
+                    tracing::debug!(%error, "this host stays on the roster");
+                }
+                return;
+            }
+        })?;
+        Ok(Presence(Some((stop, thread))))
+    }
+
+    pub(super) fn read_time(&self, state: &State) {
+        let now = self.clock.stopwatch();
+        let time = &mut self.memory.lock().database_time;
+        // An answer that was long on its way shows too early a time; only a step back counts.
+        let behind = time.and_then(|(read, then)| {
+            let expected = Duration::from_millis(read.0) + now.saturating_sub(then);
+            let is_recent = now.saturating_sub(then) < self.lease;
+            expected
+                .checked_sub(Duration::from_millis(state.now.0))
+                .filter(|_| is_recent)
+        });
+        if behind.is_none_or(|behind| behind > self.lease) {
+            *time = Some((state.now, now));
+        }
+    }
+
+    /// A write of the lease that was sent at `sent` has been answered.
+    pub(super) fn confirm(&self, sent: Duration) {
+        let until = sent + self.beat() * BEATS_TRUSTED;
+        let role = self.role.borrow();
+        if *role == Role::Owning {
+            self.confirmed_until
+                .store(until.as_millis() as u64, Ordering::Release);
+        }
+    }
+
+    pub(crate) fn set_role(&self, role: Role) {
+        self.role.send_if_modified(|old| {
+            self.confirmed_until.store(0, Ordering::Release);
+            let is_new = *old != role;
+            if is_new && let Role::Following { owner, .. } = &role {
+                tracing::info!(owner = owner.name, url = owner.url, "following");
+            }
+            *old = role;
+            is_new
+        });
+    }
+}
+
+/// Keeps a host on the roster. Dropping it waits for the database.
+pub struct Presence(Option<(mpsc::SyncSender<()>, JoinHandle<()>)>);
+
+impl Drop for Presence {
+    fn drop(&mut self) {
+        if let Some((stop, thread)) = self.0.take() {
+            drop(stop);
+            if thread.join().is_err() {
+                tracing::error!("the roster's thread has ended with a panic");
+            }
+        }
+    }
+}

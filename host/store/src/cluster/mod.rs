@@ -1,0 +1,26 @@
+//! A store that hosts share: one owns it and appends to a log in a database, the others follow
+//! that log into a copy of their own. `docs/design/shared-store.md` has the reasons.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `database` | the statements that a database must answer |
+//! | `member`, `roster` | this host among the others, whatever its role |
+//! | `candidate` | when a follower may claim |
+//! | `mark` | by which a loss in the database is noticed |
+//! | `shared_log`, `tenure` | the log as followers read it and as its owner writes it |
+//!
+//! [`Follower`](crate::embedded::Follower) keeps the copy, and becomes the store.
+
+mod candidate;
+mod database;
+mod mark;
+mod member;
+mod roster;
+mod shared_log;
+mod tenure;
+
+pub(crate) use self::candidate::Candidate;
+pub use self::database::{Base, Beat, Claim, Connection, Database, Entry, Lease, State};
+pub use self::member::{Identity, LEASE, Member, Presence, Role};
+pub use self::roster::{HostReport, HostRow, Reason, Roster, Takeover};
+pub(crate) use self::shared_log::{Mismatch, SharedLog};

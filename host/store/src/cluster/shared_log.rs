@@ -1,0 +1,262 @@
+//! The [`Log`] in a database. A host reads only what is known to be durable, so a database that
+//! contradicts it has lost commits.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use oncue_core::canary::canary;
+use parking_lot::Mutex;
+
+use super::database::{Claim, Connection, Entry, State, position_after};
+use super::mark::Mark;
+use super::member::Member;
+use super::roster::Reason;
+use super::tenure::Tenure;
+use crate::disk::Disk;
+use crate::log::{Appended, Findings, Frame, Log, Position, Visitor};
+
+/// Bytes of the log that are read at once.
+const READ_BYTES: u64 = 4 * 1024 * 1024;
+
+/// Why the log does not continue a copy. It travels inside an [`io::Error`].
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Mismatch {
+    #[error("entry {0} of the shared log is missing or damaged")]
+    Unreadable(u64),
+    #[error("{0}")]
+    Lost(String),
+}
+
+impl From<Mismatch> for io::Error {
+    fn from(mismatch: Mismatch) -> Self {
+        Self::other(mismatch)
+    }
+}
+
+/// Lock order: tenure, line, written, mark.
+pub(crate) struct SharedLog {
+    pub(crate) member: Arc<Member>,
+    pub(crate) line: Mutex<Box<dyn Connection>>,
+    tenure: Mutex<Option<Tenure>>,
+    disk: Arc<dyn Disk>,
+    mark: Mutex<Option<Mark>>,
+    /// The mark as it is on disk.
+    written: Mutex<Option<Mark>>,
+    /// Entries up to this number are durable.
+    readable: AtomicU64,
+}
+
+impl SharedLog {
+    pub(crate) fn new(member: Arc<Member>, disk: Arc<dyn Disk>) -> io::Result<Self> {
+        Ok(Self {
+            line: Mutex::new(member.database.connect()),
+            mark: Mutex::new(Mark::read(disk.as_ref())?),
+            member,
+            tenure: Mutex::default(),
+            disk,
+            written: Mutex::default(),
+            readable: AtomicU64::new(0),
+        })
+    }
+
+    pub(crate) fn mark(&self) -> Option<Mark> {
+        *self.mark.lock()
+    }
+
+    /// A loss is accepted.
+    pub(crate) fn forget_mark(&self) {
+        self.mark.lock().take();
+    }
+
+    /// The copy has come to `position`.
+    pub(crate) fn reach(&self, position: Position) {
+        self.member.memory.lock().report.applied = position.number;
+        if let Some(mark) = &mut *self.mark.lock()
+            && mark.position.number < position.number
+        {
+            mark.position = position;
+        }
+    }
+
+    pub(crate) fn readable(&self) -> u64 {
+        self.readable.load(Ordering::Relaxed)
+    }
+
+    /// Looks at the database, and learns how far it may be read.
+    pub(crate) fn look(&self) -> io::Result<State> {
+        let state = self.line.lock().look()?;
+        self.member.read_time(&state);
+        let mark = *self.mark.lock().get_or_insert(Mark {
+            origin: state.origin,
+            position: Position::default(),
+        });
+        let (end, known) = (state.end.number, mark.position.number);
+        if mark.origin != state.origin {
+            return Err(Mismatch::Lost("it holds another store".to_owned()).into());
+        }
+        if end < known {
+            let what = format!("its log ends with entry {end}, and {known} was acknowledged");
+            return Err(Mismatch::Lost(what).into());
+        }
+        agree(mark.position, state.end)?;
+        // An entry is appended only when the one before it is durable.
+        let followed = end.saturating_sub(u64::from(!canary("follow-unacknowledged")));
+        let in_base = state.base.map_or(0, |base| base.position.number);
+        let readable = followed
+            .max(state.lease.acknowledged)
+            .max(in_base)
+            .max(known);
+        self.readable.store(readable, Ordering::Relaxed);
+        Ok(state)
+    }
+
+    /// Claims the lease as it was `seen`. If that succeeds, the whole log is readable.
+    pub(crate) fn bid(
+        &self,
+        seen: &State,
+        reason: Reason,
+        is_repeated: bool,
+    ) -> io::Result<Option<Tenure>> {
+        let member = &self.member;
+        let claim = Claim {
+            seen: &seen.lease,
+            nonce: member.nonce(),
+            claimant: member.identity(),
+            length: member.lease(),
+            reason: (!is_repeated).then_some(reason),
+        };
+        let Some(carried) = self.line.lock().claim(&claim)? else {
+            return Ok(None);
+        };
+        let epoch = seen.lease.epoch + 1;
+        // The claim's own snapshot lacks the append that it has waited for.
+        let state = match canary("claim-in-one-statement") {
+            true => seen.clone(),
+            false => self.look()?,
+        };
+        if state.lease.epoch > epoch {
+            return Ok(None);
+        }
+        self.readable.store(state.end.number, Ordering::Relaxed);
+        member.memory.lock().inherited = match reason {
+            Reason::LeaseExpired => carried,
+            _ => Vec::new(),
+        };
+        Ok(Some(Tenure::new(member.clone(), epoch, &state)))
+    }
+
+    /// From now on it is appended to.
+    pub(crate) fn hold(&self, tenure: Tenure) {
+        tenure.begin();
+        *self.tenure.lock() = Some(tenure);
+    }
+
+    /// Beats when that is due. False when the lease is gone.
+    pub(crate) fn keep(&self) -> bool {
+        self.as_holder(Tenure::keep).unwrap_or(false)
+    }
+
+    /// Lets the next owner claim at once.
+    pub(crate) fn release(&self) {
+        self.as_holder(Tenure::release);
+    }
+
+    fn as_holder<R>(&self, act: impl FnOnce(&mut Tenure, &mut dyn Connection) -> R) -> Option<R> {
+        let mut tenure = self.tenure.lock();
+        let tenure = tenure.as_mut().filter(|tenure| !tenure.is_over())?;
+        let done = act(tenure, self.line.lock().as_mut());
+        self.reach(tenure.end());
+        Some(done)
+    }
+
+    fn check(&self, before: Position, entry: &Entry<Vec<u8>>) -> Result<(), Mismatch> {
+        let previous = Position {
+            checksum: entry.previous,
+            ..before
+        };
+        if position_after(previous, &entry.batch) != entry.position {
+            return Err(Mismatch::Unreadable(before.number + 1));
+        }
+        agree(before, previous)?;
+        self.mark()
+            .map_or(Ok(()), |mark| agree(mark.position, entry.position))
+    }
+}
+
+fn agree(known: Position, found: Position) -> Result<(), Mismatch> {
+    match known.number == found.number && known != found {
+        true => Err(Mismatch::Lost(format!(
+            "entry {} of its log is not the one that was acknowledged",
+            known.number
+        ))),
+        false => Ok(()),
+    }
+}
+
+fn not_held() -> io::Error {
+    io::Error::other("this host does not own the store")
+}
+
+impl Log for SharedLog {
+    fn read_after(&self, position: Position, visit: &mut Visitor<'_>) -> io::Result<Findings> {
+        let mut end = position;
+        if end.number < self.readable() {
+            let entries = self
+                .line
+                .lock()
+                .read(end.number, self.readable(), READ_BYTES)?;
+            if entries.is_empty() {
+                return Err(Mismatch::Unreadable(end.number + 1).into());
+            }
+            for entry in entries {
+                self.check(end, &entry)?;
+                visit(entry.position, &entry.batch)?;
+                end = entry.position;
+                self.reach(end);
+            }
+        }
+        Ok(Findings {
+            end,
+            ..Findings::default()
+        })
+    }
+
+    /// The lease's epoch rises at each broken line, too fast for message ids. Every earlier opening
+    /// stands in the log, which has been read to its end.
+    fn claim(&self, seen: u32) -> io::Result<u32> {
+        self.keep().then_some(seen + 1).ok_or_else(not_held)
+    }
+
+    fn append(&self, frame: &mut Frame) -> Appended {
+        self.as_holder(|tenure, line| tenure.append(line, frame.batch()))
+            .unwrap_or_else(|| Appended::Absent(not_held()))
+    }
+
+    fn settle(&self) -> Appended {
+        self.as_holder(Tenure::settle)
+            .unwrap_or_else(|| Appended::Unknown(not_held()))
+    }
+
+    /// Other hosts need them until there is a base.
+    fn cut(&self, _position: Position) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn checkpoint(&self) -> io::Result<()> {
+        let mut written = self.written.lock();
+        if let Some(mark) = self.mark().filter(|mark| *written != Some(*mark)) {
+            mark.write(self.disk.as_ref())?;
+            *written = Some(mark);
+        }
+        Ok(())
+    }
+
+    fn before_fold(&self) -> io::Result<()> {
+        self.checkpoint()
+    }
+
+    fn size(&self) -> u64 {
+        0
+    }
+}

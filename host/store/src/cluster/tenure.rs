@@ -1,0 +1,225 @@
+//! One turn as the owner: beats, fenced appends, and what follows a broken line.
+//!
+//! After any error the owner writes the lease before it goes on. That write waits for an append
+//! under way, shuts out one that is still on the wire, and makes durable what is then read.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use oncue_core::canary::canary;
+
+use super::database::{Beat, Connection, Entry, State, position_after};
+use super::member::{Member, Role};
+use crate::disk::is_shortage;
+use crate::log::{Appended, Position, WRITE_AGAIN};
+
+/// An owner that cannot reach the database gives up after so many lengths of its lease.
+const PATIENCE_LEASES: u32 = 3;
+
+const TRIES_PER_BEAT: u32 = 5;
+
+const REPLACED: &str = "another host has taken the store over";
+
+/// An append whose answer did not come.
+struct Doubt {
+    position: Position,
+    epoch: u64,
+    bytes: u64,
+    error: io::Error,
+}
+
+pub(crate) struct Tenure {
+    member: Arc<Member>,
+    epoch: u64,
+    end: Position,
+    offset: u64,
+    /// By the stopwatch.
+    next_beat: Duration,
+    doubt: Option<Doubt>,
+    is_over: bool,
+}
+
+impl Tenure {
+    pub(super) fn new(member: Arc<Member>, epoch: u64, state: &State) -> Self {
+        Self {
+            member,
+            epoch,
+            end: state.end,
+            offset: state.end_offset,
+            next_beat: Duration::ZERO,
+            doubt: None,
+            is_over: false,
+        }
+    }
+
+    pub(super) fn begin(&self) {
+        self.member.memory.lock().successor = None;
+        self.member.set_role(Role::Owning);
+    }
+
+    pub(super) fn end(&self) -> Position {
+        self.end
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.is_over
+    }
+
+    pub(super) fn keep(&mut self, line: &mut dyn Connection) -> bool {
+        let sent = self.member.clock.stopwatch();
+        if sent < self.next_beat {
+            return true;
+        }
+        self.next_beat = sent + self.member.beat();
+        let carry = self.member.memory.lock().carry.clone();
+        let beat = Beat {
+            epoch: self.epoch,
+            acknowledged: self.end.number,
+            carried: carry.and_then(|carry| carry()),
+        };
+        match line.beat(&beat) {
+            Ok(is_held) if is_held || canary("lost-lease-renewed") => self.member.confirm(sent),
+            // The epoch may also have been raised by a late statement of this host.
+            failed => {
+                if let Err(error) = failed {
+                    tracing::warn!(%error, "the lease was not renewed");
+                }
+                self.recover(line, None);
+            }
+        }
+        !self.is_over
+    }
+
+    pub(super) fn append(&mut self, line: &mut dyn Connection, batch: &[u8]) -> Appended {
+        let entry = Entry {
+            position: position_after(self.end, batch),
+            previous: self.end.checksum,
+            epoch: if canary("no-epoch-check") {
+                u64::MAX >> 1
+            } else {
+                self.epoch
+            },
+            offset: self.offset,
+            batch,
+        };
+        let bytes = batch.len() as u64;
+        match line.append(&entry) {
+            Ok(true) => self.advance(entry.position, bytes),
+            Ok(false) => {
+                self.recover(line, None);
+                Appended::Absent(io::Error::new(WRITE_AGAIN, "the epoch has changed"))
+            }
+            Err(error) => {
+                tracing::warn!(%error, entry = entry.position.number, "a batch is in doubt");
+                let kind = error.kind();
+                self.doubt = Some(Doubt {
+                    position: entry.position,
+                    epoch: entry.epoch,
+                    bytes,
+                    error,
+                });
+                Appended::Unknown(kind.into())
+            }
+        }
+    }
+
+    pub(super) fn settle(&mut self, line: &mut dyn Connection) -> Appended {
+        let Some(doubt) = self.doubt.take() else {
+            return Appended::Absent(io::Error::other("no batch is in doubt"));
+        };
+        match self.recover(line, Some(&doubt)) {
+            Some(true) => self.advance(doubt.position, doubt.bytes),
+            Some(false) if is_shortage(&doubt.error) => Appended::Absent(doubt.error),
+            Some(false) => Appended::Absent(io::Error::new(WRITE_AGAIN, doubt.error)),
+            None => Appended::Unknown(doubt.error),
+        }
+    }
+
+    pub(super) fn release(&mut self, line: &mut dyn Connection) {
+        // First, so that it is not confirmed beside the next owner.
+        self.finish("this host has released the store");
+        let successor = self.member.memory.lock().successor.take();
+        if let Err(error) = line.release(self.epoch, successor.as_deref()) {
+            tracing::warn!(%error, "the lease was not released; the next owner waits for its end");
+        }
+    }
+
+    fn advance(&mut self, position: Position, bytes: u64) -> Appended {
+        self.end = position;
+        self.offset += bytes;
+        Appended::Durable(position)
+    }
+
+    /// Finds out whether this host still owns the store. Answers whether the batch in doubt is
+    /// stored; the tenure is over if that cannot be told.
+    fn recover(&mut self, line: &mut dyn Connection, doubt: Option<&Doubt>) -> Option<bool> {
+        let member = self.member.clone();
+        let deadline = member.clock.stopwatch() + member.lease() * PATIENCE_LEASES;
+        loop {
+            // Asked before the try: a process that was frozen in it gets another.
+            let is_last = member.clock.stopwatch() >= deadline;
+            match self.try_to_recover(line, doubt) {
+                Ok(is_stored) => return is_stored,
+                Err(error) if is_last => {
+                    self.give_up(&format!("the lease cannot be renewed: {error}"));
+                    return None;
+                }
+                Err(_) => line.pause(member.beat() / TRIES_PER_BEAT),
+            }
+        }
+    }
+
+    fn try_to_recover(
+        &mut self,
+        line: &mut dyn Connection,
+        doubt: Option<&Doubt>,
+    ) -> io::Result<Option<bool>> {
+        let sent = self.member.clock.stopwatch();
+        let epoch = match canary("settle-by-reading") {
+            true => Some(self.epoch),
+            false => line.fence(self.member.nonce())?,
+        };
+        let state = line.look()?;
+        let epoch = epoch.filter(|_| state.lease.nonce == self.member.nonce() && !self.is_over);
+        let Some(epoch) = epoch else {
+            self.give_up(REPLACED);
+            return doubt.map_or(Ok(None), |doubt| find(line, doubt, &state));
+        };
+        let is_stored = doubt.is_some_and(|doubt| doubt.position == state.end);
+        if !is_stored && state.end != self.end {
+            self.give_up("the database has lost acknowledged commits");
+            return Ok(None);
+        }
+        self.epoch = epoch;
+        self.member.confirm(sent);
+        Ok(Some(is_stored))
+    }
+
+    fn give_up(&mut self, why: &str) {
+        if !self.is_over {
+            tracing::warn!("this host stops owning the store: {why}");
+            self.finish(why);
+        }
+    }
+
+    fn finish(&mut self, why: &str) {
+        self.is_over = true;
+        let mut memory = self.member.memory.lock();
+        let carry = memory.carry.take();
+        memory.caught_up = self.member.clock.stopwatch();
+        memory.report.trouble = Some("it is closing the store".to_owned());
+        drop((memory, carry));
+        self.member.set_role(Role::Waiting(why.to_owned()));
+    }
+}
+
+/// Whether a log that others have continued holds the batch; `None` when that part is pruned.
+fn find(line: &mut dyn Connection, doubt: &Doubt, state: &State) -> io::Result<Option<bool>> {
+    let number = doubt.position.number;
+    if state.end.number < number {
+        return Ok(Some(false));
+    }
+    let found = line.read(number - 1, number, 1)?.pop();
+    Ok(found.map(|entry| (entry.position, entry.epoch) == (doubt.position, doubt.epoch)))
+}

@@ -1,0 +1,55 @@
+//! Who does a store's work: threads of its own, or the caller, step by step.
+
+use std::io;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+
+use super::base::BaseWriter;
+use super::committer::Committer;
+use super::copy::Merging;
+use super::disk_guard::DiskGuard;
+use super::plan::Progress;
+use super::shared::StoreState;
+
+pub(super) enum Drivers {
+    /// The committer, and the others.
+    Threads(JoinHandle<Progress>, Vec<JoinHandle<()>>),
+    Caller(Box<Committer>, DiskGuard, Option<BaseWriter>),
+}
+
+impl Drivers {
+    /// `merge` is what a follower has left running.
+    pub(super) fn start(
+        shared: &Arc<StoreState>,
+        progress: Progress,
+        mut merge: Merging,
+    ) -> io::Result<Self> {
+        let committer = Committer::new(shared.clone(), progress);
+        let (guard, base) = (DiskGuard::new(shared.clone()), BaseWriter::of(shared));
+        if shared.options.stepped {
+            return Ok(Self::Caller(Box::new(committer), guard, base));
+        }
+        let named = |name: &str| std::thread::Builder::new().name(name.to_owned());
+        let (folder, compactor) = (shared.clone(), shared.clone());
+        let mut others = vec![
+            named("oncue-folder").spawn(move || {
+                if let Some(engine) = &*folder.engine.read() {
+                    folder.run_folder(engine);
+                }
+            })?,
+            named("oncue-compactor").spawn(move || {
+                if let Some(engine) = &*compactor.engine.read() {
+                    let merged = || Ok(merge.is_running(true)?);
+                    compactor.attempt(engine, "tables cannot be merged", merged);
+                    compactor.run_compactor(engine);
+                }
+            })?,
+            named("oncue-disk-guard").spawn(move || guard.run())?,
+        ];
+        if let Some(base) = base {
+            others.push(named("oncue-base").spawn(move || base.run())?);
+        }
+        let committer = named("oncue-committer").spawn(move || committer.run())?;
+        Ok(Self::Threads(committer, others))
+    }
+}

@@ -1,0 +1,153 @@
+//! What the owner of a shared store does beyond a store of one host.
+
+use super::copy::{LocalCopy, Stage};
+use super::data_dir::{DataDir, Marker};
+use super::engine::{Engine, WriteFault};
+use super::layout::OPENING_KEY;
+use super::options::OpenError;
+use super::plan::Progress;
+use super::recovery::{self, LOST_OPENINGS_MAX, Opened, SEQUENCE_BITS};
+use super::shared::StoreState;
+use super::{EmbeddedOptions, EmbeddedStore, loading, write_last};
+use crate::cluster::{Reason, Role, SharedLog};
+use crate::disk::is_shortage;
+use crate::log::Log as _;
+use crate::{CommitError, Recovered, StopReason, StoreError};
+
+impl EmbeddedStore {
+    /// Makes the store of a copy that has the whole log and holds the lease.
+    pub(super) fn take_over(copy: LocalCopy, reason: Reason) -> Result<Option<Self>, OpenError> {
+        let LocalCopy {
+            dir,
+            stage,
+            merge,
+            log,
+            options,
+            ..
+        } = copy;
+        let Stage::Whole(engine) = stage else {
+            return Ok(None);
+        };
+        let started = match open(*engine, &log, reason, &options) {
+            Ok(opened) => Self::run(dir, opened, options, Some(log.clone()), merge).map(Some),
+            Err(StoreError::Corrupt(what)) if !is_first_damage(&log) => {
+                Err(dir.beyond_repair(what))
+            }
+            Err(error) => {
+                tracing::warn!(%error, "this host could not begin as the owner");
+                if matches!(error, StoreError::Corrupt(_)) {
+                    distrust_copy(&dir, &log);
+                }
+                Ok(None)
+            }
+        };
+        if !matches!(started, Ok(Some(_))) {
+            log.release();
+        }
+        started
+    }
+
+    /// Ends a turn as the owner, once the committer has ended.
+    pub(super) fn hand_over(&self, log: &SharedLog, engine: &Engine, progress: Progress) {
+        if self.shared.stop_reason() != Some(StopReason::Moved)
+            && let Err(error) = write_last(&self.shared, engine, progress)
+        {
+            tracing::debug!(%error, "the queues' cursors are not written");
+        }
+        log.release();
+        if let Err(error) = log.checkpoint() {
+            tracing::warn!(%error, "the high-water file cannot be written");
+        }
+    }
+}
+
+fn open(
+    engine: Engine,
+    log: &SharedLog,
+    reason: Reason,
+    options: &EmbeddedOptions,
+) -> Result<Opened, StoreError> {
+    let mut recovered = Recovered {
+        origin: log.mark().unwrap_or_default().origin,
+        unclean: !reason.is_planned(),
+        ..Recovered::default()
+    };
+    let (index, progress) = loading::load(&engine, options.window_rows, &mut recovered)?;
+    let lost = if options.accept_loss {
+        LOST_OPENINGS_MAX
+    } else {
+        0
+    };
+    let seen = engine.meta::<u32>(OPENING_KEY)?.saturating_add(lost);
+    let opening = log.claim(seen).map_err(WriteFault::Write)?;
+    engine.write_unfolded([recovery::opening_row(opening)])?;
+    Ok(Opened {
+        engine,
+        index,
+        progress,
+        recovered,
+        first_fresh: u64::from(opening) << SEQUENCE_BITS,
+    })
+}
+
+/// Damage that a new copy has too is in the log, and every other host would meet it.
+fn is_first_damage(log: &SharedLog) -> bool {
+    !std::mem::replace(&mut log.member.memory.lock().has_replaced_copy, true)
+}
+
+/// Has the copy made anew when it is opened next.
+fn distrust_copy(dir: &DataDir, log: &SharedLog) {
+    log.member.memory.lock().distrusts_copy = true;
+    if let Err(error) = dir.set(Marker::Rebuilding) {
+        tracing::warn!(%error, "the copy cannot be marked as unsound");
+    }
+}
+
+impl StoreState {
+    /// The committer's part: beats when that is due, so a committer that is stuck loses the lease.
+    pub(super) fn keep_lease(&self) {
+        let Some(log) = &self.shared_log else { return };
+        if self.stop_reason() == Some(StopReason::Moved) || !log.keep() {
+            self.stop(StopReason::Moved);
+        } else if log.member.is_confirmed() && self.lift(StopReason::Unconfirmed) {
+            tracing::info!("the lease is confirmed again");
+            match self.upkeep.has_fold_failed() {
+                true => self.stop(StopReason::Full),
+                false => self.look_at_disk(),
+            }
+        }
+    }
+
+    /// The guard's part, as the committer may be waiting for the database.
+    pub(super) fn watch_lease(&self, engine: &Engine) {
+        let Some(log) = &self.shared_log else { return };
+        if let Some(what) = engine.damage().filter(|_| is_first_damage(log)) {
+            self.resign(log, &what);
+        } else if !log.member.is_confirmed() {
+            self.stop(StopReason::Unconfirmed);
+        }
+    }
+
+    /// Leaves the store to another host, because this one's copy has failed.
+    pub(super) fn resign(&self, log: &SharedLog, fault: &dyn std::fmt::Display) {
+        distrust_copy(&self.dir, log);
+        if self.stop_reason() != Some(StopReason::Moved) {
+            let why = format!("its copy has failed ({fault})");
+            tracing::error!("this host stops owning the store: {why}; check its disk");
+            self.stop(StopReason::Moved);
+            log.member.set_role(Role::Waiting(why));
+        }
+    }
+
+    /// The answer to a batch that a shared log did not take, unless it is that of a full disk.
+    pub(super) fn shared_refusal(&self, fault: &WriteFault) -> Option<CommitError> {
+        self.shared_log.as_ref()?;
+        self.keep_lease();
+        match fault {
+            WriteFault::Sync(error) => Some(CommitError::Unknown(error.to_string())),
+            _ if self.stop_reason() == Some(StopReason::Moved) => Some(CommitError::Moved),
+            WriteFault::Write(error) if is_shortage(error) => None,
+            WriteFault::Write(error) => Some(CommitError::Stopped(error.to_string())),
+        }
+    }
+}
