@@ -1,1 +1,90 @@
-//! PostgreSQL as the database of a shared store.
+//! PostgreSQL as the [`Database`] of a shared store. Every call blocks, within a bound.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `address`, `tls` | the URL, and whom to trust |
+//! | `session`, `faults` | one line to the primary; errors with their cure |
+//! | `schema`, `checks` | the tables; the server's settings |
+//! | `statements`, `roster` | the SQL of [`Connection`] |
+//!
+//! An error of the kind `InvalidInput` or `Unsupported` needs an operator. None shows the password.
+
+#![forbid(unsafe_code)]
+
+mod address;
+mod checks;
+mod faults;
+mod roster;
+mod schema;
+mod session;
+mod statements;
+mod tls;
+
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use oncue_store::cluster::{Connection, Database};
+pub use tokio_postgres::Row;
+pub use tokio_postgres::types::ToSql;
+
+use self::address::Address;
+pub use self::checks::Check;
+pub use self::session::Session;
+
+/// Where a shared store is. It is shown as its URL without the password.
+#[derive(Clone)]
+pub struct Postgres {
+    address: Arc<Address>,
+    lease: Duration,
+}
+
+impl Postgres {
+    /// Reads the URL, and connects to nothing. All timeouts are parts of `lease`.
+    pub fn new(url: &str, lease: Duration) -> io::Result<Self> {
+        let address = Arc::new(Address::parse(url)?);
+        Ok(Self { address, lease })
+    }
+
+    /// Makes or migrates the schema. Answers a secret that all hosts of the store know.
+    pub fn prepare(&self) -> io::Result<[u8; 32]> {
+        schema::prepare(&mut self.patient_session(), &self.address.schema)
+    }
+
+    /// What an operator should know of the server. It changes nothing.
+    pub fn checks(&self) -> io::Result<Vec<Check>> {
+        checks::all(&mut self.patient_session(), &self.address)
+    }
+
+    #[must_use]
+    pub fn session(&self) -> Session {
+        // Below the lease, so that a lock of a lost line is gone when a follower claims.
+        Session::new(self.address.clone(), self.lease * 3 / 5)
+    }
+
+    /// For work that locks no lease.
+    fn patient_session(&self) -> Session {
+        Session::new(
+            self.address.clone(),
+            self.lease.max(Duration::from_secs(10)),
+        )
+    }
+}
+
+impl Database for Postgres {
+    fn connect(&self) -> Box<dyn Connection> {
+        Box::new(self.session())
+    }
+}
+
+impl fmt::Display for Postgres {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.address.shown)
+    }
+}
+
+impl fmt::Debug for Postgres {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, formatter)
+    }
+}

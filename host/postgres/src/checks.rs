@@ -1,0 +1,130 @@
+//! The server's settings on which the store's promises rest. All of it can be read without rights.
+
+use std::io;
+
+use tokio_postgres::Row;
+
+use crate::address::Address;
+use crate::schema;
+use crate::session::Session;
+use crate::tls::Mode;
+
+/// Transactions after which a held snapshot is worth a warning.
+const SNAPSHOT_AGE_MAX: i32 = 1_000_000;
+
+const FACTS: &str = "
+    SELECT current_setting('server_version') AS version,
+        current_setting('fsync')::bool AS fsync,
+        current_setting('full_page_writes')::bool AS full_page_writes,
+        current_setting('autovacuum')::bool AS autovacuum,
+        current_setting('synchronous_standby_names') AS synchronous,
+        (SELECT count(*) FROM pg_stat_replication) AS standbys,
+        coalesce(inet_server_addr() <<= '127/8' OR inet_server_addr() = '::1', true) AS is_local,
+        coalesce((SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()), false) AS ssl,
+        (SELECT coalesce(max(age(backend_xmin)), 0) FROM pg_stat_activity
+            WHERE datname = current_database()) AS snapshot_age,
+        (SELECT pg_size_pretty(coalesce(sum(pg_total_relation_size(pg_class.oid)), 0))
+            FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
+            WHERE nspname = $1 AND relkind = 'r') AS size";
+
+/// One thing that was looked at. It is a warning if it has a cure.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Check {
+    pub name: &'static str,
+    pub fact: String,
+    pub cure: Option<String>,
+}
+
+type Found = (String, Option<&'static str>);
+
+pub(crate) fn all(session: &mut Session, address: &Address) -> io::Result<Vec<Check>> {
+    let row = session.one(FACTS, &[&address.schema])?;
+    let (version, size): (&str, &str) = (row.get("version"), row.get("size"));
+    let store = match schema::version(session, &address.schema)? {
+        0 => "no store yet".to_owned(),
+        schema => format!("schema version {schema}, {size}"),
+    };
+    let found = [
+        (
+            "database",
+            (
+                format!("PostgreSQL {version} at {}: {store}", address.shown),
+                None,
+            ),
+        ),
+        ("database sync", sync(&row)),
+        ("database standby", standby(&row)),
+        ("database vacuum", vacuum(&row)),
+        ("database tls", tls(&row, address.trust.mode)),
+    ];
+    let checks = found.map(|(name, (fact, cure))| Check {
+        name,
+        fact,
+        cure: cure.map(str::to_owned),
+    });
+    Ok(checks.into())
+}
+
+fn sync(row: &Row) -> Found {
+    match ["fsync", "full_page_writes"]
+        .into_iter()
+        .find(|name| !row.get::<_, bool>(name))
+    {
+        Some(name) => (
+            format!("{name} is off: a power cut can lose acknowledged messages"),
+            Some("turn it on in postgresql.conf"),
+        ),
+        None => ("commits wait for the disk".to_owned(), None),
+    }
+}
+
+fn standby(row: &Row) -> Found {
+    match (
+        row.get::<_, &str>("synchronous"),
+        row.get::<_, i64>("standbys"),
+    ) {
+        ("", 0) => (
+            "none: the store lasts as long as this server's disk".to_owned(),
+            None,
+        ),
+        ("", _) => (
+            "its standbys are asynchronous: a failover can lose acknowledged messages".to_owned(),
+            Some("name them in synchronous_standby_names, and promote only those"),
+        ),
+        (names, 0) => (
+            format!("commits wait for \"{names}\", and no standby is connected"),
+            Some("start the standby, or empty synchronous_standby_names"),
+        ),
+        (names, count) => (
+            format!("commits wait for \"{names}\"; {count} connected"),
+            None,
+        ),
+    }
+}
+
+fn vacuum(row: &Row) -> Found {
+    match (row.get("autovacuum"), row.get::<_, i32>("snapshot_age")) {
+        (false, _) => (
+            "autovacuum is off: the space of the pruned log is never used again".to_owned(),
+            Some("turn it on in postgresql.conf"),
+        ),
+        (true, age @ SNAPSHOT_AGE_MAX..) => (
+            format!("a snapshot is held for {age} transactions, and the database grows"),
+            Some("end the session with the oldest backend_xmin in pg_stat_activity"),
+        ),
+        (true, _) => ("autovacuum is on".to_owned(), None),
+    }
+}
+
+fn tls(row: &Row, mode: Mode) -> Found {
+    let cure = (!row.get::<_, bool>("is_local"))
+        .then_some("add ?sslmode=verify-full&sslrootcert=FILE to --store");
+    match row.get("ssl") {
+        true if mode >= Mode::VerifyCa => ("encrypted, to a verified server".to_owned(), None),
+        true => (
+            "encrypted, to a server that need not prove who it is".to_owned(),
+            cure,
+        ),
+        false => ("messages travel unencrypted".to_owned(), cure),
+    }
+}

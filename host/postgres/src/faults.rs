@@ -1,0 +1,70 @@
+//! The client's errors in an operator's words.
+
+use std::error::Error as _;
+use std::io::{self, ErrorKind};
+
+use tokio_postgres::error::{DbError, SqlState};
+use tokio_rustls::rustls;
+
+pub(crate) const POOLER: &str = "a connection pooler stands between this host and PostgreSQL, and \
+    would lose the session's timeouts; name the server's own port in --store";
+
+/// What trying again will not cure.
+pub(crate) fn unsupported(what: impl Into<String>) -> io::Error {
+    io::Error::new(ErrorKind::Unsupported, what.into())
+}
+
+pub(crate) fn explain(error: tokio_postgres::Error) -> io::Error {
+    if let Some(error) = error.as_db_error() {
+        return of_server(error);
+    }
+    let Some(cause) = error.source() else {
+        return io::Error::other(error.to_string());
+    };
+    let inner = cause
+        .downcast_ref::<io::Error>()
+        .and_then(io::Error::get_ref);
+    let text = cause.to_string();
+    if let Some(rustls::Error::InvalidCertificate(_)) = inner.and_then(|it| it.downcast_ref()) {
+        unsupported(format!(
+            "{text}; the server needs a certificate for this name (X.509 version 3, not itself an \
+             authority), and ?sslrootcert=FILE must name who signed it"
+        ))
+    } else if text.contains("does not support TLS") {
+        unsupported("it has no TLS; set ssl = on there, or change sslmode in --store")
+    } else if text.contains("password missing") {
+        unsupported("it asks for a password; give it in the URL, ?password_file=FILE or PGPASSWORD")
+    } else {
+        io::Error::other(format!("{error}: {text}"))
+    }
+}
+
+fn of_server(error: &DbError) -> io::Error {
+    let message = error.message();
+    let (kind, cure) = match *error.code() {
+        SqlState::INVALID_PASSWORD | SqlState::INVALID_AUTHORIZATION_SPECIFICATION => (
+            ErrorKind::Unsupported,
+            "check user and password in --store, and the server's pg_hba.conf",
+        ),
+        SqlState::INVALID_CATALOG_NAME => (
+            ErrorKind::Unsupported,
+            "check the name in --store, or make it: CREATE DATABASE name OWNER user",
+        ),
+        SqlState::INSUFFICIENT_PRIVILEGE => (
+            ErrorKind::Unsupported,
+            "the user needs CONNECT and a schema of its own: CREATE SCHEMA oncue AUTHORIZATION user",
+        ),
+        SqlState::DUPLICATE_TABLE => (
+            ErrorKind::Unsupported,
+            "the schema holds something else; name an empty one with ?schema=NAME",
+        ),
+        SqlState::DISK_FULL => (ErrorKind::StorageFull, "free space on the database's disk"),
+        SqlState::TOO_MANY_CONNECTIONS => (ErrorKind::Other, "allow six connections for each host"),
+        SqlState::UNDEFINED_TABLE => (
+            ErrorKind::Other,
+            "the store's tables are gone; restore them",
+        ),
+        _ => return io::Error::other(message),
+    };
+    io::Error::new(kind, format!("{message}; {cure}"))
+}

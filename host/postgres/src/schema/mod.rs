@@ -1,0 +1,73 @@
+//! Makes and migrates the tables.
+//!
+//! A released script never changes. A new one only adds, so that older hosts go on beside newer
+//! ones; one that cannot do so raises `version_needed`, and older hosts refuse to start.
+
+use std::io;
+
+use crate::faults::{explain, unsupported};
+use crate::session::Session;
+
+const SCRIPTS: [&str; 1] = [include_str!("1.sql")];
+
+/// Answers the store's secret.
+pub(crate) fn prepare(session: &mut Session, schema: &str) -> io::Result<[u8; 32]> {
+    if version(session, schema)? < SCRIPTS.len() {
+        migrate(session, schema)?;
+    }
+    let row = session.one("SELECT secret FROM oncue_store", &[])?;
+    let secret: &[u8] = row.try_get(0).map_err(explain)?;
+    secret
+        .try_into()
+        .map_err(|_| unsupported("the store's secret must have 32 bytes"))
+}
+
+/// 0 without a store.
+pub(crate) fn version(session: &mut Session, schema: &str) -> io::Result<usize> {
+    let sql = "SELECT has_schema_privilege(schemaname, 'USAGE') FROM pg_tables
+        WHERE schemaname = $1 AND tablename = 'oncue_store'";
+    let Some(found) = session.query(sql, &[&schema])?.pop() else {
+        return Ok(0);
+    };
+    if !found.get::<_, bool>(0) {
+        return Err(unsupported(format!(
+            "schema \"{schema}\" belongs to another user; give all hosts the same one"
+        )));
+    }
+    let row = session.one("SELECT version, version_needed FROM oncue_store", &[])?;
+    let [version, needed] = [0, 1].map(|column| row.get::<_, i32>(column).unsigned_abs() as usize);
+    match needed <= SCRIPTS.len() {
+        true => Ok(version),
+        false => Err(unsupported(format!(
+            "the store needs schema version {needed}, and this host knows {}; upgrade this host",
+            SCRIPTS.len()
+        ))),
+    }
+}
+
+/// In one transaction, and one host at a time.
+fn migrate(session: &mut Session, schema: &str) -> io::Result<()> {
+    session.script("BEGIN")?;
+    session.query(
+        "SELECT pg_advisory_xact_lock(hashtext('oncue'), hashtext($1))",
+        &[&schema],
+    )?;
+    // IF NOT EXISTS would need the right to make one.
+    let sql = "SELECT has_schema_privilege(oid, 'USAGE') FROM pg_namespace WHERE nspname = $1";
+    match session.query(sql, &[&schema])?.pop().map(|row| row.get(0)) {
+        None => session.script(&format!("CREATE SCHEMA \"{schema}\""))?,
+        Some(true) => {}
+        Some(false) => {
+            return Err(unsupported(format!(
+                "the user may not use schema \"{schema}\": ALTER SCHEMA {schema} OWNER TO user"
+            )));
+        }
+    }
+    for (version, script) in (1..).zip(SCRIPTS).skip(version(session, schema)?) {
+        tracing::info!(schema, version, "the store's tables are made");
+        session.script(&format!(
+            "{script} UPDATE oncue_store SET version = {version}"
+        ))?;
+    }
+    session.script("COMMIT")
+}

@@ -1,0 +1,282 @@
+//! One line to the primary, driven by the thread that uses it. Any error or warning ends the line.
+//!
+//! No statement is ever cancelled: PostgreSQL answers a cancelled wait for its standby with success
+//! and a warning, and a failover may then take the commit back.
+
+use std::collections::HashMap;
+use std::future::poll_fn;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use tokio::runtime::Runtime;
+use tokio_postgres::error::Severity;
+use tokio_postgres::tls::MakeTlsConnect;
+use tokio_postgres::types::ToSql;
+use tokio_postgres::{AsyncMessage, Client, Error, Row, Socket, Statement};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use crate::address::{Address, Server};
+use crate::faults::{POOLER, explain, unsupported};
+
+/// The first with `transaction_timeout`.
+const VERSION_MIN: u32 = 17;
+
+/// A statement gets one second more for so many bytes that travel.
+const BYTES_PER_SECOND: f64 = 4.0 * 1024.0 * 1024.0;
+
+/// Time to connect, at least: a password's proof and TLS take the processor.
+const CONNECT_TIME_MIN: Duration = Duration::from_secs(2);
+
+type Stream = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream;
+type Wire = tokio_postgres::Connection<Socket, Stream>;
+
+struct Line {
+    client: Client,
+    wire: Wire,
+    /// Bounded by the statements in the program.
+    prepared: HashMap<&'static str, Statement>,
+}
+
+/// Runs statements, each a transaction of its own. After an error one may still take effect.
+pub struct Session {
+    address: Arc<Address>,
+    /// After this the server ends a transaction.
+    timeout: Duration,
+    line: Option<Line>,
+    /// The server that it is connected to, or tries first.
+    server: usize,
+    runtime: Option<Runtime>,
+}
+
+impl Session {
+    pub(crate) fn new(address: Arc<Address>, timeout: Duration) -> Self {
+        Self {
+            address,
+            timeout,
+            line: None,
+            server: 0,
+            runtime: None,
+        }
+    }
+
+    pub fn query(
+        &mut self,
+        sql: &'static str,
+        values: &[&(dyn ToSql + Sync)],
+    ) -> io::Result<Vec<Row>> {
+        self.transfer(0, sql, values)
+    }
+
+    /// A query that always has a row.
+    pub(crate) fn one(
+        &mut self,
+        sql: &'static str,
+        values: &[&(dyn ToSql + Sync)],
+    ) -> io::Result<Row> {
+        let row = self.query(sql, values)?.pop();
+        row.ok_or_else(|| io::Error::other("rows of the store's tables are gone; restore them"))
+    }
+
+    /// A query with which about so many bytes travel.
+    pub fn transfer(
+        &mut self,
+        bytes: usize,
+        sql: &'static str,
+        values: &[&(dyn ToSql + Sync)],
+    ) -> io::Result<Vec<Row>> {
+        let travel = Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND);
+        self.on_line(
+            travel,
+            async |Line {
+                       client,
+                       wire,
+                       prepared,
+                   }| {
+                if !prepared.contains_key(sql) {
+                    prepared.insert(sql, drive(wire, client.prepare(sql)).await?);
+                }
+                drive(wire, client.query(&prepared[sql], values)).await
+            },
+        )
+    }
+
+    /// Statements without parameters.
+    pub(crate) fn script(&mut self, sql: &str) -> io::Result<()> {
+        self.on_line(Duration::ZERO, async |line| {
+            drive(&mut line.wire, line.client.batch_execute(sql)).await
+        })
+    }
+
+    fn on_line<T>(
+        &mut self,
+        travel: Duration,
+        work: impl AsyncFnOnce(&mut Line) -> io::Result<T>,
+    ) -> io::Result<T> {
+        let runtime = match self.runtime.take() {
+            Some(runtime) => runtime,
+            None => tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?,
+        };
+        let done = runtime.block_on(async {
+            let mut line = match self.line.take() {
+                Some(line) => line,
+                None => self.connect().await?,
+            };
+            let done = within(self.timeout + travel, work(&mut line)).await;
+            let done = done.map_err(|error| self.turn_away(&error))?;
+            self.line = Some(line);
+            Ok(done)
+        });
+        self.runtime = Some(runtime);
+        done
+    }
+
+    async fn connect(&mut self) -> io::Result<Line> {
+        let mut errors = Vec::new();
+        for _ in 0..self.address.servers.len() {
+            let opened = self.open(&self.address.servers[self.server]);
+            match within(self.timeout.max(CONNECT_TIME_MIN), opened).await {
+                Ok(line) => return Ok(line),
+                Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Err(error),
+                Err(error) => errors.push(self.turn_away(&error)),
+            }
+        }
+        let kinds = errors.iter().map(io::Error::kind);
+        let kind = kinds.max_by_key(|kind| *kind == io::ErrorKind::Unsupported);
+        let texts: Vec<_> = errors.iter().map(ToString::to_string).collect();
+        Err(io::Error::new(
+            kind.unwrap_or(io::ErrorKind::Other),
+            texts.join("; "),
+        ))
+    }
+
+    /// Names the server in its error, and has the next one tried first.
+    fn turn_away(&mut self, error: &io::Error) -> io::Error {
+        let servers = &self.address.servers;
+        let name = &servers[self.server].name;
+        self.server = (self.server + 1) % servers.len();
+        io::Error::new(error.kind(), format!("database {name}: {error}"))
+    }
+
+    async fn open(&self, server: &Server) -> io::Result<Line> {
+        let mut config = self.address.config(server)?;
+        // Poolers pass on no option of the start, or refuse it.
+        let options = format!(
+            "{} -c oncue.direct=yes",
+            config.get_options().unwrap_or_default()
+        );
+        let connected = config
+            .options(options)
+            .connect(self.address.trust.connector()?)
+            .await;
+        let (client, mut wire) = connected.map_err(explain).map_err(|error| {
+            match error.to_string().contains("startup parameter") {
+                true => unsupported(POOLER),
+                false => error,
+            }
+        })?;
+        check_version(wire.parameter("server_version").unwrap_or_default())?;
+        // Warnings of the login, such as of a collation's version, are about no commit.
+        poll_fn(|context| {
+            while let Poll::Ready(Some(Ok(_))) = wire.poll_message(context) {}
+            Poll::Ready(())
+        })
+        .await;
+        let probe = "SELECT current_setting('oncue.direct', true) IS NOT DISTINCT FROM 'yes',
+            current_setting('transaction_read_only')::bool";
+        let rows = drive(&mut wire, client.query_typed(probe, &[])).await?;
+        if !rows.iter().all(|row| row.get(0)) {
+            return Err(unsupported(POOLER));
+        }
+        if rows.iter().any(|row| row.get(1)) {
+            return Err(io::Error::other(
+                "it is a standby or read-only, and a primary is needed",
+            ));
+        }
+        drive(&mut wire, client.batch_execute(&self.settings())).await?;
+        Ok(Line {
+            client,
+            wire,
+            prepared: HashMap::new(),
+        })
+    }
+
+    /// They replace whatever the server or the user have set. Plans are made while the log is
+    /// short, and must still use its index when it is long.
+    fn settings(&self) -> String {
+        let (schema, timeout) = (&self.address.schema, self.timeout.as_millis().max(1));
+        format!(
+            "SET search_path = \"{schema}\"; SET default_transaction_isolation = 'read committed';
+             SET synchronous_commit = on; SET client_min_messages = warning;
+             SET statement_timeout = 0; SET lock_timeout = 0; SET transaction_timeout = {timeout};
+             SET idle_session_timeout = '10min'; SET tcp_keepalives_idle = 30;
+             SET enable_seqscan = off; SET enable_bitmapscan = off; SET jit = off"
+        )
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.line = None;
+        // It may be dropped within another runtime, and a lookup of a name may still run.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+fn check_version(version: &str) -> io::Result<()> {
+    let major = version.split(|it: char| !it.is_ascii_digit()).next();
+    match major.and_then(|major| major.parse().ok()) {
+        Some(VERSION_MIN..) => Ok(()),
+        _ => Err(unsupported(format!(
+            "PostgreSQL {version} is too old: without transaction_timeout a broken line could \
+             block every take-over; use PostgreSQL {VERSION_MIN} or later"
+        ))),
+    }
+}
+
+async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
+        Err(io::Error::other(format!(
+            "no answer within {:.1} s; check the network, the server and its synchronous standby",
+            limit.as_secs_f64()
+        )))
+    })
+}
+
+/// Moves bytes until `request` is answered.
+async fn drive<T>(
+    wire: &mut Wire,
+    request: impl Future<Output = Result<T, Error>>,
+) -> io::Result<T> {
+    let mut request = pin!(request);
+    poll_fn(|context| {
+        if let Poll::Ready(answer) = request.as_mut().poll(context) {
+            return Poll::Ready(answer.map_err(explain));
+        }
+        let broken = loop {
+            match std::task::ready!(wire.poll_message(context)) {
+                Some(Ok(AsyncMessage::Notice(notice)))
+                    if notice.parsed_severity() == Some(Severity::Warning) =>
+                {
+                    let warning = format!("warning: {}", notice.message());
+                    return Poll::Ready(Err(io::Error::other(warning)));
+                }
+                Some(Ok(_)) => {}
+                Some(Err(error)) => break explain(error),
+                None => break io::Error::other("connection closed"),
+            }
+        };
+        // The server's last words say more than the end of the line.
+        Poll::Ready(Err(match request.as_mut().poll(context) {
+            Poll::Ready(Err(error)) => explain(error),
+            _ => broken,
+        }))
+    })
+    .await
+}

@@ -1,0 +1,251 @@
+//! Lease, log and base in SQL. Each statement commits by itself, in READ COMMITTED.
+
+use std::io;
+use std::time::Duration;
+
+use oncue_core::time::Timestamp;
+use oncue_store::cluster::{
+    Base, Beat, Claim, Connection, Entry, HostReport, Identity, Lease, Reason, Roster, State,
+};
+use oncue_store::log::Position;
+use tokio_postgres::Row;
+
+use crate::roster;
+use crate::session::Session;
+
+/// What a read of entries or of a part is given time for, in bytes: one batch may be so long.
+const READ_BYTES: usize = 16 * 1024 * 1024;
+
+const LOOK: &str = "
+    SELECT origin, lease.epoch, beat, nonce, name, url, lease.version, length_ms, acknowledged,
+        successor, id, begun, base.number, base.checksum, base.start, parts, bytes, message_bytes,
+        parts_checksum, coalesce(last.number, base.number) AS end_number,
+        coalesce(last.checksum, base.checksum) AS end_checksum,
+        coalesce(last.start + octet_length(last.batch), 0) AS end_offset,
+        (extract(epoch FROM clock_timestamp()) * 1000)::bigint AS now
+    FROM oncue_store, lease, base
+    LEFT JOIN (SELECT * FROM log ORDER BY number DESC LIMIT 1) last ON true";
+
+const CLAIM: &str = "
+    WITH claimed AS (
+        UPDATE lease SET epoch = epoch + 1, beat = beat + 1, nonce = $3, name = $4, url = $5,
+            version = $6, length_ms = $7, successor = NULL
+        WHERE epoch = $1 AND beat = $2 RETURNING epoch, carried
+    ), noted AS (
+        INSERT INTO takeovers (epoch, from_host, to_host, reason)
+        SELECT epoch, $8, $4, $9 FROM claimed WHERE $9::text IS NOT NULL
+    ), forgotten AS (
+        DELETE FROM takeovers WHERE EXISTS (SELECT FROM claimed)
+            AND epoch <= (SELECT epoch FROM takeovers ORDER BY epoch DESC OFFSET 99 LIMIT 1)
+    ) SELECT carried FROM claimed";
+
+const APPEND: &str = "
+    INSERT INTO log (number, checksum, previous, epoch, start, batch)
+    SELECT $1, $2, $3, $4, $5, $6 FROM lease WHERE epoch <= $4::bigint FOR SHARE RETURNING true";
+
+const READ: &str = "
+    SELECT number, checksum, previous, epoch, start, batch FROM log
+    WHERE number > $1 AND number <= least($2, $1 + 4096)
+        AND start < $3 + (SELECT start FROM log WHERE number = $1 + 1)
+    ORDER BY number";
+
+const PUBLISH: &str = "
+    UPDATE base SET id = $1, begun = 0, number = $2, checksum = $3, start = $4, parts = $5,
+        bytes = $6, message_bytes = $7, parts_checksum = $8
+    WHERE begun = $1 AND number < $2 AND (SELECT count(*) FROM base_parts WHERE id = $1) = $5
+        AND (EXISTS (SELECT FROM log WHERE number = $2 AND checksum = $3)
+            OR EXISTS (SELECT FROM lease WHERE epoch = 0 FOR SHARE))
+    RETURNING true";
+
+/// At most 4,096 entries or 8 MiB of them, and two parts.
+const PRUNE: &str = "
+    WITH first AS (SELECT number, start FROM log ORDER BY number LIMIT 1), entries AS (
+        DELETE FROM log WHERE (SELECT start FROM first) < $1
+            AND number < (SELECT least(base.number, first.number + 4096) FROM base, first)
+            AND start < (SELECT least($1, start + 8388608) FROM first)
+        RETURNING true
+    ), parts AS (
+        DELETE FROM base_parts WHERE (id, part) IN (
+            SELECT old.id, part FROM base_parts old, base WHERE old.id NOT IN (base.id, begun)
+            LIMIT 2
+        ) RETURNING true
+    ) SELECT FROM entries UNION ALL SELECT FROM parts LIMIT 1";
+
+impl Connection for Session {
+    fn look(&mut self) -> io::Result<State> {
+        let row = self.one(LOOK, &[])?;
+        let base = Base {
+            id: number(&row, "id"),
+            position: position(&row, "number", "checksum"),
+            offset: number(&row, "start"),
+            parts: number(&row, "parts") as u32,
+            bytes: number(&row, "bytes"),
+            message_bytes: number(&row, "message_bytes"),
+            checksum: number(&row, "parts_checksum") as u32,
+        };
+        Ok(State {
+            origin: number(&row, "origin") as u32,
+            lease: Lease {
+                epoch: number(&row, "epoch"),
+                beat: number(&row, "beat"),
+                nonce: number(&row, "nonce"),
+                holder: identity(&row),
+                length: Duration::from_millis(number(&row, "length_ms")),
+                acknowledged: number(&row, "acknowledged"),
+                successor: row.get("successor"),
+            },
+            end: position(&row, "end_number", "end_checksum"),
+            end_offset: number(&row, "end_offset"),
+            base: (base.id != 0).then_some(base),
+            is_base_begun: number(&row, "begun") != 0,
+            now: Timestamp(number(&row, "now")),
+        })
+    }
+
+    fn claim(&mut self, claim: &Claim<'_>) -> io::Result<Option<Vec<u8>>> {
+        let Claim { seen, claimant, .. } = claim;
+        let rows = self.query(
+            CLAIM,
+            &[
+                &big(seen.epoch),
+                &big(seen.beat),
+                &big(claim.nonce),
+                &claimant.name,
+                &claimant.url,
+                &claimant.version,
+                &big(claim.length.as_millis() as u64),
+                &seen.holder.name,
+                &claim.reason.map(Reason::name),
+            ],
+        )?;
+        Ok(rows.first().map(|row| row.get("carried")))
+    }
+
+    fn beat(&mut self, beat: &Beat) -> io::Result<bool> {
+        let sql = "UPDATE lease SET beat = beat + 1, acknowledged = $2,
+            carried = coalesce($3, carried) WHERE epoch <= $1 RETURNING true";
+        let rows = self.query(
+            sql,
+            &[&big(beat.epoch), &big(beat.acknowledged), &beat.carried],
+        )?;
+        Ok(!rows.is_empty())
+    }
+
+    fn fence(&mut self, nonce: u64) -> io::Result<Option<u64>> {
+        let sql = "UPDATE lease SET epoch = epoch + (nonce = $1)::int RETURNING epoch, nonce";
+        let row = self.one(sql, &[&big(nonce)])?;
+        Ok((number(&row, "nonce") == nonce).then(|| number(&row, "epoch")))
+    }
+
+    fn release(&mut self, epoch: u64, successor: Option<&str>) -> io::Result<()> {
+        let sql = "UPDATE lease SET epoch = epoch + 1, nonce = 0, carried = '', successor = $2
+            WHERE epoch = $1";
+        self.query(sql, &[&big(epoch), &successor]).map(drop)
+    }
+
+    fn append(&mut self, entry: &Entry<&[u8]>) -> io::Result<bool> {
+        let rows = self.transfer(
+            entry.batch.len(),
+            APPEND,
+            &[
+                &big(entry.position.number),
+                &big(entry.position.checksum),
+                &big(entry.previous),
+                &big(entry.epoch),
+                &big(entry.offset),
+                &entry.batch,
+            ],
+        )?;
+        Ok(!rows.is_empty())
+    }
+
+    fn read(&mut self, after: u64, last: u64, bytes: u64) -> io::Result<Vec<Entry<Vec<u8>>>> {
+        let rows = self.transfer(READ_BYTES, READ, &[&big(after), &big(last), &big(bytes)])?;
+        let entries = rows.into_iter().map(|row| Entry {
+            position: position(&row, "number", "checksum"),
+            previous: number(&row, "previous") as u32,
+            epoch: number(&row, "epoch"),
+            offset: number(&row, "start"),
+            batch: row.get("batch"),
+        });
+        Ok(entries.collect())
+    }
+
+    fn begin_base(&mut self, id: u64) -> io::Result<()> {
+        self.query("UPDATE base SET begun = $1", &[&big(id)])
+            .map(drop)
+    }
+
+    fn write_part(&mut self, id: u64, part: u32, rows: &[u8]) -> io::Result<()> {
+        let sql = "INSERT INTO base_parts (id, part, batch) VALUES ($1, $2, $3)";
+        self.transfer(rows.len(), sql, &[&big(id), &big(part), &rows])
+            .map(drop)
+    }
+
+    fn publish_base(&mut self, base: &Base) -> io::Result<bool> {
+        let rows = self.query(
+            PUBLISH,
+            &[
+                &big(base.id),
+                &big(base.position.number),
+                &big(base.position.checksum),
+                &big(base.offset),
+                &big(base.parts),
+                &big(base.bytes),
+                &big(base.message_bytes),
+                &big(base.checksum),
+            ],
+        )?;
+        Ok(!rows.is_empty())
+    }
+
+    fn read_part(&mut self, id: u64, part: u32) -> io::Result<Option<Vec<u8>>> {
+        let sql = "SELECT batch FROM base_parts WHERE id = $1 AND part = $2";
+        let rows = self.transfer(READ_BYTES, sql, &[&big(id), &big(part)])?;
+        Ok(rows.first().map(|row| row.get("batch")))
+    }
+
+    fn prune(&mut self, offset: u64) -> io::Result<bool> {
+        Ok(!self.query(PRUNE, &[&big(offset)])?.is_empty())
+    }
+
+    fn announce(&mut self, report: &HostReport) -> io::Result<()> {
+        roster::announce(self, report)
+    }
+
+    fn leave(&mut self, nonce: u64) -> io::Result<()> {
+        self.query("DELETE FROM hosts WHERE nonce = $1", &[&big(nonce)])
+            .map(drop)
+    }
+
+    fn roster(&mut self) -> io::Result<Roster> {
+        roster::read(self)
+    }
+
+    fn pause(&mut self, time: Duration) {
+        std::thread::sleep(time);
+    }
+}
+
+pub(crate) fn big(number: impl Into<u64>) -> i64 {
+    number.into().cast_signed()
+}
+
+pub(crate) fn number(row: &Row, column: &str) -> u64 {
+    row.get::<_, i64>(column).cast_unsigned()
+}
+
+fn position(row: &Row, number_column: &str, checksum_column: &str) -> Position {
+    Position {
+        number: number(row, number_column),
+        checksum: number(row, checksum_column) as u32,
+    }
+}
+
+pub(crate) fn identity(row: &Row) -> Identity {
+    Identity {
+        name: row.get("name"),
+        url: row.get("url"),
+        version: row.get("version"),
+    }
+}
