@@ -44,6 +44,7 @@ mod replay;
 mod restart;
 mod samples;
 mod sandbox;
+mod shared;
 mod shell;
 mod shutdown;
 mod signals;

@@ -1,0 +1,159 @@
+//! What a host asks of a database, and what it says when that is not so.
+
+use std::io::{ErrorKind, Read, Write};
+use std::net::TcpListener;
+use std::time::Duration;
+
+use oncue_postgres::Postgres;
+
+use super::database::{Database, url_of};
+
+fn at(url: &str) -> Postgres {
+    Postgres::new(url, Duration::from_secs(60)).unwrap()
+}
+
+#[track_caller]
+fn assert_refused(url: &str, cure: &str) {
+    let error = at(url).prepare().unwrap_err();
+    let text = error.to_string();
+    assert_eq!(error.kind(), ErrorKind::Unsupported, "{text}");
+    assert!(text.contains(cure) && !text.contains("s3cr"), "{text}");
+}
+
+fn warnings(url: &str) -> Vec<&'static str> {
+    let checks = at(url).checks().unwrap().into_iter();
+    checks
+        .filter_map(|check| check.cure.map(|_| check.name))
+        .collect()
+}
+
+#[test]
+fn a_user_needs_a_password_and_a_schema_and_nothing_more() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    database.psql("CREATE USER app PASSWORD 's3cr/t'");
+    database.write(
+        "pg_hba.conf",
+        "host all postgres all trust\nhost all app all scram-sha-256",
+    );
+    database.restart();
+    let url = |login: &str| database.url().replace("postgres@", login);
+    assert_refused(&url("app@"), "password_file");
+    assert_refused(&url("app:s3cr@"), "check user and password");
+    assert_refused(&(url("app:s3cr%2Ft@") + "x"), "CREATE DATABASE");
+    assert_refused(&url("app:s3cr%2Ft@"), "CREATE SCHEMA");
+    database.psql("CREATE SCHEMA oncue");
+    assert_refused(&url("app:s3cr%2Ft@"), "OWNER TO");
+    database.psql("ALTER SCHEMA oncue OWNER TO app");
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "\u{feff}s3cr/t\r\n").unwrap();
+    let url = format!("{}?password_file={}", url("app@"), file.path().display());
+    at(&url).prepare().unwrap();
+    assert_eq!(warnings(&url), [""; 0]);
+}
+
+#[test]
+fn hosts_that_start_together_make_one_schema_and_older_ones_stay_until_they_must_not() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let url = database.url();
+    let secrets = std::thread::scope(|scope| {
+        let hosts = [(); 4].map(|()| scope.spawn(|| at(&url).prepare().unwrap()));
+        hosts.map(|host| host.join().unwrap())
+    });
+    assert_eq!(secrets, [secrets[0]; 4]);
+    assert_ne!(
+        at(&format!("{url}?schema=other")).prepare().unwrap(),
+        secrets[0]
+    );
+
+    database.psql("UPDATE oncue.oncue_store SET version = 99");
+    assert_eq!(at(&url).prepare().unwrap(), secrets[0]);
+    database.psql("UPDATE oncue.oncue_store SET version_needed = 99");
+    assert_refused(&url, "upgrade this host");
+    database.psql("CREATE TABLE public.log (line text)");
+    assert_refused(&format!("{url}?schema=public"), "holds something else");
+}
+
+#[test]
+fn settings_that_can_lose_messages_are_overridden_or_warned_of() {
+    let settings = ["synchronous_commit = off", "autovacuum = off"];
+    let Some(database) = Database::start_with(&settings) else {
+        return;
+    };
+    let standby = database.standby();
+    let url = url_of(&[standby.port, database.port]);
+    let rows = at(&url)
+        .session()
+        .query("SHOW synchronous_commit", &[])
+        .unwrap();
+    assert_eq!(rows[0].get::<_, &str>(0), "on");
+    assert_eq!(warnings(&url), ["database standby", "database vacuum"]);
+
+    database.set("synchronous_standby_names", "*");
+    database.set("autovacuum", "on");
+    database.set("fsync", "off");
+    assert_eq!(warnings(&url), ["database sync"]);
+    let error = at(&standby.url()).prepare().unwrap_err().to_string();
+    assert!(error.contains("a primary is needed"), "{error}");
+}
+
+#[test]
+fn tls_proves_as_much_as_sslmode_asks_for() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let url = |query: &str| format!("{}?sslmode={query}", database.url());
+    assert_refused(&url("require"), "has no TLS");
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    database.write("server.crt", &made.cert.pem());
+    database.write("server.key", &made.signing_key.serialize_pem());
+    database.set("ssl", "on");
+
+    let fact = |url: &str| at(url).checks().unwrap().pop().unwrap().fact;
+    let root = format!(
+        "&sslrootcert={}",
+        database.data().join("server.crt").display()
+    );
+    assert!(fact(&url("disable")).contains("unencrypted"));
+    assert!(fact(&database.url()).contains("need not prove"));
+    assert!(fact(&(url("verify-ca") + &root)).contains("verified"));
+    assert_refused(&(url("verify-full") + &root), "for this name");
+    let by_name = url("verify-full").replace("127.0.0.1", "localhost");
+    assert_refused(&by_name, "sslrootcert");
+    assert!(fact(&(by_name + &root)).contains("verified"));
+}
+
+/// The URL of a server that answers a login with these messages.
+fn answering(messages: &'static [(u8, &[u8])]) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = url_of(&[listener.local_addr().unwrap().port()]) + "?sslmode=disable";
+    std::thread::spawn(move || {
+        let (mut line, _) = listener.accept().unwrap();
+        for (kind, body) in messages {
+            let length = (body.len() as u32 + 4).to_be_bytes();
+            line.write_all(&[&[*kind], &length[..], body].concat())
+                .unwrap();
+        }
+        line.read_to_end(&mut Vec::new())
+    });
+    url
+}
+
+#[test]
+fn an_old_server_and_a_pooler_are_refused() {
+    let old = answering(&[
+        (b'R', &[0; 4]),
+        (b'S', b"server_version\x0016.4\0"),
+        (b'Z', b"I"),
+    ]);
+    assert_refused(&old, "PostgreSQL 17 or later");
+    let pooler = answering(&[(
+        b'E',
+        b"SFATAL\0C08P01\0Munsupported startup parameter: options\0\0",
+    )]);
+    assert_refused(&pooler, "the server's own port");
+}

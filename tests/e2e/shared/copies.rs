@@ -1,0 +1,183 @@
+//! Copies, bases and pruning, with real tables on a real database.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use oncue_core::unit_of_work::{StateWrite, Unit};
+use oncue_postgres::Postgres;
+use oncue_store::Store as _;
+use oncue_store::clock::SystemClock;
+use oncue_store::cluster::{Database as _, Identity, Member};
+use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, Follower, OpenError, Step};
+use oncue_store::random::Random;
+
+use super::database::Database;
+
+/// It never runs out: owners release it.
+const LEASE: Duration = Duration::from_secs(600);
+
+const LAYER_BYTES: u64 = 32 * 1024;
+
+fn options() -> EmbeddedOptions {
+    EmbeddedOptions {
+        reserve_bytes: 0,
+        ballast_bytes: 0,
+        layer_bytes: LAYER_BYTES,
+        stepped: true,
+        ..EmbeddedOptions::default()
+    }
+}
+
+fn prepared(url: &str) -> Postgres {
+    let postgres = Postgres::new(url, LEASE).unwrap();
+    postgres.prepare().unwrap();
+    postgres
+}
+
+fn member(url: &str, copy: &Path) -> Arc<Member> {
+    let identity = Identity {
+        name: copy.file_name().unwrap().display().to_string(),
+        ..Identity::default()
+    };
+    let clock = Arc::new(SystemClock);
+    Member::new(
+        Arc::new(prepared(url)),
+        identity,
+        LEASE,
+        clock,
+        &Random::default(),
+    )
+}
+
+fn follow(url: &str, copy: &Path) -> Follower {
+    Follower::open(copy, member(url, copy), options()).unwrap()
+}
+
+fn own(follower: Follower) -> EmbeddedStore {
+    follower.run(&AtomicBool::new(false)).unwrap().unwrap()
+}
+
+/// Commits of 4 kB each, which overwrite and delete each other's keys.
+fn churn(store: &EmbeddedStore, commits: u8) {
+    for number in 0..commits {
+        let write = |key: u8, value| StateWrite {
+            namespace: "churn".to_owned(),
+            key: (key % 20).to_string(),
+            value,
+        };
+        let commit = store.commit(Unit {
+            writes: vec![
+                write(number, Some(vec![number; 4000].into())),
+                write(number + 5, None),
+            ],
+            ..Unit::default()
+        });
+        store.step_committer();
+        commit.wait().unwrap();
+        store.step_base();
+    }
+}
+
+/// Closes the owner, and has the follower take over with exactly its rows.
+fn hand_over(owner: EmbeddedStore, mut follower: Follower) -> EmbeddedStore {
+    let (rows, id) = (owner.digest().unwrap(), owner.next_id());
+    owner.close();
+    assert!((0..100).any(|_| follower.step().unwrap() == Step::Claimed));
+    assert_eq!(follower.digest().unwrap(), rows);
+    let next = follower.promote().unwrap().unwrap();
+    assert!(next.next_id().sequence > id.sequence && !next.recovered().unclean);
+    next
+}
+
+#[test]
+fn the_log_stays_short_and_copies_that_are_old_new_or_damaged_get_all_rows() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
+    let [a, b, c] = ["a", "b", "c"].map(|name| folder.path().join(name));
+    let owner = own(follow(&url, &a));
+    let mut left_behind = follow(&url, &b);
+    while left_behind.step().unwrap() == Step::Busy {}
+    churn(&owner, 150);
+    let kept = database.psql("SELECT sum(octet_length(batch)) FROM oncue.log");
+    assert!(kept.parse::<u64>().unwrap() < 6 * LAYER_BYTES, "{kept}");
+    assert_eq!(
+        database.psql("SELECT count(DISTINCT id) FROM oncue.base_parts"),
+        "1"
+    );
+
+    let owner = hand_over(owner, left_behind);
+    let owner = hand_over(owner, follow(&url, &c));
+    std::fs::write(a.join("tables/witness"), "").unwrap();
+    let owner = hand_over(owner, follow(&url, &a));
+    assert!(a.join("tables/witness").exists(), "a sound copy is kept");
+    std::fs::remove_dir_all(b.join("tables/state")).unwrap();
+    let owner = hand_over(owner, follow(&url, &b));
+    assert_eq!(owner.state_keys("churn", None, 99).unwrap().len(), 15);
+
+    let roster = member(&url, &c).refresh().unwrap();
+    let owners: Vec<_> = roster.takeovers.iter().map(|it| it.to.as_str()).collect();
+    assert_eq!(owners, ["b", "a", "c", "b", "a"]);
+    assert_eq!(roster.hosts[0].report.identity.name, "c");
+}
+
+#[test]
+fn nobody_takes_over_from_a_damaged_base_or_log() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
+    let [a, b] = ["a", "b"].map(|name| folder.path().join(name));
+    let owner = own(follow(&url, &a));
+    churn(&owner, 12);
+    owner.close();
+    for (table, trouble) in [
+        ("log", "missing or damaged"),
+        ("base_parts", "base in the database"),
+    ] {
+        database.psql(&format!(
+            "UPDATE oncue.{table} SET batch = set_byte(batch, 999, 255) WHERE length(batch) > 999"
+        ));
+        let member = member(&url, &b);
+        let mut follower = Follower::open(&b.join(table), member.clone(), options()).unwrap();
+        assert!((0..20).all(|_| follower.step().unwrap() != Step::Claimed));
+        assert!(member.report().trouble.unwrap().contains(trouble));
+    }
+}
+
+#[test]
+fn an_upload_fills_only_an_unused_store_and_a_copy_stays_with_its_own() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
+    let [local, copy] = ["local", "copy"].map(|name| folder.path().join(name));
+    let store = EmbeddedStore::open(&local, options()).unwrap();
+    churn(&store, 10);
+    prepared(&url).connect().begin_base(7).unwrap();
+    let mut follower = follow(&url, &copy);
+    assert!(
+        (0..5).all(|_| follower.step().unwrap() == Step::Idle),
+        "an upload was killed"
+    );
+
+    store.upload(&prepared(&url)).unwrap();
+    let owner = own(follower);
+    assert_eq!(owner.state("churn", "9"), store.state("churn", "9"));
+    assert!(owner.next_id().sequence > store.next_id().sequence);
+    assert_eq!(
+        store.upload(&prepared(&url)).unwrap_err().kind(),
+        ErrorKind::AlreadyExists
+    );
+    owner.close();
+    store.close();
+
+    let mistyped = follow(&format!("{url}?schema=other"), &copy).step();
+    assert!(matches!(mistyped, Err(OpenError::Diverged { .. })));
+    let mistaken = Follower::open(&local, member(&url, &local), options());
+    assert!(matches!(mistaken, Err(OpenError::Foreign { .. })));
+}

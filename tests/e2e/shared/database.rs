@@ -1,0 +1,291 @@
+//! A PostgreSQL of a test's own, on a free port of 127.0.0.1. It ends with the test.
+//!
+//! The programs come from the folder in `ONCUE_POSTGRES`, from target/postgres/bin or from the
+//! `PATH`. Without them a test says so and passes untried; with `ONCUE_NEED_POSTGRES=1`, as in CI,
+//! it fails. For root they must lie where other users can reach them, which `.ci/tools` sees to.
+
+use std::fs::{self, File};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::{LazyLock, Mutex};
+
+use crate::wait::until;
+
+/// The first version with `transaction_timeout`.
+const OLDEST: u32 = 17;
+
+/// Who runs the server for root, whom PostgreSQL refuses.
+const NOBODY: u32 = 65534;
+
+const SETTINGS: &str = "listen_addresses = '127.0.0.1'
+unix_socket_directories = ''
+shared_buffers = 16MB
+dynamic_shared_memory_type = mmap
+include 'starting.conf'
+wal_keep_size = 256MB
+wal_retrieve_retry_interval = 100ms
+";
+
+/// Runs its arguments until standard input closes, which it also does when the test is killed.
+const UNTIL_INPUT_CLOSES: &str = r#"exec 3<&0; (read -r _ <&3; kill -QUIT $$) & exec "$@""#;
+
+/// The folder of the programs, and their version.
+static INSTALLED: LazyLock<Option<(PathBuf, u32)>> = LazyLock::new(|| {
+    let named = std::env::var_os("ONCUE_POSTGRES").map(PathBuf::from);
+    let own = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/postgres/bin");
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let folders = named.into_iter().chain([own]);
+    let mut folders = folders.chain(std::env::split_paths(&path));
+    folders.find_map(|folder| {
+        let server = folder.join("postgres").canonicalize().ok()?;
+        let said = run(as_server(&server).arg("--version")).ok()?;
+        let mut numbers = said.split(|c: char| !c.is_ascii_digit());
+        let version: u32 = numbers.find_map(|digits| digits.parse().ok())?;
+        (version >= OLDEST).then(|| (server.parent().unwrap().to_owned(), version))
+    })
+});
+
+/// The folder with `postgres`, `psql` and the rest; none when the test has to pass untried.
+pub fn programs() -> Option<&'static Path> {
+    if INSTALLED.is_none() {
+        let sentence =
+            format!("no PostgreSQL {OLDEST} or later can be run: .ci/tools installs one");
+        let is_needed = std::env::var_os("ONCUE_NEED_POSTGRES").is_some();
+        assert!(!is_needed, "{sentence}");
+        eprintln!("\nWARNING: {sentence}; this test is not tried\n");
+    }
+    INSTALLED.as_ref().map(|(folder, _)| folder.as_path())
+}
+
+/// A server whose superuser `postgres` needs no password.
+pub struct Database {
+    pub port: u16,
+    server: Mutex<Option<Child>>,
+    programs: &'static Path,
+    directory: tempfile::TempDir,
+    /// Keeps the port from other tests while the server is down, as in `closed_port`.
+    _reserved: (TcpStream, TcpStream),
+}
+
+impl Database {
+    /// An empty server that accepts connections; none when the test has to pass untried.
+    pub fn start() -> Option<Self> {
+        Self::start_with(&[])
+    }
+
+    /// The same with more lines in postgresql.conf.
+    pub fn start_with(settings: &[&str]) -> Option<Self> {
+        let database = Self::without_data(programs()?);
+        database.initialise();
+        let settings = format!("{SETTINGS}{}\n", settings.join("\n"));
+        database.write("postgresql.conf", &settings);
+        database.restart();
+        Some(database)
+    }
+
+    fn without_data(programs: &'static Path) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        give_to_server(directory.path());
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let client = TcpStream::connect(address).unwrap();
+        Self {
+            port: address.port(),
+            server: Mutex::new(None),
+            programs,
+            directory,
+            _reserved: (listener.accept().unwrap().0, client),
+        }
+    }
+
+    /// `initdb` takes a second, so its result is kept under target/ and copied.
+    fn initialise(&self) {
+        let version = INSTALLED.as_ref().unwrap().1;
+        let kept = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("postgres-{version}"));
+        fs::create_dir_all(&kept).unwrap();
+        let turn = File::open(&kept).unwrap();
+        rustix::fs::flock(&turn, rustix::fs::FlockOperation::LockExclusive).unwrap();
+        let (template, partial) = (kept.join("template"), kept.join("partial"));
+        if template.exists() {
+            copy(&template, &self.data()).unwrap();
+            return give_to_server(&self.data());
+        }
+        run(as_server(&self.programs.join("initdb"))
+            .args(["--username=postgres", "--auth=trust", "--encoding=UTF8"])
+            .args(["--no-locale", "--no-sync", "--wal-segsize=1"])
+            .arg(self.data()))
+        .unwrap();
+        copy(&self.data(), &partial).unwrap();
+        fs::rename(partial, template).unwrap();
+    }
+
+    /// The URL for `--store`. It has no query.
+    pub fn url(&self) -> String {
+        url_of(&[self.port])
+    }
+
+    pub fn data(&self) -> PathBuf {
+        self.directory.path().join("data")
+    }
+
+    pub fn log(&self) -> String {
+        let log = fs::read(self.directory.path().join("log")).unwrap_or_default();
+        String::from_utf8_lossy(&log).into_owned()
+    }
+
+    /// Writes a file of the data directory, such as pg_hba.conf or a key, for the server alone.
+    pub fn write(&self, name: &str, text: &str) {
+        let path = self.data().join(name);
+        fs::write(&path, text).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+        give_to_server(&path);
+    }
+
+    /// One of PostgreSQL's clients, pointed at this server.
+    fn client(&self, name: &str) -> Command {
+        let mut command = Command::new(programs().unwrap().join(name));
+        command.env_clear().args(["-w", "--dbname", &self.url()]);
+        command
+    }
+
+    /// Runs SQL; answers a line for each row, with `|` between the columns.
+    pub fn psql(&self, sql: &str) -> String {
+        let rows = run(self.client("psql").args(["-XAtq", "-c", sql]));
+        rows.unwrap_or_else(|error| panic!("{sql}: {error}"))
+    }
+
+    /// Changes a setting that needs no restart. The value is spelt as `SHOW` spells it.
+    pub fn set(&self, name: &str, value: &str) {
+        self.psql(&format!("ALTER SYSTEM SET {name} = '{value}'"));
+        self.psql("SELECT pg_reload_conf()");
+        until(name, || self.psql(&format!("SHOW {name}")) == value);
+    }
+
+    /// Kills all sessions and the server: no checkpoint, and no word to a client.
+    pub fn crash(&self) {
+        let Some(mut server) = self.server.lock().unwrap().take() else {
+            return;
+        };
+        // The first process is left to end by itself, so that it frees the shared memory.
+        let script = "kill -STOP $0; kill -KILL $(ps -o pid= --ppid $0)
+                      kill -QUIT $0; kill -CONT $0";
+        let _ = run(Command::new("sh").args(["-c", script, &server.id().to_string()]));
+        let _ = server.wait();
+    }
+
+    /// Starts it on the same port and data, after a crash if it runs, and waits until it serves.
+    pub fn restart(&self) {
+        self.crash();
+        let path = self.directory.path().join("log");
+        let log = File::options().create(true).append(true).open(path);
+        let from = self.log().len();
+        // Recovery would sync a thousand files, which takes seconds and outlasts no crash here.
+        self.write("starting.conf", "fsync = off");
+        let mut server = as_server(Path::new("/bin/sh"))
+            .args(["-c", UNTIL_INPUT_CLOSES, "sh"])
+            .arg(self.programs.join("postgres"))
+            .args(["-p", &self.port.to_string(), "-D"])
+            .arg(self.data())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(log.unwrap())
+            .spawn()
+            .unwrap();
+        until("PostgreSQL to start", || {
+            assert_eq!(server.try_wait().unwrap(), None, "PostgreSQL has ended");
+            self.log()[from..].contains("is ready to accept")
+        });
+        self.write("starting.conf", "");
+        run(Command::new("kill").args(["-HUP", &server.id().to_string()])).unwrap();
+        *self.server.lock().unwrap() = Some(server);
+    }
+
+    /// A standby that commits do not wait for.
+    pub fn standby(&self) -> Self {
+        let standby = Self::without_data(programs().unwrap());
+        run(self
+            .client("pg_basebackup")
+            .args(["--checkpoint=fast", "--no-sync", "--no-manifest", "-D"])
+            .arg(standby.data()))
+        .unwrap();
+        give_to_server(&standby.data());
+        let source = format!("primary_conninfo = '{}'\n", self.url());
+        standby.write("postgresql.auto.conf", &source);
+        standby.write("standby.signal", "");
+        standby.restart();
+        self.wait_for_standby("state = 'streaming'");
+        standby
+    }
+
+    /// A standby that every commit waits for.
+    pub fn synchronous_standby(&self) -> Self {
+        let standby = self.standby();
+        self.set("synchronous_standby_names", "*");
+        self.wait_for_standby("sync_state = 'sync'");
+        standby
+    }
+
+    /// Waits for a row of `pg_stat_replication`.
+    pub fn wait_for_standby(&self, condition: &str) {
+        let sql = format!("SELECT 1 FROM pg_stat_replication WHERE {condition}");
+        until(condition, || !self.psql(&sql).is_empty());
+    }
+
+    /// Makes a standby a primary, whose commits wait for nobody.
+    pub fn promote(&self) {
+        assert_eq!(self.psql("SELECT pg_promote(true, 120)"), "t");
+    }
+}
+
+impl Drop for Database {
+    fn drop(&mut self) {
+        self.crash();
+        if std::thread::panicking() {
+            let log = self.log();
+            let lines: Vec<&str> = log.lines().collect();
+            let tail = lines[lines.len().saturating_sub(40)..].join("\n");
+            eprintln!("log of PostgreSQL on port {}:\n{tail}", self.port);
+        }
+    }
+}
+
+/// The URL of whichever of these servers is the primary.
+pub fn url_of(ports: &[u16]) -> String {
+    let hosts = ports.iter().map(|port| format!("127.0.0.1:{port}"));
+    let hosts = hosts.collect::<Vec<_>>().join(",");
+    format!("postgres://postgres@{hosts}/postgres")
+}
+
+/// Standard output, or else standard error.
+fn run(command: &mut Command) -> Result<String, String> {
+    let output = command.output().map_err(|error| error.to_string())?;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().to_owned();
+    if output.status.success() {
+        Ok(text(&output.stdout))
+    } else {
+        Err(text(&output.stderr))
+    }
+}
+
+fn copy(from: &Path, to: &Path) -> Result<String, String> {
+    run(Command::new("cp").arg("-aT").arg(from).arg(to))
+}
+
+fn as_server(program: &Path) -> Command {
+    let mut command = Command::new(program);
+    command.env_clear().env("TZ", "GMT").current_dir("/");
+    if rustix::process::geteuid().is_root() {
+        command.uid(NOBODY).gid(NOBODY);
+    }
+    command
+}
+
+fn give_to_server(path: &Path) {
+    if rustix::process::geteuid().is_root() {
+        let owner = format!("{NOBODY}:{NOBODY}");
+        run(Command::new("chown").args(["-R", &owner]).arg(path)).unwrap();
+    }
+}

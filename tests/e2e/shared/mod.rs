@@ -1,0 +1,5 @@
+//! Several hosts on one store, in a real PostgreSQL.
+
+mod connecting;
+mod copies;
+mod database;
