@@ -56,7 +56,7 @@ impl Handle {
     pub(super) async fn give_way(&self) -> Result<(), ApiError> {
         tokio::task::yield_now().await;
         match self.shared.phase() {
-            Phase::Running => Ok(()),
+            Phase::Running | Phase::HandingOver => Ok(()),
             _ => Err(ApiError::new(
                 Code::Draining,
                 "the queue manager is stopping; ask again for the rest when it runs",

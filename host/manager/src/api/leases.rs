@@ -146,7 +146,7 @@ impl Handle {
             if let Some(taken) = self.try_take(queue_state, request, max_bytes)? {
                 return Ok(Some(taken));
             }
-            if self.shared.phase() != Phase::Running {
+            if self.shared.phase() >= Phase::Draining {
                 return Ok(None);
             }
             tokio::select! {

@@ -42,6 +42,7 @@ mod loading;
 mod messages;
 mod metrics;
 mod recordings;
+mod repeatable;
 mod resend;
 mod retry;
 mod search;
@@ -59,6 +60,7 @@ pub use lineage::{Lineage, Relative};
 pub use loading::MAX_LOAD_WAIT;
 pub use messages::{MAX_PAGE, MAX_UNIT_PUTS};
 pub use oncue_store::{Browsed, MessageState, Page};
+pub use repeatable::Repeatable;
 pub use resend::{Edit, resend_target};
 pub use search::{Search, SearchPage};
 pub use tasks::{MAX_TASKS, TaskFilter};
@@ -524,7 +526,7 @@ impl Handle {
     /// # Errors
     /// What is missing, in a sentence.
     pub fn is_ready(&self) -> Result<(), String> {
-        if self.shared.phase() != Phase::Running {
+        if self.shared.phase() >= Phase::Draining {
             return Err("the queue manager is stopping".to_owned());
         }
         match self.shared.store.status().stopped {
@@ -534,6 +536,19 @@ impl Handle {
                 crate::contract::status::store_word(Some(why))
             )),
         }
+    }
+
+    /// Starts no more tasks, and answers when none runs. Clients notice nothing.
+    pub async fn finish_tasks(&self) {
+        self.shared.enter(Phase::HandingOver);
+        self.shared.inbox.wake_loop();
+        self.until_idle().await;
+    }
+
+    /// Starts no more tasks, and ends the waits of clients.
+    pub fn drain(&self) {
+        self.shared.enter(Phase::Draining);
+        self.shared.inbox.wake_loop();
     }
 
     /// Answered when no task runs.

@@ -137,9 +137,11 @@ fn moves_time(delta: &Counts) -> bool {
 }
 
 /// What the host is doing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     Running,
+    /// Tasks end as in a drain, while clients are served as ever.
+    HandingOver,
     /// Ending: no new task, running ones end at their next boundary.
     Draining,
     /// The deadline is over: running tasks are cut off.
@@ -372,7 +374,8 @@ impl ManagerState {
     pub fn phase(&self) -> Phase {
         match self.stopping.load(Ordering::SeqCst) {
             0 => Phase::Running,
-            1 => Phase::Draining,
+            1 => Phase::HandingOver,
+            2 => Phase::Draining,
             _ => Phase::Cancelling,
         }
     }
@@ -381,8 +384,9 @@ impl ManagerState {
     pub fn enter(&self, phase: Phase) {
         let value = match phase {
             Phase::Running => 0,
-            Phase::Draining => 1,
-            Phase::Cancelling => 2,
+            Phase::HandingOver => 1,
+            Phase::Draining => 2,
+            Phase::Cancelling => 3,
         };
         if phase != Phase::Running {
             self.in_flight.excuse_all();
@@ -398,8 +402,7 @@ impl ManagerState {
             let mut woken = std::pin::pin!(woken);
             // Registered before the look, so a change in between is not missed.
             woken.as_mut().enable();
-            let now = self.phase();
-            if now == phase || now == Phase::Cancelling {
+            if self.phase() >= phase {
                 return;
             }
             woken.await;

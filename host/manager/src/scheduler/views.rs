@@ -376,7 +376,7 @@ impl Manager {
             build: self.build.clone(),
             phase: match self.shared.phase() {
                 Phase::Running => "running",
-                Phase::Draining | Phase::Cancelling => "draining",
+                Phase::HandingOver | Phase::Draining | Phase::Cancelling => "draining",
             },
             paused: self.host.paused,
             started: self.shared.to_wall(self.started),
