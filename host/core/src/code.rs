@@ -242,6 +242,8 @@ codes! {
     Unreachable = "unreachable", Unavailable;
     /// A setting of the host is wrong.
     InvalidConfiguration = "invalid-configuration", Invalid;
+    /// No other host can take the store over now.
+    NoSuccessor = "no-successor", Conflict;
     /// The address cannot be listened on.
     AddressInUse = "address-in-use", Conflict;
     /// A fault of the host itself.

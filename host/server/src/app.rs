@@ -179,20 +179,20 @@ impl AppInner {
 }
 
 /// Makes ids of requests: a random part for this start of the host, and a number.
-struct RequestIds {
+pub(crate) struct RequestIds {
     start: u64,
     next: AtomicU64,
 }
 
 impl RequestIds {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             start: fastrand::u64(..),
             next: AtomicU64::new(1),
         }
     }
 
-    fn next(&self) -> String {
+    pub(crate) fn next(&self) -> String {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         format!("{:08x}-{number}", self.start & 0xffff_ffff)
     }

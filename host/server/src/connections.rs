@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 use tokio::time::Instant;
 
+use crate::addresses::AddressPlace;
 use crate::app::ServerOptions;
 use crate::pool::Share;
 use crate::throttle::Throttle;
@@ -51,6 +52,7 @@ pub(crate) struct Activity {
     /// An answer waits for room in the socket. Even with a steady reader that takes seconds.
     is_sending: AtomicBool,
     asked_to_close: Arc<Notify>,
+    of_address: Mutex<Option<AddressPlace>>,
 }
 
 /// A connection's place, until it is dropped.
@@ -97,6 +99,7 @@ impl Connections {
             last_sent: Mutex::new(Instant::now()),
             is_sending: AtomicBool::new(false),
             asked_to_close: Arc::default(),
+            of_address: Mutex::default(),
         });
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         self.open.lock().insert(id, Arc::clone(&activity));
@@ -153,6 +156,11 @@ impl Activity {
         let _ = self.stream.set(place);
     }
 
+    /// Sets or gives back its place among the connections of one address.
+    pub(crate) fn count_for_address(&self, place: Option<AddressPlace>) {
+        *self.of_address.lock() = place;
+    }
+
     /// Notes that bytes were sent.
     pub(crate) fn sent(&self, now: Instant) {
         *self.last_sent.lock() = now;
@@ -195,6 +203,7 @@ impl Drop for Working<'_> {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
+        self.activity.count_for_address(None);
         let all = &self.activity.all;
         all.open.lock().remove(&self.id);
         all.closed.notify_waiters();

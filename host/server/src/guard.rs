@@ -41,10 +41,10 @@ use crate::wire::header::REQUEST_ID;
 const MAX_REQUEST_ID: usize = 128;
 
 /// Routes that answer whatever the load.
-const ALWAYS: [&str; 3] = ["/livez", "/readyz", "/startupz"];
+pub(crate) const ALWAYS: [&str; 3] = ["/livez", "/readyz", "/startupz"];
 
 /// The event stream.
-const EVENTS: &str = "/v1/events";
+pub(crate) const EVENTS: &str = "/v1/events";
 
 /// Everything under `/v1` and the host's own paths, with all bounds: one service around the routes,
 /// because each layer around a route is copied and boxed for each request.
@@ -193,6 +193,7 @@ fn write_problem(
             .for_each(|text| sight::error(identity, text));
     }
     let mut written = problem.write(id);
+    written.extensions_mut().insert(problem.code());
     // Says which methods the path has, where the method was wrong.
     if let Some(allow) = response.headers().get(header::ALLOW) {
         written.headers_mut().insert(header::ALLOW, allow.clone());
@@ -216,7 +217,7 @@ fn refusal(request: &Request, problem: Problem) -> Response {
 }
 
 /// Says that nobody keeps an answer or guesses what it is, where the route says nothing else.
-fn protect(headers: &mut HeaderMap) {
+pub(crate) fn protect(headers: &mut HeaderMap) {
     let nosniff = HeaderValue::from_static("nosniff");
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, nosniff);
     let no_store = || HeaderValue::from_static("no-store");
@@ -234,7 +235,7 @@ fn admit(
     let found = rights::find(request.method(), request.uri().path());
     let is_logged = app.options.security.audit.is_some();
     let mut asked = AuditedRequest::of(found.as_ref(), request, peer, is_logged);
-    let named = origin::check(app, request)
+    let named = origin::check(&app.options, request)
         .and_then(|()| identify(app, request, &mut asked, found.as_ref()));
     if let (Some(peer), false) = (peer, rights::is_api(request.uri().path())) {
         request.extensions_mut().insert(peer);
@@ -310,7 +311,7 @@ async fn contained(mut routes: Router, request: Request) -> Response {
 }
 
 /// The id that the client gave, if it can stand in a header and a log line.
-fn request_id(headers: &HeaderMap) -> Option<String> {
+pub(crate) fn request_id(headers: &HeaderMap) -> Option<String> {
     let id = headers.get(REQUEST_ID)?.to_str().ok()?;
     let plain =
         |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b':');
@@ -357,7 +358,7 @@ fn is_plugin_wait(uri: &Uri) -> bool {
 }
 
 /// Whether the path is a queue's `get`.
-fn is_get(path: &str) -> bool {
+pub(crate) fn is_get(path: &str) -> bool {
     let queue = path.strip_prefix("/v1/queues/");
     let queue = queue.and_then(|rest| rest.strip_suffix("/get"));
     queue.is_some_and(|queue| !queue.contains('/'))

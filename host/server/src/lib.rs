@@ -13,6 +13,7 @@
 //! | `content` | a message's body as an answer, whole or in parts |
 //! | `json_answer` | messages with their bodies as JSON |
 //! | `guard` | request ids, who asks, bounds, panics |
+//! | `front` | on a shared store: holds requests, and forwards them to its owner |
 //! | `origin` | the host's own pages told from foreign ones, behind proxies too |
 //! | `pool` | what requests hold, and each token's share of it |
 //! | `asked` | a request as the audit log has it |
@@ -44,6 +45,7 @@ mod exposition;
 mod extract;
 mod failures;
 mod files;
+mod front;
 mod guard;
 mod json_answer;
 mod listener;
@@ -62,6 +64,7 @@ mod wire;
 pub use app::ServerOptions;
 pub use audit::{Audit, DIRECTORY as AUDIT_DIRECTORY};
 pub use doctor::{Doctor, Finding, Standing};
+pub use front::{Front, Turn};
 pub use guard::Api;
 pub use listener::{AddressRefused, Stopped, check_address, serve};
 pub use owner::Owner;

@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use axum::extract::Request;
+use axum::response::Response;
 use axum::serve::{IncomingStream, Listener};
 use oncue_manager::api::Handle;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -21,10 +23,9 @@ use tokio_rustls::Accept;
 use tokio_rustls::server::TlsStream;
 use tower::Service;
 
-use crate::addresses::{AddressPlace, Addresses};
+use crate::addresses::Addresses;
 use crate::app::{App, ServerOptions};
-use crate::connections::{ConnectionSlot, Connections};
-use crate::guard::Api;
+use crate::connections::{Activity, ConnectionSlot, Connections};
 use crate::security::{Peer, Security};
 use crate::throttle::Throttle;
 use crate::tls::Tls;
@@ -88,10 +89,37 @@ pub async fn serve(
     options: ServerOptions,
     shutdown: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<Stopped> {
+    let app = App::new(handle.clone(), options.clone());
+    let api = crate::routes::api_of(app.clone());
+    let sampled = crate::console::sample(app.clone());
+    let kept = async {
+        tokio::spawn(sampled);
+        options.security.clone().keep(handle).await;
+    };
+    let shutdown = async move {
+        shutdown.await;
+        app.stop();
+    };
+    let service = move |connection, peer| api.on(connection, peer);
+    run(listener, &options, service, kept, shutdown).await
+}
+
+/// Gives each connection to a `service`. `kept` runs beside them, and must not end.
+pub(crate) async fn run<S>(
+    listener: std::net::TcpListener,
+    options: &ServerOptions,
+    service: impl Fn(Arc<Activity>, Peer) -> S + Send + 'static,
+    kept: impl Future<Output = ()>,
+    shutdown: impl Future<Output = ()> + Send + 'static,
+) -> io::Result<Stopped>
+where
+    S: Service<Request, Response = Response, Error = Infallible> + Clone + Send + 'static,
+    S::Future: Send,
+{
     let refused = |error| io::Error::new(io::ErrorKind::AddrNotAvailable, error);
     check_address(listener.local_addr()?, &options.security).map_err(refused)?;
     listener.set_nonblocking(true)?;
-    let connections = Connections::new(&options);
+    let connections = Connections::new(options);
     let listener = BoundedListener {
         inner: TcpListener::from_std(listener)?,
         connections: Arc::clone(&connections),
@@ -102,14 +130,9 @@ pub async fn serve(
         warnings: Throttle::default(),
     };
     let stop_time = options.stop_time;
-    let kept = options.security.clone().keep(handle.clone());
-    let app = App::new(handle, options);
-    tokio::spawn(crate::console::sample(app.clone()));
-    let service = Services(crate::routes::api_of(app.clone()));
     let (stopping, mut stopped) = watch::channel(false);
-    let served = axum::serve(listener, service).with_graceful_shutdown(async move {
+    let served = axum::serve(listener, Services(service)).with_graceful_shutdown(async move {
         shutdown.await;
-        app.stop();
         stopping.send_replace(true);
     });
     let bound = async {
@@ -129,12 +152,14 @@ pub async fn serve(
 }
 
 /// Gives each connection its service.
-struct Services(Api);
+struct Services<F>(F);
 
-impl Service<IncomingStream<'_, BoundedListener>> for Services {
-    type Response = Api;
+impl<S, F: Fn(Arc<Activity>, Peer) -> S> Service<IncomingStream<'_, BoundedListener>>
+    for Services<F>
+{
+    type Response = S;
     type Error = Infallible;
-    type Future = Ready<Result<Api, Infallible>>;
+    type Future = Ready<Result<S, Infallible>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         Poll::Ready(Ok(()))
@@ -142,7 +167,7 @@ impl Service<IncomingStream<'_, BoundedListener>> for Services {
 
     fn call(&mut self, stream: IncomingStream<'_, BoundedListener>) -> Self::Future {
         let peer = Peer(*stream.remote_addr());
-        at_once(Ok(self.0.on(Arc::clone(&stream.io().place.activity), peer)))
+        at_once(Ok((self.0)(Arc::clone(&stream.io().place.activity), peer)))
     }
 }
 
@@ -179,7 +204,8 @@ impl Listener for BoundedListener {
                         tracing::debug!("a connection answers in larger parts: {error}");
                     }
                     let place = self.connections.admit().await;
-                    return (Connection::new(stream, self, place, its), address);
+                    place.activity.count_for_address(its);
+                    return (Connection::new(stream, self, place), address);
                 }
                 Err(error) => {
                     tracing::warn!("a connection could not be accepted: {error}");
@@ -241,16 +267,10 @@ struct Connection {
     idle: Pin<Box<Sleep>>,
     asked_to_close: Pin<Box<OwnedNotified>>,
     place: ConnectionSlot,
-    _of_address: Option<AddressPlace>,
 }
 
 impl Connection {
-    fn new(
-        stream: TcpStream,
-        listener: &BoundedListener,
-        place: ConnectionSlot,
-        of_address: Option<AddressPlace>,
-    ) -> Self {
+    fn new(stream: TcpStream, listener: &BoundedListener, place: ConnectionSlot) -> Self {
         let (stream, first) = match &listener.tls {
             Some(tls) => {
                 let accept = Box::new(tls.acceptor().accept(stream));
@@ -265,7 +285,6 @@ impl Connection {
             idle: Box::pin(tokio::time::sleep(first)),
             asked_to_close: Box::pin(place.activity.asked_to_close()),
             place,
-            _of_address: of_address,
         }
     }
 

@@ -16,7 +16,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, header};
 use oncue_core::code::Code;
 
-use crate::app::App;
+use crate::app::ServerOptions;
 use crate::auth::rights;
 use crate::error::Problem;
 
@@ -24,17 +24,17 @@ use crate::error::Problem;
 const FETCH_SITE: &str = "sec-fetch-site";
 
 /// Refuses what a page of another origin sends through a browser.
-pub(crate) fn check(app: &App, request: &Request) -> Result<(), Problem> {
+pub(crate) fn check(options: &ServerOptions, request: &Request) -> Result<(), Problem> {
     let headers = request.headers();
-    let has_tokens = app.options.security.access.is_enforced();
+    let has_tokens = options.security.access.is_enforced();
     if !has_tokens && let Some(host) = headers.get(header::HOST).map(text) {
-        check_local(app, "host", host, host)?;
+        check_local(options, "host", host, host)?;
     }
     let Some(origin) = headers.get(header::ORIGIN).map(text) else {
         return Ok(());
     };
     if !has_tokens {
-        check_local(app, "origin", origin, authority(origin))?;
+        check_local(options, "origin", origin, authority(origin))?;
     }
     let is_left_to_its_form =
         !headers.contains_key(FETCH_SITE) && is_console_form(request, has_tokens);
@@ -94,8 +94,13 @@ fn is_console_form(request: &Request, has_tokens: bool) -> bool {
         && (by_cookie || !has_tokens)
 }
 
-fn check_local(app: &App, header: &str, value: &str, authority: &str) -> Result<(), Problem> {
-    if is_known_host(authority, &app.options.allowed_hosts) {
+fn check_local(
+    options: &ServerOptions,
+    header: &str,
+    value: &str,
+    authority: &str,
+) -> Result<(), Problem> {
+    if is_known_host(authority, &options.allowed_hosts) {
         return Ok(());
     }
     let detail = format!(

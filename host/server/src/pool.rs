@@ -23,6 +23,9 @@ use crate::throttle::Throttle;
 pub(crate) struct Holder(Option<u64>);
 
 impl Holder {
+    /// All clients together that only another host can name.
+    pub(crate) const UNKNOWN: Self = Self(Some(0));
+
     /// The holder that stands for an identity.
     pub(crate) fn of(identity: &Identity) -> Self {
         static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);

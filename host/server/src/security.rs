@@ -54,12 +54,12 @@ impl Security {
     /// Looks after files that change, and after what happens without a request; until it is
     /// dropped.
     pub(crate) async fn keep(self, handle: Handle) {
-        let files = self.clone().watch_files(handle.clone());
+        let files = self.clone().watch_files(Some(handle.clone()));
         let events = self.note_events(handle);
         tokio::join!(files, events);
     }
 
-    async fn watch_files(self, handle: Handle) {
+    pub(crate) async fn watch_files(self, handle: Option<Handle>) {
         let mut reported = None;
         let mut ticks = tokio::time::interval(LOOK);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -74,7 +74,10 @@ impl Security {
                 tracing::error!("a look at tokens and certificates panicked");
             }
             let fault = self.access.fault();
-            if fault != reported && handle.report_tokens(fault.clone()).await.is_ok() {
+            if let Some(handle) = &handle
+                && fault != reported
+                && handle.report_tokens(fault.clone()).await.is_ok()
+            {
                 reported = fault;
             }
         }

@@ -275,6 +275,18 @@ impl Access {
         named.map_err(|problem| self.failed(address, problem))
     }
 
+    /// Whom the request's token names, without counting a failure: the refusal is left to others.
+    pub(crate) fn peek(&self, headers: &HeaderMap) -> Option<Arc<Identity>> {
+        if !self.is_enforced() {
+            return Some(Arc::clone(self.local()));
+        }
+        Some(
+            self.by_token(headers.get(header::AUTHORIZATION)?)
+                .ok()?
+                .identity,
+        )
+    }
+
     fn by_token(&self, value: &HeaderValue) -> Result<Caller, Problem> {
         let token = bearer(value).ok_or_else(|| {
             refused("the authorization header is not \"Bearer\" and a token of this host")

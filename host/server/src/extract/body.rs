@@ -1,5 +1,6 @@
 //! Bodies: bounded in bytes and in time.
 
+use std::borrow::BorrowMut;
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
@@ -15,7 +16,7 @@ use oncue_core::code::Code;
 use oncue_core::quantity::{format_bytes, format_millis};
 use tokio::time::Sleep;
 
-use crate::app::App;
+use crate::app::{App, ServerOptions};
 use crate::error::Problem;
 use crate::guard::BodyRead;
 use crate::pool::{Holder, Share};
@@ -73,7 +74,8 @@ impl Payload {
         parts: &Parts,
         body: Body,
     ) -> impl Future<Output = Result<Self, Problem>> {
-        Self::gather(app, parts, body, None)
+        let share = app.bodies.share(Holder::of_request(&parts.extensions));
+        Self::gather(&app.options, share, parts, body.into_data_stream(), None)
     }
 
     /// Reads the few bytes that a client without a token may send. They are bounded by the number
@@ -84,37 +86,61 @@ impl Payload {
         body: Body,
         most: usize,
     ) -> Result<Self, Problem> {
-        Self::gather(app, parts, body, Some(most)).await
+        let share = app.bodies.share(Holder::of_request(&parts.extensions));
+        Self::gather(
+            &app.options,
+            share,
+            parts,
+            body.into_data_stream(),
+            Some(most),
+        )
+        .await
+    }
+
+    /// Reads a body before its route is known. A short one is not charged, as it may be a login.
+    pub(crate) fn buffer(
+        options: &ServerOptions,
+        share: Share,
+        parts: &Parts,
+        body: &mut BodyDataStream,
+    ) -> impl Future<Output = Result<Self, Problem>> {
+        let is_short = named_length(&parts.headers).is_some_and(|it| it <= SHORT_BODY as u64);
+        Self::gather(
+            options,
+            share,
+            parts,
+            body,
+            is_short.then_some(options.body_limit),
+        )
     }
 
     /// Memory is charged as bytes arrive: declaring a length costs a client nothing. They are
     /// copied to one buffer, since the connection's own would live as long as the message.
     async fn gather(
-        app: &App,
+        options: &ServerOptions,
+        mut share: Share,
         parts: &Parts,
-        body: Body,
+        mut stream: impl BorrowMut<BodyDataStream>,
         small: Option<usize>,
     ) -> Result<Self, Problem> {
-        let options = &app.options;
         let limit = small.unwrap_or(options.body_limit);
         let named = named_length(&parts.headers);
         if named.is_none() {
             check_transfer_encoding(&parts.headers)?;
         }
         if named.is_some_and(|length| length > limit as u64) {
-            return Err(too_large(named, limit, app));
+            return Err(too_large(named, limit, options));
         }
         let length = named.and_then(|length| usize::try_from(length).ok());
-        let mut share = app.bodies.share(Holder::of_request(&parts.extensions));
         if let Some(length) = length.filter(|length| *length > SHORT_BODY) {
             share.grow(0, length, options.body_wait).await?;
         }
-        let (mut stream, mut late) = (body.into_data_stream(), None);
+        let (stream, mut late) = (stream.borrow_mut(), None);
         let mut whole = Vec::new();
-        while let Some(part) = next_part(&mut stream, &mut late, options.body_time).await? {
+        while let Some(part) = next_part(stream, &mut late, options.body_time).await? {
             let arrived = whole.len() + part.len();
             if arrived > limit {
-                return Err(too_large(None, limit, app));
+                return Err(too_large(None, limit, options));
             }
             // A body that does not say its length may be as long as the limit.
             let end = length.unwrap_or(limit).max(arrived);
@@ -143,9 +169,9 @@ impl Payload {
     }
 }
 
-fn too_large(length: Option<u64>, limit: usize, app: &App) -> Problem {
+fn too_large(length: Option<u64>, limit: usize, options: &ServerOptions) -> Problem {
     let length = length.map_or_else(|| "more".to_owned(), |n| format!("{n} bytes"));
-    let cure = if limit == app.options.body_limit {
+    let cure = if limit == options.body_limit {
         ", or raise the limit"
     } else {
         ""

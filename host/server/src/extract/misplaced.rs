@@ -17,7 +17,7 @@ use crate::wire::header::{PREFIX, REQUEST_ID};
 const MAX_BODY: usize = 8 << 10;
 
 /// The names by which routes select messages.
-const SELECTORS: [&str; 10] = [
+const SELECTORS: [&str; 11] = [
     "wait",
     "max",
     "lease",
@@ -26,6 +26,7 @@ const SELECTORS: [&str; 10] = [
     "correlation-id",
     "group",
     "from",
+    "to",
     "reason",
     "detail",
 ];

@@ -17,6 +17,8 @@ fn of_parameter(name: &str, path: &str) -> Option<Value> {
         "id" | "message" => json!("00c0ffee0000000000000042"),
         "token" | "backup" => json!("00c0ffee00c0ffee00c0ffee00c0ffee"),
         "target" => json!("bank"),
+        "to" => json!("mq-2"),
+        "role" => json!("any"),
         "offset" => json!(0),
         "task" => json!(42),
         "before" if path == "/v1/tasks" => json!(1042),

@@ -11,7 +11,7 @@ use utoipa_axum::routes;
 use super::RouteResult;
 use crate::app::App;
 use crate::content;
-use crate::doctor::{Finding, Standing};
+use crate::doctor::{Doctor, Finding, Standing};
 use crate::error::Problem;
 use crate::extract::Query;
 use crate::openapi::{Absent, Common};
@@ -23,7 +23,7 @@ pub(super) fn routes() -> OpenApiRouter<App> {
 /// What the host found.
 #[derive(Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
-pub(super) struct Findings {
+pub(crate) struct Findings {
     /// The worst state of all checks.
     worst: Standing,
     /// Each thing that was looked at.
@@ -39,7 +39,11 @@ pub(super) struct Findings {
 )]
 async fn ask_doctor(State(app): State<App>, query: Query) -> RouteResult<Json<Findings>> {
     query.nothing()?;
-    let Some(doctor) = app.options.doctor.clone() else {
+    findings(app.options.doctor.as_ref()).await
+}
+
+pub(crate) async fn findings(doctor: Option<&Doctor>) -> RouteResult<Json<Findings>> {
+    let Some(doctor) = doctor else {
         let detail = "this host does not look at its own machine";
         return Err(Problem::new(Code::NotFound, detail));
     };

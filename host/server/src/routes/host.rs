@@ -154,20 +154,42 @@ async fn livez() -> Json<Health> {
     })
 }
 
+/// What `/readyz` is asked.
+#[derive(Default)]
+pub(crate) struct Readiness {
+    verbose: bool,
+    pub(crate) any_role: bool,
+}
+
+impl Readiness {
+    pub(crate) fn read(query: &Query) -> RouteResult<Self> {
+        let mut asked = Self::default();
+        query.read(&["verbose", "role"], |name, value| {
+            match (name, text(value)?) {
+                ("verbose", word) => asked.verbose = word.is_empty() || boolean(value)?,
+                (_, word @ ("owner" | "any")) => asked.any_role = word == "any",
+                _ => return Err("is no role; use owner or any".to_owned()),
+            }
+            Ok(())
+        })?;
+        Ok(asked)
+    }
+}
+
 /// Whether the host takes work: recovered, writing, not stopping.
 #[utoipa::path(
     get, path = "/readyz", tag = "host",
-    params(("verbose" = Option<bool>, Query, 
-            description = "List the checks; `?verbose` alone means true")),
+    params(
+        ("verbose" = Option<bool>, Query,
+            description = "List the checks; `?verbose` alone means true"),
+        ("role" = Option<String>, Query,
+            description = "On a shared store: `owner`, the default, or `any` for a follower that \
+                           can forward too")
+    ),
     responses((status = 200, description = "Ready", body = Health), Common)
 )]
 async fn readyz(State(app): State<App>, query: Query) -> RouteResult<(StatusCode, Json<Health>)> {
-    let mut verbose = false;
-    query.read(&["verbose"], |_, value| {
-        // `?verbose` alone means yes.
-        verbose = text(value).is_ok_and(str::is_empty) || boolean(value)?;
-        Ok(())
-    })?;
+    let verbose = Readiness::read(&query)?.verbose;
     app.handle
         .is_ready()
         .map_err(|why| Problem::new(not_ready(&app), why))?;

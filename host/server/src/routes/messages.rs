@@ -8,7 +8,7 @@ use bytes::Bytes;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
 use oncue_core::search::SearchText;
-use oncue_manager::api::{Search, SearchPage};
+use oncue_manager::api::{Repeatable, Search, SearchPage};
 use oncue_manager::contract::port::{PutOptions, PutRequest};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -107,20 +107,22 @@ async fn put_message(
     } else {
         read_put(&parts.headers, bytes, false)?
     };
+    let repeatable = parts.extensions.get::<Repeatable>().copied();
     // The head's buffer goes back to the connection while the put waits for the disk.
     drop(parts);
     let path = format!("/v1/queues/{queue}/messages");
-    let answers = app
-        .handle
-        .put(
-            vec![PutRequest {
-                queue,
-                body,
-                options,
-            }],
-            who.putter(),
-        )
-        .await?;
+    let (puts, putter) = (
+        vec![PutRequest {
+            queue,
+            body,
+            options,
+        }],
+        who.putter(),
+    );
+    let answers = match repeatable {
+        Some(request) => Box::pin(app.handle.put_repeatable(puts, putter, request)).await?,
+        None => app.handle.put(puts, putter).await?,
+    };
     let [answer] = answers.as_slice() else {
         tracing::error!("one put was answered {} times", answers.len());
         return Err(Problem::internal());

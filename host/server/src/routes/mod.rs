@@ -16,8 +16,9 @@ pub(crate) mod audit;
 mod backups;
 mod dead_letters;
 pub(crate) mod definitions;
-mod doctor;
+pub(crate) mod doctor;
 pub(crate) mod events;
+mod handover;
 pub(crate) mod health;
 mod host;
 mod leases;
@@ -33,6 +34,8 @@ mod targets;
 pub(crate) mod tasks;
 mod triggering;
 mod units;
+
+pub(crate) use host::Readiness;
 
 /// What a route answers with when all is well.
 pub(crate) type RouteResult<T> = Result<T, Problem>;
@@ -58,6 +61,7 @@ fn all() -> OpenApiRouter<App> {
         .merge(metrics::routes())
         .merge(health::routes())
         .merge(doctor::routes())
+        .merge(handover::routes())
         .merge(backups::routes())
         .merge(events::routes())
         .merge(audit::routes())
@@ -76,16 +80,21 @@ pub fn api(handle: Handle, options: ServerOptions) -> Api {
 
 /// The same over what the listener shares with it.
 pub(crate) fn api_of(app: App) -> Api {
+    layered(router(), app)
+}
+
+/// All routes, over no queue manager yet.
+pub(crate) fn router() -> Router<App> {
     let (router, document) = all().split_for_parts();
     let document = crate::openapi::finish(document);
     let own = host::document_route(&document)
         .merge(login::routes())
         .merge(crate::console::routes());
-    layered(router.merge(own), app)
+    router.merge(own)
 }
 
 /// Puts what stands before every route around them.
-fn layered(router: Router<App>, app: App) -> Api {
+pub(crate) fn layered(router: Router<App>, app: App) -> Api {
     let routes = router
         .method_not_allowed_fallback(guard::method_not_allowed)
         .fallback(guard::not_found)

@@ -1,9 +1,10 @@
 //! Units of work: puts to many queues, all or none.
 
-use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
+use axum::{Extension, Json};
 use oncue_core::code::Code;
+use oncue_manager::api::Repeatable;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -37,6 +38,7 @@ async fn put_unit(
     who: Who,
     query: Query,
     headers: HeaderMap,
+    repeatable: Option<Extension<Repeatable>>,
     fields: Fields,
 ) -> RouteResult<(StatusCode, Json<UnitAnswerJson>)> {
     query.nothing()?;
@@ -50,7 +52,14 @@ async fn put_unit(
     for put in &puts {
         who.must(Right::Put, &put.queue)?;
     }
-    let answers = app.handle.put(puts, who.putter()).await?;
+    let answers = match repeatable {
+        Some(Extension(request)) => {
+            app.handle
+                .put_repeatable(puts, who.putter(), request)
+                .await?
+        }
+        None => app.handle.put(puts, who.putter()).await?,
+    };
     let puts = answers
         .into_iter()
         .map(|put| PutAnswerJson {

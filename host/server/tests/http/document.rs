@@ -6,7 +6,7 @@ use crate::harness::Server;
 use crate::schema::Document;
 
 /// Every route of the API. The order is that of the formats' table.
-pub(crate) const ROUTES: [&str; 67] = [
+pub(crate) const ROUTES: [&str; 68] = [
     "GET /v1/queues",
     "PUT /v1/queues/{queue}",
     "GET /v1/queues/{queue}",
@@ -41,6 +41,7 @@ pub(crate) const ROUTES: [&str; 67] = [
     "DELETE /v1/processes/{process}",
     "POST /v1/processes/{process}/pause",
     "POST /v1/processes/{process}/resume",
+    "POST /v1/handover",
     "POST /v1/pause",
     "POST /v1/resume",
     "GET /v1/plugins",

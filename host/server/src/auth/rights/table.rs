@@ -218,6 +218,7 @@ pub(super) const TABLE: &[Rule] = &[
         Everywhere(Browse),
         "task-recording",
     ),
+    change("POST", "/v1/handover", Everywhere(Operate), "host-handover"),
     change("POST", "/v1/pause", Everywhere(Operate), "host-pause"),
     change("POST", "/v1/resume", Everywhere(Operate), "host-resume"),
     look("/v1/status", Everywhere(Observe)),

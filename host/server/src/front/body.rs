@@ -1,0 +1,104 @@
+//! Bodies of answers that are sent in parts, and must not wait for ever for a host that is gone.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody};
+use axum::response::Response;
+use bytes::Bytes;
+use hyper::body::{Frame, SizeHint};
+use tokio::time::Sleep;
+
+use super::request::Buffered;
+use crate::console::LIVE_PATH;
+use crate::guard::EVENTS;
+
+/// By its path: a message may have any content type.
+pub(super) fn is_event_stream(request: &Buffered, response: &Response) -> bool {
+    response.status().is_success() && [EVENTS, LIVE_PATH].contains(&request.parts.uri.path())
+}
+
+pub(super) struct Watched {
+    body: Body,
+    bound: Bound,
+    at_end: Option<Box<dyn FnOnce() + Send>>,
+}
+
+enum Bound {
+    /// The longest wait for a part, and the timer of the present one.
+    Stall(Duration, Option<Pin<Box<Sleep>>>),
+    Until(Pin<Box<dyn Future<Output = ()> + Send>>),
+}
+
+impl Watched {
+    /// Fails when no part comes within `stall`. `at_end` is called only if all of it came.
+    pub(super) fn finite(
+        body: Body,
+        stall: Duration,
+        at_end: impl FnOnce() + Send + 'static,
+    ) -> Body {
+        Body::new(Self {
+            body,
+            bound: Bound::Stall(stall, None),
+            at_end: Some(Box::new(at_end)),
+        })
+    }
+
+    /// Ends without an error when `end` resolves.
+    pub(super) fn until(body: Body, end: impl Future<Output = ()> + Send + 'static) -> Body {
+        Body::new(Self {
+            body,
+            bound: Bound::Until(Box::pin(end)),
+            at_end: None,
+        })
+    }
+}
+
+impl HttpBody for Watched {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        let Self {
+            body,
+            bound,
+            at_end,
+        } = self.get_mut();
+        let polled = Pin::new(&mut *body).poll_frame(context);
+        match (polled, bound) {
+            (Poll::Ready(frame), bound) => {
+                if let Bound::Stall(_, timer) = bound {
+                    *timer = None;
+                }
+                if let Some(at_end) = at_end.take_if(|_| frame.is_none() || body.is_end_stream()) {
+                    at_end();
+                }
+                Poll::Ready(frame)
+            }
+            (Poll::Pending, Bound::Stall(time, timer)) => {
+                let timer = timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(*time)));
+                ready!(timer.as_mut().poll(context));
+                Poll::Ready(Some(Err(axum::Error::new(
+                    "the rest of the answer did not come",
+                ))))
+            }
+            (Poll::Pending, Bound::Until(end)) => {
+                ready!(end.as_mut().poll(context));
+                *body = Body::empty();
+                Poll::Ready(None)
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

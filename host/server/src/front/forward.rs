@@ -1,0 +1,219 @@
+//! One request from a follower to the owner, at both ends. The owner never passes it on.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody as _};
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse as _, Response};
+use oncue_core::code::Code;
+use oncue_manager::api::Repeatable;
+use tokio::time::Instant;
+
+use super::body::{self, Watched};
+use super::delivery::Outcome;
+use super::link::Link;
+use super::proof::{FORWARDED, Forwarded, Greeting};
+use super::request::{Buffered, Kind, remove_hop_headers};
+use super::{Front, Process};
+
+/// Tells the follower what became of a request: the code of a refusal, or a word below.
+const OUTCOME: &str = "oncue-outcome";
+const NOT_DONE: &str = "not-done";
+const INTERRUPTED: &str = "interrupted";
+const IN_DOUBT: &str = "in-doubt";
+
+/// How long the answer of a replaced owner is waited for: it may be on its way.
+const LAST_ANSWER: Duration = Duration::from_secs(1);
+
+/// An answer of up to so many bytes is read whole before the client sees any of it.
+const SHORT_ANSWER: usize = 64 << 10;
+
+impl Front {
+    /// The owner's end.
+    pub(super) async fn answer_follower(
+        self: &Arc<Self>,
+        request: &Buffered,
+        puts: Repeatable,
+    ) -> Response {
+        let only = |word| (StatusCode::SERVICE_UNAVAILABLE, [(OUTCOME, word)]).into_response();
+        let Some(admitted) = self.admit(request.kind) else {
+            return only(NOT_DONE);
+        };
+        match self.answer_here(admitted, request, Some(puts)).await {
+            Outcome::Answered(mut response) => {
+                if let Some(code) = response.extensions().get::<Code>().copied() {
+                    response
+                        .headers_mut()
+                        .insert(OUTCOME, HeaderValue::from_static(code.as_str()));
+                }
+                response
+            }
+            Outcome::NotDone(_) => only(NOT_DONE),
+            Outcome::Interrupted => only(INTERRUPTED),
+            Outcome::InDoubt(_) => only(IN_DOUBT),
+        }
+    }
+
+    /// Whether requests can be forwarded now, or why not.
+    pub(super) async fn check_owner(&self, owner: &Process) -> Result<(), String> {
+        let greeted = self.links.greet(owner).await;
+        let is_changing = greeted.as_ref().is_ok_and(|greeting| !greeting.serves);
+        let checked = greeted.and_then(|greeting| self.check_greeting(owner, greeting));
+        if let Err(why) = &checked
+            && !is_changing
+            && self.warnings.is_due()
+        {
+            tracing::warn!("requests cannot be forwarded: {why}");
+        }
+        checked
+    }
+
+    fn check_greeting(&self, owner: &Process, greeting: Greeting) -> Result<(), String> {
+        if !greeting.serves {
+            return Err(not_serving(owner));
+        }
+        self.check_tokens(owner, greeting)
+    }
+
+    /// An owner that asks for no token would let in everybody who reaches this host.
+    pub(super) fn check_tokens(&self, owner: &Process, greeting: Greeting) -> Result<(), String> {
+        if self.options.security.access.is_enforced() && !greeting.has_tokens {
+            return Err(format!(
+                "this host asks for tokens and host \"{}\" does not; give all hosts the same \
+                 setting auth",
+                owner.identity.name
+            ));
+        }
+        Ok(())
+    }
+
+    /// The follower's end. Nothing is sent after `deadline`.
+    pub(super) async fn forward(
+        self: &Arc<Self>,
+        owner: Arc<Process>,
+        request: &Buffered,
+        deadline: Instant,
+        puts: impl FnOnce() -> Repeatable,
+    ) -> Outcome {
+        let silent = || format!("host \"{}\" has not answered", owner.identity.name);
+        let will_do = |greeting| self.check_greeting(&owner, greeting).is_ok();
+        let link = tokio::select! {
+            biased;
+            link = self.links.open(&owner, will_do) => link,
+            () = self.replaced(&owner) => Err(silent()),
+            () = tokio::time::sleep_until(deadline) => Err(silent()),
+        };
+        let link = match link {
+            Ok(link) => link,
+            Err(why) => return Outcome::NotDone(why),
+        };
+        if let Err(why) = self.check_greeting(&owner, link.greeting) {
+            self.links.keep(link);
+            return Outcome::NotDone(why);
+        }
+        *self.heard.lock() = Some(link.answered);
+        // A handover is answered only after the change.
+        let grace = if request.kind == Kind::Handover {
+            self.patience()
+        } else {
+            LAST_ANSWER
+        };
+        tokio::select! {
+            biased;
+            outcome = self.exchange(link, &owner, request, puts()) => outcome,
+            () = self.lost(&owner, request.arrived, grace) => Outcome::InDoubt(silent()),
+            () = self.stopping(), if request.kind.is_waiting_get() => Outcome::Interrupted,
+        }
+    }
+
+    async fn exchange(
+        self: &Arc<Self>,
+        mut link: Link,
+        owner: &Arc<Process>,
+        request: &Buffered,
+        puts: Repeatable,
+    ) -> Outcome {
+        let broken = || format!("the connection to host \"{}\" broke", owner.identity.name);
+        let (mut copy, client) = (request.copy(), request.client.0);
+        let signed = (owner.nonce, copy.method(), copy.uri());
+        let proof = self.secret.forwarded(signed, &Forwarded { client, puts });
+        copy.headers_mut().insert(FORWARDED, proof);
+        let mut response = match link.sender.try_send_request(copy).await {
+            Ok(response) => response.map(Body::new),
+            Err(error) if error.message().is_some() => return Outcome::NotDone(broken()),
+            Err(_) => return Outcome::InDoubt(broken()),
+        };
+        link.answered = Instant::now();
+        remove_hop_headers(response.headers_mut());
+        let word = response.headers_mut().remove(OUTCOME);
+        match word.as_ref().and_then(|word| word.to_str().ok()) {
+            Some(NOT_DONE) => return Outcome::NotDone(not_serving(owner)),
+            Some(INTERRUPTED) => return Outcome::Interrupted,
+            Some(IN_DOUBT) => return Outcome::InDoubt(not_serving(owner)),
+            Some(word) => {
+                if let Some(code) = Code::ALL.iter().find(|code| code.as_str() == word) {
+                    response.extensions_mut().insert(*code);
+                }
+            }
+            None => {}
+        }
+        let length = response.body().size_hint().exact();
+        if length.is_none_or(|length| length > SHORT_ANSWER as u64) {
+            return Outcome::Answered(self.streamed(link, owner, request, response));
+        }
+        let (parts, body) = response.into_parts();
+        let Ok(bytes) = axum::body::to_bytes(body, SHORT_ANSWER).await else {
+            return Outcome::InDoubt(broken());
+        };
+        self.links.keep(link);
+        Outcome::Answered(Response::from_parts(parts, bytes.into()))
+    }
+
+    /// Passes an answer on as fast as the client reads it.
+    fn streamed(
+        self: &Arc<Self>,
+        link: Link,
+        owner: &Arc<Process>,
+        request: &Buffered,
+        response: Response,
+    ) -> Response {
+        let (front, owner) = (Arc::clone(self), Arc::clone(owner));
+        if !body::is_event_stream(request, &response) {
+            let at_end = move || front.links.keep(link);
+            return response.map(|body| Watched::finite(body, self.patience(), at_end));
+        }
+        let end = async move {
+            tokio::select! {
+                () = front.lost(&owner, link.answered, Duration::ZERO) => {}
+                () = front.stopping() => {}
+            }
+            drop(link);
+        };
+        response.map(|body| Watched::until(body, end))
+    }
+
+    async fn stopping(&self) {
+        self.until(|route| route.is_stopping).await;
+    }
+
+    async fn replaced(&self, owner: &Process) {
+        self.until(|route| route.owner.as_deref() != Some(owner))
+            .await;
+    }
+
+    /// Resolves when no answer of the owner is to be expected.
+    async fn lost(&self, owner: &Process, since: Instant, grace: Duration) {
+        tokio::select! {
+            () = self.replaced(owner) => tokio::time::sleep(grace).await,
+            () = self.silence(since) => {}
+        }
+    }
+}
+
+fn not_serving(owner: &Process) -> String {
+    format!(
+        "host \"{}\" is changing its role, or has lost the database",
+        owner.identity.name
+    )
+}

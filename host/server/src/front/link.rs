@@ -1,0 +1,193 @@
+//! Connections to other hosts.
+//!
+//! A request that was written to a dead or closing connection is in doubt. So one is only sent
+//! where the right process has answered a moment ago; on any other connection a hello goes first.
+//! That is why this is not a general client's pool.
+
+use std::error::Error;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::{Request, Uri, header};
+use hyper::client::conn::http1::{Builder, SendRequest};
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::task::AbortHandle;
+use tokio::time::Instant;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+use super::Process;
+use super::proof::{self, Greeting, HELLO, Secret};
+
+/// How long an answer vouches for its connection: less than a crowded host leaves one open.
+pub(super) const FRESH: Duration = Duration::from_millis(250);
+
+/// How long an unused connection is kept.
+const UNUSED: Duration = Duration::from_secs(10);
+
+/// For connecting, TLS and the hello together.
+const GREETING_TIME: Duration = Duration::from_secs(3);
+
+/// Headers of an answer; a message's properties are among them.
+const MAX_HEADERS: usize = 512;
+
+type Failed = Box<dyn Error + Send + Sync>;
+
+/// One connection. Dropping it closes it.
+pub(super) struct Link {
+    pub(super) sender: SendRequest<Body>,
+    pub(super) greeting: Greeting,
+    pub(super) answered: Instant,
+    nonce: u64,
+    driver: AbortHandle,
+}
+
+impl Drop for Link {
+    fn drop(&mut self) {
+        self.driver.abort();
+    }
+}
+
+pub(super) struct Links {
+    secret: Secret,
+    tls: TlsConnector,
+    /// The one used last stands last.
+    idle: Mutex<Vec<Link>>,
+    max_idle: usize,
+    has_met_tokens: AtomicBool,
+}
+
+impl Links {
+    pub(super) fn new(secret: Secret, roots: RootCertStore, max_idle: usize) -> io::Result<Self> {
+        let tls = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(io::Error::other)?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        Ok(Self {
+            secret,
+            tls: Arc::new(tls).into(),
+            idle: Mutex::default(),
+            max_idle,
+            has_met_tokens: AtomicBool::new(false),
+        })
+    }
+
+    /// Whether some other host has asked for tokens.
+    pub(super) fn has_met_tokens(&self) -> bool {
+        self.has_met_tokens.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn keep(&self, link: Link) {
+        let mut idle = self.idle.lock();
+        if idle.len() < self.max_idle {
+            idle.push(link);
+        }
+    }
+
+    pub(super) fn close_unused(&self) {
+        self.idle
+            .lock()
+            .retain(|link| link.answered.elapsed() < UNUSED);
+    }
+
+    /// Asks a process how it is now.
+    pub(super) async fn greet(&self, to: &Process) -> Result<Greeting, String> {
+        let link = self.open(to, |_| false).await?;
+        let greeting = link.greeting;
+        self.keep(link);
+        Ok(greeting)
+    }
+
+    /// A connection on which the process has just answered. One whose last greeting `will_do` is
+    /// not greeted again.
+    pub(super) async fn open(
+        &self,
+        to: &Process,
+        will_do: impl Fn(Greeting) -> bool,
+    ) -> Result<Link, String> {
+        let opened = async {
+            while let Some(mut link) = self.take_idle(to.nonce) {
+                let is_known = link.answered.elapsed() < FRESH && will_do(link.greeting);
+                if link.sender.ready().await.is_ok()
+                    && (is_known || self.hello(&mut link).await.is_ok())
+                {
+                    return Ok(link);
+                }
+            }
+            // Boxed: TLS would enlarge the future of every request.
+            let mut link = Box::pin(self.connect(to)).await?;
+            self.hello(&mut link).await.map(|()| link)
+        };
+        let opened = tokio::time::timeout(GREETING_TIME, opened).await;
+        let opened = opened.unwrap_or_else(|_late| Err("it does not answer".into()));
+        let (name, url) = (&to.identity.name, &to.identity.url);
+        opened.map_err(|error| format!("host \"{name}\" cannot be reached at {url}: {error}"))
+    }
+
+    fn take_idle(&self, nonce: u64) -> Option<Link> {
+        let mut idle = self.idle.lock();
+        std::iter::from_fn(|| idle.pop()).find(|link| link.nonce == nonce)
+    }
+
+    async fn connect(&self, to: &Process) -> Result<Link, Failed> {
+        let url: Uri = to.identity.url.parse()?;
+        let is_secure = url.scheme_str() == Some("https");
+        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+        let port = url.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
+        let stream = TcpStream::connect((host, port)).await?;
+        stream.set_nodelay(true)?;
+        if !is_secure {
+            return speak_http(stream, to.nonce).await;
+        }
+        let name = ServerName::try_from(host.to_owned())?;
+        let stream = self.tls.connect(name, stream).await.map_err(|error| {
+            format!("{error}; its certificate must name {host}, and ca-file must vouch for it")
+        })?;
+        speak_http(stream, to.nonce).await
+    }
+
+    async fn hello(&self, link: &mut Link) -> Result<(), Failed> {
+        let challenge = proof::unique().to_string();
+        let request = Request::get("/livez")
+            .header(header::HOST, "localhost")
+            .header(HELLO, self.secret.hello(link.nonce, &challenge))
+            .body(Body::empty())?;
+        link.sender.ready().await?;
+        let answer = link.sender.send_request(request).await?;
+        let greeting = answer.headers().get(HELLO);
+        link.greeting = greeting
+            .and_then(|greeting| self.secret.read_greeting(&challenge, greeting))
+            .ok_or("another process answers there; if that lasts, correct its setting advertise")?;
+        link.answered = Instant::now();
+        self.has_met_tokens
+            .fetch_or(link.greeting.has_tokens, Ordering::Relaxed);
+        Ok(link.sender.ready().await?)
+    }
+}
+
+async fn speak_http(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    nonce: u64,
+) -> Result<Link, Failed> {
+    let mut builder = Builder::new();
+    let begun = builder
+        .max_headers(MAX_HEADERS)
+        .handshake(TokioIo::new(stream));
+    let (sender, connection) = begun.await?;
+    Ok(Link {
+        sender,
+        greeting: Greeting::default(),
+        answered: Instant::now(),
+        nonce,
+        driver: tokio::spawn(connection).abort_handle(),
+    })
+}

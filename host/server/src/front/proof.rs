@@ -1,0 +1,130 @@
+//! Headers that only a host of the same store can write: `MAC WORD WORD ...`.
+//!
+//! Hosts of two versions talk during an upgrade: add words at the end, and ignore unknown ones.
+
+use std::net::SocketAddr;
+
+use axum::http::{HeaderValue, Method, Uri};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use oncue_manager::api::Repeatable;
+use sha2::Sha256;
+
+/// Asks a process how it is, and bears its answer.
+pub(super) const HELLO: &str = "oncue-hello";
+
+/// Says for whom a follower asks.
+pub(super) const FORWARDED: &str = "oncue-forwarded";
+
+#[derive(Clone)]
+pub(super) struct Secret(Hmac<Sha256>);
+
+/// What a process says of itself.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Greeting {
+    pub(super) serves: bool,
+    pub(super) has_tokens: bool,
+    pub(super) is_leaving: bool,
+}
+
+/// What a follower says of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Forwarded {
+    pub(super) client: SocketAddr,
+    pub(super) puts: Repeatable,
+}
+
+impl Secret {
+    pub(super) fn new(secret: &[u8; 32]) -> Self {
+        Self(Hmac::new_from_slice(secret).expect("HMAC takes a key of any length"))
+    }
+
+    fn mac(&self, purpose: &str, words: &str) -> Hmac<Sha256> {
+        self.0
+            .clone()
+            .chain_update(purpose)
+            .chain_update("\n")
+            .chain_update(words)
+    }
+
+    fn sign(&self, purpose: &str, words: &str) -> HeaderValue {
+        let mac = STANDARD.encode(self.mac(purpose, words).finalize().into_bytes());
+        HeaderValue::try_from(format!("{mac} {words}")).expect("the words are visible ASCII")
+    }
+
+    fn verify<'a>(&self, purpose: &str, header: &'a HeaderValue) -> Option<&'a str> {
+        let (mac, words) = header.to_str().ok()?.split_once(' ')?;
+        let verified = self
+            .mac(purpose, words)
+            .verify_slice(&STANDARD.decode(mac).ok()?);
+        verified.ok().map(|()| words)
+    }
+
+    /// A question to the process `to`.
+    pub(super) fn hello(&self, to: u64, challenge: &str) -> HeaderValue {
+        self.sign(&format!("hello {to}"), challenge)
+    }
+
+    pub(super) fn answer_hello(
+        &self,
+        me: u64,
+        hello: &HeaderValue,
+        greeting: Greeting,
+    ) -> Option<HeaderValue> {
+        let challenge = self.verify(&format!("hello {me}"), hello)?;
+        let words = format!(
+            "{} {} {}",
+            greeting.serves, greeting.has_tokens, greeting.is_leaving
+        );
+        Some(self.sign(&format!("greeting {challenge}"), &words))
+    }
+
+    pub(super) fn read_greeting(&self, challenge: &str, header: &HeaderValue) -> Option<Greeting> {
+        let mut words = self
+            .verify(&format!("greeting {challenge}"), header)?
+            .split(' ');
+        Some(Greeting {
+            serves: words.next()?.parse().ok()?,
+            has_tokens: words.next()?.parse().ok()?,
+            is_leaving: words.next()?.parse().ok()?,
+        })
+    }
+
+    /// Holds for that process, method and path only.
+    pub(super) fn forwarded(
+        &self,
+        (to, method, uri): (u64, &Method, &Uri),
+        Forwarded { client, puts }: &Forwarded,
+    ) -> HeaderValue {
+        let age = puts
+            .in_doubt_for
+            .map_or_else(|| "-".to_owned(), |age| age.to_string());
+        let words = format!("{client} {} {} {age}", puts.id, puts.window);
+        self.sign(&format!("request {to} {method} {}", uri.path()), &words)
+    }
+
+    pub(super) fn read_forwarded(
+        &self,
+        (me, method, uri): (u64, &Method, &Uri),
+        header: &HeaderValue,
+    ) -> Option<Forwarded> {
+        let purpose = format!("request {me} {method} {}", uri.path());
+        let mut words = self.verify(&purpose, header)?.split(' ');
+        Some(Forwarded {
+            client: words.next()?.parse().ok()?,
+            puts: Repeatable {
+                id: words.next()?.parse().ok()?,
+                window: words.next()?.parse().ok()?,
+                in_doubt_for: words.next()?.parse().ok(),
+            },
+        })
+    }
+}
+
+/// A number that no other request has, and that nobody can guess.
+pub(super) fn unique() -> u128 {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).expect("the system gave random bytes when the host started");
+    u128::from_le_bytes(bytes)
+}

@@ -1,0 +1,166 @@
+//! Takes a request in: who sends it, its body within the bounds, and who answers it.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use axum::body::BodyDataStream;
+use axum::extract::Request;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use http_body_util::BodyExt as _;
+use tokio::time::Instant;
+use tower::Service;
+
+use super::Front;
+use super::proof::{FORWARDED, Forwarded, Greeting, HELLO};
+use super::request::{Buffered, Kind};
+use crate::connections::Activity;
+use crate::error::Problem;
+use crate::extract::Payload;
+use crate::guard;
+use crate::pool::{Holder, Share};
+use crate::security::Peer;
+use crate::wire::header::REQUEST_ID;
+
+/// The front, for one connection.
+#[derive(Clone)]
+pub(super) struct FrontService {
+    pub(super) front: Arc<Front>,
+    pub(super) connection: Arc<Activity>,
+    pub(super) peer: Peer,
+}
+
+impl Service<Request> for FrontService {
+    type Response = Response;
+    type Error = Infallible;
+    type Future = Pin<Box<dyn Future<Output = Result<Response, Infallible>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request) -> Self::Future {
+        let service = self.clone();
+        Box::pin(async move { Ok(service.answer(request).await) })
+    }
+}
+
+impl FrontService {
+    async fn answer(&self, request: Request) -> Response {
+        let front = &self.front;
+        let (mut parts, body) = request.into_parts();
+        if let Some(greeting) = self.greet(&mut parts) {
+            return (StatusCode::NO_CONTENT, [(HELLO, greeting)]).into_response();
+        }
+        let forwarded = self.forwarded(&mut parts);
+        let kind = Kind::of(&parts.method, &parts.uri);
+        let known = front.options.security.access.peek(&parts.headers);
+        let known = known.as_deref().map(Holder::of);
+        let mut body = body.into_data_stream();
+        let (payload, place) = match self.receive(&parts, &mut body, kind, known).await {
+            Ok(received) => received,
+            Err(problem) => {
+                if forwarded.is_some() {
+                    // A follower that cannot write to the end would not read the refusal.
+                    let rest = async { while let Some(Ok(_)) = body.frame().await {} };
+                    let _ = tokio::time::timeout(front.options.body_time, rest).await;
+                }
+                return closing(front.finish(&parts.headers, Err(problem)));
+            }
+        };
+        let _working = self.connection.work();
+        let request = Buffered {
+            parts,
+            payload,
+            kind,
+            arrived: Instant::now(),
+            client: forwarded.as_ref().map_or(self.peer, |it| Peer(it.client)),
+            holder: known.unwrap_or(Holder::UNKNOWN),
+            connection: Arc::clone(&self.connection),
+        };
+        let answer = match forwarded {
+            Some(forwarded) => Ok(front.answer_follower(&request, forwarded.puts).await),
+            None if super::own::is_own(&request) => Box::pin(front.answer_own(&request)).await,
+            None => front.deliver(&request, place).await,
+        };
+        let response = front.finish(&request.parts.headers, answer);
+        if self.connection.should_give_way() {
+            closing(response)
+        } else {
+            response
+        }
+    }
+
+    /// The answer to another host's hello.
+    fn greet(&self, parts: &mut Parts) -> Option<HeaderValue> {
+        let (front, hello) = (&self.front, parts.headers.remove(HELLO)?);
+        let greeting = Greeting {
+            serves: front.serves(),
+            has_tokens: front.options.security.access.is_enforced(),
+            is_leaving: front.is_leaving(),
+        };
+        let answer = front
+            .secret
+            .answer_hello(front.member.nonce(), &hello, greeting)?;
+        // It speaks for many clients, and has held each of them to the bound itself.
+        self.connection.count_for_address(None);
+        Some(answer)
+    }
+
+    /// What a follower says of the request. A header without the proof is dropped.
+    fn forwarded(&self, parts: &mut Parts) -> Option<Forwarded> {
+        let header = parts.headers.remove(FORWARDED)?;
+        let request = (self.front.member.nonce(), &parts.method, &parts.uri);
+        self.front.secret.read_forwarded(request, &header)
+    }
+
+    /// Reads the body. Until then an unknown client counts as silent, and holds no place.
+    async fn receive(
+        &self,
+        parts: &Parts,
+        body: &mut BodyDataStream,
+        kind: Kind,
+        known: Option<Holder>,
+    ) -> Result<(Payload, Option<Share>), Problem> {
+        let front = &self.front;
+        let occupant = known.filter(|_| kind != Kind::Read);
+        let place = occupant
+            .map(|holder| front.places.take_one(holder))
+            .transpose()?;
+        let _working = occupant.map(|_| self.connection.work());
+        let share = match known {
+            Some(holder) => front.bodies.share(holder),
+            None => front.unknown_bodies.share(Holder::default()),
+        };
+        Ok((
+            Payload::buffer(&front.options, share, parts, body).await?,
+            place,
+        ))
+    }
+}
+
+impl Front {
+    /// Gives an answer that no route has made what the guard gives the others.
+    fn finish(&self, asked: &HeaderMap, answer: Result<Response, Problem>) -> Response {
+        let answer = match answer {
+            Ok(response) if response.headers().contains_key(REQUEST_ID) => return response,
+            answer => answer,
+        };
+        let id = guard::request_id(asked).unwrap_or_else(|| self.ids.next());
+        let mut response = answer.unwrap_or_else(|problem| problem.write(&id));
+        guard::protect(response.headers_mut());
+        let id = HeaderValue::try_from(id).expect("request ids are visible ASCII");
+        response.headers_mut().insert(REQUEST_ID, id);
+        response
+    }
+}
+
+pub(super) fn closing(mut response: Response) -> Response {
+    response
+        .headers_mut()
+        .insert(header::CONNECTION, HeaderValue::from_static("close"));
+    response
+}

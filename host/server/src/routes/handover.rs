@@ -1,0 +1,67 @@
+//! A planned change of a shared store's owner.
+
+use std::sync::Arc;
+
+use axum::{Extension, Json};
+use oncue_core::code::Code;
+use serde::Serialize;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::RouteResult;
+use crate::app::App;
+use crate::audit::AuditDetail;
+use crate::error::Problem;
+use crate::extract::{NoBody, Query};
+use crate::front::Front;
+use crate::openapi::{Common, Conflict, WithBody};
+use crate::wire::fields::text;
+
+pub(super) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::default().routes(routes!(hand_over))
+}
+
+/// A change of owner that has been made.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+struct Handover {
+    /// The host that owned the store.
+    from: String,
+    /// The host that owns it, and serves.
+    to: String,
+}
+
+/// Makes another host the owner of a shared store. Running tasks end first, within the shutdown
+/// deadline; requests wait through the change. Answered when the new owner serves.
+#[utoipa::path(
+    post, path = "/v1/handover", tag = "host",
+    params(("to" = Option<String>, Query,
+        description = "The host's name; the follower that lags least if left out. Naming the \
+                       owner changes nothing")),
+    responses(
+        (status = 200, description = "The new owner serves", body = Handover),
+        Common, Conflict, WithBody
+    )
+)]
+async fn hand_over(
+    front: Option<Extension<Arc<Front>>>,
+    query: Query,
+    _: NoBody,
+) -> RouteResult<(Extension<AuditDetail>, Json<Handover>)> {
+    let mut to = None;
+    query.read(&["to"], |_, value| {
+        to = Some(text(value)?.to_owned());
+        Ok(())
+    })?;
+    let Some(Extension(front)) = front else {
+        let detail = "this host shares its store with no other; start hosts with --store";
+        return Err(Problem::new(Code::NoSuccessor, detail));
+    };
+    let (from, to) = front.hand_over(to.as_deref()).await?;
+    let detail = AuditDetail {
+        object: Some(to.clone()),
+        ..AuditDetail::default()
+    };
+    Ok((Extension(detail), Json(Handover { from, to })))
+}
