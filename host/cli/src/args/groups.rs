@@ -16,7 +16,7 @@ const GROUPS: [(&str, &str); 6] = [
         "status top explain alarms tasks task logs ledger check",
     ),
     ("Write handlers", "new dev run test replay wit"),
-    ("Run a host", "serve config doctor token audit"),
+    ("Run a host", "serve handover config doctor token audit"),
     ("Protect data", "backup restore verify repair"),
 ];
 

@@ -181,6 +181,9 @@ pub(crate) enum Command {
     /// Run a host: queue manager, sandbox, plugins directory and HTTP API
     #[command(after_long_help = serve::EXAMPLES)]
     Serve(serve::ServeArgs),
+    /// Make another host the owner of a shared store
+    #[command(after_long_help = serve::HANDOVER)]
+    Handover(serve::HandoverArgs),
     /// Build and serve a handler's project as it is written, and show what its handler does
     #[command(after_long_help = dev::EXAMPLES)]
     Dev(dev::DevArgs),

@@ -9,6 +9,7 @@ Examples:
   oncue serve
   oncue serve --data-dir /var/lib/oncue --plugins-dir /etc/oncue/plugins
   oncue serve --listen 127.0.0.1:0 --volatile      any free port, nothing kept
+  oncue serve --store postgres://oncue@db/oncue    one of several hosts
 
 When the host serves it prints one line on stdout: \"oncue: ready on http://HOST:PORT (...)\". \
 With --log-format json that is the message of a JSON line. The log is on stderr.
@@ -28,6 +29,22 @@ the settings given: those are marked \"here\"; run it as the user that the host 
 Nothing is changed. Each line is ok, warn or fail; what to do stands below.
 
 Exit codes: 0 nothing fails, 1 something does.";
+
+pub(crate) const HANDOVER: &str = "\
+Examples:
+  oncue handover
+  oncue handover --to mq-2
+
+Ask any host of the store. The owner lets its tasks end, within its --shutdown-deadline, and then \
+follows. Requests wait through the change. The command returns when the new owner serves.";
+
+/// Arguments of `handover`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct HandoverArgs {
+    /// The new owner [default: the follower that lags least]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) to: Option<String>,
+}
 
 /// Arguments of `doctor`.
 #[derive(Args, Clone, Debug)]
@@ -80,6 +97,18 @@ pub(crate) struct ServeArgs {
     /// are quarantined [default: none]
     #[arg(long, value_name = "KEYS")]
     plugin_keys: Option<String>,
+    /// Share a store with other hosts: postgres://USER@HOST/DATABASE [default: none]
+    #[arg(long, value_name = "URL")]
+    store: Option<String>,
+    /// How long a shared store's owner may be silent before another takes over [default: 5s]
+    #[arg(long, value_name = "TIME")]
+    store_lease: Option<String>,
+    /// This host's name among those of a shared store [default: MACHINE:PORT]
+    #[arg(long, value_name = "NAME")]
+    host_name: Option<String>,
+    /// The URL at which the other hosts reach this one [default: where it listens]
+    #[arg(long, value_name = "URL")]
+    advertise: Option<String>,
     /// Free disk space below which puts are refused [default: 256 MiB]
     #[arg(long, value_name = "SIZE")]
     store_reserve: Option<String>,
@@ -163,6 +192,10 @@ impl ServeArgs {
             ("plugin-settle", self.plugin_settle.clone()),
             ("plugin-rescan", self.plugin_rescan.clone()),
             ("plugin-keys", self.plugin_keys.clone()),
+            ("store", self.store.clone()),
+            ("store-lease", self.store_lease.clone()),
+            ("host-name", self.host_name.clone()),
+            ("advertise", self.advertise.clone()),
             ("store-reserve", self.store_reserve.clone()),
             ("store-ballast", self.store_ballast.clone()),
             ("store-log", self.store_log.clone()),

@@ -17,15 +17,20 @@ const MAX_FILE: u64 = 4 << 20;
 /// # Errors
 /// Usage, when the file cannot be read or has no certificate.
 pub(crate) fn config(ca_file: Option<&str>) -> Result<TlsConfig, Failure> {
-    let roots = match ca_file {
-        Some(file) => of_file(Path::new(file))?,
-        None => of_system(),
-    };
+    let roots = roots(ca_file)?;
     Ok(TlsConfig::builder()
         .provider(TlsProvider::Rustls)
         .root_certs(RootCerts::new_with_certs(&roots))
         .unversioned_rustls_crypto_provider(Arc::new(ring::default_provider()))
         .build())
+}
+
+/// The certificates that vouch for a server.
+///
+/// # Errors
+/// As [`config`].
+pub(crate) fn roots(ca_file: Option<&str>) -> Result<Vec<Certificate<'static>>, Failure> {
+    ca_file.map_or_else(|| Ok(of_system()), |file| of_file(Path::new(file)))
 }
 
 /// The system's. One that cannot be read is passed over: the others may do.

@@ -42,6 +42,9 @@ fn shown(resolved: &Resolved) -> String {
     let is_url = matches!(resolved.setting.name, "url" | "otlp-endpoint");
     if is_url || resolved.text.contains("://") {
         mask_url(&resolved.text)
+    } else if resolved.setting.name == "store" && !resolved.text.is_empty() {
+        // Such as "host=db password=...", which other programs take.
+        "***".to_owned()
     } else {
         resolved.text.clone()
     }

@@ -18,6 +18,7 @@ mod explain;
 mod export;
 mod failures;
 mod get;
+mod handover;
 mod import;
 mod lease;
 mod lineage;
@@ -123,6 +124,7 @@ fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
         Command::Restore(args) => backup::restore(context, cli, args),
         Command::Ledger => status::ledger(context),
         Command::Target(command) => target::run(context, command),
+        Command::Handover(args) => handover::run(context, args),
         Command::Check(command) => check::run(context, command),
         Command::Doctor(args) => doctor::run(context, cli, args),
         Command::Alarms => alarms::run(context),

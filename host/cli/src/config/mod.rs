@@ -323,6 +323,8 @@ fn read_file(file: &File, faults: &mut Vec<String>) -> std::collections::BTreeMa
             Raw::Text(_) | Raw::Integer(_) | Raw::Boolean(_) => {
                 found.insert(name, value.to_string());
             }
+            // It may hold a password.
+            _ if name == "store" => faults.push(format!("\"store\" (file {path}) must be a URL")),
             _ => faults.push(format!("\"{name}\" (file {path}) is {value}; use a text")),
         }
     }
@@ -377,7 +379,7 @@ mod tests {
 
     #[test]
     fn all_faults_are_named_at_once_with_their_origin() {
-        let file = file("listne = \"x\"\nslots = \"many\"\n[store]\nreserve = 1\n");
+        let file = file("listne = \"x\"\nslots = \"many\"\n[database]\nreserve = 1\n");
         let flags = vec![
             ("timeout", "5".to_owned()),
             ("log-format", "xml".to_owned()),
@@ -389,7 +391,7 @@ mod tests {
         );
         let wanted = [
             "\"listne\" (file oncue.toml) is not a setting; did you mean \"listen\"?",
-            "\"store\" (file oncue.toml) is not a setting; remove it",
+            "\"database\" (file oncue.toml) is not a setting; remove it",
             "\"timeout\" (flag --timeout) is \"5\"; it has no unit",
             "\"slots\" (file oncue.toml) is \"many\"; it does not start with a number",
             "\"log-format\" (flag --log-format) is \"xml\"; use text or json",

@@ -152,6 +152,30 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "Keys that plugins must be signed with, or their file.",
     ),
     setting(
+        "store",
+        "",
+        SettingKind::OptionalText,
+        "The postgres:// URL of a store that hosts share. None: the data directory's own.",
+    ),
+    setting(
+        "store-lease",
+        "5s",
+        SettingKind::Millis,
+        "How long a shared store's owner may be silent before another takes over.",
+    ),
+    setting(
+        "host-name",
+        "",
+        SettingKind::OptionalText,
+        "This host's name among those of a shared store. None: MACHINE:PORT.",
+    ),
+    setting(
+        "advertise",
+        "",
+        SettingKind::OptionalText,
+        "The URL at which the other hosts reach this one. None: where it listens.",
+    ),
+    setting(
         "store-reserve",
         "256 MiB",
         SettingKind::Size,

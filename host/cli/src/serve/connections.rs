@@ -12,11 +12,17 @@ const OTHER_FILES: u64 = 768;
 pub(super) fn bound(config: &Config) -> usize {
     let usual = ServerOptions::default().max_connections as u64;
     let mut bound = config.number("max-connections").unwrap_or(usual);
-    if bound > usual {
-        let needed = bound.saturating_add(OTHER_FILES);
+    // A follower has one to the owner for each of a client.
+    let files_each = if config.optional("store").is_some() {
+        2
+    } else {
+        1
+    };
+    if bound.saturating_mul(files_each) > usual {
+        let needed = bound.saturating_mul(files_each).saturating_add(OTHER_FILES);
         let files = raise_open_files(needed);
         if files < needed {
-            bound = files.saturating_sub(OTHER_FILES).max(usual);
+            bound = files.saturating_sub(OTHER_FILES).max(usual) / files_each;
             tracing::warn!(
                 "max-connections needs {needed} open files and the system allows {files}, so \
                  {bound} connections are taken; raise \"ulimit -n\" or LimitNOFILE="

@@ -15,13 +15,17 @@ use crate::config::Config;
 /// The store's folder in a data directory.
 pub(crate) const STORE: &str = "store";
 
+/// The folder of a host's copy of a shared store.
+pub(crate) const COPY: &str = "copy";
+
 /// The folder in which a restore builds a store.
 pub(crate) const RESTORING: &str = "restoring";
 
 /// Where the store of a data directory is, or will be made.
 ///
 /// # Errors
-/// A restore has not ended: a host would begin with empty queues as if all were well.
+/// A restore has not ended, or the store is a shared one: a host would begin with empty queues as
+/// if all were well.
 pub(crate) fn store_path(data: &Path) -> Result<PathBuf, Failure> {
     let (store, restoring) = (data.join(STORE), data.join(RESTORING));
     if restoring.exists() && !store.exists() {
@@ -33,7 +37,31 @@ pub(crate) fn store_path(data: &Path) -> Result<PathBuf, Failure> {
         );
         return Err(Failure::coded(Code::RestoreUnfinished, message));
     }
+    if data.join(COPY).exists() && !store.exists() {
+        let message = format!(
+            "data directory \"{}\" holds a copy of a shared store; start its host with --store, \
+             or name another --data-dir",
+            data.display()
+        );
+        return Err(Failure::coded(Code::InvalidConfiguration, message));
+    }
     Ok(store)
+}
+
+/// Where a host keeps its copy of a shared store.
+///
+/// # Errors
+/// The directory has a store of its own, whose messages would seem to be gone.
+pub(super) fn copy_path(data: &Path) -> Result<PathBuf, Failure> {
+    if data.join(STORE).exists() {
+        let message = format!(
+            "data directory \"{}\" holds a store of its own; name another --data-dir, and move \
+             the messages with `oncue backup` and `oncue restore`",
+            data.display()
+        );
+        return Err(Failure::coded(Code::InvalidConfiguration, message));
+    }
+    Ok(data.join(COPY))
 }
 
 /// Where the host keeps what is its own.

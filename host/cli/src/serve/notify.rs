@@ -18,13 +18,22 @@ pub(super) fn ready(address: SocketAddr) {
     tell(&[NotifyState::Ready, NotifyState::Status(&status)]);
 }
 
+/// The start goes on, and must not be given up.
+pub(super) fn waiting(status: &str) {
+    const MINUTE: u32 = 60_000_000;
+    tell(&[
+        NotifyState::Status(status),
+        NotifyState::ExtendTimeoutUsec(MINUTE),
+    ]);
+}
+
 /// The host ends in order.
 pub(super) fn stopping() {
     tell(&[NotifyState::Stopping, NotifyState::Status("draining")]);
 }
 
-/// Tells that we are alive as often as it is asked for, until the queue manager has ended.
-pub(super) async fn alive(handle: Handle) {
+/// Tells that we are alive as often as it is asked for. A follower has no `manager` to ask.
+pub(super) async fn alive(manager: impl Fn() -> Option<Handle>) {
     let Some(limit) = sd_notify::watchdog_enabled() else {
         return;
     };
@@ -32,8 +41,10 @@ pub(super) async fn alive(handle: Handle) {
     loop {
         ticks.tick().await;
         // An answer that does not come lets the time pass.
-        if handle.status().await.is_err() {
-            return;
+        if let Some(handle) = manager()
+            && handle.status().await.is_err()
+        {
+            continue;
         }
         tell(&[NotifyState::Watchdog]);
     }

@@ -225,10 +225,10 @@ fn process(config: &Config, pool: Line, host: Option<&Handle>) -> Vec<Line> {
 }
 
 /// What looks at a host from within.
-pub(crate) fn within(config: Config, limits: SandboxLimits, handle: Handle) -> Doctor {
+pub(crate) fn within(config: Config, limits: SandboxLimits, handle: Option<Handle>) -> Doctor {
     Doctor::new(move || {
         let pool = machine::pool_of(config.number("slots"), limits);
-        let lines = process(&config, pool, Some(&handle));
+        let lines = process(&config, pool, handle.as_ref());
         lines.into_iter().map(Finding::from).collect()
     })
 }

@@ -1,0 +1,89 @@
+//! What tasks run in, and how much there is of it.
+
+use std::num::NonZeroUsize;
+
+use anyhow::Context as _;
+use oncue_core::admission::Resources;
+use oncue_manager::ManagerConfig;
+use oncue_runtime::engine::pools;
+use oncue_runtime::{Sandbox, SandboxConfig};
+use oncue_terminal::exit::Failure;
+
+use super::{Home, machine};
+use crate::config::Config;
+
+/// How many seconds of all cores' work may be promised to tasks at a time.
+const FUEL_SECONDS: u64 = 30;
+
+/// Slow to make, so a process makes it once, however often it owns a store.
+pub(super) struct TaskRuntime {
+    pub(super) sandbox: Sandbox,
+    pub(super) capacity: Resources,
+}
+
+impl TaskRuntime {
+    pub(super) fn make(config: &Config, home: &Home) -> Result<Self, Failure> {
+        let sandbox = make_sandbox(config)?;
+        let capacity = capacity(config, home, &sandbox);
+        tracing::info!(
+            slots = capacity.slots,
+            memory = capacity.memory,
+            fuel = capacity.fuel,
+            "capacity for tasks"
+        );
+        Ok(Self { sandbox, capacity })
+    }
+}
+
+/// Threads for guests, if the configuration says how many.
+pub(super) fn workers(config: &Config) -> Option<NonZeroUsize> {
+    let workers = config.number("workers");
+    workers.and_then(|count| NonZeroUsize::new(usize::try_from(count).ok()?))
+}
+
+fn make_sandbox(config: &Config) -> Result<Sandbox, Failure> {
+    let slots = config
+        .number("slots")
+        .map(|slots| u32::try_from(slots).unwrap_or(u32::MAX));
+    let sandbox = Sandbox::new(SandboxConfig {
+        slots,
+        pools: pools(workers(config)),
+    })
+    .context("the sandbox cannot be made")?;
+    if !sandbox.limits().pooled {
+        tracing::warn!("the system refused the pool of instances: tasks start more slowly");
+    }
+    Ok(sandbox)
+}
+
+/// Memory for all tasks together, in bytes: as set, or half of the machine's.
+pub(crate) fn memory_capacity(config: &Config) -> u64 {
+    config
+        .number("memory")
+        .unwrap_or_else(machine::memory_capacity)
+}
+
+/// Fuel outstanding at a time: as set, or what all cores burn in [`FUEL_SECONDS`].
+pub(crate) fn fuel_capacity(config: &Config, rate: impl FnOnce() -> u64) -> u64 {
+    config.number("fuel").unwrap_or_else(|| {
+        FUEL_SECONDS
+            .saturating_mul(machine::cores())
+            .saturating_mul(rate())
+    })
+}
+
+/// All there is to run tasks with. Never below one task of the usual demand.
+fn capacity(config: &Config, home: &Home, sandbox: &Sandbox) -> Resources {
+    let fuel = fuel_capacity(config, || {
+        let file = home.data.join("fuel-rate");
+        machine::fuel_rate(&file, sandbox.compatibility(), || {
+            sandbox.measure_fuel_rate()
+        })
+    });
+    let wanted = Resources {
+        slots: sandbox.limits().slots,
+        memory: memory_capacity(config),
+        fuel,
+    };
+    wanted.at_least(ManagerConfig::default().default_demand)
+}

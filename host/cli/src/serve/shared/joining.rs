@@ -1,0 +1,97 @@
+//! A host's way onto the roster: it waits for the database, and refuses to join where it would
+//! confuse the others.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use oncue_postgres::Postgres;
+use oncue_server::Front;
+use oncue_store::cluster::{Database as _, Member};
+use oncue_terminal::exit::Failure;
+
+use super::settings::{self, invalid};
+use crate::serve::notify;
+
+const RETRY: Duration = Duration::from_millis(500);
+
+/// How often the log says that the host still waits.
+const REMINDER: Duration = Duration::from_secs(30);
+
+/// The note in which a host with a loopback address names its machine.
+const MACHINE: &str = "loopback-of";
+
+/// Asks the database until it answers, or says what only an operator can mend.
+pub(super) async fn patiently<T: Send + 'static>(
+    database: &Postgres,
+    ask: impl FnOnce(Postgres) -> io::Result<T> + Clone + Send + 'static,
+) -> Result<T, Failure> {
+    use io::ErrorKind::{InvalidInput, Unsupported};
+    let mut told: Option<Instant> = None;
+    loop {
+        let (ask, asked) = (ask.clone(), database.clone());
+        let answer = tokio::task::spawn_blocking(move || ask(asked)).await;
+        match answer.context("ask the database")? {
+            Ok(answer) => return Ok(answer),
+            Err(error) if matches!(error.kind(), InvalidInput | Unsupported) => {
+                return Err(invalid(error));
+            }
+            Err(error) if told.is_none_or(|told| told.elapsed() >= REMINDER) => {
+                tracing::warn!(%database, "waiting for the database: {error}");
+                told = Some(Instant::now());
+            }
+            Err(_) => {}
+        }
+        notify::waiting("waiting for the database");
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+/// Makes the schema, and warns of the database's settings. Answers the store's secret.
+pub(super) async fn prepare(database: &Postgres) -> Result<[u8; 32], Failure> {
+    let (secret, checks) = patiently(database, |it| Ok((it.prepare()?, it.checks()?))).await?;
+    for check in checks {
+        if let Some(cure) = check.cure {
+            tracing::warn!(check = check.name, "{}; {cure}", check.fact);
+        }
+    }
+    Ok(secret)
+}
+
+/// Puts the host on the roster.
+pub(super) async fn enrol(
+    database: &Postgres,
+    member: &Arc<Member>,
+    front: &Front,
+) -> Result<(), Failure> {
+    let roster = patiently(database, |it| it.connect().roster()).await?;
+    let (me, machine) = (member.identity(), settings::machine());
+    let is_loopback = settings::is_loopback(&me.url);
+    member.note(MACHINE, is_loopback.then(|| machine.clone()));
+    for row in roster.hosts.iter().filter(|row| roster.is_alive(row)) {
+        let (name, url) = (&row.report.identity.name, &row.report.identity.url);
+        if *name == me.name {
+            // Most often it is this host's last process, which was killed.
+            if *url != me.url && front.reaches(&row.report).await {
+                return Err(invalid(format!(
+                    "a host named \"{name}\" runs at {url}; give this one another --host-name"
+                )));
+            }
+            continue;
+        }
+        let may_be_apart = match row.report.notes.get(MACHINE) {
+            Some(other) => *other != machine && !front.reaches(&row.report).await,
+            None => is_loopback && !settings::is_loopback(url),
+        };
+        if may_be_apart {
+            return Err(invalid(format!(
+                "this host is at {} and host \"{name}\" at {url}, but a loopback address serves \
+                 one machine only; give each host a --listen or --advertise that all can reach",
+                me.url
+            )));
+        }
+    }
+    let member = Arc::clone(member);
+    patiently(database, move |_| member.refresh().map(drop)).await
+}
