@@ -236,7 +236,7 @@ fn start_open(home: &Dirs, flags: &[&str]) -> Result<Host, String> {
 }
 
 /// A certificate for this machine in files of a folder.
-fn certificate(folder: &Path, name: &str) -> (PathBuf, PathBuf, String) {
+pub(crate) fn certificate(folder: &Path, name: &str) -> (PathBuf, PathBuf, String) {
     let names = ["localhost".to_owned(), "127.0.0.1".to_owned()];
     let made = rcgen::generate_simple_self_signed(names).expect("a certificate");
     let (certificate, key) = (

@@ -3,3 +3,7 @@
 mod connecting;
 mod copies;
 mod database;
+mod forwarding;
+mod handover;
+mod hosts;
+mod joining;
