@@ -14,8 +14,10 @@ use oncue_core::trigger::TaskId;
 use crate::contract::task::{CallReport, Delivered};
 
 pub(crate) mod about_to_poll;
+mod browse;
 pub mod drain;
 pub mod failures;
+mod grants;
 pub(crate) mod idle_wait;
 mod memory;
 mod notes;

@@ -2,8 +2,7 @@
 //! and the end.
 //!
 //! Everything a handler does goes through here and into one unit of work, which [`super::settle`]
-//! commits or undoes. Grants are checked here: a sandbox that translates calls faithfully cannot
-//! give a guest more.
+//! commits or undoes. [`super::grants`] says what it may use.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -11,11 +10,10 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use oncue_core::message::{Body, Message};
-use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::OwnerId;
-use oncue_store::{Browse, Page, Select, Take};
+use oncue_store::{Select, Take};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedRwLockWriteGuard};
 
@@ -31,16 +29,12 @@ use super::target::SharedTarget;
 use crate::contract::port::{GetOptions, Got, MAX_WAIT, PortError};
 use crate::contract::probe::SessionCall;
 use crate::contract::task::{Delivered, Refusal, TaskCost, TaskSpec};
-use crate::observe::masking::MIN_HIDDEN;
 use crate::observe::traces::call::TriggerTrace;
 use crate::queues::event::{Event, TaskEnd};
 use crate::queues::{ManagerState, Moment, Phase, QueueState};
 
 /// Messages of one browse page for a guest.
 pub const MAX_BROWSE: u32 = 100;
-
-/// Different refusals kept in one task record.
-const MAX_REFUSALS: usize = 32;
 
 /// A running task. Shared between its host and the manager; the unit of work inside belongs to the
 /// one task.
@@ -79,7 +73,7 @@ pub struct TaskSession {
     pub(crate) requests: AtomicU32,
     /// Set by the manager: the queue that a request waits for cannot start beside this task.
     giving_way: AtomicBool,
-    refusals: Mutex<BTreeMap<String, u64>>,
+    pub(super) refusals: Mutex<BTreeMap<String, u64>>,
     /// Texts that must not stand in the record, by their names.
     pub(super) hidden: OnceLock<Vec<(String, String)>>,
     /// Its queue's target, if that has one; set before the task starts.
@@ -242,76 +236,6 @@ impl TaskSession {
     /// Resolves when the host cuts running tasks off: the guest is ended, nothing is charged.
     pub async fn stopped(&self) {
         self.shared.reached(Phase::Cancelling).await;
-    }
-
-    /// Texts, by their names, that must not stand in the record: secrets of the task.
-    pub fn hide(&self, texts: Vec<(String, String)>) {
-        if !texts.is_empty() {
-            // A task is given its secrets once, when it starts.
-            let _ = self.hidden.set(texts);
-        }
-    }
-
-    /// The task's secrets: names and values.
-    pub(super) fn secrets(&self) -> &[(String, String)] {
-        self.hidden.get().map_or(&[], Vec::as_slice)
-    }
-
-    /// Notes that something was asked for without a grant.
-    pub fn refused(&self, what: &str) {
-        let mut plain = std::borrow::Cow::Borrowed(what);
-        for (name, text) in self.hidden.get().into_iter().flatten() {
-            if text.len() >= MIN_HIDDEN && plain.contains(text.as_str()) {
-                plain = plain
-                    .replace(text.as_str(), &format!("[secret {name}]"))
-                    .into();
-            }
-        }
-        let what = &*plain;
-        let mut refusals = self.refusals.lock();
-        if refusals.len() < MAX_REFUSALS || refusals.contains_key(what) {
-            *refusals.entry(what.to_owned()).or_default() += 1;
-        }
-    }
-
-    /// The state of a queue that the task may use so; a refusal is recorded.
-    pub(crate) fn granted(
-        &self,
-        verb: &str,
-        granted: bool,
-        queue: &QueueName,
-    ) -> Result<Arc<QueueState>, PortError> {
-        if !granted {
-            self.refused(&format!("{verb} {queue}"));
-            return Err(PortError::NotGranted(format!(
-                "process \"{}\" has no grant to {verb} queue \"{queue}\"; add it to grants.{verb} \
-                 [not-granted]",
-                self.spec.process
-            )));
-        }
-        let queue_state = self.shared.look_up(queue, Arc::clone);
-        let queue_state = queue_state.or_else(|| self.replay_queue(queue));
-        queue_state.ok_or_else(|| {
-            PortError::UnknownQueue(format!(
-                "queue \"{queue}\" is not defined; define it first [unknown-queue]"
-            ))
-        })
-    }
-
-    pub(super) fn may_get(&self, queue: &QueueName) -> Result<Arc<QueueState>, PortError> {
-        let granted = *queue == self.spec.queue || self.spec.attributes.grants.may_get(queue);
-        self.granted("get", granted, queue)
-    }
-
-    /// Any grant on a queue lets a handler ask for its depth.
-    pub(super) fn may_count(&self, queue: &QueueName) -> Result<Arc<QueueState>, PortError> {
-        let grants = &self.spec.attributes.grants;
-        let named = self.may_browse(queue) || grants.may_get(queue) || grants.may_put(queue);
-        self.granted("browse", named, queue)
-    }
-
-    pub(super) fn may_browse(&self, queue: &QueueName) -> bool {
-        *queue == self.spec.queue || self.spec.attributes.grants.may_browse(queue)
     }
 
     /// [`Self::get`] on a host.
@@ -493,40 +417,6 @@ impl TaskSession {
                 self.shared.inbox.push(begun);
             }
         }
-    }
-
-    /// [`Self::browse`] on a host.
-    pub(super) async fn browse_live(
-        &self,
-        queue: &QueueName,
-        cursor: Option<String>,
-        max: u32,
-    ) -> Result<Page, PortError> {
-        self.probe(SessionCall::Browse(queue))?;
-        self.granted("browse", self.may_browse(queue), queue)?;
-        self.guest_catches_up().await?;
-        self.unit.lock().seen.browsed = true;
-        let browse = Browse {
-            queue: queue.clone(),
-            cursor,
-            max: max.min(MAX_BROWSE) as usize,
-            now: self.shared.now(),
-            ready_only: true,
-        };
-        self.shared
-            .store
-            .browse(&browse)
-            .map(|page| self.shared.to_wall(page))
-            .map_err(|error| PortError::Other(error.to_string()))
-    }
-
-    /// [`Self::depth`] on a host.
-    pub(super) async fn depth_live(&self, queue: &QueueName) -> Result<u64, PortError> {
-        self.probe(SessionCall::Depth(queue))?;
-        let queue_state = self.may_count(queue)?;
-        self.guest_catches_up().await?;
-        self.unit.lock().seen.browsed = true;
-        Ok(queue_state.depth())
     }
 
     /// Reads a part of a body; less at its end.
