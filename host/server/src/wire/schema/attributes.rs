@@ -1,0 +1,75 @@
+//! The attributes of queues and processes, described from the lists of them.
+
+use std::collections::BTreeMap;
+
+use oncue_core::definition::{AttributeInfo, PROCESS_ATTRIBUTES, QUEUE_ATTRIBUTES};
+use utoipa::openapi::schema::AdditionalProperties;
+use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
+use utoipa::{PartialSchema, ToSchema};
+
+/// An object of attributes, from the one list of them.
+fn attributes(table: &[AttributeInfo], what: &str) -> RefOr<Schema> {
+    let mut object = ObjectBuilder::new()
+        .schema_type(Type::Object)
+        .additional_properties(Some(AdditionalProperties::FreeForm(false)))
+        .description(Some(what));
+    let mut groups: BTreeMap<&str, ObjectBuilder> = BTreeMap::new();
+    for info in table {
+        let accepts = (info.accepts)();
+        let text = format!(
+            "{} Default: `{}`. Use {accepts}.",
+            info.meaning, info.default
+        );
+        // Of any type: a size may be a number or a text, and null resets.
+        let value = ObjectBuilder::new()
+            .schema_type(utoipa::openapi::schema::SchemaType::AnyValue)
+            .description(Some(text))
+            .build();
+        match info.name.split_once('.') {
+            None => object = object.property(info.name, value),
+            Some((group, name)) => {
+                let inner = groups.remove(group).unwrap_or_else(|| {
+                    ObjectBuilder::new().schema_type(utoipa::openapi::schema::SchemaType::AnyValue)
+                });
+                groups.insert(group, inner.property(name, value));
+            }
+        }
+    }
+    for (group, inner) in groups {
+        object = object.property(group, inner.build());
+    }
+    object.build().into()
+}
+
+macro_rules! attribute_schema {
+    ($(#[$doc:meta])* $name:ident = $schema:literal, $table:ident, $what:literal) => {
+        $(#[$doc])*
+        pub(crate) struct $name;
+
+        impl PartialSchema for $name {
+            fn schema() -> RefOr<Schema> {
+                attributes($table, $what)
+            }
+        }
+
+        impl ToSchema for $name {
+            fn name() -> std::borrow::Cow<'static, str> {
+                $schema.into()
+            }
+        }
+    };
+}
+
+attribute_schema!(
+    /// Attributes of a queue.
+    QueueAttributesSchema = "QueueAttributes",
+    QUEUE_ATTRIBUTES,
+    "Attributes of a queue. In a request, those left out stay; null takes an operator's value away."
+);
+attribute_schema!(
+    /// Attributes of a process definition.
+    ProcessAttributesSchema = "ProcessAttributes",
+    PROCESS_ATTRIBUTES,
+    "Attributes of a process. In a request, those left out stay; null takes an operator's value \
+     away."
+);
