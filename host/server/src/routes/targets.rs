@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
-use oncue_manager::contract::target::{CircuitAction, TargetView};
+use oncue_manager::contract::target::CircuitAction;
 use serde_json::Value;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -79,14 +79,10 @@ async fn list_targets(State(app): State<App>, query: Query) -> RouteResult<Json<
 async fn probe_target(
     State(app): State<App>,
     who: Who,
-    TargetPath(target): TargetPath,
+    target: TargetPath,
     query: Query,
 ) -> RouteResult<Json<Value>> {
-    query.nothing()?;
-    shown_to(
-        &who,
-        app.handle.circuit(target, CircuitAction::Probe).await?,
-    )
+    act(CircuitAction::Probe, app, who, target, query).await
 }
 
 /// Closes a circuit without a probe. It opens again if messages go on failing.
@@ -98,17 +94,22 @@ async fn probe_target(
 async fn close_target(
     State(app): State<App>,
     who: Who,
+    target: TargetPath,
+    query: Query,
+) -> RouteResult<Json<Value>> {
+    act(CircuitAction::Close, app, who, target, query).await
+}
+
+/// Acts on a circuit, and answers its target with the queues that the caller may see.
+async fn act(
+    action: CircuitAction,
+    app: App,
+    Who(identity): Who,
     TargetPath(target): TargetPath,
     query: Query,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
-    shown_to(
-        &who,
-        app.handle.circuit(target, CircuitAction::Close).await?,
-    )
-}
-
-fn shown_to(Who(identity): &Who, mut view: TargetView) -> RouteResult<Json<Value>> {
+    let mut view = app.handle.circuit(target, action).await?;
     view.queues.retain(|queue| identity.sees(queue));
     json(&view)
 }

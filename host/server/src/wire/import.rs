@@ -10,8 +10,8 @@ use oncue_manager::contract::put::faults as put_faults;
 use utoipa::ToSchema;
 
 use super::fields::{Faults, integer, join, known_fields, shown, text, word};
+use super::message_fields::{PROPERTY_ROOM, set_body};
 use super::put;
-use super::unit::{PROPERTY_ROOM, set_body};
 
 /// Dead letters of one request.
 const MAX_LETTERS: usize = 1_000;

@@ -12,6 +12,7 @@ pub(crate) mod header;
 pub(crate) mod import;
 pub(crate) mod lease;
 pub(crate) mod message;
+mod message_fields;
 pub(crate) mod page;
 pub(crate) mod plugin_schema;
 mod property_headers;

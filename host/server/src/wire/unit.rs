@@ -3,24 +3,17 @@
 use axum::http::HeaderMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use oncue_core::definition::{Fault, Raw};
-use oncue_manager::contract::port::{PutOptions, PutRequest};
+use oncue_manager::contract::port::PutRequest;
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
-use super::fields::{Faults, join, known_fields, shown, text};
-use super::put;
+use super::fields::{Faults, join, known_fields, shown};
+use super::message_fields::{MessageFields, PROPERTY_ROOM, message_schema};
 
 /// Puts of one unit. A unit's own bound in bytes is the manager's.
 pub(crate) const MAX_PUTS: usize = 10_000;
-
-/// Memory for the properties of one unit, their values apart, in bytes.
-pub(super) const PROPERTY_ROOM: usize = 128 << 20;
-
-/// Fields of a put beside those of [`put::FIELDS`].
-const OWN_FIELDS: [&str; 4] = ["queue", "body", "body-base64", "properties"];
 
 /// Puts that are made together or not at all.
 #[derive(ToSchema)]
@@ -33,42 +26,18 @@ pub(crate) struct UnitSchema {
     puts: Vec<PutSchema>,
 }
 
-/// One put. Fields that are left out take the queue's defaults.
-#[derive(ToSchema)]
-#[serde(rename_all = "kebab-case", deny_unknown_fields)]
-#[schema(as = Put)]
-#[expect(dead_code, reason = "only describes; the reader works on Raw")]
-pub(crate) struct PutSchema {
-    /// The queue.
-    queue: String,
-    /// The body as text. Without it and `body-base64` the body is empty.
-    body: Option<String>,
-    /// The body in base64.
-    body_base64: Option<String>,
-    /// Free names and texts; a name given several times has a list of texts.
-    properties: Option<std::collections::BTreeMap<String, super::message::PropertySchema>>,
-    /// Ties a reply to its request.
-    correlation_id: Option<String>,
-    /// The queue where a reply is wanted.
-    reply_to: Option<String>,
-    /// Members of a group are never handled two at once, and keep their order.
-    group: Option<String>,
-    /// Your own number within the group.
-    group_sequence: Option<u32>,
-    /// 0 to 9; higher is got first.
-    #[schema(maximum = 9)]
-    priority: Option<u8>,
-    /// `persistent` or `non-persistent`.
-    #[schema(pattern = "^(non-)?persistent$")]
-    persistence: Option<String>,
-    /// How long it lives: a time such as `10m`, or `never`.
-    expiry: Option<String>,
-    /// How long it waits before it may be taken: a time such as `5s`.
-    delay: Option<String>,
-    /// Makes a repeat harmless.
-    idempotency_key: Option<String>,
-    /// The media type of the body.
-    content_type: Option<String>,
+message_schema! {
+    /// One put. Fields that are left out take the queue's defaults.
+    PutSchema as Put {
+        /// The queue.
+        queue: String,
+        /// The body as text. Without it and `body-base64` the body is empty.
+        body: Option<String>,
+        /// The body in base64.
+        body_base64: Option<String>,
+        /// Free names and texts; a name given several times has a list of texts.
+        properties: Option<std::collections::BTreeMap<String, super::message::PropertySchema>>,
+    }
 }
 
 /// What became of a put.
@@ -155,26 +124,12 @@ pub(crate) fn with_key(
 }
 
 fn read_put(raw: &Raw, path: &str, room: &mut usize, faults: &mut Faults) -> Option<PutRequest> {
-    let known: Vec<&'static str> = OWN_FIELDS.into_iter().chain(put::FIELDS).collect();
-    let mut options = PutOptions::default();
-    let (mut queue, mut body) = (None, None);
-    for (name, value) in known_fields(raw, &known, path, faults) {
-        let here = join(path, name);
-        match name {
-            "queue" => {
-                // A fault is noted; the None that stays is not a second one.
-                queue = Some(faults.keep(&here, put::queue_name(value)));
-            }
-            "body" | "body-base64" => {
-                faults.keep(&here, set_body(&mut body, name, value));
-            }
-            "properties" => put::set_properties(&mut options, value, &here, room, faults),
-            _ => {
-                let set = put::set(&mut options, name, value);
-                faults.keep(&here, set);
-            }
-        }
-    }
+    let MessageFields {
+        queue,
+        body,
+        options,
+        ..
+    } = MessageFields::read(raw, "queue", path, room, faults);
     if queue.is_none() && matches!(raw, Raw::Table(_)) {
         faults.add(&join(path, "queue"), "is missing; name the queue");
     }
@@ -183,31 +138,6 @@ fn read_put(raw: &Raw, path: &str, room: &mut usize, faults: &mut Faults) -> Opt
         body: body.unwrap_or_default(),
         options,
     })
-}
-
-/// Reads the field `body` or `body-base64`, of which one may be given.
-pub(super) fn set_body(body: &mut Option<Bytes>, field: &str, raw: &Raw) -> Result<(), String> {
-    if body.replace(Bytes::new()).is_some() {
-        return Err("stands beside the other form of the body; remove one".to_owned());
-    }
-    let read = if field == "body" {
-        read_text
-    } else {
-        read_base64
-    };
-    *body = Some(read(raw)?);
-    Ok(())
-}
-
-fn read_text(raw: &Raw) -> Result<Bytes, String> {
-    text(raw).map(|text| Bytes::copy_from_slice(text.as_bytes()))
-}
-
-fn read_base64(raw: &Raw) -> Result<Bytes, String> {
-    let decoded = STANDARD.decode(text(raw)?);
-    decoded
-        .map(Bytes::from)
-        .map_err(|error| format!("is not base64: {error}"))
 }
 
 #[cfg(test)]

@@ -1,0 +1,124 @@
+//! The fields of a message in JSON, which a unit's put and a resend's edit have in common.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use oncue_core::definition::Raw;
+use oncue_core::names::QueueName;
+use oncue_manager::contract::port::PutOptions;
+
+use super::fields::{Faults, join, known_fields, text};
+use super::put;
+
+/// Memory for the properties of one request, their values apart, in bytes.
+pub(super) const PROPERTY_ROOM: usize = 128 << 20;
+
+/// Describes an object with the given fields and [`put::FIELDS`]. A flattened struct would become
+/// an `allOf`, which cannot refuse unknown fields.
+macro_rules! message_schema {
+    ($(#[doc = $doc:tt])* $name:ident as $schema:ident { $($own:tt)* }) => {
+        $(#[doc = $doc])*
+        #[derive(utoipa::ToSchema)]
+        #[serde(rename_all = "kebab-case", deny_unknown_fields)]
+        #[schema(as = $schema)]
+        #[expect(dead_code, reason = "only describes; the reader works on Raw")]
+        pub(crate) struct $name {
+            $($own)*
+            /// Ties a reply to its request.
+            correlation_id: Option<String>,
+            /// The queue where a reply is wanted.
+            reply_to: Option<String>,
+            /// Members of a group are never handled two at once, and keep their order.
+            group: Option<String>,
+            /// Your own number within the group.
+            group_sequence: Option<u32>,
+            /// 0 to 9; higher is got first.
+            #[schema(maximum = 9)]
+            priority: Option<u8>,
+            /// `persistent` or `non-persistent`.
+            #[schema(pattern = "^(non-)?persistent$")]
+            persistence: Option<String>,
+            /// How long it lives: a time such as `10m`, or `never`.
+            expiry: Option<String>,
+            /// How long it waits before it may be taken: a time such as `5s`.
+            delay: Option<String>,
+            /// Makes a repeat harmless.
+            idempotency_key: Option<String>,
+            /// The media type of the body.
+            content_type: Option<String>,
+        }
+    };
+}
+pub(super) use message_schema;
+
+/// What an object says of a message.
+#[derive(Default)]
+pub(super) struct MessageFields<'a> {
+    /// `Some(None)` when it is given and has a fault.
+    pub(super) queue: Option<Option<QueueName>>,
+    pub(super) body: Option<Bytes>,
+    pub(super) options: PutOptions,
+    /// As they are written, those without a value too.
+    pub(super) properties: &'a [(String, Raw)],
+}
+
+impl<'a> MessageFields<'a> {
+    /// Reads the object at `path`, whose field `queue_field` names the queue.
+    pub(super) fn read(
+        raw: &'a Raw,
+        queue_field: &'static str,
+        path: &str,
+        room: &mut usize,
+        faults: &mut Faults,
+    ) -> Self {
+        let own = [queue_field, "body", "body-base64", "properties"];
+        let known = [&own[..], &put::FIELDS].concat();
+        let mut read = Self::default();
+        for (name, value) in known_fields(raw, &known, path, faults) {
+            let here = join(path, name);
+            match name {
+                "body" | "body-base64" => {
+                    faults.keep(&here, set_body(&mut read.body, name, value));
+                }
+                "properties" => {
+                    if let Raw::Table(entries) = value {
+                        read.properties = entries;
+                    }
+                    put::set_properties(&mut read.options, value, &here, room, faults);
+                }
+                _ if name == queue_field => {
+                    read.queue = Some(faults.keep(&here, put::queue_name(value)));
+                }
+                _ => {
+                    faults.keep(&here, put::set(&mut read.options, name, value));
+                }
+            }
+        }
+        read
+    }
+}
+
+/// Reads the field `body` or `body-base64`, of which one may be given.
+pub(super) fn set_body(body: &mut Option<Bytes>, field: &str, raw: &Raw) -> Result<(), String> {
+    if body.replace(Bytes::new()).is_some() {
+        return Err("stands beside the other form of the body; remove one".to_owned());
+    }
+    let read = if field == "body" {
+        read_text
+    } else {
+        read_base64
+    };
+    *body = Some(read(raw)?);
+    Ok(())
+}
+
+fn read_text(raw: &Raw) -> Result<Bytes, String> {
+    text(raw).map(|text| Bytes::copy_from_slice(text.as_bytes()))
+}
+
+fn read_base64(raw: &Raw) -> Result<Bytes, String> {
+    let decoded = STANDARD.decode(text(raw)?);
+    decoded
+        .map(Bytes::from)
+        .map_err(|error| format!("is not base64: {error}"))
+}
