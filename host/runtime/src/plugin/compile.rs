@@ -7,10 +7,8 @@
 //! stdout, which is a file of the host's. Its exit code says how it ended, its last line on stderr
 //! why. The protocol is private to one build: the child is told which engine is wanted and refuses
 //! when it is another.
-//!
-//! Memory is bounded by `RLIMIT_DATA`, which counts what the child can write to. `RLIMIT_AS` would
-//! count address space that is only reserved, as allocators and engines do by the gigabyte, and
-//! `RLIMIT_RSS` is not enforced by Linux.
+
+mod child;
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -26,7 +24,8 @@ use std::time::{Duration, Instant};
 use oncue_core::code::Code;
 use oncue_core::quantity::{format_bytes, format_millis};
 
-use super::bounds::{COMPILE_LOOK, MAX_COMPILE_WORDS, MAX_COMPILED_BYTES, MAX_COMPONENT_BYTES};
+pub use self::child::compile_child;
+use super::bounds::{COMPILE_LOOK, MAX_COMPILE_WORDS};
 use super::{adapt, seam};
 
 /// The hidden subcommand by which the binary becomes the child.
@@ -370,80 +369,6 @@ fn judge(
             "it made its compiler end with {status}: {words} [{code}]"
         ))),
     }
-}
-
-/// The whole life of the child: the CLI calls this for [`SUBCOMMAND`] with the arguments after it,
-/// and exits with what it answers.
-#[must_use]
-pub fn compile_child(arguments: &[String]) -> u8 {
-    match work_on_stdin(arguments) {
-        Ok(()) => DONE,
-        Err((code, words)) => {
-            // One line: the host shows the last one.
-            let words = words.replace('\n', " ");
-            let _ = writeln!(io::stderr(), "{words}");
-            code
-        }
-    }
-}
-
-fn work_on_stdin(arguments: &[String]) -> Result<(), (u8, String)> {
-    let unable = |words: String| (UNABLE, words);
-    let own = || unable(format!("\"{SUBCOMMAND}\" is for the host itself"));
-    let is_foreground = arguments.first().is_some_and(|first| first == FOREGROUND);
-    let arguments = &arguments[usize::from(is_foreground)..];
-    let [work, engine, memory, seconds] = arguments else {
-        return Err(own());
-    };
-    let mut works = ChildJob::ALL.into_iter();
-    let work = works.find(|it| it.word() == work).ok_or_else(own)?;
-    let number = |text: &String| {
-        text.parse::<u64>()
-            .map_err(|_| unable(format!("\"{text}\" is not a number")))
-    };
-    confine(number(memory)?, number(seconds)?, is_foreground)
-        .map_err(|error| unable(format!("it cannot be confined ({error})")))?;
-    let own = seam::compatibility().map_err(|error| unable(error.to_string()))?;
-    if *engine != own {
-        return Err(unable(
-            "the program was replaced by another version; restart it".to_owned(),
-        ));
-    }
-    let mut bytes = Vec::new();
-    io::stdin()
-        .lock()
-        .take(MAX_COMPONENT_BYTES)
-        .read_to_end(&mut bytes)
-        .map_err(|error| unable(format!("reading it failed ({error})")))?;
-    let made = work.perform(&bytes).map_err(|words| (REFUSED, words))?;
-    let mut stdout = io::stdout().lock();
-    stdout
-        .write_all(&made)
-        .and_then(|()| stdout.flush())
-        .map_err(|error| unable(format!("writing it failed ({error})")))
-}
-
-/// Bounds this process, for good.
-fn confine(memory: u64, seconds: u64, is_foreground: bool) -> io::Result<()> {
-    use rustix::process::{Resource, Rlimit, nice, setrlimit};
-
-    let limit = |most: u64| Rlimit {
-        current: Some(most),
-        maximum: Some(most),
-    };
-    setrlimit(Resource::Data, limit(memory))?;
-    setrlimit(Resource::Fsize, limit(MAX_COMPILED_BYTES))?;
-    // Processor time, of all threads: only against a child whose host died.
-    let cores = thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
-    setrlimit(Resource::Cpu, limit(seconds.saturating_mul(cores)))?;
-    setrlimit(Resource::Core, limit(0))?;
-    if !is_foreground {
-        // Tasks go first: the lowest priority there is.
-        nice(19)?;
-    }
-    #[cfg(target_os = "linux")]
-    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
-    Ok(())
 }
 
 /// A flag that ends compilations.

@@ -139,5 +139,5 @@ fn a_child_in_the_foreground_reads_the_same_arguments() {
     let flag = command.arguments[1].to_str().expect("text");
     let arguments = [flag, "compile", "engine", "much", "1"].map(str::to_owned);
     let words = "\"much\" is not a number".to_owned();
-    assert_eq!(work_on_stdin(&arguments), Err((UNABLE, words)));
+    assert_eq!(child::work_on_stdin(&arguments), Err((UNABLE, words)));
 }

@@ -1,0 +1,86 @@
+//! The child's side: it confines itself, reads a file, and writes what it makes of it.
+//!
+//! Memory is bounded by `RLIMIT_DATA`, which counts what the child can write to. `RLIMIT_AS` would
+//! count address space that is only reserved, as allocators and engines do by the gigabyte, and
+//! `RLIMIT_RSS` is not enforced by Linux.
+
+use std::io::{self, Read, Write};
+use std::thread;
+
+use super::{ChildJob, DONE, FOREGROUND, REFUSED, SUBCOMMAND, UNABLE};
+use crate::plugin::bounds::{MAX_COMPILED_BYTES, MAX_COMPONENT_BYTES};
+use crate::plugin::seam;
+
+/// The whole life of the child: the CLI calls this for [`SUBCOMMAND`] with the arguments after it,
+/// and exits with what it answers.
+#[must_use]
+pub fn compile_child(arguments: &[String]) -> u8 {
+    match work_on_stdin(arguments) {
+        Ok(()) => DONE,
+        Err((code, words)) => {
+            // One line: the host shows the last one.
+            let words = words.replace('\n', " ");
+            let _ = writeln!(io::stderr(), "{words}");
+            code
+        }
+    }
+}
+
+pub(super) fn work_on_stdin(arguments: &[String]) -> Result<(), (u8, String)> {
+    let unable = |words: String| (UNABLE, words);
+    let own = || unable(format!("\"{SUBCOMMAND}\" is for the host itself"));
+    let is_foreground = arguments.first().is_some_and(|first| first == FOREGROUND);
+    let arguments = &arguments[usize::from(is_foreground)..];
+    let [work, engine, memory, seconds] = arguments else {
+        return Err(own());
+    };
+    let mut works = ChildJob::ALL.into_iter();
+    let work = works.find(|it| it.word() == work).ok_or_else(own)?;
+    let number = |text: &String| {
+        text.parse::<u64>()
+            .map_err(|_| unable(format!("\"{text}\" is not a number")))
+    };
+    confine(number(memory)?, number(seconds)?, is_foreground)
+        .map_err(|error| unable(format!("it cannot be confined ({error})")))?;
+    let own = seam::compatibility().map_err(|error| unable(error.to_string()))?;
+    if *engine != own {
+        return Err(unable(
+            "the program was replaced by another version; restart it".to_owned(),
+        ));
+    }
+    let mut bytes = Vec::new();
+    io::stdin()
+        .lock()
+        .take(MAX_COMPONENT_BYTES)
+        .read_to_end(&mut bytes)
+        .map_err(|error| unable(format!("reading it failed ({error})")))?;
+    let made = work.perform(&bytes).map_err(|words| (REFUSED, words))?;
+    let mut stdout = io::stdout().lock();
+    stdout
+        .write_all(&made)
+        .and_then(|()| stdout.flush())
+        .map_err(|error| unable(format!("writing it failed ({error})")))
+}
+
+/// Bounds this process, for good.
+fn confine(memory: u64, seconds: u64, is_foreground: bool) -> io::Result<()> {
+    use rustix::process::{Resource, Rlimit, nice, setrlimit};
+
+    let limit = |most: u64| Rlimit {
+        current: Some(most),
+        maximum: Some(most),
+    };
+    setrlimit(Resource::Data, limit(memory))?;
+    setrlimit(Resource::Fsize, limit(MAX_COMPILED_BYTES))?;
+    // Processor time, of all threads: only against a child whose host died.
+    let cores = thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
+    setrlimit(Resource::Cpu, limit(seconds.saturating_mul(cores)))?;
+    setrlimit(Resource::Core, limit(0))?;
+    if !is_foreground {
+        // Tasks go first: the lowest priority there is.
+        nice(19)?;
+    }
+    #[cfg(target_os = "linux")]
+    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
+    Ok(())
+}
