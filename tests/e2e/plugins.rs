@@ -13,6 +13,7 @@ mod reloads;
 mod rollback;
 mod rollout;
 mod twins;
+mod unfolding;
 mod waiting;
 
 use std::fmt::Write as _;

@@ -69,6 +69,12 @@ fn a64_a_stale_cached_file_is_a_miss() {
 }
 
 #[test]
+fn a64_damaged_cached_interfaces_are_a_miss() {
+    let damage = |folder: &Path| fs::write(cached(folder, ".interfaces"), [0, 0]).unwrap();
+    check(damage, Some("read again"));
+}
+
+#[test]
 fn a64_a_file_in_the_caches_place_is_a_miss() {
     let damage = |folder: &Path| {
         fs::remove_dir_all(folder).unwrap();

@@ -26,6 +26,8 @@ pub(super) const MAX_RECORD_BYTES: u64 = 16 << 20;
 pub(super) const MAX_CACHE_BYTES: u64 = 2 << 30;
 /// Largest compiled component, bytes: a few times the component.
 pub(super) const MAX_COMPILED_BYTES: u64 = 1 << 30;
+/// Types and names in a compiled component, bytes. Each pool of the host holds them decoded.
+pub(super) const MAX_METADATA_BYTES: u64 = 16 << 20;
 /// Memory for one compilation, bytes: 30 MiB for each MiB of WASM is usual.
 pub(super) const COMPILE_MEMORY: u64 = 2 << 30;
 /// Time for one compilation.

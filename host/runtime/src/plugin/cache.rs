@@ -1,5 +1,4 @@
-//! Compiled components on disk, by the component's digest and the engine's compatibility hash; and
-//! components that were made of core modules, by the module's.
+//! Each [`Form`] of a file on disk, by the file's digest and the engine's compatibility hash.
 //!
 //! The sandbox loads such a file as native code without checking it, so nothing is answered here
 //! that was not verified first: beside each file lies the digest that it had when it was compiled.
@@ -17,38 +16,10 @@ use tracing::warn;
 
 use super::bounds::{COMPILE_TIMEOUT, MAX_COMPILED_BYTES};
 use super::digest::Digest;
+use super::form::Form;
 use super::storage::{make_private, remove, replace, sweep, sweep_old};
 
 const CHECK: &str = "sha256";
-
-/// What was made of a dropped file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
-    /// Native code.
-    Compiled,
-    /// The component that was made of a core module.
-    Adapted,
-}
-
-impl Form {
-    const ALL: [Self; 2] = [Self::Compiled, Self::Adapted];
-
-    /// How that is called.
-    fn made(self) -> &'static str {
-        match self {
-            Self::Compiled => "compiled",
-            Self::Adapted => "made a component",
-        }
-    }
-
-    /// How its files end.
-    fn extension(self) -> &'static str {
-        match self {
-            Self::Compiled => "cwasm",
-            Self::Adapted => "adapted",
-        }
-    }
-}
 
 /// The folder of compiled components.
 #[derive(Debug)]
@@ -199,7 +170,7 @@ impl Cache {
                 _temporary: Some(output),
             };
         }
-        let check = fs::read(output.path()).map(|bytes| Digest::of(&bytes));
+        let check = Digest::of_file(output.path());
         let written = check.and_then(|check| {
             // The check goes first to nowhere: no file is believed that has another's check.
             remove(&Self::check_file(&path))?;
@@ -300,7 +271,7 @@ fn verify(path: &Path) -> io::Result<bool> {
         }
         Err(error) => return Err(error),
     };
-    if Digest::of(&fs::read(path)?).as_str() != wanted {
+    if Digest::of_file(path)?.as_str() != wanted {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "it is damaged"));
     }
     Ok(true)

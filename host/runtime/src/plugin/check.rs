@@ -16,7 +16,6 @@ use super::compile::Compiler;
 use super::digest::Digest;
 use super::loader::Loader;
 use super::manifest;
-use super::reading;
 use super::scan::{self, FileKind, classify};
 use super::signatures::PluginKeys;
 use super::single;
@@ -332,17 +331,18 @@ impl PluginFiles {
         };
         report.digest = Some(digest.to_string());
         report.size = Some(bytes.len() as u64);
-        let component = match loader.component(bytes, digest, file) {
-            Ok(component) => component,
+        let read = loader
+            .component(bytes, digest, file)
+            .and_then(|component| Ok((loader.interfaces(&component, digest, file)?, component)));
+        let (interfaces, component) = match read {
+            Ok(read) => read,
             Err(NotPassed::Refused(reason) | NotPassed::Host(reason)) => {
                 report.faults.push(reason);
                 return;
             }
         };
-        if let Ok(interfaces) = reading::read(&component, file) {
-            report.imports = interfaces.imports.into_iter().map(|it| it.name).collect();
-            report.exports = interfaces.exports.into_iter().map(|it| it.name).collect();
-        }
+        report.imports = interfaces.imports.into_iter().map(|it| it.name).collect();
+        report.exports = interfaces.exports.into_iter().map(|it| it.name).collect();
         // Under a faulty manifest the component is tried under the defaults: all faults at once.
         let attributes = candidate
             .definitions

@@ -1,7 +1,6 @@
-//! Compiling, and making components of core modules, apart from the host: in a child process of the
-//! same binary, with bounded memory and time and, beside tasks, at the lowest priority. A file that
-//! makes the compiler crash, spin or fill memory costs the child its life and the host a line in
-//! its list.
+//! Reading, adapting and compiling a file apart from the host: in a child process of the same
+//! binary, with bounded memory and time. A file that makes the validator or the compiler crash,
+//! spin or fill memory costs the child its life and the host a line in its list.
 //!
 //! The child gets the bytes on stdin, so that what is compiled is what was hashed, and writes to
 //! stdout, which is a file of the host's. Its exit code says how it ended, its last line on stderr
@@ -26,7 +25,7 @@ use oncue_core::quantity::{format_bytes, format_millis};
 
 pub use self::child::compile_child;
 use super::bounds::{COMPILE_LOOK, MAX_COMPILE_WORDS};
-use super::{adapt, seam};
+use super::form::Form;
 
 /// The hidden subcommand by which the binary becomes the child.
 pub const SUBCOMMAND: &str = "__compile";
@@ -77,42 +76,6 @@ impl CompileCommand {
     }
 }
 
-/// What the child is there for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ChildJob {
-    /// Machine code from a component.
-    Compile,
-    /// A component from a core module.
-    Adapt,
-}
-
-impl ChildJob {
-    const ALL: [Self; 2] = [Self::Compile, Self::Adapt];
-
-    /// Its name between the host and the child.
-    fn word(self) -> &'static str {
-        match self {
-            Self::Compile => "compile",
-            Self::Adapt => "adapt",
-        }
-    }
-
-    /// What is done to the bytes then, in a sentence.
-    fn done(self) -> &'static str {
-        match self {
-            Self::Compile => "compiled",
-            Self::Adapt => "made a component",
-        }
-    }
-
-    fn perform(self, bytes: &[u8]) -> Result<Vec<u8>, String> {
-        match self {
-            Self::Compile => seam::precompile(bytes),
-            Self::Adapt => adapt::adapt(bytes),
-        }
-    }
-}
-
 /// Where components are compiled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Compiler {
@@ -146,46 +109,13 @@ pub(crate) enum CompileError {
 }
 
 impl Compiler {
-    /// Compiles a component for the engine into a file, which is empty before.
+    /// Makes something of a file's bytes for the engine, into a file which is empty before.
     ///
     /// # Errors
     /// [`CompileError`]; its sentences begin with what follows the file's name.
-    pub(crate) fn compile(
+    pub(crate) fn make(
         &self,
-        component: &[u8],
-        engine: &str,
-        output: &mut File,
-        bounds: CompileBounds,
-        cancelled: &AtomicBool,
-    ) -> Result<(), CompileError> {
-        self.run(
-            ChildJob::Compile,
-            component,
-            engine,
-            output,
-            bounds,
-            cancelled,
-        )
-    }
-
-    /// Makes a component of a core module into a file, which is empty before.
-    ///
-    /// # Errors
-    /// [`CompileError`]; its sentences begin with what follows the file's name.
-    pub(crate) fn adapt(
-        &self,
-        module: &[u8],
-        engine: &str,
-        output: &mut File,
-        bounds: CompileBounds,
-        cancelled: &AtomicBool,
-    ) -> Result<(), CompileError> {
-        self.run(ChildJob::Adapt, module, engine, output, bounds, cancelled)
-    }
-
-    fn run(
-        &self,
-        work: ChildJob,
+        form: Form,
         bytes: &[u8],
         engine: &str,
         output: &mut File,
@@ -194,43 +124,43 @@ impl Compiler {
     ) -> Result<(), CompileError> {
         match self {
             Self::InProcess => {
-                let made = work.perform(bytes).map_err(CompileError::Refused)?;
+                let made = form.make(bytes).map_err(CompileError::Refused)?;
                 let written = output.write_all(&made).and_then(|()| output.rewind());
-                written.map_err(|error| full(work, &error))
+                written.map_err(|error| full(form, &error))
             }
             Self::Child(command) => {
-                let mut child = start(command, work, engine, output, bounds)?;
-                let ended = attend(&mut child, work, bytes, bounds.timeout, cancelled);
-                judge(ended?, work, output, bounds)
+                let mut child = start(command, form, engine, output, bounds)?;
+                let ended = attend(&mut child, form, bytes, bounds.timeout, cancelled);
+                judge(ended?, form, output, bounds)
             }
         }
     }
 }
 
-fn full(work: ChildJob, error: &io::Error) -> CompileError {
-    unable(work, format_args!("writing it failed ({error})"))
+fn full(form: Form, error: &io::Error) -> CompileError {
+    unable(form, format_args!("writing it failed ({error})"))
 }
 
 /// The host's own fault.
-fn unable(work: ChildJob, why: impl std::fmt::Display) -> CompileError {
-    CompileError::Host(format!("it could not be {}: {why}", work.done()))
+fn unable(form: Form, why: impl std::fmt::Display) -> CompileError {
+    CompileError::Host(format!("it could not be {}: {why}", form.made()))
 }
 
 fn start(
     command: &CompileCommand,
-    work: ChildJob,
+    form: Form,
     engine: &str,
     output: &File,
     bounds: CompileBounds,
 ) -> Result<Child, CompileError> {
     let host = |error: io::Error| {
         let program = command.program.display();
-        unable(work, format_args!("\"{program}\" did not start ({error})"))
+        unable(form, format_args!("\"{program}\" did not start ({error})"))
     };
     let output = output.try_clone().map_err(host)?;
     Command::new(&command.program)
         .args(&command.arguments)
-        .arg(work.word())
+        .arg(form.word())
         .arg(engine)
         .arg(bounds.memory.to_string())
         .arg(bounds.timeout.as_secs().max(1).to_string())
@@ -253,7 +183,7 @@ struct Ended {
 /// Feeds the child, and waits for its end, its time or the host's stop, whichever is first.
 fn attend(
     child: &mut Child,
-    work: ChildJob,
+    form: Form,
     bytes: &[u8],
     timeout: Duration,
     cancelled: &AtomicBool,
@@ -279,7 +209,7 @@ fn attend(
             }
             let status = child
                 .try_wait()
-                .map_err(|error| unable(work, format_args!("its child is lost ({error})")));
+                .map_err(|error| unable(form, format_args!("its child is lost ({error})")));
             match status {
                 Ok(None) if cancelled.load(Ordering::Relaxed) => {
                     end(child);
@@ -329,11 +259,11 @@ fn read_words(stderr: impl Read) -> String {
 
 fn judge(
     ended: Ended,
-    work: ChildJob,
+    form: Form,
     output: &mut File,
     bounds: CompileBounds,
 ) -> Result<(), CompileError> {
-    let done = work.done();
+    let done = form.made();
     let words = ended
         .words
         .lines()
@@ -350,14 +280,14 @@ fn judge(
     };
     match status.code().map(u8::try_from) {
         Some(Ok(DONE)) => {
-            let length = output.metadata().map_err(|error| full(work, &error))?.len();
+            let length = output.metadata().map_err(|error| full(form, &error))?.len();
             if length == 0 {
-                return Err(unable(work, "its child wrote nothing"));
+                return Err(unable(form, "its child wrote nothing"));
             }
-            output.rewind().map_err(|error| full(work, &error))
+            output.rewind().map_err(|error| full(form, &error))
         }
         Some(Ok(REFUSED)) => Err(CompileError::Refused(words.to_owned())),
-        Some(Ok(UNABLE)) => Err(unable(work, words)),
+        Some(Ok(UNABLE)) => Err(unable(form, words)),
         // The allocator's last words; the process aborts after them.
         _ if ended.words.contains("memory allocation of") => {
             let memory = format_bytes(bounds.memory);

@@ -18,7 +18,8 @@ fn run(script: &str, bounds: CompileBounds) -> Result<String, CompileError> {
     // More than a pipe holds: feeding and reading must not wait for each other.
     let component = vec![b'x'; 1 << 20];
     let compiler = Compiler::Child(command);
-    compiler.compile(
+    compiler.make(
+        Form::Compiled,
         &component,
         "engine",
         &mut output,
@@ -106,7 +107,14 @@ fn a_stopping_host_waits_for_no_child() {
     let mut output = tempfile::tempfile().expect("a file");
     let stopping = AtomicBool::new(true);
     let compiler = Compiler::Child(command);
-    let answer = compiler.compile(b"x", "engine", &mut output, BOUNDS, &stopping);
+    let answer = compiler.make(
+        Form::Compiled,
+        b"x",
+        "engine",
+        &mut output,
+        BOUNDS,
+        &stopping,
+    );
     assert_eq!(answer, Err(CompileError::Cancelled));
 }
 
@@ -118,7 +126,14 @@ fn a_program_that_is_not_there_is_the_hosts_fault() {
     };
     let mut output = tempfile::tempfile().expect("a file");
     let (compiler, stopping) = (Compiler::Child(command), AtomicBool::new(false));
-    let answer = compiler.compile(b"x", "engine", &mut output, BOUNDS, &stopping);
+    let answer = compiler.make(
+        Form::Compiled,
+        b"x",
+        "engine",
+        &mut output,
+        BOUNDS,
+        &stopping,
+    );
     assert!(matches!(answer, Err(CompileError::Host(_))), "{answer:?}");
 }
 

@@ -4,8 +4,10 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 /// A type of the component model.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Type {
     /// `string`, `u64`, ...
     Primitive(String),
@@ -30,11 +32,11 @@ pub(crate) enum Type {
     /// A lent resource, by its name.
     Borrow(String),
     /// Anything else, by its kind.
-    Other(&'static str),
+    Other(String),
 }
 
 /// A function's type.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Function {
     pub(crate) asynchronous: bool,
     pub(crate) parameters: Vec<(String, Type)>,
@@ -333,7 +335,7 @@ impl Type {
             Self::Flags(_) => "flags".to_owned(),
             Self::Own(name) => format!("own<{name}>"),
             Self::Borrow(name) => format!("borrow<{name}>"),
-            Self::Other(kind) => (*kind).to_owned(),
+            Self::Other(kind) => kind.clone(),
         }
     }
 }

@@ -1,6 +1,9 @@
 //! The identity of a content: SHA-256, by which components are kept, cached and named.
 
 use std::fmt;
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader};
+use std::path::Path;
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -10,6 +13,8 @@ use sha2::{Digest as _, Sha256};
 const LENGTH: usize = 64;
 /// Digits that are shown to people.
 const SHORT: usize = 12;
+/// Bytes of a file that are read at once.
+const PIECE: usize = 64 << 10;
 
 /// SHA-256 of some bytes, as 64 lower-case hexadecimal digits.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -19,8 +24,23 @@ impl Digest {
     /// The digest of the bytes.
     #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
+        Self::finish(Sha256::new_with_prefix(bytes))
+    }
+
+    /// The digest of a file, which is never in memory whole.
+    pub(super) fn of_file(path: &Path) -> io::Result<Self> {
+        let mut file = BufReader::with_capacity(PIECE, File::open(path)?);
+        let mut hash = Sha256::new();
+        while !file.fill_buf()?.is_empty() {
+            hash.update(file.buffer());
+            file.consume(file.buffer().len());
+        }
+        Ok(Self::finish(hash))
+    }
+
+    fn finish(hash: Sha256) -> Self {
         let mut text = String::with_capacity(LENGTH);
-        for byte in Sha256::digest(bytes) {
+        for byte in hash.finalize() {
             for digit in [byte >> 4, byte & 15] {
                 text.push(char::from_digit(u32::from(digit), 16).expect("four bits are a digit"));
             }

@@ -18,18 +18,18 @@ use oncue_manager::contract::plugin::PluginDefinitions;
 use serde::Serialize;
 
 use super::bounds::{COMPILE_MEMORY, COMPILE_TIMEOUT};
-use super::cache::Form;
 use super::catalog::{Candidate, NotPassed, attributes};
 use super::check::{PluginFiles, millis};
 use super::compile::{CompileBounds, Compiler};
 use super::digest::Digest;
+use super::form::Form;
 use super::loader::Loader;
 use super::manifest::Definitions;
 use super::scan::FileKind;
 use super::seam::{self, LoadFault};
 use super::signatures::PluginKeys;
 use super::single::SinglePlugin;
-use super::{adapt, reading, shape};
+use super::{adapt, shape};
 use crate::engine::{Loaded, Sandbox, Smoked};
 use crate::style;
 
@@ -147,7 +147,7 @@ pub fn inspect(
     let digest = Digest::of(&bytes);
     let loader = loader(sandbox, compiler)?;
     let component = loader.component(&bytes, &digest, file)?;
-    let interfaces = reading::read(&component, file).map_err(InspectFault::Refused)?;
+    let interfaces = loader.interfaces(&component, &digest, file)?;
     let mut inspection = Inspection {
         file: path.to_path_buf(),
         digest: digest.to_string(),

@@ -19,10 +19,11 @@ use tracing::warn;
 
 use super::adapt;
 use super::bounds::MAX_CACHE_BYTES;
-use super::cache::{Cache, Compiled, Form};
+use super::cache::{Cache, Compiled};
 use super::catalog::{NotPassed, Passed, Trial};
 use super::compile::{Cancelled, CompileBounds, CompileError, Compiler};
 use super::digest::Digest;
+use super::form::Form;
 use super::kept::Source;
 use super::reading::{self, Interfaces};
 use super::seam::{self, LoadFault};
@@ -133,7 +134,7 @@ impl Loader {
         known: Option<Arc<Loaded>>,
     ) -> Result<Fit, NotPassed> {
         let component = self.component(bytes, digest, file)?;
-        let interfaces = reading::read(&component, file).map_err(NotPassed::Refused)?;
+        let interfaces = self.interfaces(&component, digest, file)?;
         let judgement =
             shape::judge(&interfaces, attributes.style, file).map_err(NotPassed::Refused)?;
         let (loaded, compile_time) = match known {
@@ -193,17 +194,46 @@ impl Loader {
         if !adapt::is_core_module(bytes) {
             return Ok(Cow::Borrowed(bytes));
         }
-        let lost = |error: io::Error| {
-            NotPassed::Host(format!(
-                "\"{file}\": the component made of it cannot be read ({error})"
-            ))
+        self.bytes_of(Form::Adapted, bytes, digest, file)
+            .map(Cow::Owned)
+    }
+
+    /// What a component imports and exports, read once for all starts. `digest` is its file's.
+    ///
+    /// # Errors
+    /// Why it is no component that could run here, or why that could not be found out.
+    pub(crate) fn interfaces(
+        &self,
+        component: &[u8],
+        digest: &Digest,
+        file: &str,
+    ) -> Result<Interfaces, NotPassed> {
+        let encoded = self.bytes_of(Form::Interfaces, component, digest, file)?;
+        reading::decode(&encoded).map_err(|error| {
+            if let Some(cache) = &self.cache {
+                cache.discard(Form::Interfaces, digest);
+            }
+            NotPassed::Host(format!("\"{file}\": what was read of it is bad ({error})"))
+        })
+    }
+
+    /// A form of a file, from the cache or made now.
+    fn bytes_of(
+        &self,
+        form: Form,
+        bytes: &[u8],
+        digest: &Digest,
+        file: &str,
+    ) -> Result<Vec<u8>, NotPassed> {
+        let made = match self.cache.as_ref().and_then(|it| it.look_up(form, digest)) {
+            Some(cached) => cached,
+            None => self.make(form, bytes, digest, file)?,
         };
-        let cached = self.cache.as_ref();
-        if let Some(made) = cached.and_then(|cache| cache.look_up(Form::Adapted, digest)) {
-            return fs::read(made.path()).map(Cow::Owned).map_err(lost);
-        }
-        let made = self.make(Form::Adapted, bytes, digest, file)?;
-        fs::read(made.path()).map(Cow::Owned).map_err(lost)
+        fs::read(made.path()).map_err(|error| {
+            NotPassed::Host(format!(
+                "\"{file}\": what was made of it cannot be read ({error})"
+            ))
+        })
     }
 
     /// Loads a component from the cache, or compiles it. `digest` is that of its file.
@@ -266,7 +296,10 @@ impl Loader {
         match made {
             Ok(()) => Ok(cache.store(form, digest, output)),
             Err(CompileError::Refused(text)) => {
-                Err(NotPassed::Refused(format!("\"{file}\": {text}")))
+                Err(NotPassed::Refused(match (form, text.strip_prefix("it ")) {
+                    (Form::Interfaces, Some(fact)) => format!("\"{file}\" {fact}"),
+                    _ => format!("\"{file}\": {text}"),
+                }))
             }
             Err(error) => Err(NotPassed::Host(format!("\"{file}\": {error}"))),
         }
@@ -280,10 +313,7 @@ impl Loader {
     ) -> Result<(), CompileError> {
         let (compiler, engine) = (&self.compiler, &self.engine);
         let file = output.as_file_mut();
-        match form {
-            Form::Compiled => compiler.compile(bytes, engine, file, self.bounds, &self.cancelled),
-            Form::Adapted => compiler.adapt(bytes, engine, file, self.bounds, &self.cancelled),
-        }
+        compiler.make(form, bytes, engine, file, self.bounds, &self.cancelled)
     }
 }
 

@@ -224,3 +224,14 @@ fn a_core_module_is_adapted_once_and_known_by_its_own_digest() {
     fs::write(adapted(), "damaged").expect("written");
     assert!(load());
 }
+
+#[test]
+fn a_warm_start_needs_no_child() {
+    let mut bench = Bench::new();
+    assert!(!bench.load_good());
+    bench.loader.compiler = Compiler::Child(crate::plugin::CompileCommand {
+        program: "/nowhere".into(),
+        arguments: Vec::new(),
+    });
+    assert!(bench.load_good());
+}

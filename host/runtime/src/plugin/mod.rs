@@ -7,7 +7,7 @@
 //!   decides.
 //! - `catalog` is the state machine: which version of which plugin serves, and why not.
 //! - `loader` makes a version from bytes: `adapt` makes a component of a core module, `reading` and
-//!   `shape` judge it, `compile` does the work in a child process, `cache` keeps the result, `seam`
+//!   `shape` judge it, `compile` makes each `form` in a child process, `cache` keeps them, `seam`
 //!   loads and tries it in the sandbox.
 //! - `kept` remembers good versions, `manifest` reads `NAME.toml`, `packed` finds one that is
 //!   inside of a component.
@@ -27,6 +27,7 @@ mod componentize;
 pub(crate) mod contract;
 mod digest;
 mod directory;
+mod form;
 #[doc(hidden)]
 pub mod fuzzing;
 mod inspect;

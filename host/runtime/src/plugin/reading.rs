@@ -2,11 +2,15 @@
 //!
 //! Bodies of functions are passed over: the compiler checks them. A file that is no component is
 //! refused here, with words for the person who dropped it. Neighbour: `shape` judges.
+//!
+//! The validator can take a thousand times a file's size. A host has its child process read (see
+//! `compile`), and decodes the bounded result.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap};
 
 use oncue_core::code::Code;
+use serde::{Deserialize, Serialize};
 use wasmparser::component_types::{
     ComponentAnyTypeId, ComponentDefinedType, ComponentEntityType, ComponentFuncTypeId,
     ComponentInstanceTypeId, ComponentValType, ResourceId,
@@ -29,14 +33,14 @@ const HEADER: usize = 8;
 const MAX_TYPE_BYTES: usize = 16 << 20;
 
 /// A component from outside.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Interfaces {
     pub(crate) imports: Vec<Import>,
     pub(crate) exports: Vec<Export>,
 }
 
 /// Something that must be there for the component.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Import {
     pub(crate) name: String,
     /// Whether it has functions or resources; types alone need nobody.
@@ -44,14 +48,14 @@ pub(crate) struct Import {
 }
 
 /// Something that the component has for others.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Export {
     pub(crate) name: String,
     pub(crate) kind: ExportKind,
 }
 
 /// What is exported.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ExportKind {
     /// An interface, with its functions by their names.
     Interface(BTreeMap<String, Function>),
@@ -66,7 +70,21 @@ pub(crate) enum ExportKind {
 /// # Errors
 /// A whole sentence, when the bytes are no component that could ever run here.
 pub(crate) fn read(bytes: &[u8], file: &str) -> Result<Interfaces, String> {
-    let refuse = |text: String| format!("\"{file}\" {text} [{}]", Code::PluginRefused);
+    read_as(bytes, &format!("\"{file}\""))
+}
+
+/// Reads a component for [`decode`]. A refusal begins with "it".
+pub(super) fn encoded(bytes: &[u8]) -> Result<Vec<u8>, String> {
+    Ok(postcard::to_stdvec(&read_as(bytes, "it")?).expect("texts and lists can be encoded"))
+}
+
+/// The cache keeps what this decodes: raise [`crate::repair::VERSION`] when [`Interfaces`] changes.
+pub(super) fn decode(encoded: &[u8]) -> postcard::Result<Interfaces> {
+    postcard::from_bytes(encoded)
+}
+
+fn read_as(bytes: &[u8], subject: &str) -> Result<Interfaces, String> {
+    let refuse = |text: String| format!("{subject} {text} [{}]", Code::PluginRefused);
     if let Some(text) = refuse_header(bytes) {
         return Err(refuse(text));
     }
@@ -165,7 +183,7 @@ impl<'a> Names<'a> {
             reader.name_resources(name, item.ty);
             let acts = reader.acts(item.ty);
             interfaces.imports.push(Import {
-                name: (*name).to_owned(),
+                name: reader.copy(name),
                 acts,
             });
         }
@@ -179,7 +197,7 @@ impl<'a> Names<'a> {
                 _ => ExportKind::Other,
             };
             interfaces.exports.push(Export {
-                name: (*name).to_owned(),
+                name: reader.copy(name),
                 kind,
             });
         }
@@ -273,7 +291,7 @@ impl TypeReader<'_> {
     /// The recursion is bounded by the validator's limits on types.
     fn read(&self, ty: ComponentValType) -> Type {
         if !self.has_room_for(size_of::<Type>()) {
-            return Type::Other("too large a type");
+            return Type::Other("too large a type".to_owned());
         }
         let id = match ty {
             ComponentValType::Primitive(primitive) => {
@@ -283,7 +301,7 @@ impl TypeReader<'_> {
         };
         let boxed = |ty: &ComponentValType| Box::new(self.read(*ty));
         match self.types.get(id) {
-            None => Type::Other("an unknown type"),
+            None => Type::Other("an unknown type".to_owned()),
             Some(ComponentDefinedType::Primitive(primitive)) => {
                 Type::Primitive(primitive.to_string())
             }
@@ -320,10 +338,12 @@ impl TypeReader<'_> {
             }
             Some(ComponentDefinedType::Own(id)) => Type::Own(self.resource(id.resource())),
             Some(ComponentDefinedType::Borrow(id)) => Type::Borrow(self.resource(id.resource())),
-            Some(ComponentDefinedType::Map { .. }) => Type::Other("a map"),
-            Some(ComponentDefinedType::FixedLengthList { .. }) => Type::Other("a fixed list"),
-            Some(ComponentDefinedType::Future { .. }) => Type::Other("a future"),
-            Some(ComponentDefinedType::Stream { .. }) => Type::Other("a stream"),
+            Some(ComponentDefinedType::Map { .. }) => Type::Other("a map".to_owned()),
+            Some(ComponentDefinedType::FixedLengthList { .. }) => {
+                Type::Other("a fixed list".to_owned())
+            }
+            Some(ComponentDefinedType::Future { .. }) => Type::Other("a future".to_owned()),
+            Some(ComponentDefinedType::Stream { .. }) => Type::Other("a stream".to_owned()),
         }
     }
 

@@ -16,8 +16,8 @@ mod go;
 pub(crate) mod quickjs;
 
 /// The version of all that the host does to a file before the compiler sees it: this module,
-/// `plugin::adapt`, and the adapter. It is a part of every key of the cache, so raise it with any
-/// change of their results.
+/// `plugin::adapt`, `plugin::reading` and the adapter. It is a part of every key of the cache, so
+/// raise it with any change of their results.
 pub(crate) const VERSION: u32 = 1;
 
 /// Levels of components within components that are looked through; composition makes a few.

@@ -7,8 +7,9 @@
 use std::io::{self, Read, Write};
 use std::thread;
 
-use super::{ChildJob, DONE, FOREGROUND, REFUSED, SUBCOMMAND, UNABLE};
+use super::{DONE, FOREGROUND, REFUSED, SUBCOMMAND, UNABLE};
 use crate::plugin::bounds::{MAX_COMPILED_BYTES, MAX_COMPONENT_BYTES};
+use crate::plugin::form::Form;
 use crate::plugin::seam;
 
 /// The whole life of the child: the CLI calls this for [`SUBCOMMAND`] with the arguments after it,
@@ -31,15 +32,17 @@ pub(super) fn work_on_stdin(arguments: &[String]) -> Result<(), (u8, String)> {
     let own = || unable(format!("\"{SUBCOMMAND}\" is for the host itself"));
     let is_foreground = arguments.first().is_some_and(|first| first == FOREGROUND);
     let arguments = &arguments[usize::from(is_foreground)..];
-    let [work, engine, memory, seconds] = arguments else {
+    let [form, engine, memory, seconds] = arguments else {
         return Err(own());
     };
-    let mut works = ChildJob::ALL.into_iter();
-    let work = works.find(|it| it.word() == work).ok_or_else(own)?;
+    let mut forms = Form::ALL.into_iter();
+    let form = forms.find(|it| it.word() == form).ok_or_else(own)?;
     let number = |text: &String| {
         text.parse::<u64>()
             .map_err(|_| unable(format!("\"{text}\" is not a number")))
     };
+    // Reading is short, and a start may wait for it although the compiled code is cached.
+    let is_foreground = is_foreground || form == Form::Interfaces;
     confine(number(memory)?, number(seconds)?, is_foreground)
         .map_err(|error| unable(format!("it cannot be confined ({error})")))?;
     let own = seam::compatibility().map_err(|error| unable(error.to_string()))?;
@@ -54,7 +57,7 @@ pub(super) fn work_on_stdin(arguments: &[String]) -> Result<(), (u8, String)> {
         .take(MAX_COMPONENT_BYTES)
         .read_to_end(&mut bytes)
         .map_err(|error| unable(format!("reading it failed ({error})")))?;
-    let made = work.perform(&bytes).map_err(|words| (REFUSED, words))?;
+    let made = form.make(&bytes).map_err(|words| (REFUSED, words))?;
     let mut stdout = io::stdout().lock();
     stdout
         .write_all(&made)
@@ -76,6 +79,8 @@ fn confine(memory: u64, seconds: u64, is_foreground: bool) -> io::Result<()> {
     let cores = thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
     setrlimit(Resource::Cpu, limit(seconds.saturating_mul(cores)))?;
     setrlimit(Resource::Core, limit(0))?;
+    // When the machine runs out of memory, Linux is to kill this process and not the host.
+    let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
     if !is_foreground {
         // Tasks go first: the lowest priority there is.
         nice(19)?;
