@@ -30,8 +30,10 @@ pub(super) const MAX_COMPILED_BYTES: u64 = 1 << 30;
 pub(super) const MAX_METADATA_BYTES: u64 = 16 << 20;
 /// Memory for one compilation, bytes: 30 MiB for each MiB of WASM is usual.
 pub(super) const COMPILE_MEMORY: u64 = 2 << 30;
-/// Time for one compilation.
+/// Processor time for one compilation.
 pub(super) const COMPILE_TIMEOUT: Duration = Duration::from_secs(300);
+/// A child that gets no processor is waited for so many times its time, then tried again.
+pub(super) const COMPILE_PATIENCE: u32 = 12;
 /// What is kept of a failed compilation's last words, bytes.
 pub(super) const MAX_COMPILE_WORDS: u64 = 16 << 10;
 /// How often a compilation is looked at: for its end, its time, and the host's stop.

@@ -14,7 +14,7 @@ use std::time::SystemTime;
 use tempfile::NamedTempFile;
 use tracing::warn;
 
-use super::bounds::{COMPILE_TIMEOUT, MAX_COMPILED_BYTES};
+use super::bounds::{COMPILE_PATIENCE, COMPILE_TIMEOUT, MAX_COMPILED_BYTES};
 use super::digest::Digest;
 use super::form::Form;
 use super::storage::{make_private, remove, replace, sweep, sweep_old};
@@ -66,7 +66,7 @@ impl Cache {
     /// been left half-written for long is removed.
     pub(crate) fn open_shared(folder: PathBuf, engine: &str, max_bytes: u64) -> Self {
         let folder = whole(folder);
-        sweep_old(&folder, COMPILE_TIMEOUT * 2);
+        sweep_old(&folder, COMPILE_TIMEOUT * (COMPILE_PATIENCE + 1));
         Self {
             folder,
             engine: engine.to_owned(),

@@ -12,6 +12,7 @@ mod child;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use oncue_core::code::Code;
 use oncue_core::quantity::{format_bytes, format_millis};
 
 pub use self::child::compile_child;
-use super::bounds::{COMPILE_LOOK, MAX_COMPILE_WORDS};
+use super::bounds::{COMPILE_LOOK, COMPILE_PATIENCE, MAX_COMPILE_WORDS};
 use super::form::Form;
 
 /// The hidden subcommand by which the binary becomes the child.
@@ -88,10 +89,17 @@ pub enum Compiler {
 /// What one compilation may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompileBounds {
-    /// Time from start to end.
+    /// A file is refused once the child has lived so long and has had as much processor time.
     pub timeout: Duration,
     /// Memory of the child, bytes.
     pub memory: u64,
+}
+
+impl CompileBounds {
+    /// How long the host waits for a child, however little of the processor that gets.
+    fn patience(self) -> Duration {
+        self.timeout.saturating_mul(COMPILE_PATIENCE)
+    }
 }
 
 /// Why nothing was compiled.
@@ -130,7 +138,7 @@ impl Compiler {
             }
             Self::Child(command) => {
                 let mut child = start(command, form, engine, output, bounds)?;
-                let ended = attend(&mut child, form, bytes, bounds.timeout, cancelled);
+                let ended = attend(&mut child, form, bytes, bounds.patience(), cancelled);
                 judge(ended?, form, output, bounds)
             }
         }
@@ -271,12 +279,13 @@ fn judge(
         .rfind(|line| !line.is_empty());
     let words = words.unwrap_or_default();
     let code = Code::CompileFailed;
+    let shown = |time: Duration| format_millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
     let Some(status) = ended.status else {
-        let timeout = format_millis(u64::try_from(bounds.timeout.as_millis()).unwrap_or(u64::MAX));
-        return Err(CompileError::Refused(format!(
-            "it was not {done} within {timeout}; the machine is too busy or the file too large \
-             [{code}]"
-        )));
+        let waited = shown(bounds.patience());
+        return Err(unable(
+            form,
+            format_args!("the machine was too busy for {waited}"),
+        ));
     };
     match status.code().map(u8::try_from) {
         Some(Ok(DONE)) => {
@@ -288,6 +297,10 @@ fn judge(
         }
         Some(Ok(REFUSED)) => Err(CompileError::Refused(words.to_owned())),
         Some(Ok(UNABLE)) => Err(unable(form, words)),
+        _ if status.signal() == Some(libc::SIGXCPU) => Err(CompileError::Refused(format!(
+            "it needs more than {} of processor time to be {done}; make it smaller [{code}]",
+            shown(bounds.timeout)
+        ))),
         // The allocator's last words; the process aborts after them.
         _ if ended.words.contains("memory allocation of") => {
             let memory = format_bytes(bounds.memory);

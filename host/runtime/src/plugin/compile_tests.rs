@@ -82,17 +82,20 @@ fn every_end_of_the_child_has_its_words() {
 }
 
 #[test]
-fn a_child_past_its_time_is_ended() {
+fn a_child_that_gets_no_processor_is_ended_late_and_as_the_hosts_fault() {
     let bounds = CompileBounds {
         timeout: Duration::from_millis(30),
         ..BOUNDS
     };
-    let text = "it was not compiled within 30ms; the machine is too busy or the file too large \
+    let text = "it could not be compiled: the machine was too busy for 360ms";
+    assert_eq!(run("kill -STOP $$", bounds), Err(host(text)));
+}
+
+#[test]
+fn a_child_past_its_processor_time_is_the_files_fault() {
+    let text = "it needs more than 1m of processor time to be compiled; make it smaller \
                 [compile-failed]";
-    assert_eq!(
-        run("exec cat /dev/zero >/dev/null", bounds),
-        Err(refused(text))
-    );
+    check("ulimit -c 0; kill -XCPU $$", &refused(text));
 }
 
 #[test]
@@ -155,4 +158,19 @@ fn a_child_in_the_foreground_reads_the_same_arguments() {
     let arguments = [flag, "compile", "engine", "much", "1"].map(str::to_owned);
     let words = "\"much\" is not a number".to_owned();
     assert_eq!(child::work_on_stdin(&arguments), Err((UNABLE, words)));
+}
+
+/// Runs itself as the process that spins.
+#[test]
+fn a_process_that_spins_is_ended_by_its_limit() {
+    const SPINS: &str = "ONCUE_TEST_SPINS";
+    if std::env::var_os(SPINS).is_some() {
+        child::confine(1 << 30, 1, true).expect("confined");
+        let begun = Instant::now();
+        while begun.elapsed() < BOUNDS.timeout {}
+        return;
+    }
+    let mut own = Command::new(std::env::current_exe().expect("this program"));
+    let ended = own.arg("a_process_that_spins").env(SPINS, "1").output();
+    assert_eq!(ended.expect("it runs").status.signal(), Some(libc::SIGXCPU));
 }

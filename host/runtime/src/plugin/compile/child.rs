@@ -6,6 +6,9 @@
 
 use std::io::{self, Read, Write};
 use std::thread;
+use std::time::Duration;
+
+use rustix::process::{Resource, Rlimit, getrlimit, nice, setrlimit};
 
 use super::{DONE, FOREGROUND, REFUSED, SUBCOMMAND, UNABLE};
 use crate::plugin::bounds::{MAX_COMPILED_BYTES, MAX_COMPONENT_BYTES};
@@ -66,18 +69,14 @@ pub(super) fn work_on_stdin(arguments: &[String]) -> Result<(), (u8, String)> {
 }
 
 /// Bounds this process, for good.
-fn confine(memory: u64, seconds: u64, is_foreground: bool) -> io::Result<()> {
-    use rustix::process::{Resource, Rlimit, nice, setrlimit};
-
+pub(super) fn confine(memory: u64, seconds: u64, is_foreground: bool) -> io::Result<()> {
     let limit = |most: u64| Rlimit {
         current: Some(most),
         maximum: Some(most),
     };
     setrlimit(Resource::Data, limit(memory))?;
     setrlimit(Resource::Fsize, limit(MAX_COMPILED_BYTES))?;
-    // Processor time, of all threads: only against a child whose host died.
-    let cores = thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
-    setrlimit(Resource::Cpu, limit(seconds.saturating_mul(cores)))?;
+    limit_processor_time(seconds)?;
     setrlimit(Resource::Core, limit(0))?;
     // When the machine runs out of memory, Linux is to kill this process and not the host.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
@@ -87,5 +86,21 @@ fn confine(memory: u64, seconds: u64, is_foreground: bool) -> io::Result<()> {
     }
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
+    Ok(())
+}
+
+/// Has the kernel send `SIGXCPU` when this process has used so much processor time, which a busy
+/// machine does not add to. That counts all threads, so the limit is set only once as much time has
+/// passed: until then every core may work.
+fn limit_processor_time(seconds: u64) -> io::Result<()> {
+    let limit = Rlimit {
+        current: Some(seconds),
+        ..getrlimit(Resource::Cpu)
+    };
+    thread::Builder::new().spawn(move || {
+        thread::sleep(Duration::from_secs(seconds));
+        // It fails only where a lower limit holds already.
+        let _ = setrlimit(Resource::Cpu, limit);
+    })?;
     Ok(())
 }
