@@ -13,6 +13,9 @@ use super::shared::StoreState;
 use crate::StopReason;
 use crate::disk::is_damage;
 
+/// With less free than so many reserves, each fold is followed by a search for tables to drop.
+const RESERVES_WHEN_SHORT: u64 = 4;
+
 /// What the two threads are asked to do.
 #[derive(Default)]
 pub(super) struct Upkeep {
@@ -164,6 +167,11 @@ impl StoreState {
         let reclaims = requests.reclaim == Reclaiming::Now;
         drop(requests);
         let tables = &engine.tables;
+        if self.is_short_of_room() {
+            self.attempt(engine, "tables cannot be dropped", || {
+                Ok(tables.drop_removed(Space::Body)?)
+            });
+        }
         let is_full = self
             .dir
             .free_bytes()
@@ -189,6 +197,11 @@ impl StoreState {
             }
         });
         true
+    }
+
+    fn is_short_of_room(&self) -> bool {
+        let is_short = |free| self.dir.is_full(free / RESERVES_WHEN_SHORT);
+        self.stop_reason() == Some(StopReason::Full) || self.dir.free_bytes().is_ok_and(is_short)
     }
 
     /// Does work on the tables, and answers each kind of failure.

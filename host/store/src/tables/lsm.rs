@@ -14,7 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use super::inspection::{files_of, inspect_open};
 use super::lsm_config::{Shared, to_io};
 use super::salvage::IsGenuine;
-use super::{Pair, Pairs, Rows, Size, Slice, Space, Tables, files};
+use super::{Pair, Pairs, Rows, Size, Slice, Space, Tables, files, removed};
 use crate::disk::{is_damage, sync_folder, unless_missing};
 
 /// The size at which a compaction begins the next table, in bytes.
@@ -42,6 +42,8 @@ struct Tree {
     folder: PathBuf,
     /// Shared by whoever writes files; had alone by who clears up after a failure.
     writing: RwLock<()>,
+    /// Held by an ingestion, and from finding a range empty until it is dropped. Before `writing`.
+    ingesting: Mutex<()>,
 }
 
 impl LsmTables {
@@ -61,6 +63,7 @@ impl LsmTables {
                 rows,
                 folder,
                 writing: RwLock::default(),
+                ingesting: Mutex::default(),
             });
         }
         sync_folder(folder)?;
@@ -206,6 +209,7 @@ impl Tables for LsmTables {
             let why = format!("the tables of \"{}\" must be merged first", space.name());
             return Err(io::Error::new(io::ErrorKind::StorageFull, why));
         }
+        let _ingesting = self.0.tree(space).ingesting.lock();
         // The way of a memtable's flush. The trees' own ingestion numbers all blobs alike, and a
         // fold that is repeated after a crash writes some twice.
         let number = self.0.shared.next.next();
@@ -298,6 +302,18 @@ impl Tables for LsmTables {
             self.0.change(space, merge)?;
         }
         Ok(true)
+    }
+
+    fn drop_removed(&self, space: Space) -> io::Result<()> {
+        let tree = self.0.tree(space);
+        for table in removed::candidates(&tree.rows) {
+            let _ingesting = tree.ingesting.lock();
+            if removed::can_drop(&tree.rows, &table).map_err(|error| named(space, to_io(error)))? {
+                self.0
+                    .change(space, |rows| rows.drop_range(removed::keys(&table)))?;
+            }
+        }
+        Ok(())
     }
 
     fn delete_replaced(&self) -> io::Result<()> {

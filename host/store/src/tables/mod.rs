@@ -8,6 +8,7 @@ mod inspection;
 mod lsm;
 mod lsm_config;
 mod map;
+mod removed;
 mod salvage;
 mod space;
 
@@ -74,6 +75,11 @@ pub trait Tables: Rows {
     /// Rewrites a keyspace without what was removed; false while a snapshot needs that.
     fn reclaim(&self, _space: Space) -> io::Result<bool> {
         Ok(true)
+    }
+
+    /// Drops the files of a keyspace whose rows were all removed. It needs no room.
+    fn drop_removed(&self, _space: Space) -> io::Result<()> {
+        Ok(())
     }
 
     /// Deletes the files that were kept for snapshots which have ended.

@@ -17,6 +17,7 @@ mod crash;
 mod damage;
 mod disk;
 #[cfg(target_os = "linux")]
+mod dropped_tables;
 mod failed_syncs;
 #[cfg(target_os = "linux")]
 mod failing_disk;

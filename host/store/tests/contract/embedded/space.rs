@@ -1,4 +1,4 @@
-//! The files of large bodies: they last, and their space comes back.
+//! The files of bodies: they last, and their space comes back.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -33,12 +33,12 @@ fn blob_bytes(home: &Path) -> usize {
 }
 
 /// Opens a store whose guard ends a period with each step, and removes all messages of "q".
-fn drained(home: &Path) -> EmbeddedStore {
+fn drained(home: &Path, options: EmbeddedOptions) -> EmbeddedStore {
     let settings = EmbeddedOptions {
         stepped: true,
         guard_interval: Duration::from_secs(10),
         layer_bytes: 1 << 20,
-        ..options()
+        ..options
     };
     let store = EmbeddedStore::open(home, settings).unwrap();
     let (q, owner) = (queue("q"), OwnerId(1));
@@ -75,7 +75,7 @@ fn a_busy_store_gives_the_space_of_a_drained_backlog_back() {
         }
     }
     store.close();
-    let store = drained(home.path());
+    let store = drained(home.path(), options());
     assert!(blob_bytes(home.path()) > 4 * LARGE);
     store.step_disk_guard();
     store.step_fold();
@@ -95,7 +95,7 @@ fn one_message_left_in_each_blob_file_does_not_keep_them_all() {
         store.fold_all().unwrap();
     }
     store.close();
-    let store = drained(home.path());
+    let store = drained(home.path(), options());
     for _ in 0..8 {
         store.step_disk_guard();
         store.step_fold();
@@ -108,6 +108,41 @@ fn one_message_left_in_each_blob_file_does_not_keep_them_all() {
         ..next(&other, OwnerId(2))
     };
     assert_eq!(ids(&store.take(&take).unwrap()), kept);
+}
+
+#[test]
+fn a_full_disk_of_small_bodies_gets_space_back_while_most_of_them_stay() {
+    const BODY: usize = 15_000;
+    let home = new_home();
+    let store = Arc::new(open(home.path()));
+    let mut rig = Rig::new(Opened(store.clone()));
+    let (q, other) = (rig.define("q"), rig.define("other"));
+    for queue in [&other, &q, &other, &other] {
+        for _ in 0..20 {
+            rig.draft(queue).body(vec![b'x'; BODY]).send();
+        }
+        store.fold_all().unwrap();
+    }
+    // It stays in the log, which is then long enough for a fold.
+    rig.draft(&other).body(vec![b'x'; 3 * LARGE]).send();
+    store.close();
+    let table_bytes = || -> usize {
+        let files = contents(&home.path().join("tables/body/tables"));
+        files.values().map(Vec::len).sum()
+    };
+    let before = table_bytes();
+    let full = EmbeddedOptions {
+        reserve_bytes: 8 << 20,
+        free_bytes: Some(Arc::new((3_u64 << 20).into())),
+        ..options()
+    };
+    let store = drained(home.path(), full);
+    store.step_disk_guard();
+    assert!(store.step_fold());
+    assert!(table_bytes() < before - 19 * BODY);
+    store.close();
+    let verdict = EmbeddedStore::verify(home.path(), &options()).unwrap();
+    assert_eq!((verdict.faults, verdict.messages), (Vec::new(), 61));
 }
 
 fn one_row() -> [(Slice, Option<Slice>); 1] {

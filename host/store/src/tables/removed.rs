@@ -1,0 +1,74 @@
+//! Finds tables whose rows were all removed. Unlike a rewrite, dropping them needs no room.
+//!
+//! A tree drops all tables within a range of keys at once, those with tombstones too.
+
+use std::ops::RangeInclusive;
+
+use lsm_tree::{AbstractTree, AnyTree, Guard, SeqNo, Slice, Table};
+
+/// The tables that have more than tombstones.
+pub(super) fn candidates(tree: &AnyTree) -> Vec<Table> {
+    let version = tree.current_version();
+    version
+        .iter_tables()
+        .filter(|table| has_values(table))
+        .cloned()
+        .collect()
+}
+
+pub(super) fn keys(table: &Table) -> RangeInclusive<Slice> {
+    let range = &table.metadata.key_range;
+    range.min().clone()..=range.max().clone()
+}
+
+fn has_values(table: &Table) -> bool {
+    table.metadata.item_count > table.tombstone_count()
+}
+
+/// Whether every read gives the same without the tables within the keys of this one. The answer
+/// holds until the tree is written to.
+pub(super) fn can_drop(tree: &AnyTree, table: &Table) -> lsm_tree::Result<bool> {
+    // From the back, where a queue keeps its messages longest.
+    if let Some(row) = tree.range(keys(table), SeqNo::MAX, None).next_back() {
+        return row.key().map(|_| false);
+    }
+    let (version, range) = (tree.current_version(), &table.metadata.key_range);
+    let (dropped, kept): (Vec<_>, Vec<_>) = version
+        .iter_tables()
+        .partition(|other| range.contains_range(&other.metadata.key_range));
+    for hiding in dropped.iter().filter(|table| table.tombstone_count() > 0) {
+        if may_hide_a_row(hiding, &kept)? {
+            return Ok(false);
+        }
+    }
+    // A drop leaves the garbage counts of the blob files that go with it, and an opening numbers
+    // files from the newest on. A file that got such a number again would pass for garbage.
+    match version.blob_files.list_ids().max() {
+        Some(newest) => is_referred_to(*newest, &kept),
+        None => Ok(true),
+    }
+}
+
+fn may_hide_a_row(hiding: &Table, others: &[&Table]) -> lsm_tree::Result<bool> {
+    let range = &hiding.metadata.key_range;
+    for other in others {
+        if has_values(other) && range.overlaps_with_key_range(&other.metadata.key_range) {
+            for row in other.range(keys(hiding)) {
+                if !row?.is_tombstone() {
+                    return Ok(true);
+                }
+            }
+        }
+    }
+    Ok(false)
+}
+
+fn is_referred_to(blob_file: u64, tables: &[&Table]) -> lsm_tree::Result<bool> {
+    for table in tables {
+        let files = table.list_blob_file_references()?.unwrap_or_default();
+        if files.iter().any(|file| file.blob_file_id == blob_file) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
