@@ -383,9 +383,9 @@ fn check_contents(path: &Path) -> Result<(), OpenError> {
 /// Whether it is a data directory, when it is one that this version can read.
 fn check_format(path: &Path) -> Result<bool, OpenError> {
     let has_rows = || path.join(TABLES_FOLDER).exists() || path.join(ENGINE_FOLDER).exists();
-    let text = match std::fs::read_to_string(path.join(FORMAT_FILE)) {
+    let text = match std::fs::read(path.join(FORMAT_FILE)) {
         Ok(text) if text.is_empty() && has_rows() => return Ok(false),
-        Ok(text) => text,
+        Ok(text) => String::from_utf8_lossy(&text).into_owned(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         Err(error) => {
             return Err(OpenError::Disk {
@@ -397,6 +397,9 @@ fn check_format(path: &Path) -> Result<bool, OpenError> {
     let found = text.strip_prefix(FORMAT_WORDS).unwrap_or(&text).trim();
     match found.parse::<u32>() {
         Ok(version) if (1..=FORMAT).contains(&version) => Ok(true),
+        Ok(0) | Err(_) if has_rows() => Err(OpenError::FormatFile {
+            path: path.join(FORMAT_FILE),
+        }),
         _ => {
             let found = found.chars().take(40).collect();
             Err(OpenError::Version {

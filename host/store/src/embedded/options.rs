@@ -98,7 +98,8 @@ pub enum OpenError {
     /// It was written by another version.
     #[error(
         "data directory \"{}\" has format {found} and this version knows {known}; open \
-         it with the version that wrote it, or a later one [store-version]",
+         it with the version that wrote it, or a later one; if there is none, its file \"format\" \
+         is damaged [store-version]",
         path.display()
     )]
     Version {
@@ -107,6 +108,13 @@ pub enum OpenError {
         /// The newest known format.
         known: u32,
     },
+    /// The file that names the format names none.
+    #[error(
+        "\"{}\" is damaged: it names no format; unless a later version has used this directory, \
+         delete that one file, which holds no data and is written again [store-version]",
+        path.display()
+    )]
+    FormatFile { path: PathBuf },
     /// Acknowledged commits are gone.
     #[error(
         "data directory \"{}\" has lost acknowledged commits: {what}; restore a backup, \

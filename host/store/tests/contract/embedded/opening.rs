@@ -52,7 +52,7 @@ fn a84_a_newer_format_is_refused_with_the_way_forward_and_left_alone() {
     let file = path.join("format");
     let text = std::fs::read_to_string(&file).unwrap();
     assert_eq!(text, "oncue store format 3\n");
-    for newer in ["oncue store format 4\n", "another store\n"] {
+    for newer in ["oncue store format 4\n", "oncue store format 10\n"] {
         std::fs::write(&file, newer).unwrap();
         let refused = refusal(&path);
         assert!(
@@ -95,6 +95,23 @@ fn a_store_that_has_lost_its_format_file_keeps_its_messages() {
     std::fs::remove_file(path.join("format")).unwrap();
     assert_eq!(open(&path).recovered().counts[0].1.depth(), 1);
     assert!(path.join("format").exists());
+}
+
+#[test]
+fn a_damaged_format_file_is_refused_with_a_cure_that_works() {
+    let (mut rig, path) = Embedded::rig(options());
+    let q = rig.define("q");
+    rig.put(&q);
+    rig.store().close();
+    let file = path.join("format");
+    for damaged in [&b"oncue sto"[..], &[0; 21], b"\xff", b"another store\n"] {
+        std::fs::write(&file, damaged).unwrap();
+        let refused = refusal(&path).to_string();
+        assert!(refused.contains("/format\" is damaged"), "{refused}");
+        assert!(refused.contains("delete that one file"), "{refused}");
+        std::fs::remove_file(&file).unwrap();
+        assert_eq!(open(&path).recovered().counts[0].1.depth(), 1);
+    }
 }
 
 #[test]
