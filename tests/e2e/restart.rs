@@ -350,6 +350,28 @@ fn a84_a_data_directory_of_the_first_format_is_opened() {
 }
 
 #[test]
+fn a_backup_leaves_a_directory_of_an_older_format_as_it_is() {
+    let (home, other) = (Dirs::new(), Dirs::new());
+    restore(&home);
+    let files = || {
+        let mut files = contents(&home.data());
+        files.retain(|(path, _)| !path.ends_with("store/lock"));
+        files
+    };
+    let (before, file) = (files(), other.path().join("b"));
+    for (place, command) in [(&home, "backup"), (&other, "restore")] {
+        let line = [command, file.to_str().unwrap(), "--data-dir", "data"];
+        let (code, _, talk) = crate::auth::run(place, &line, &[]);
+        assert_eq!(code, 0, "{talk}");
+    }
+    assert!(files() == before, "files have changed");
+    assert_eq!(
+        other.start().bodies("orders"),
+        ["urgent", "first", "second", "later"]
+    );
+}
+
+#[test]
 fn a84_a_newer_format_is_refused_with_the_way_forward_and_is_not_touched() {
     let home = Dirs::new();
     restore(&home);

@@ -40,6 +40,10 @@ const RUNNING_FILE: &str = "running";
 const REBUILDING_FILE: &str = "rebuilding";
 const BALLAST_FILE: &str = "ballast";
 
+/// What an opening reads beside the rows.
+pub(super) const SMALL_FILES: [&str; 4] =
+    [FORMAT_FILE, HIGH_WATER_FILE, RUNNING_FILE, REBUILDING_FILE];
+
 /// An empty file that says something by being there.
 #[derive(Clone, Copy)]
 pub(super) enum Marker {

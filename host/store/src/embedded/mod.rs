@@ -93,6 +93,7 @@ use oncue_core::unit_of_work::{Chain, OwnerId};
 use parking_lot::Mutex;
 
 pub use self::follower::{Follower, Step};
+pub use self::legacy::copy::OlderCopy;
 pub use self::options::{EmbeddedOptions, OpenError};
 pub use self::verify::Verdict;
 

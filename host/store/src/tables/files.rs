@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::disk::{entries, unless_missing};
 
 pub(crate) const BLOBS: &str = "blobs";
-pub(super) const TABLES: &str = "tables";
+pub(crate) const TABLES: &str = "tables";
 const CURRENT: &str = "current";
 
 /// Why a tree must not be opened.

@@ -7,7 +7,7 @@ use oncue_core::code::Code;
 use oncue_manager::{Clock as _, SystemClock};
 use oncue_store::Store as _;
 use oncue_store::backup::Backup;
-use oncue_store::embedded::{EmbeddedStore, OpenError};
+use oncue_store::embedded::{EmbeddedStore, OlderCopy, OpenError};
 use oncue_store::random::Random;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::values::{at, plain};
@@ -27,6 +27,8 @@ pub(super) enum Source<'a> {
     Directory {
         backup: Box<Backup>,
         _store: Box<Opened>,
+        /// What was opened in place of an older format, which the older version must still open.
+        _copy: Option<Box<OlderCopy>>,
     },
 }
 
@@ -85,12 +87,22 @@ impl<'a> Source<'a> {
                 format!("no store is found in \"{data}\": {why}; name the host's data-dir");
             return Err(Failure::coded(Code::NotFound, message));
         }
-        let opened = EmbeddedStore::open(&path, store_options()).map_err(|error| match error {
+        let refused = |error| match error {
             OpenError::InUse { .. } => {
                 let message = format!("a host runs on \"{data}\"; leave out --data-dir to ask it");
                 Failure::coded(Code::StoreInUse, message)
             }
             other => failed(other),
+        };
+        let copy = OlderCopy::of(&path, &store_options()).map_err(refused)?;
+        let place = copy.as_ref().map_or(path.as_path(), OlderCopy::path);
+        let opened = EmbeddedStore::open(place, store_options()).map_err(|error| {
+            // The copy is gone by the time that somebody reads this.
+            let mut failure = refused(error);
+            failure.message = failure
+                .message
+                .replace(&*place.to_string_lossy(), &path.to_string_lossy());
+            failure
         });
         let store = Box::new(Opened(opened?));
         let snapshot = store
@@ -102,6 +114,7 @@ impl<'a> Source<'a> {
         Ok(Self::Directory {
             backup,
             _store: store,
+            _copy: copy.map(Box::new),
         })
     }
 

@@ -4,6 +4,7 @@
 //! their files are linked and not copied. `engine/` stays whole meanwhile: an upgrade that is
 //! interrupted begins again.
 
+pub(super) mod copy;
 mod engine_files;
 mod journal;
 pub(super) mod journal_check;

@@ -1,0 +1,81 @@
+//! A copy of a store of an older format, for a reader that must not upgrade the original.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::disk::{entries, unless_missing};
+use crate::embedded::data_dir::{
+    DataDir, ENGINE_FOLDER, NEW_TABLES_FOLDER, SMALL_FILES, TABLES_FOLDER,
+};
+use crate::embedded::{EmbeddedOptions, OpenError};
+use crate::tables::files;
+
+/// Keeps the original locked, and is deleted when dropped.
+pub struct OlderCopy {
+    path: PathBuf,
+    _original: DataDir,
+}
+
+impl OlderCopy {
+    /// Copies the store in `path` if opening it would upgrade it. Only journals take room.
+    ///
+    /// # Errors
+    /// It is in use or of a later version, or the disk refuses.
+    pub fn of(path: &Path, options: &EmbeddedOptions) -> Result<Option<Self>, OpenError> {
+        let original = DataDir::enter(path, options)?;
+        if path.join(TABLES_FOLDER).exists() || !path.join(ENGINE_FOLDER).exists() {
+            return Ok(None);
+        }
+        let copy = Self {
+            // An upgrade clears this folder, should a killed reader leave it.
+            path: path.join(NEW_TABLES_FOLDER),
+            _original: original,
+        };
+        copy_store(path, &copy.path).map_err(|error| OpenError::Disk {
+            path: path.to_owned(),
+            error,
+        })?;
+        Ok(Some(copy))
+    }
+
+    /// What to open in place of the original.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+}
+
+impl Drop for OlderCopy {
+    fn drop(&mut self) {
+        if let Err(error) = unless_missing(fs::remove_dir_all(&self.path)) {
+            tracing::warn!(%error, "\"{}\" cannot be removed", self.path.display());
+        }
+    }
+}
+
+fn copy_store(from: &Path, to: &Path) -> io::Result<()> {
+    unless_missing(fs::remove_dir_all(to))?;
+    copy_folder(&from.join(ENGINE_FOLDER), &to.join(ENGINE_FOLDER))?;
+    for name in SMALL_FILES {
+        unless_missing(fs::copy(from.join(name), to.join(name)))?;
+    }
+    Ok(())
+}
+
+fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
+    // Tables and blob files are never written again.
+    if from.ends_with(files::TABLES) || from.ends_with(files::BLOBS) {
+        return super::link(from, to);
+    }
+    fs::create_dir_all(to)?;
+    for path in entries(from)? {
+        let target = to.join(path.file_name().unwrap_or_default());
+        if path.is_dir() {
+            copy_folder(&path, &target)?;
+        } else {
+            fs::copy(path, target)?;
+        }
+    }
+    Ok(())
+}
