@@ -192,9 +192,9 @@ fn a81_after_a_failed_sync_the_store_stops_writing_says_so_and_recovers_on_resta
             until("the failed sync", || host.log().contains("a sync failed"));
         });
         check_failed_sync(&ledger, &host);
-        // An orderly end is still possible.
+        // An orderly end is still possible, and its exit code tells of the failure.
         if count == 7 {
-            assert_eq!(host.stop(), 0);
+            assert_eq!(host.stop(), 1);
         } else {
             host.kill();
         }

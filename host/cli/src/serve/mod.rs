@@ -8,6 +8,7 @@
 
 mod capacity;
 mod connections;
+mod exit;
 pub(crate) mod home;
 mod host;
 mod listener;
@@ -131,7 +132,7 @@ async fn serve(
         }
         ended = &mut server => Some(ended),
     };
-    let begun = Instant::now();
+    let (begun, handle) = (Instant::now(), host.handle());
     let stop_all = async {
         // While it drains, the deadline bounds it, not the service manager's patience.
         alive.abort();
@@ -144,7 +145,7 @@ async fn serve(
         ended
     };
     tokio::select! {
-        ended = stop_all => server_result(ended),
+        ended = stop_all => exit::store_result(&handle).and(server_result(ended)),
         signal = signals.next(reload) => Err(ended_at_once(signal)),
     }
 }

@@ -242,8 +242,9 @@ fn severity(reason: StopReason) -> u8 {
     match reason {
         StopReason::Full => 0,
         StopReason::Unconfirmed => 1,
-        StopReason::SyncFailed | StopReason::Moved => 2,
-        StopReason::Closed => 3,
+        StopReason::Moved => 2,
+        // A failed sync outlasts the closing: the host's exit code tells of it.
+        StopReason::SyncFailed | StopReason::Closed => 3,
     }
 }
 
