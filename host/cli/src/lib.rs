@@ -48,6 +48,7 @@ use args::{Cli, Command};
 pub mod fuzzing {
     pub use crate::commands::definitions::fuzzing::rewrite_definitions;
     pub use crate::commands::mqsc::fuzzing::rewrite_mqsc;
+    pub use crate::config::fuzzing::read_settings;
 }
 
 /// A sample plugin that the demo runs.

@@ -25,6 +25,8 @@ mod diff;
 mod fault_kind;
 mod faults;
 mod fuel;
+#[doc(hidden)]
+pub mod fuzzing;
 mod job;
 mod junit;
 mod ledger;

@@ -4,6 +4,7 @@
 //! from it. Whatever is wrong is named at once, with where it comes from. Nothing here opens or
 //! binds anything. Neighbours: `args` has the flags, `serve` and `client` live by the values.
 
+pub(crate) mod fuzzing;
 #[cfg(test)]
 mod reference_tests;
 mod settings;

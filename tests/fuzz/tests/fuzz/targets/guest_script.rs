@@ -5,6 +5,7 @@
 //! the length of that text, and `[ ... ]` is the address of such values as words of 32 bits.
 //! Missing arguments are zero, which is also a good address for a result.
 
+use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use oncue_runtime::plugin::{World, componentize};
@@ -13,8 +14,14 @@ const TYPES: &str = "oncue:handler/types@0.1.0";
 const QUEUES: &str = "oncue:handler/queues@0.1.0";
 const STORE: &str = "wasi:keyvalue/store@0.2.0-draft2";
 const ATOMICS: &str = "wasi:keyvalue/atomics@0.2.0-draft2";
+const HTTP: &str = "wasi:http/types@0.2.12";
+const STREAMS: &str = "wasi:io/streams@0.2.12";
 
-/// The word in a script, the import, and the width of each parameter in bytes.
+const WORLD: &str = "package oncue:handler@0.1.0;
+    world scripted { include owned-message-handler; import wasi:http/outgoing-handler@0.2.12; }";
+
+/// The word in a script, the import, and the width of each parameter in bytes. `>` stands for a
+/// result, which is dropped: handles count from 1, and the last one freed is given next.
 const CALLS: &[(&str, &str, &str, &str)] = &[
     ("body", TYPES, "[method]message.body", "44"),
     ("metadata", TYPES, "[method]message.metadata", "44"),
@@ -40,6 +47,84 @@ const CALLS: &[(&str, &str, &str, &str)] = &[
     ("swap", ATOMICS, "swap", "4444"),
     ("log", "wasi:logging/logging@0.1.0-draft", "log", "44444"),
     ("config", "wasi:config/store@0.2.0-rc.1", "get", "444"),
+    ("fields", HTTP, "[static]fields.from-list", "444"),
+    ("append", HTTP, "[method]fields.append", "444444"),
+    ("entries", HTTP, "[method]fields.entries", "44"),
+    ("outgoing", HTTP, "[constructor]outgoing-request", "4>"),
+    (
+        "method",
+        HTTP,
+        "[method]outgoing-request.set-method",
+        "4444>",
+    ),
+    (
+        "scheme",
+        HTTP,
+        "[method]outgoing-request.set-scheme",
+        "44444>",
+    ),
+    (
+        "authority",
+        HTTP,
+        "[method]outgoing-request.set-authority",
+        "4444>",
+    ),
+    (
+        "path",
+        HTTP,
+        "[method]outgoing-request.set-path-with-query",
+        "4444>",
+    ),
+    ("upload", HTTP, "[method]outgoing-request.body", "44"),
+    ("writer", HTTP, "[method]outgoing-body.write", "44"),
+    ("finish", HTTP, "[static]outgoing-body.finish", "4444"),
+    ("options", HTTP, "[constructor]request-options", ">"),
+    (
+        "timeout",
+        HTTP,
+        "[method]request-options.set-first-byte-timeout",
+        "448>",
+    ),
+    (
+        "subscribe",
+        HTTP,
+        "[method]future-incoming-response.subscribe",
+        "4>",
+    ),
+    (
+        "response",
+        HTTP,
+        "[method]future-incoming-response.get",
+        "44",
+    ),
+    ("headers", HTTP, "[method]incoming-response.headers", "4>"),
+    ("download", HTTP, "[method]incoming-response.consume", "44"),
+    ("reader", HTTP, "[method]incoming-body.stream", "44"),
+    (
+        "send",
+        "wasi:http/outgoing-handler@0.2.12",
+        "handle",
+        "4444",
+    ),
+    (
+        "block",
+        "wasi:io/poll@0.2.12",
+        "[method]pollable.block",
+        "4",
+    ),
+    (
+        "receive",
+        STREAMS,
+        "[method]input-stream.blocking-read",
+        "484",
+    ),
+    (
+        "write",
+        STREAMS,
+        "[method]output-stream.blocking-write-and-flush",
+        "4444",
+    ),
+    ("written", STREAMS, "[resource-drop]output-stream", "4"),
 ];
 
 /// Where the guest's first allocation is: the body of its message.
@@ -53,12 +138,14 @@ pub(super) fn component() -> Vec<u8> {
     let (mut imports, mut cases) = (String::new(), String::new());
     for (number, (word, interface, function, widths)) in CALLS.iter().enumerate() {
         let (mut types, mut loads) = (String::new(), String::new());
-        for (width, offset) in widths.chars().zip((8..).step_by(8)) {
+        for (width, offset) in widths.trim_end_matches('>').chars().zip((8..).step_by(8)) {
             let kind = if width == '8' { "i64" } else { "i32" };
             types += &format!(" {kind}");
             loads += &format!("({kind}.load offset={offset} (local.get $step))");
         }
-        imports += &format!(r#"(import "{interface}" "{function}" (func ${word} (param{types})))"#);
+        let result = if widths.ends_with('>') { "i32" } else { "" };
+        let signature = format!("(param{types}) (result {result})");
+        imports += &format!(r#"(import "{interface}" "{function}" (func ${word} {signature}))"#);
         cases += &format!(
             "(if (i32.eq (i32.load (local.get $step)) (i32.const {number})) (then
                (call ${word} {loads})
@@ -83,9 +170,14 @@ pub(super) fn component() -> Vec<u8> {
             (i32.load offset=8 (local.get $step))))"#
     );
     let wit = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../wit");
+    let folder = tempfile::tempdir().expect("a folder");
+    for entry in wit.read_dir().expect("the packages").flatten() {
+        symlink(entry.path(), folder.path().join(entry.file_name())).expect("a link");
+    }
+    std::fs::write(folder.path().join("scripted.wit"), WORLD).expect("it is written");
     let world = World {
-        wit: &wit,
-        name: "owned-message-handler",
+        wit: folder.path(),
+        name: "scripted",
     };
     componentize(module.as_bytes(), "guest.wat", Some(world))
         .expect("a component")

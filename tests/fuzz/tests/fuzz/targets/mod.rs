@@ -1,10 +1,12 @@
 //! A file for each family of parsers. Every test states what holds for any input.
 
 pub(crate) mod backups;
+mod cases;
 mod components;
 mod definitions;
 mod files;
 pub(crate) mod guest;
+mod guest_http;
 mod guest_script;
 mod host;
 pub(crate) mod http;
@@ -13,4 +15,6 @@ pub(crate) mod log;
 mod mqsc;
 mod recordings;
 mod rows;
+mod settings;
+mod tokens;
 mod values;
