@@ -35,7 +35,7 @@ impl Fold<'_> {
         }
         for space in spaces {
             let taken = self.take(space);
-            let mut rows = taken.clone();
+            let mut rows = taken.concat();
             rows.retain(|(key, row)| row.is_some() || self.must_delete(space, key));
             let bytes = rows
                 .iter()
@@ -54,7 +54,7 @@ impl Fold<'_> {
                 self.tables.ingest(space, &rows)?;
                 fail_point::abort_at(fail_point::FOLD_ABORT);
             }
-            for some in taken.chunks(LOCKED_TOGETHER) {
+            for some in &taken {
                 let mut overlay = self.overlay.write();
                 overlay.evict(space, some);
                 RwLockWriteGuard::unlock_fair(overlay);
@@ -63,7 +63,8 @@ impl Fold<'_> {
         Ok(())
     }
 
-    fn take(&self, space: Space) -> Vec<Item> {
+    /// The rows to write, in the portions in which they are evicted too.
+    fn take(&self, space: Space) -> Vec<Vec<Item>> {
         let mut taken = Vec::new();
         let Some(last) = self.overlay.read().last_due(space, self.position.number) else {
             return taken;
@@ -77,9 +78,14 @@ impl Fold<'_> {
         };
         let mut after = None;
         loop {
+            // Before the lock: a list that grows is copied, to pages that may be new.
+            let mut some = Vec::with_capacity(LOCKED_TOGETHER);
             let mut overlay = self.overlay.write();
-            after = overlay.take(space, (after, &last), number, LOCKED_TOGETHER, &mut taken);
+            after = overlay.take(space, (after, &last), number, LOCKED_TOGETHER, &mut some);
             RwLockWriteGuard::unlock_fair(overlay);
+            if !some.is_empty() {
+                taken.push(some);
+            }
             if after.is_none() {
                 return taken;
             }

@@ -156,16 +156,55 @@ impl Overlay {
         looked_at.map(|key| key.2.clone())
     }
 
-    /// The tables have these rows. What has changed since stays.
+    /// The tables have these rows, which one call has taken. What has changed since stays.
+    ///
+    /// One walk instead of a search for each key: every read and every commit waits meanwhile.
     pub(super) fn evict(&mut self, space: Space, taken: &[Item]) {
+        let (Some((first, _)), Some((last, _))) = (taken.first(), taken.last()) else {
+            return;
+        };
         self.evictions += 1;
-        for (key, _) in taken {
-            let entry = self.spaces[space as usize].entry(SortKey::new(key.clone()));
-            if let btree_map::Entry::Occupied(slot) = entry
-                && (slot.get().stage == Stage::Taken || canary("fold-evicts-newer-rows"))
-            {
-                slot.remove();
-            }
-        }
+        let range = SortKey::new(first.clone())..=SortKey::new(last.clone());
+        // A fold that failed may have left other entries marked as taken. These are all still
+        // here: only a fold removes an entry that was ever taken.
+        let mut keys = taken.iter().map(|(key, _)| key).peekable();
+        self.spaces[space as usize]
+            .extract_if(range, |key, entry| {
+                keys.next_if_eq(&&key.2).is_some()
+                    && (entry.stage == Stage::Taken || canary("fold-evicts-newer-rows"))
+            })
+            .for_each(drop);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fold_evicts_neither_newer_rows_nor_those_that_a_failed_fold_took() {
+        let key = |byte: u8| RowKey::from([byte]);
+        let write = |overlay: &mut Overlay, number, keys: &[u8]| {
+            let rows = keys
+                .iter()
+                .map(|it| ((Space::State, key(*it)), Some(key(*it))));
+            overlay.apply(number, rows, Source::Appended);
+        };
+        let take = |overlay: &mut Overlay, number| {
+            let mut taken = Vec::new();
+            overlay.take(Space::State, (None, &key(9)), number, 9, &mut taken);
+            taken
+        };
+        let mut overlay = Overlay::default();
+        write(&mut overlay, 1, &[1, 3, 5]);
+        write(&mut overlay, 2, &[2]);
+        let _failed = take(&mut overlay, 2);
+        let folded = take(&mut overlay, 1);
+        write(&mut overlay, 3, &[3, 4]);
+        overlay.evict(Space::State, &folded);
+        let left = overlay
+            .range(Space::State, &[0], &[9])
+            .map(|(key, _)| key[0]);
+        assert_eq!(left.collect::<Vec<_>>(), [2, 3, 4]);
     }
 }
