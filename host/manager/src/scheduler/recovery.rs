@@ -43,10 +43,10 @@ impl Manager {
 
     /// Takes over what stood in the store. The caller has not attached the sink yet.
     pub(crate) fn recover(&mut self, recovered: &Recovered) -> Result<(), ApiError> {
-        let mut counts: HashMap<QueueName, Counts> = recovered
+        let mut counts: HashMap<&str, &(QueueName, Counts)> = recovered
             .counts
             .iter()
-            .map(|(name, counts)| (name.clone(), *counts))
+            .map(|known| (known.0.as_str(), known))
             .collect();
         let control: HashMap<&str, &[u8]> = recovered
             .records
@@ -74,8 +74,8 @@ impl Manager {
                         .get(name.as_str())
                         .and_then(|bytes| serde_json::from_slice(bytes).ok());
                     // The store's own name of the queue, where it has one: one text in memory.
-                    let (name, counts) = match counts.remove_entry(name.as_str()) {
-                        Some(known) => known,
+                    let (name, counts) = match counts.remove(name.as_str()) {
+                        Some(known) => known.clone(),
                         None => (valid(QueueName::new(name))?, Counts::default()),
                     };
                     let last = scheduled.get(name.as_str()).copied();
@@ -93,7 +93,7 @@ impl Manager {
             }
         }
         // An accepted loss may take a definition and leave the messages that were put after it.
-        for (queue, counts) in counts {
+        for (queue, counts) in counts.into_values().cloned() {
             let mut row = QueueRow::default();
             if [QueueName::dead_letter(), QueueName::replies()].contains(&queue) {
                 row.definition = own_definition();

@@ -23,10 +23,13 @@ pub(super) struct DiskGuard {
 
 impl DiskGuard {
     pub(super) fn new(shared: Arc<StoreState>) -> Self {
+        // What was replayed is not load: it leaves memory after the first quiet period.
+        let weight = |engine: &Engine| engine.layers.lock().end.weight;
+        let replayed = shared.engine.read().as_ref().map_or(0, weight);
         Self {
             shared,
             has_warned: false,
-            watched: (Duration::ZERO, 0),
+            watched: (Duration::ZERO, replayed),
             reclaim: Reclaim::default(),
         }
     }

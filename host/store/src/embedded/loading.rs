@@ -25,6 +25,7 @@ pub(super) fn load(
         commit,
         mut next_queue,
     } = engine.meta(layout::PROGRESS_KEY)?;
+    let mut numbers = Vec::new();
     let start = layout::queues_prefix();
     for row in engine.scan(&view, Space::Meta, &start, &layout::after_prefix(&start)) {
         let (key, record) = row?;
@@ -34,9 +35,14 @@ pub(super) fn load(
             return Err(corrupt(Space::Meta, &key, "names no queue"));
         };
         next_queue = next_queue.max(number + 1);
-        recovered.counts.push((name.clone(), row.counts));
+        numbers.push(number);
         add_queue(&mut index, number, name, &row);
     }
+    // At its final size: what a growing list leaves behind stays resident for a while.
+    let queues = numbers.iter().map(|number| &index.queues[number]);
+    recovered
+        .counts
+        .extend(queues.map(|queue| (queue.name.clone(), *queue.durable)));
     recovered.records = read_records(engine, &view)?;
     let bounds = |space| engine.meta::<BoundsRow>(&layout::bounds(space));
     index.due = Window::unread_from(Some(bounds(Space::Due)?.low));
