@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use oncue_core::message::Header;
 
-use super::codec::Row;
+use super::codec::{Row, share_from};
 use oncue_core::quick_hash::QuickMap;
 
 /// Bytes of rows and headers kept, about.
@@ -69,7 +69,7 @@ impl MessageCache {
         let start = usize::try_from(header.size)
             .ok()
             .and_then(|size| end.checked_sub(size))?;
-        Some((header, Bytes::from_owner(row).slice(start..end)))
+        Some((header, share_from(row, start)))
     }
 
     /// A message leaves.

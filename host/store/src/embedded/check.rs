@@ -55,15 +55,22 @@ impl Lookup for BatchLookup<'_> {
 
     fn holds(&mut self, owner: OwnerId, settle: &Settle) -> bool {
         let sequence = settle.sequence.0;
-        let held = self.index.held.get(&sequence).cloned();
-        let held = held.or_else(|| self.batch.deferred.get(&sequence).map(Deferred::held));
+        let deferred;
+        let held = match self.index.held.get(&sequence) {
+            None => {
+                deferred = self.batch.deferred.get(&sequence).map(Deferred::held);
+                deferred.as_ref()
+            }
+            held => held,
+        };
         let held = held.filter(|held| {
+            let queue = self.index.queues.get(&held.facts.queue);
             held.owner == owner
                 && !held.committing
-                && self.index.number(&settle.queue) == Some(held.facts.queue)
+                && queue.is_some_and(|queue| queue.name == settle.queue)
         });
         let Some(held) = held else { return false };
-        self.held.push(held);
+        self.held.push(held.clone());
         true
     }
 

@@ -9,7 +9,7 @@ use std::io::Read;
 use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use oncue_core::message::{Attempts, DeadLetter, MessageId, PRIORITIES};
 use oncue_core::queue::Counts;
 use oncue_core::time::Timestamp;
@@ -70,10 +70,17 @@ impl Record {
 
     /// A range of the payload, shared instead of copied.
     pub(super) fn share(self, range: Range<usize>) -> Bytes {
-        let start = SEAL_BYTES + range.start;
-        let end = SEAL_BYTES + range.end;
-        Bytes::from_owner(self.0).slice(start..end)
+        let mut bytes = share_from(self.0, SEAL_BYTES + range.start);
+        bytes.truncate(range.len());
+        bytes
     }
+}
+
+/// The end of a row, shared instead of copied. `Bytes::slice` would count a holder up and down.
+pub(super) fn share_from(row: Row, start: usize) -> Bytes {
+    let mut bytes = Bytes::from_owner(row);
+    bytes.advance(start);
+    bytes
 }
 
 /// Whether a row was written under this key in this keyspace.

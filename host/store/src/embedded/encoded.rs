@@ -8,14 +8,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bytes::Bytes;
 use oncue_core::names::QueueName;
 use oncue_core::quick_hash::QuickMap;
 use oncue_core::unit_of_work::{Put, Unit};
 use parking_lot::RwLock;
 
 use super::body_row::BodyRow;
-use super::codec::Row;
+use super::codec::{Row, share_from};
 use super::layout::{self, QueueNo};
 use super::shared::StoreState;
 use super::uncommitted::may_be_taken;
@@ -67,7 +66,7 @@ impl StoreState {
         let key = layout::body(put.header.id.sequence.0);
         let row = BodyRow::seal(&key, queue, &put.header, 0, &put.body);
         let start = row.len().checked_sub(put.body.len())?;
-        put.body = Bytes::from_owner(row.clone()).slice(start..);
+        put.body = share_from(row.clone(), start);
         Some(Encoded { queue, row })
     }
 
@@ -95,6 +94,7 @@ pub(super) fn weight(encoded: &[Option<Encoded>]) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
     use oncue_core::message::{Header, MessageId, Sequence};
     use oncue_core::time::Timestamp;
 

@@ -6,6 +6,7 @@
 //! applied: rows that a batch under way has written are not met. Neighbours: `group.rs` (groups),
 //! `select.rs` (takes and claims), `look.rs` (single messages), `apply.rs` (what commits change).
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -129,6 +130,8 @@ pub(super) struct Index {
     /// Boxed: a table has room for twice as many as there are.
     pub(super) queues: QuickMap<QueueNo, Box<Queue>>,
     pub(super) numbers: Numbers,
+    /// A guess at the next name that is looked up. It spares the lock that all putters share.
+    latest_named: Cell<QueueNo>,
     pub(super) held: QuickMap<u64, HeldMessage>,
     pub(super) groups: HashMap<Key, Group>,
     /// The groups of which each owner holds members.
@@ -180,6 +183,7 @@ impl Index {
         Self {
             queues: QuickMap::default(),
             numbers: Numbers::default(),
+            latest_named: Cell::default(),
             held: QuickMap::default(),
             groups: HashMap::new(),
             hands: QuickMap::default(),
@@ -232,7 +236,13 @@ impl Index {
     }
 
     pub(super) fn number(&self, name: &QueueName) -> Option<QueueNo> {
-        self.numbers.get(name)
+        let latest = self.latest_named.get();
+        if self.queues.get(&latest).is_some_and(|it| it.name == *name) {
+            return Some(latest);
+        }
+        let number = self.numbers.get(name)?;
+        self.latest_named.set(number);
+        Some(number)
     }
 
     /// Changes a queue's counts; the sink hears of it at the next [`Index::emit_changes`].
@@ -243,10 +253,10 @@ impl Index {
 
     /// Tells the sink what has changed since the last time.
     pub(super) fn emit_changes(&mut self) {
-        let untold = std::mem::take(&mut self.untold);
-        let Some(sink) = &self.sink else { return };
-        for (number, delta) in untold {
-            if let Some(queue) = self.queues.get(&number)
+        // One by one: the map then keeps its node, which each take would allocate anew.
+        while let Some((number, delta)) = self.untold.pop_first() {
+            if let Some(sink) = &self.sink
+                && let Some(queue) = self.queues.get(&number)
                 && !delta.is_zero()
             {
                 sink.changed(&queue.name, &delta);

@@ -352,7 +352,10 @@ impl EmbeddedStore {
         chosen: Vec<select::Chosen>,
     ) -> Result<Vec<Message>, StoreError> {
         if chosen.iter().all(|one| one.message.is_some()) {
-            return Ok(chosen.into_iter().filter_map(|one| one.message).collect());
+            // Collecting would shrink the old list in place, which costs more than a new one.
+            let mut messages = Vec::with_capacity(chosen.len());
+            messages.extend(chosen.into_iter().filter_map(|one| one.message));
+            return Ok(messages);
         }
         let view = engine.view();
         let mut messages = Vec::with_capacity(chosen.len());

@@ -136,6 +136,7 @@ impl Index {
     ) -> Result<Vec<(Facts, Chosen)>, StoreError> {
         let mut chosen = Vec::new();
         let mut walk = Walk {
+            lanes: self.queue(number).lanes.each_ref().map(Option::is_some),
             positions: [None; PRIORITIES],
             own,
             fifo: take.fifo,
@@ -167,6 +168,9 @@ impl Index {
                 continue;
             }
             if sieve.passes(row.expires, row.attempts.interrupted_count > 0) {
+                if take.max == 1 {
+                    chosen.reserve_exact(1);
+                }
                 chosen.push(self.choose_row(number, step.sequence, &row));
             }
         }
@@ -334,6 +338,8 @@ impl Index {
 
 /// The merged order of a queue's lanes and of what the owner may take besides.
 struct Walk<'a> {
+    /// Which priorities the queue has seen.
+    lanes: [bool; PRIORITIES],
     /// The last sequence met in each lane.
     positions: [Option<u64>; PRIORITIES],
     own: &'a [(u8, u64)],
@@ -355,6 +361,9 @@ impl Walk<'_> {
     ) -> Result<Option<SelectedRow>, StoreError> {
         let mut best: Option<(u8, u64, IndexRow)> = None;
         for priority in (0..=MAX_PRIORITY).rev() {
+            if !self.lanes[usize::from(priority)] {
+                continue;
+            }
             let position = self.position(priority);
             let kinds = [IndexKind::Ready, IndexKind::Requeued];
             if let Some((sequence, row)) =

@@ -97,11 +97,14 @@ impl<K: Ord + Copy, V> Window<K, V> {
 
     /// The first loaded row after `position`.
     pub(super) fn after(&self, position: Option<K>) -> Option<(K, &V)> {
-        let start = position.map_or(Bound::Unbounded, Bound::Excluded);
-        self.loaded
-            .range((start, Bound::Unbounded))
-            .next()
-            .map(|(key, value)| (*key, value))
+        let first = match position {
+            None => self.loaded.first_key_value(),
+            Some(key) => self
+                .loaded
+                .range((Bound::Excluded(key), Bound::Unbounded))
+                .next(),
+        };
+        first.map(|(key, value)| (*key, value))
     }
 
     /// Takes in rows read from `unread` on, in order. `next` is the first row that was not read;
