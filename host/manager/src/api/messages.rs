@@ -79,6 +79,7 @@ impl Handle {
         }
         let now = self.shared.now();
         let mut unit = Unit {
+            puts: Vec::with_capacity(puts.len()),
             refuse_when_busy: true,
             ..Unit::default()
         };

@@ -116,7 +116,8 @@ impl TaskSession {
     ) -> Result<(Put, Option<Sending>), PortError> {
         let trace = unit.trace.as_ref();
         let sending = trace.and_then(|trace| trace.mark(&mut request.options.properties));
-        let putter = ["process/", self.spec.process.as_str()].concat();
+        let (kind, name) = ("process/", self.spec.process.as_str());
+        let putter = String::with_capacity(kind.len() + name.len()) + kind + name;
         let now = self.shared.now();
         let id = self.shared.store.next_id();
         let hop = unit.hop.saturating_add(1);

@@ -45,10 +45,13 @@ impl LaidOut {
 impl From<Unit> for LaidOut {
     fn from(mut unit: Unit) -> Self {
         let puts = std::mem::take(&mut unit.puts);
+        // Collecting would shrink the old list in place, which costs more than a new one.
+        let mut laid = Vec::with_capacity(puts.len());
+        laid.extend(puts.into_iter().map(LaidPut::from));
         Self {
-            answers: Vec::with_capacity(puts.len()),
+            answers: Vec::with_capacity(laid.len()),
             gone: Vec::with_capacity(unit.settles.len()),
-            puts: puts.into_iter().map(LaidPut::from).collect(),
+            puts: laid,
             unit,
         }
     }
