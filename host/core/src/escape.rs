@@ -74,6 +74,11 @@ fn escape(text: &str, set: &'static AsciiSet) -> String {
 /// # Errors
 /// The fact and the cure, when the bytes are not UTF-8.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
+    if !bytes.contains(&b'%')
+        && let Ok(text) = std::str::from_utf8(bytes)
+    {
+        return Ok(text.to_owned());
+    }
     percent_decode(bytes)
         .decode_utf8()
         .map(Cow::into_owned)

@@ -180,20 +180,20 @@ impl AppInner {
 
 /// Makes ids of requests: a random part for this start of the host, and a number.
 pub(crate) struct RequestIds {
-    start: u64,
+    prefix: String,
     next: AtomicU64,
 }
 
 impl RequestIds {
     pub(crate) fn new() -> Self {
         Self {
-            start: fastrand::u64(..),
+            prefix: format!("{:08x}-", fastrand::u32(..)),
             next: AtomicU64::new(1),
         }
     }
 
     pub(crate) fn next(&self) -> String {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
-        format!("{:08x}-{number}", self.start & 0xffff_ffff)
+        [self.prefix.as_str(), &number.to_string()].concat()
     }
 }

@@ -38,7 +38,10 @@ impl AuditedRequest {
     ) -> Self {
         let audited = found.filter(|found| found.rule.action.is_some());
         let shown = || {
-            let shown = format!("{} {}", request.method(), request.uri().path());
+            let shown = [request.method().as_str(), " ", request.uri().path()].concat();
+            if shown.len() <= audit::MAX_OBJECT {
+                return shown;
+            }
             shown.chars().take(audit::MAX_OBJECT).collect()
         };
         Self {

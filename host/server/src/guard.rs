@@ -8,7 +8,7 @@
 use std::any::Any;
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
@@ -16,11 +16,10 @@ use std::task::{Context, Poll};
 use axum::Router;
 use axum::body::HttpBody as _;
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use oncue_core::code::Code;
-use tower::Service;
-use tracing::Instrument;
+use tower::{Service, ServiceExt as _};
 
 use crate::app::App;
 use crate::asked::{AuditedRequest, note};
@@ -33,9 +32,14 @@ use crate::console::{self, LIVE_PATH, PageError, Viewer};
 use crate::error::Problem;
 use crate::origin;
 use crate::pool::{Holder, Share};
+use crate::request_span::RequestSpan;
+use crate::routes::messages;
 use crate::security::Peer;
 use crate::stream;
-use crate::wire::header::REQUEST_ID;
+use crate::wire::header as names;
+
+/// As text it would be parsed at each use.
+const REQUEST_ID: HeaderName = HeaderName::from_static(names::REQUEST_ID);
 
 /// Longest request id that is taken from a client, in bytes.
 const MAX_REQUEST_ID: usize = 128;
@@ -122,9 +126,8 @@ async fn answer(
     mut request: Request,
 ) -> Response {
     let id = request_id(request.headers()).unwrap_or_else(|| app.new_request_id());
-    let span = tracing::info_span!(
-        "request", %id, method = %request.method(), path = request.uri().path()
-    );
+    let put = messages::queue_of_plain_put(&request);
+    let span = RequestSpan::new(&id, &request, put.as_ref());
     // What is left of a body that nobody read stands where the next request would; it may be long,
     // or never come. So the connection ends with the answer, and the answer says so.
     let read = (!request.body().is_end_stream()).then(|| Arc::new(AtomicBool::new(false)));
@@ -141,7 +144,10 @@ async fn answer(
     };
     let mut response = match admitted.and_then(occupy) {
         Ok((_place, occupied)) => {
-            let mut response = contained(routes, request).instrument(span.clone()).await;
+            let mut response = match &put {
+                Some(queue) => contained(pin!(messages::put_to(app, queue, request)), &span).await,
+                None => contained(Box::pin(routes.oneshot(request)).as_mut(), &span).await,
+            };
             if let Some((connection, occupied)) = connection.zip(occupied) {
                 stream::keep_connection(&mut response, connection, occupied);
             }
@@ -158,7 +164,7 @@ async fn answer(
         response = console::as_error_page(&viewer, response);
     }
     if let Some(problem) = problem {
-        response = write_problem(problem, &response, &asked, &span, &id);
+        response = write_problem(problem, &response, &asked, &span.opened(), &id);
     }
     let status = response.status();
     let headers = response.headers_mut();
@@ -298,14 +304,19 @@ fn identify(
 }
 
 /// Runs a route; its panic is answered, and logged here only.
-async fn contained(mut routes: Router, request: Request) -> Response {
-    let mut running = std::pin::pin!(async move {
-        let Ok(response) = routes.call(request).await;
-        response
-    });
+async fn contained(
+    mut route: Pin<&mut impl Future<Output: IntoResponse>>,
+    span: &RequestSpan<'_>,
+) -> Response {
     std::future::poll_fn(|context| {
-        let polled = std::panic::catch_unwind(AssertUnwindSafe(|| running.as_mut().poll(context)));
-        polled.unwrap_or_else(|panic| Poll::Ready(panicked(&*panic)))
+        let poll = || {
+            route
+                .as_mut()
+                .poll(context)
+                .map(IntoResponse::into_response)
+        };
+        let polled = span.in_scope(|| std::panic::catch_unwind(AssertUnwindSafe(poll)));
+        polled.unwrap_or_else(|panic| Poll::Ready(span.opened().in_scope(|| panicked(&*panic))))
     })
     .await
 }

@@ -12,7 +12,7 @@
 //! | `parsing` | large bodies are parsed on threads of their own |
 //! | `content` | a message's body as an answer, whole or in parts |
 //! | `json_answer` | messages with their bodies as JSON |
-//! | `guard` | request ids, who asks, bounds, panics |
+//! | `guard`, `request_span` | request ids, who asks, bounds, panics |
 //! | `front` | on a shared store: holds requests, and forwards them to its owner |
 //! | `origin` | the host's own pages told from foreign ones, behind proxies too |
 //! | `pool` | what requests hold, and each token's share of it |
@@ -54,6 +54,7 @@ mod origin;
 mod owner;
 mod parsing;
 mod pool;
+mod request_span;
 mod routes;
 mod security;
 mod stream;

@@ -1,13 +1,15 @@
 //! Messages: put, browse, show, remove, release.
 
 use axum::Json;
-use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::extract::{FromRequestParts as _, Request, State};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use axum::response::Response;
 use bytes::Bytes;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
+use oncue_core::names::QueueName;
 use oncue_core::search::SearchText;
+use oncue_core::unit_of_work::PutAnswer;
 use oncue_manager::api::{Repeatable, Search, SearchPage};
 use oncue_manager::contract::port::{PutOptions, PutRequest};
 use serde::Serialize;
@@ -24,7 +26,7 @@ use crate::extract::{IdPath, Payload, Query, QueuePath, without_bom};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
 use crate::parsing;
 use crate::pool::Holder;
-use crate::wire::cloud_event::{self, BATCH, STRUCTURED, essence};
+use crate::wire::cloud_event::{self, BATCH, STRUCTURED, is_type};
 use crate::wire::fields::{boolean, integer, text};
 use crate::wire::message::{MessageContext, MessageJson};
 use crate::wire::unit::PutAnswerJson;
@@ -91,34 +93,48 @@ pub(super) fn routes() -> OpenApiRouter<App> {
 async fn put_message(
     State(app): State<App>,
     QueuePath(queue): QueuePath,
-    who: Who,
     query: Query,
     request: Request,
 ) -> RouteResult<Response> {
     query.nothing()?;
-    let (parts, body) = request.into_parts();
-    let payload = Payload::read(&app, &parts, body).await?;
-    let bytes = payload.bytes.clone();
+    put_to(&app, &queue, request).await
+}
+
+/// The queue of a put that needs nothing of the router: no query, and a name without escapes. The
+/// router's boxes and copies cost about as much as the put itself.
+pub(crate) fn queue_of_plain_put(request: &Request) -> Option<QueueName> {
+    if request.method() != Method::POST || request.uri().query().is_some() {
+        return None;
+    }
+    let rest = request.uri().path().strip_prefix("/v1/queues/")?;
+    QueueName::new(rest.strip_suffix("/messages")?).ok()
+}
+
+/// Puts the message of a request that has passed the guard.
+pub(crate) async fn put_to(
+    app: &App,
+    queue: &QueueName,
+    request: Request,
+) -> RouteResult<Response> {
+    let (mut parts, body) = request.into_parts();
+    let putter = Who::from_request_parts(&mut parts, app).await?.putter();
+    let mut payload = Payload::read(app, &parts, body).await?;
     let (options, body) = if is_structured(&parts.headers)? {
-        let headers = parts.headers.clone();
+        let (headers, bytes) = (parts.headers.clone(), payload.bytes.clone());
         let read = move || read_put(&headers, bytes, true);
         // Boxed, so that the future of a plain put stays small.
-        Box::pin(parsing::run(&app, &payload, read)).await??
+        Box::pin(parsing::run(app, &payload, read)).await??
     } else {
-        read_put(&parts.headers, bytes, false)?
+        read_put(&parts.headers, std::mem::take(&mut payload.bytes), false)?
     };
     let repeatable = parts.extensions.get::<Repeatable>().copied();
     // The head's buffer goes back to the connection while the put waits for the disk.
     drop(parts);
-    let path = format!("/v1/queues/{queue}/messages");
-    let (puts, putter) = (
-        vec![PutRequest {
-            queue,
-            body,
-            options,
-        }],
-        who.putter(),
-    );
+    let puts = vec![PutRequest {
+        queue: queue.clone(),
+        body,
+        options,
+    }];
     let answers = match repeatable {
         Some(request) => Box::pin(app.handle.put_repeatable(puts, putter, request)).await?,
         None => app.handle.put(puts, putter).await?,
@@ -127,40 +143,43 @@ async fn put_message(
         tracing::error!("one put was answered {} times", answers.len());
         return Err(Problem::internal());
     };
-    let id = answer.id.to_string();
-    // Names and ids have no character that a path or a header could not bear.
-    let value = |text: &str| HeaderValue::try_from(text).map_err(|_bad| Problem::internal());
-    let headers = [
-        (header::LOCATION, value(&format!("{path}/{id}"))?),
-        (HeaderName::from_static(names::ID), value(&id)?),
-    ];
-    let status = if answer.repeated {
-        StatusCode::OK
-    } else {
-        StatusCode::CREATED
-    };
-    Ok((
-        status,
-        headers,
-        Json(PutAnswerJson {
-            id,
-            repeated: answer.repeated,
-        }),
-    )
-        .into_response())
+    put_response(queue, answer).ok_or_else(Problem::internal)
+}
+
+/// Always some: names and ids have no character that a path or a header could not bear.
+fn put_response(queue: &QueueName, answer: &PutAnswer) -> Option<Response> {
+    let (id, repeated) = (answer.id.to_string(), answer.repeated);
+    let location = ["/v1/queues/", queue.as_str(), "/messages/", &id].concat();
+    let mut headers = HeaderMap::new();
+    headers.insert(
+        header::CONTENT_TYPE,
+        const { HeaderValue::from_static("application/json") },
+    );
+    headers.insert(header::LOCATION, location.try_into().ok()?);
+    headers.insert(
+        const { HeaderName::from_static(names::ID) },
+        id.as_str().try_into().ok()?,
+    );
+    let json = serde_json::to_vec(&PutAnswerJson { id, repeated }).ok()?;
+    let mut response = Response::new(json.into());
+    *response.headers_mut() = headers;
+    if !repeated {
+        *response.status_mut() = StatusCode::CREATED;
+    }
+    Some(response)
 }
 
 /// Whether the body is a CloudEvent in structured mode. Refuses a batch of them.
 fn is_structured(headers: &HeaderMap) -> RouteResult<bool> {
     let content_type = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
-    let content_type = essence(&String::from_utf8_lossy(content_type.unwrap_or_default()));
-    if content_type == BATCH {
+    let content_type = content_type.unwrap_or_default();
+    if is_type(content_type, BATCH) {
         let detail = format!(
             "content-type is \"{BATCH}\"; send events one by one, or put them by POST /v1/units"
         );
         return Err(Problem::new(Code::UnsupportedMediaType, detail));
     }
-    Ok(content_type == STRUCTURED)
+    Ok(is_type(content_type, STRUCTURED))
 }
 
 /// Reads a put, a CloudEvent or not, and names all its faults at once.

@@ -23,7 +23,7 @@ pub(crate) mod health;
 mod host;
 mod leases;
 mod lineage;
-mod messages;
+pub(crate) mod messages;
 mod metrics;
 mod plugins;
 mod processes;

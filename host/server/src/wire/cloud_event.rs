@@ -48,7 +48,7 @@ pub(crate) fn from_headers(headers: &HeaderMap, options: &mut PutOptions, faults
     if options
         .content_type
         .as_deref()
-        .is_some_and(|given| essence(given) == STRUCTURED)
+        .is_some_and(|given| is_type(given.as_bytes(), STRUCTURED))
     {
         return;
     }
@@ -249,6 +249,11 @@ pub(crate) fn essence(content_type: &str) -> String {
         .unwrap_or_default()
         .trim()
         .to_ascii_lowercase()
+}
+
+/// Whether a content type has that [`essence`]. Most are told apart by their length alone.
+pub(crate) fn is_type(content_type: &[u8], wanted: &str) -> bool {
+    content_type.len() >= wanted.len() && essence(&String::from_utf8_lossy(content_type)) == wanted
 }
 
 #[cfg(test)]

@@ -172,7 +172,8 @@ pub(crate) fn from_headers(headers: &HeaderMap) -> Result<PutOptions, Vec<Fault>
 /// The field that a header stands for. Notes a header of ours that stands for none.
 fn field_of(name: &str, faults: &mut Faults) -> Option<&'static str> {
     let written = match name {
-        "idempotency-key" | "content-type" => name,
+        "idempotency-key" => return Some("idempotency-key"),
+        "content-type" => return Some("content-type"),
         header::REQUEST_ID => return None,
         _ => name.strip_prefix(header::PREFIX)?,
     };

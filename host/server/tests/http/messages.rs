@@ -361,3 +361,34 @@ async fn an_event_is_put_in_both_modes_and_comes_back_in_binary() {
         .await
         .problem(400, "invalid-event");
 }
+
+#[tokio::test]
+async fn a_put_is_answered_alike_whether_or_not_it_needs_the_router() {
+    let server = Server::start().await;
+    server.queue("q").await;
+    let (plain, escaped) = ("/v1/queues/q/messages", "/v1/queues/%71/messages");
+    let headers = [("idempotency-key", "k"), ("oncue-request-id", "mine")];
+    server
+        .call("POST", escaped, &headers, "hello")
+        .await
+        .is(201);
+    for (body, is_taken) in [("hello", true), ("another", false)] {
+        let direct = server.call("POST", plain, &headers, body).await;
+        let routed = server.call("POST", escaped, &headers, body).await;
+        assert_eq!(direct.json(), routed.json());
+        assert_eq!(direct.json().get("id").is_some(), is_taken);
+        for name in ["content-type", "location", "oncue-id", "cache-control"] {
+            assert_eq!(direct.headers.get(name), routed.headers.get(name), "{name}");
+        }
+    }
+    for (path, code) in [
+        ("/v1/queues/q/messages?delay=1s", "invalid-parameter"),
+        ("/v1/queues/q!/messages", "invalid-name"),
+        ("/v1/queues/q/q/messages", "not-found"),
+    ] {
+        assert_eq!(
+            server.call("POST", path, &[], "x").await.json()["code"],
+            code
+        );
+    }
+}

@@ -121,23 +121,27 @@ pub(crate) fn is_api(path: &str) -> bool {
 
 /// Whether a path fits a template, and its first two parameters.
 fn matches<'a>(template: &str, path: &'a str) -> Option<[Option<&'a str>; 2]> {
-    let mut steps = path.split('/');
+    // By bytes: each request is held against many templates, and most differ early.
+    let (mut wanted, mut at) = (template.bytes(), 0);
     let (mut first, mut second) = (None, None);
-    for wanted in template.split('/') {
-        let step = steps.next()?;
-        if wanted.starts_with('{') {
-            if step.is_empty() {
-                return None;
-            }
+    while let Some(byte) = wanted.next() {
+        if byte == b'{' {
+            wanted.find(|byte| *byte == b'}');
+            let rest = path.get(at..)?;
+            let length = rest.bytes().take_while(|byte| *byte != b'/').count();
+            let step = rest.get(..length).filter(|step| !step.is_empty())?;
             match first {
                 None => first = Some(step),
                 Some(_) => second = second.or(Some(step)),
             }
-        } else if wanted != step {
+            at += length;
+        } else if path.as_bytes().get(at) == Some(&byte) {
+            at += 1;
+        } else {
             return None;
         }
     }
-    steps.next().is_none().then_some([first, second])
+    (at == path.len()).then_some([first, second])
 }
 
 /// A step of a path with its `%` encodings read, as the routes read it.
@@ -166,30 +170,27 @@ impl MatchedRule<'_> {
         let on_queue = || format!("on queue \"{}\"", self.shown());
         let (is_given, right, on) = match self.rule.need {
             Nothing | Someone => return Ok(()),
-            Everywhere(right) => (identity.may(right), right, "on the host".to_owned()),
-            Somewhere(right) => (
-                identity.may_somewhere(right),
-                right,
-                "on any queue".to_owned(),
-            ),
+            Everywhere(right) => (identity.may(right), right, Some("on the host")),
+            Somewhere(right) => (identity.may_somewhere(right), right, Some("on any queue")),
             OnQueue(right) => {
                 let given = match queue() {
                     Some(queue) => identity.may_on(right, &queue),
                     None => identity.may(right),
                 };
-                (given, right, on_queue())
+                (given, right, None)
             }
             SeesQueue => {
                 let given = match queue() {
                     Some(queue) => identity.sees(&queue),
                     None => identity.may(Observe),
                 };
-                (given, Observe, on_queue())
+                (given, Observe, None)
             }
         };
         if is_given {
             Ok(())
         } else {
+            let on = on.map_or_else(on_queue, str::to_owned);
             Err(Missing { right, on })
         }
     }

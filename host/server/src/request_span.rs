@@ -1,0 +1,47 @@
+//! What the log says of a request in each line about it.
+//!
+//! A span's fields are formatted when it is opened, whether or not a line follows. So that of a
+//! plain put is opened only when the put fails, or when the log is set to `debug`.
+
+use axum::extract::Request;
+use axum::http::Method;
+use oncue_core::names::QueueName;
+use tracing::Span;
+use tracing::level_filters::LevelFilter;
+
+pub(crate) enum RequestSpan<'a> {
+    Open(Span),
+    Put { id: &'a str, queue: &'a QueueName },
+}
+
+impl<'a> RequestSpan<'a> {
+    /// `put` is the queue, if the request is a plain put.
+    pub(crate) fn new(id: &'a str, request: &Request, put: Option<&'a QueueName>) -> Self {
+        match put {
+            Some(queue) if LevelFilter::current() < LevelFilter::DEBUG => Self::Put { id, queue },
+            _ => Self::Open(open(id, request.method(), request.uri().path())),
+        }
+    }
+
+    /// Works within the span, if it is open.
+    pub(crate) fn in_scope<T>(&self, work: impl FnOnce() -> T) -> T {
+        match self {
+            Self::Open(span) => span.in_scope(work),
+            Self::Put { .. } => work(),
+        }
+    }
+
+    /// The span, for a line that is about to be written.
+    pub(crate) fn opened(&self) -> Span {
+        match self {
+            Self::Open(span) => span.clone(),
+            Self::Put { id, queue } => {
+                open(id, &Method::POST, &format!("/v1/queues/{queue}/messages"))
+            }
+        }
+    }
+}
+
+fn open(id: &str, method: &Method, path: &str) -> Span {
+    tracing::info_span!(target: "oncue_server::guard", "request", %id, %method, path)
+}
