@@ -25,7 +25,7 @@ const TURNS_MAX: usize = 100;
 
 /// Started tasks wait here until they are run.
 #[derive(Default)]
-struct Started(Mutex<VecDeque<Arc<TaskSession>>>);
+pub struct Started(Mutex<VecDeque<Arc<TaskSession>>>);
 
 impl TaskHost for Started {
     fn start(&self, session: Arc<TaskSession>) -> Result<(), StartError> {
@@ -60,6 +60,35 @@ fn request(queue: QueueName, body: Bytes) -> PutRequest {
         queue,
         body,
         options: PutOptions::default(),
+    }
+}
+
+/// A plugin that serves `orders` into `done`, and so many more queues.
+#[must_use]
+pub fn plugin(idle: usize) -> PluginUpdate {
+    let served = (name("orders"), QueuePatch::default());
+    let flag = |name: &str, value: &str| [(name.to_owned(), value.to_owned())];
+    let none = QueuePatch::parse_flags(&flag("trigger", "none")).expect("attributes");
+    let grants = ProcessPatch::parse_flags(&flag("grants.put", "done")).expect("grants");
+    let mut queues = vec![served, (name("done"), none)];
+    for number in 0..idle {
+        queues.push((name(&format!("idle.{number}")), QueuePatch::default()));
+    }
+    let plugin = PluginName::new("orders").expect("a plugin's name");
+    PluginUpdate {
+        name: plugin.clone(),
+        file: "orders.wasm".to_owned(),
+        state: PluginState::Ready(ComponentVersion {
+            plugin,
+            digest: "sha256:0".to_owned(),
+            style: Style::Message,
+        }),
+        definitions: Some(PluginDefinitions {
+            process: grants,
+            queues,
+        }),
+        previous: Vec::new(),
+        facts: Vec::new(),
     }
 }
 
@@ -106,30 +135,7 @@ impl Rig {
 
     fn define(&mut self, idle: usize) {
         let handle = self.handle.clone();
-        let served = (name("orders"), QueuePatch::default());
-        let flag = |name: &str, value: &str| [(name.to_owned(), value.to_owned())];
-        let none = QueuePatch::parse_flags(&flag("trigger", "none")).expect("attributes");
-        let grants = ProcessPatch::parse_flags(&flag("grants.put", "done")).expect("grants");
-        let mut queues = vec![served, (name("done"), none)];
-        for number in 0..idle {
-            queues.push((name(&format!("idle.{number}")), QueuePatch::default()));
-        }
-        let plugin = PluginName::new("orders").expect("a plugin's name");
-        let update = PluginUpdate {
-            name: plugin.clone(),
-            file: "orders.wasm".to_owned(),
-            state: PluginState::Ready(ComponentVersion {
-                plugin,
-                digest: "sha256:0".to_owned(),
-                style: Style::Message,
-            }),
-            definitions: Some(PluginDefinitions {
-                process: grants,
-                queues,
-            }),
-            previous: Vec::new(),
-            facts: Vec::new(),
-        };
+        let update = plugin(idle);
         self.ask(async move { handle.plugin_changed(update).await })
             .expect("the plugin is taken");
     }

@@ -5,6 +5,8 @@ use oncue_core::message::{Header, Message};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Disposition, OwnerId, Put, RecordChange, RecordKind, Settle, Unit};
+use oncue_store::embedded::EmbeddedStore;
+use oncue_store::memory::MemoryStore;
 use oncue_store::{Select, Store, Take};
 
 /// The present.
@@ -12,6 +14,26 @@ pub(crate) const NOW: Timestamp = Timestamp(1_000_000);
 
 /// Bytes of a body.
 pub(crate) const LENGTH: usize = 1024;
+
+/// A store that works in the caller's thread.
+pub(crate) trait Driven: Store {
+    /// Writes what waits.
+    fn step(&self) {}
+
+    fn commit_now(&self, unit: Unit) {
+        let commit = self.commit(unit);
+        self.step();
+        commit.wait().expect("the unit commits");
+    }
+}
+
+impl Driven for MemoryStore {}
+
+impl Driven for EmbeddedStore {
+    fn step(&self) {
+        self.step_committer();
+    }
+}
 
 pub(crate) fn name(queue: &str) -> QueueName {
     QueueName::new(queue).expect("a queue's name")
@@ -22,7 +44,7 @@ pub(crate) fn body() -> Bytes {
 }
 
 /// Makes a queue known to a bare store.
-pub(crate) fn define(store: &dyn Store, queue: &QueueName) {
+pub(crate) fn define(store: &impl Driven, queue: &QueueName) {
     let record = RecordChange {
         kind: RecordKind::Queue,
         name: queue.as_str().to_owned(),
@@ -32,11 +54,11 @@ pub(crate) fn define(store: &dyn Store, queue: &QueueName) {
         records: vec![record],
         ..Unit::default()
     };
-    store.commit(unit).wait().expect("the queue is defined");
+    store.commit_now(unit);
 }
 
 /// A plain message for a queue.
-pub(crate) fn put(store: &dyn Store, queue: &QueueName, body: &Bytes, persistent: bool) -> Put {
+pub(crate) fn put(store: &impl Driven, queue: &QueueName, body: &Bytes, persistent: bool) -> Put {
     Put {
         queue: queue.clone(),
         header: Header {
@@ -64,15 +86,15 @@ pub(crate) fn put(store: &dyn Store, queue: &QueueName, body: &Bytes, persistent
 }
 
 /// Commits puts alone.
-pub(crate) fn commit_puts(store: &dyn Store, puts: Vec<Put>) {
+pub(crate) fn commit_puts(store: &impl Driven, puts: Vec<Put>) {
     let unit = Unit {
         puts,
         ..Unit::default()
     };
-    store.commit(unit).wait().expect("the unit commits");
+    store.commit_now(unit);
 }
 
-pub(crate) fn take(store: &dyn Store, owner: u64, queue: &QueueName, max: usize) -> Vec<Message> {
+pub(crate) fn take(store: &impl Driven, owner: u64, queue: &QueueName, max: usize) -> Vec<Message> {
     let take = Take {
         queue: queue.clone(),
         owner: OwnerId(owner),
@@ -102,7 +124,7 @@ pub(crate) fn handled(owner: u64, queue: &QueueName, messages: &[Message], puts:
 
 /// One message put, taken, handled into another queue, and taken from there for good.
 pub(crate) fn whole_message(
-    store: &dyn Store,
+    store: &impl Driven,
     owner: u64,
     [from, to]: [&QueueName; 2],
     body: &Bytes,
@@ -112,9 +134,9 @@ pub(crate) fn whole_message(
     let got = take(store, owner, from, 1);
     let answer = put(store, to, body, persistent);
     let unit = handled(owner, from, &got, vec![answer]);
-    store.commit(unit).wait().expect("the unit commits");
+    store.commit_now(unit);
     let got = take(store, owner, to, 1);
     let unit = handled(owner, to, &got, Vec::new());
-    store.commit(unit).wait().expect("the unit commits");
+    store.commit_now(unit);
     assert_eq!(got.len(), 1, "the message came through");
 }

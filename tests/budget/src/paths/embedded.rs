@@ -1,19 +1,15 @@
-//! The same over the embedded store. One unit waits at a time, so that the batches of its
-//! committer are the same in every run; few bytes are written, so that its engine compacts nothing.
-
-use std::time::Duration;
+//! The same over the embedded store: stepped and seeded, so that every run counts the same. Nothing
+//! is folded.
 
 use oncue_store::Store;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
+use oncue_store::random::Random;
 
 use super::Path;
 use crate::values::{body, commit_puts, define, name, put, whole_message};
 
 /// Puts of one unit.
 const UNIT_PUTS: usize = 64;
-
-/// Longer than any run: what looks at the disk by time would count differently each time.
-const NEVER: Duration = Duration::from_secs(3600);
 
 pub(super) const PUT: Path = Path {
     name: "embedded-put",
@@ -43,12 +39,13 @@ pub(super) const MESSAGE: Path = Path {
     run: messages,
 };
 
-fn with_store(work: impl FnOnce(&dyn Store)) {
+fn with_store(work: impl FnOnce(&EmbeddedStore)) {
     let directory = tempfile::tempdir().expect("a directory");
     let options = EmbeddedOptions {
         reserve_bytes: 0,
         ballast_bytes: 0,
-        guard_interval: NEVER,
+        stepped: true,
+        random: Random::new(Some(7)),
         ..EmbeddedOptions::default()
     };
     let store = EmbeddedStore::open(directory.path(), options).expect("the store opens");

@@ -1,5 +1,5 @@
 //! The paths whose instructions are counted. Each does its work from fixed values: no clock, no
-//! chance, and one thread wherever the store has none of its own.
+//! chance, and one thread.
 
 mod embedded;
 mod evaluate;

@@ -9,6 +9,7 @@ struct Counting;
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 static BYTES: AtomicU64 = AtomicU64::new(0);
 static LARGE: AtomicU64 = AtomicU64::new(0);
+static FREED: AtomicU64 = AtomicU64::new(0);
 
 /// What counts as large, in bytes: so long that it must hold a whole body.
 static LARGE_FROM: AtomicUsize = AtomicUsize::new(usize::MAX);
@@ -44,12 +45,14 @@ unsafe impl GlobalAlloc for Counting {
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        FREED.fetch_add(layout.size() as u64, Ordering::Relaxed);
         // SAFETY: as the caller promised.
         unsafe { System.dealloc(pointer, layout) }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         count(size);
+        FREED.fetch_add(layout.size() as u64, Ordering::Relaxed);
         // SAFETY: as the caller promised.
         unsafe { System.realloc(pointer, layout, size) }
     }
@@ -75,6 +78,12 @@ pub(crate) fn counts() -> Counts {
         bytes: BYTES.load(Ordering::Relaxed),
         large: LARGE.load(Ordering::Relaxed),
     }
+}
+
+/// Bytes that are allocated now.
+pub(crate) fn live() -> u64 {
+    let freed = FREED.load(Ordering::Relaxed);
+    BYTES.load(Ordering::Relaxed).saturating_sub(freed)
 }
 
 /// From which size on an allocation is large.

@@ -21,6 +21,10 @@ const COUNTED: usize = 200;
 /// `ONCUE_BUDGET=write` writes what is measured into the budget.
 const BUDGET: &str = "ONCUE_BUDGET";
 
+pub(crate) fn is_rewriting() -> bool {
+    std::env::var(BUDGET).is_ok_and(|word| word == "write")
+}
+
 /// How messages come.
 struct Case {
     name: String,
@@ -33,8 +37,7 @@ struct Case {
 #[test]
 fn a_message_costs_what_the_budget_says() {
     let _alone = ALONE.lock();
-    let rewrite = std::env::var(BUDGET).is_ok_and(|word| word == "write");
-    let mut budget = Budget::read(rewrite).expect("the budget");
+    let mut budget = Budget::read(is_rewriting()).expect("the budget");
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build()

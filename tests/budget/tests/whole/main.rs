@@ -10,3 +10,4 @@ mod allocations;
 mod counts;
 mod host;
 mod idle;
+mod idle_memory;
