@@ -128,11 +128,15 @@ impl HttpPut {
         queue: &str,
         body: &[u8],
     ) -> anyhow::Result<Self> {
-        let path = format!("/v1/queues/{queue}/messages");
         Ok(Self {
             client: Client::connect(address).await?,
-            request: http::request("POST", &path, "application/octet-stream", body),
+            request: Self::request(queue, body),
         })
+    }
+
+    pub(crate) fn request(queue: &str, body: &[u8]) -> Vec<u8> {
+        let path = format!("/v1/queues/{queue}/messages");
+        http::request("POST", &path, "application/octet-stream", body)
     }
 }
 

@@ -60,8 +60,8 @@ impl Client {
         self.stream.write_all(request).await.context("send")?;
         self.read.clear();
         let head = loop {
-            if let Some(end) = find(&self.read, b"\r\n\r\n") {
-                break end + 4;
+            if let Some(end) = head_length(&self.read) {
+                break end;
             }
             anyhow::ensure!(self.read.len() < MAX_HEAD, "the answer's head is too long");
             self.more().await?;
@@ -90,11 +90,7 @@ impl Client {
 
     /// A header of the last answer; `name` in lower case.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
-        let head = std::str::from_utf8(&self.read[..self.body]).ok()?;
-        head.split("\r\n").find_map(|line| {
-            let (found, value) = line.split_once(':')?;
-            found.eq_ignore_ascii_case(name).then(|| value.trim())
-        })
+        header(&self.read[..self.body], name)
     }
 
     /// The body of the last answer.
@@ -138,8 +134,18 @@ impl Client {
     }
 }
 
-fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {
-    bytes
-        .windows(wanted.len())
-        .position(|window| window == wanted)
+/// The bytes of a head with its empty line, once all have come.
+fn head_length(bytes: &[u8]) -> Option<usize> {
+    let end = bytes.array_windows().position(|four| four == b"\r\n\r\n");
+    end.map(|end| end + 4)
+}
+
+fn header<'a>(head: &'a [u8], name: &str) -> Option<&'a str> {
+    head.split(|byte| *byte == b'\n').find_map(|line| {
+        let (found, rest) = line.split_at_checked(name.len())?;
+        let value = rest
+            .strip_prefix(b":")
+            .filter(|_| found.eq_ignore_ascii_case(name.as_bytes()))?;
+        std::str::from_utf8(value.trim_ascii()).ok()
+    })
 }

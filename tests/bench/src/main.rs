@@ -18,6 +18,7 @@ mod callers;
 mod chart;
 mod child;
 mod classic;
+mod constant;
 mod cpu;
 mod figures;
 mod floor;

@@ -22,9 +22,11 @@ use serde_json::json;
 use super::Scenario;
 use crate::append_log::{AppendLog, Appender};
 use crate::callers::{Called, Caller, HttpPut, Load, closed};
+use crate::constant::ConstantServer;
+use crate::cpu::Cpu;
 use crate::host;
 use crate::http::{self, Client};
-use crate::run::Run;
+use crate::run::{Bound, Run};
 use crate::server::{Server, processor_seconds};
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -93,8 +95,15 @@ async fn all(run: &mut Run) -> anyhow::Result<()> {
             let cell = format!("{length}-{callers}");
             run.ratio(&format!("put-http-{cell}"), &format!("put-log-{cell}"));
             run.ratio(&format!("put-process-{cell}"), &format!("put-log-{cell}"));
+            run.ratio(&format!("put-http-{cell}"), &format!("put-process-{cell}"));
+            run.ratio(
+                &format!("put-constant-{cell}"),
+                &format!("put-process-{cell}"),
+            );
         }
     }
+    let ratio = "put-http-1KiB-128/put-process-1KiB-128";
+    run.verdict("http", ratio, Bound::AtLeast(0.7));
     Ok(())
 }
 
@@ -157,7 +166,7 @@ impl<'a> Sides<'a> {
         let mut client = self.define(&queue).await?;
         let body = Bytes::from(vec![b'x'; length]);
         let mut put = [0, 0];
-        for turn in run.order(round, 3) {
+        for turn in run.order(round, 4) {
             match turn {
                 0 => {
                     let load = self.http_puts(run, &cell, &queue, &body, callers).await?;
@@ -165,9 +174,16 @@ impl<'a> Sides<'a> {
                 }
                 1 => {
                     let puts = (0..callers).map(|_| self.put(&queue, &body)).collect();
-                    let mut load = closed(puts, self.time).await?;
-                    put[1] = load.done;
-                    sample(run, &format!("put-process-{cell}"), &mut load);
+                    put[1] = self.here(run, &format!("put-process-{cell}"), puts).await?;
+                }
+                2 => {
+                    let server = ConstantServer::start(HttpPut::request(&queue, &body).len())?;
+                    let mut puts = Vec::new();
+                    for _ in 0..callers {
+                        puts.push(HttpPut::connect(server.address, &queue, &body).await?);
+                    }
+                    self.here(run, &format!("put-constant-{cell}"), puts)
+                        .await?;
                 }
                 _ => {
                     let mut load = self.log_puts(&cell, &body, callers).await?;
@@ -193,6 +209,17 @@ impl<'a> Sides<'a> {
         sample(run, &format!("get-process-{cell}"), &mut load);
         let depth = self.handle.queue(host::name(&queue)).await?.depth;
         checked("depth after gets in process", depth, put[1] - load.done)
+    }
+
+    /// Puts of which this process does all the work, and what they cost it. Answers their number.
+    async fn here(&self, run: &mut Run, name: &str, puts: Vec<impl Caller>) -> anyhow::Result<u64> {
+        let before = Cpu::now();
+        let mut load = closed(puts, self.time).await?;
+        #[expect(clippy::cast_precision_loss, reason = "counts of millions at most")]
+        let each = Cpu::now().since(&before).system_us() / load.done as f64;
+        sample(run, name, &mut load);
+        run.sample(&format!("{name}.cpu"), each, "us/put");
+        Ok(load.done)
     }
 
     /// Puts over HTTP, and what they cost both processes.
