@@ -183,7 +183,7 @@ impl Index {
         Self {
             queues: QuickMap::default(),
             numbers: Numbers::default(),
-            latest_named: Cell::default(),
+            latest_named: Cell::new(QueueNo::MAX),
             held: QuickMap::default(),
             groups: HashMap::new(),
             hands: QuickMap::default(),
