@@ -7,6 +7,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use oncue_core::canary::canary;
 use oncue_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -217,10 +218,11 @@ impl Member {
     /// Announces this host and reads the roster. It waits for the database.
     pub fn refresh(&self) -> io::Result<Arc<Roster>> {
         let mut line = self.roster_line.lock();
+        let sent = self.clock.stopwatch();
         let roster = line.announce(&self.report()).and_then(|()| line.roster());
         self.memory.lock().unreachable = roster.as_ref().err().map(ToString::to_string);
         let roster = Arc::new(roster?);
-        self.read_time(&roster.state);
+        self.read_time(&roster.state, sent);
         self.memory.lock().roster = Some(roster.clone());
         Ok(roster)
     }
@@ -245,19 +247,17 @@ impl Member {
         Ok(Presence(Some((stop, thread))))
     }
 
-    pub(super) fn read_time(&self, state: &State) {
+    /// The database has read its clock between `sent` and now. What this host reckons is corrected
+    /// only as far as that proves it wrong: an answer may have waited while the process was frozen.
+    pub(super) fn read_time(&self, state: &State, sent: Duration) {
+        let reckoned = self
+            .database_now()
+            .filter(|_| !canary("late-answer-sets-clock"));
         let now = self.clock.stopwatch();
-        let time = &mut self.memory.lock().database_time;
-        // An answer that was long on its way shows too early a time; only a step back counts.
-        let behind = time.and_then(|(read, then)| {
-            let expected = Duration::from_millis(read.0) + now.saturating_sub(then);
-            let is_recent = now.saturating_sub(then) < self.lease;
-            expected
-                .checked_sub(Duration::from_millis(state.now.0))
-                .filter(|_| is_recent)
-        });
-        if behind.is_none_or(|behind| behind > self.lease) {
-            *time = Some((state.now, now));
+        let latest = state.now.after(now.saturating_sub(sent).as_millis() as u64);
+        let time = reckoned.map_or(state.now, |time| time.clamp(state.now, latest));
+        if reckoned != Some(time) {
+            self.memory.lock().database_time = Some((time, now));
         }
     }
 

@@ -85,8 +85,9 @@ impl SharedLog {
 
     /// Looks at the database, and learns how far it may be read.
     pub(crate) fn look(&self) -> io::Result<State> {
+        let sent = self.member.clock.stopwatch();
         let state = self.line.lock().look()?;
-        self.member.read_time(&state);
+        self.member.read_time(&state, sent);
         let mark = *self.mark.lock().get_or_insert(Mark {
             origin: state.origin,
             position: Position::default(),
