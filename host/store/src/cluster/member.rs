@@ -1,5 +1,6 @@
 //! This process among the hosts of a shared store. It outlives its turns as follower and owner.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -64,6 +65,8 @@ pub(crate) struct Memory {
     pub(super) inherited: Vec<u8>,
     /// The database's clock, and the stopwatch then.
     database_time: Option<(Timestamp, Duration)>,
+    /// When notes are removed, by the stopwatch.
+    note_ends: BTreeMap<String, Duration>,
     roster: Option<Arc<Roster>>,
     unreachable: Option<String>,
 }
@@ -182,12 +185,22 @@ impl Member {
         };
     }
 
+    /// Sets a note that is removed after `time`.
+    pub fn note_for(&self, key: &str, text: String, time: Duration) {
+        let end = self.clock.stopwatch() + time;
+        self.memory.lock().note_ends.insert(key.to_owned(), end);
+        self.note(key, Some(text));
+    }
+
     /// What this host would announce now.
     #[must_use]
     pub fn report(&self) -> HostReport {
         let is_owner = *self.role.borrow() == Role::Owning;
-        let memory = self.memory.lock();
-        let lag = self.clock.stopwatch().saturating_sub(memory.caught_up);
+        let (now, memory) = (self.clock.stopwatch(), &mut *self.memory.lock());
+        for (key, _) in memory.note_ends.extract_if(.., |_, end| *end <= now) {
+            memory.report.notes.remove(&key);
+        }
+        let lag = now.saturating_sub(memory.caught_up);
         HostReport {
             lag: if is_owner { Duration::ZERO } else { lag },
             now: self.clock.now(),
