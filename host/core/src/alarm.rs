@@ -13,7 +13,10 @@ use crate::trigger::gate::Control;
 use crate::trigger::hold::HoldReason;
 use crate::trigger::rule::{Facts, open_for_input, unsigned};
 
+mod list;
 pub mod outbox;
+
+pub use list::Alarm;
 
 /// How long a start may be held for a reason that is an error before it is an alarm, milliseconds:
 /// what comes and goes while plugins are replaced is none.
@@ -21,122 +24,6 @@ pub const ERROR_GRACE: Millis = 10_000;
 
 /// The percent of max-depth to which a queue that was full must fall when nothing says another.
 const FULL_AGAIN: u64 = 80;
-
-macro_rules! alarms {
-    ($($(#[$doc:meta])* $alarm:ident = $name:literal, $cure:literal;)+) => {
-        /// Every alarm.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum Alarm {
-            $($(#[$doc])* $alarm,)+
-        }
-
-        impl Alarm {
-            /// All of them, in the order of the documentation.
-            pub const ALL: &[Self] = &[$(Self::$alarm),+];
-
-            /// The permanent name.
-            #[must_use]
-            pub const fn as_str(self) -> &'static str {
-                match self {
-                    $(Self::$alarm => $name,)+
-                }
-            }
-
-            const fn cure_of_any(self) -> &'static str {
-                match self {
-                    $(Self::$alarm => $cure,)+
-                }
-            }
-        }
-    };
-}
-
-alarms! {
-    /// The oldest message that counts is old, and nothing serves the queue.
-    OldestWaiting = "oldest-waiting",
-        "ask oncue explain {name} what holds it; alarm-oldest sets the age";
-    /// Messages wait, and none was got for the service interval.
-    ServiceInterval = "service-interval",
-        "see what its tasks do (oncue tasks --queue {name}), or whether its consumers are gone";
-    /// The queue is nearly full.
-    DepthHigh = "depth-high",
-        "drain it faster (max-tasks), or raise max-depth; alarm-depth-high sets the level";
-    /// It was nearly full and is no longer. News that nobody need act on.
-    DepthLow = "depth-low",
-        "nothing: puts have room again";
-    /// A put was refused because the queue is full.
-    QueueFull = "queue-full",
-        "drain it or raise max-depth; its putters are being refused";
-    /// A start is held for a reason that does not go away by itself.
-    HeldByError = "held-by-error",
-        "ask oncue explain {name}; bind a process, or bring its component in order";
-    /// Messages are set aside because nothing could take them.
-    ParkedMessage = "parked-message",
-        "make room in the dead-letter queue, or name a backout queue";
-    /// Dead letters wait to be looked at.
-    DeadLetter = "dead-letter",
-        "look at them (oncue dlq list, oncue dlq show), then redrive or discard them";
-    /// A scheduled put was refused.
-    ScheduleRefused = "schedule-refused",
-        "enable put, or make room in the queue; it is tried again until the next time is due";
-    /// A plugin was refused.
-    Quarantined = "quarantined",
-        "see oncue plugin show {name} for the reason, and drop a version that is in order";
-    /// The store does not write.
-    StoreStopped = "store-stopped",
-        "free disk space; after a failed sync look at the disk and restart the host";
-    /// The store has met damage since the host started.
-    StoreDamaged = "store-damaged",
-        "check the disk and stop the host; restore a backup, or keep what can be read: oncue \
-         repair --accept-loss";
-    /// The tokens file is there and cannot be used.
-    TokensUnusable = "tokens-unusable",
-        "mend the owner, mode or text of tokens.toml; the host reads it again by itself";
-    /// The wall clock was set within the last hour.
-    ClockStepped = "clock-stepped",
-        "check that the clock is right, and have a time service slew it; over after an hour";
-    /// A schedule puts to a queue for which no task could be started.
-    ScheduleUnserved = "schedule-unserved",
-        "ask oncue explain {name}; bind a process, or set trigger to none if applications get \
-         its messages";
-    /// Most messages for a target fail, and its queues wait.
-    CircuitOpen = "circuit-open",
-        "see why (oncue tasks --failed); it ends when a probe succeeds, and oncue target probe \
-         {name} tries now";
-}
-
-/// In the text of a cure, the queue or the plugin that the alarm is about.
-const NAME: &str = "{name}";
-
-impl Alarm {
-    /// What to do about it, when it is about the queue or the plugin of that name. An alarm of the
-    /// host names nothing.
-    #[must_use]
-    pub fn cure(self, name: &str) -> String {
-        self.cure_of_any().replace(NAME, name)
-    }
-
-    /// A person must act: nothing else ends it.
-    #[must_use]
-    pub const fn needs_a_person(self) -> bool {
-        matches!(
-            self,
-            Self::HeldByError
-                | Self::ParkedMessage
-                | Self::Quarantined
-                | Self::StoreStopped
-                | Self::StoreDamaged
-                | Self::TokensUnusable
-                | Self::ScheduleUnserved
-        )
-    }
-
-    const fn bit(self) -> u16 {
-        1 << self as u16
-    }
-}
-
-const _: () = assert!(Alarm::ALL.len() <= u16::BITS as usize);
 
 /// What became of an alarm.
 #[derive(Clone, Debug, PartialEq, Eq)]

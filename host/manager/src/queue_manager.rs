@@ -25,15 +25,18 @@ use tokio::sync::mpsc;
 
 use crate::api::Handle;
 use crate::contract::clock::Clock;
+use crate::contract::cluster::Member;
 use crate::contract::error::ApiError;
 use crate::contract::plugin::PluginCommand;
 use crate::contract::probe::Probe;
 use crate::contract::random::Random;
 use crate::contract::status::BuildView;
+use crate::contract::time::DatabaseClock;
 use crate::observe::traces::{TraceConfig, Tracer};
-use crate::queues::in_flight::InFlight;
+use crate::queues::in_flight::{InFlight, Mark};
 use crate::queues::{ManagerState, Phase, StateParts};
 use crate::scheduler::checkpoint::Checkpoint;
+use crate::scheduler::inheritance::Inheritance;
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::retention::Retention;
 use crate::scheduler::rollouts::Rollouts;
@@ -69,6 +72,8 @@ pub struct ManagerConfig {
     pub in_flight: Option<PathBuf>,
     /// Stands for that file in a simulation: what [`Manager::in_flight`] said at the last end.
     pub left_in_flight: Option<Vec<(QueueName, MessageId)>>,
+    /// This host among those of a shared store, which it must own.
+    pub member: Option<Arc<Member>>,
     /// Seed of all chance, lease tokens included: for tests. A host has `None`.
     pub seed: Option<u64>,
     /// Real memory headroom in bytes, if it can be measured.
@@ -101,6 +106,7 @@ impl Default for ManagerConfig {
             retention: Retention::default(),
             in_flight: None,
             left_in_flight: None,
+            member: None,
             seed: None,
             headroom: None,
             traces: None,
@@ -139,15 +145,35 @@ impl Manager {
     pub async fn opening(
         mut config: ManagerConfig,
         store: Arc<dyn Store>,
-        clock: Arc<dyn Clock>,
+        mut clock: Arc<dyn Clock>,
         task_host: Arc<dyn TaskHost>,
     ) -> Result<(Self, Handle, mpsc::Receiver<PluginCommand>), ApiError> {
         let recovered = store.take_recovered();
-        let checkpoint = Checkpoint::of(&recovered, config.in_flight.as_deref())?;
-        let (in_flight, suspects) = open_in_flight(&mut config)?;
+        // The file's date is by this machine's clock, which a shared store does not go by.
+        let dated = config
+            .in_flight
+            .as_deref()
+            .filter(|_| config.member.is_none());
+        let mut checkpoint = Checkpoint::of(&recovered, dated)?;
+        let (in_flight, mut suspects) = open_in_flight(&mut config)?;
+        if let Some(member) = config.member.clone() {
+            if recovered.unclean {
+                let inherited = Inheritance::of(&member);
+                checkpoint.time = checkpoint.time.or_later(inherited.time);
+                suspects.extend(inherited.in_flight);
+            } else {
+                // An owner has ended in order since the file was written.
+                suspects.clear();
+            }
+            clock = Arc::new(DatabaseClock {
+                machine: clock,
+                member,
+            });
+        }
         let random = Random::new(config.seed);
         let shared = ManagerState::new(StateParts {
             store,
+            member: config.member.take(),
             clock,
             random: random.clone(),
             name: config.name.clone(),
@@ -170,6 +196,15 @@ impl Manager {
     /// The messages that would be suspects if the process died now.
     #[must_use]
     pub fn in_flight(&self) -> Vec<(QueueName, MessageId)> {
+        self.marks()
+            .into_iter()
+            .map(|mark| (mark.queue, mark.id))
+            .collect()
+    }
+
+    /// The same as the in-flight file has them, for [`crate::scheduler::inheritance::publish`].
+    #[must_use]
+    pub fn marks(&self) -> Vec<Mark> {
         self.shared.in_flight.marked()
     }
 
@@ -207,6 +242,8 @@ impl Manager {
             next_task: TaskId(1),
             sweep: Sweep::new(config.sweep_period, now),
             alarms: crate::scheduler::alarms::Alarms::after(alarms),
+            host_alarms: std::collections::BTreeMap::new(),
+            store_state: crate::scheduler::store_state::StoreState::default(),
             alarm_queues: crate::scheduler::alarm_queues::AlarmQueues::default(),
             targets: crate::scheduler::targets::Targets::default(),
             schedules: crate::scheduler::schedules::Schedules::default(),
@@ -323,12 +360,15 @@ impl QueueManager {
 }
 
 /// The in-flight file, and the messages that stood in it after an unclean end.
-fn open_in_flight(
-    config: &mut ManagerConfig,
-) -> Result<(InFlight, Vec<(QueueName, MessageId)>), ApiError> {
+fn open_in_flight(config: &mut ManagerConfig) -> Result<(InFlight, Vec<Mark>), ApiError> {
     if let Some(left) = config.left_in_flight.take() {
         let internal = |error| ApiError::new(oncue_core::code::Code::Internal, error);
-        return Ok((InFlight::in_memory().map_err(internal)?, left));
+        let marks = left.into_iter().map(|(queue, id)| Mark {
+            queue,
+            id,
+            interrupted: 0,
+        });
+        return Ok((InFlight::in_memory().map_err(internal)?, marks.collect()));
     }
     let Some(path) = &config.in_flight else {
         return Ok((InFlight::none(), Vec::new()));

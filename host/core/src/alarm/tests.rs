@@ -92,6 +92,12 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "clock-stepped",
             "schedule-unserved",
             "circuit-open",
+            "database-unreachable",
+            "no-follower",
+            "host-lagging",
+            "host-silent",
+            "duplicate-host-name",
+            "unplanned-takeover",
         ]
     );
     for alarm in Alarm::ALL {

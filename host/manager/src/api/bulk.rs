@@ -57,10 +57,10 @@ impl Handle {
         tokio::task::yield_now().await;
         match self.shared.phase() {
             Phase::Running | Phase::HandingOver => Ok(()),
-            _ => Err(ApiError::new(
+            _ => Err(self.refusal(ApiError::new(
                 Code::Draining,
                 "the queue manager is stopping; ask again for the rest when it runs",
-            )),
+            ))),
         }
     }
 
@@ -93,6 +93,11 @@ impl Handle {
 /// The error of work that got part of the way. Logged too: whoever asked may have left.
 pub(super) fn interrupted(mut error: ApiError, queue: &QueueName, done: u64) -> ApiError {
     if done > 0 {
+        if error.code == Code::StoreMoved {
+            // That code would have the whole request repeated.
+            let fact = "the store has moved to another host; ask again for the rest";
+            error = ApiError::new(Code::Draining, fact);
+        }
         let done = number_of(done, "message");
         error.message = format!("the work on queue \"{queue}\" ended after {done}: {error}");
         tracing::warn!("{error}");

@@ -149,7 +149,7 @@ impl Handle {
         self.handlers_current(self.origins(queue, filter)).await?;
         let mut origins = BTreeSet::new();
         let settled = self.settle_dead_letters(queue, filter, |record| {
-            let origin = self.queue_state(&record.queue).ok()?;
+            let origin = self.shared.look_up(&record.queue, std::sync::Arc::clone)?;
             if is_being_cleared(&origin) {
                 return None;
             }

@@ -24,8 +24,8 @@ impl Handle {
         name: QueueName,
         patch: QueuePatch,
     ) -> Result<(QueueView, bool), ApiError> {
-        self.ask(|answer| Command::DefineQueue(name, patch, answer))
-            .await?
+        self.try_ask(|answer| Command::DefineQueue(name, patch, answer))
+            .await
     }
 
     /// Alters a queue.
@@ -37,8 +37,8 @@ impl Handle {
         name: QueueName,
         patch: QueuePatch,
     ) -> Result<QueueView, ApiError> {
-        self.ask(|answer| Command::AlterQueue(name, patch, answer))
-            .await?
+        self.try_ask(|answer| Command::AlterQueue(name, patch, answer))
+            .await
     }
 
     /// Deletes a queue; with `force` its messages too, unless somebody holds one of them.
@@ -47,8 +47,8 @@ impl Handle {
     /// # Errors
     /// `unknown-queue`, `reserved-name`, `queue-in-use`, `queue-not-empty`.
     pub async fn delete_queue(&self, name: QueueName, force: bool) -> Result<u64, ApiError> {
-        let delete = |name| self.ask(|answer| Command::DeleteQueue(name, answer));
-        let answer = delete(name.clone()).await?;
+        let delete = |name| self.try_ask(|answer| Command::DeleteQueue(name, answer));
+        let answer = delete(name.clone()).await;
         let not_empty = matches!(&answer, Err(error) if error.code == Code::QueueNotEmpty);
         if !(force && not_empty) {
             return answer.map(|()| 0);
@@ -68,12 +68,13 @@ impl Handle {
         }
         let mut removed = 0;
         for _ in 0..CLEARS_OF_A_DELETE {
-            match self.clear(&name).await? {
+            let cleared = self.clear(&name).await;
+            match cleared.map_err(|error| bulk::interrupted(error, &name, removed))? {
                 0 => break,
                 more => removed += more,
             }
         }
-        let deleted = delete(name.clone()).await?.map(|()| removed);
+        let deleted = delete(name.clone()).await.map(|()| removed);
         deleted.map_err(|error| bulk::interrupted(error, &name, removed))
     }
 
@@ -86,8 +87,8 @@ impl Handle {
         name: ProcessName,
         patch: ProcessPatch,
     ) -> Result<(ProcessView, bool), ApiError> {
-        self.ask(|answer| Command::DefineProcess(name, patch, answer))
-            .await?
+        self.try_ask(|answer| Command::DefineProcess(name, patch, answer))
+            .await
     }
 
     /// Alters a process definition.
@@ -99,8 +100,8 @@ impl Handle {
         name: ProcessName,
         patch: ProcessPatch,
     ) -> Result<ProcessView, ApiError> {
-        self.ask(|answer| Command::AlterProcess(name, patch, answer))
-            .await?
+        self.try_ask(|answer| Command::AlterProcess(name, patch, answer))
+            .await
     }
 
     /// Deletes a process definition.
@@ -108,8 +109,8 @@ impl Handle {
     /// # Errors
     /// `unknown-process`.
     pub async fn delete_process(&self, name: ProcessName) -> Result<(), ApiError> {
-        self.ask(|answer| Command::DeleteProcess(name, answer))
-            .await?
+        self.try_ask(|answer| Command::DeleteProcess(name, answer))
+            .await
     }
 
     /// What would change if definitions got exactly these layers of the operator's; nothing is
@@ -121,7 +122,8 @@ impl Handle {
         &self,
         set: DefinitionSet,
     ) -> Result<Vec<DefinitionChange>, ApiError> {
-        self.ask(|answer| Command::Apply(set, None, answer)).await?
+        self.try_ask(|answer| Command::Apply(set, None, answer))
+            .await
     }
 
     /// Gives definitions exactly these layers: all of them in one durable write, or none. Done only
@@ -135,8 +137,8 @@ impl Handle {
         set: DefinitionSet,
         agreed: Vec<DefinitionChange>,
     ) -> Result<Vec<DefinitionChange>, ApiError> {
-        self.ask(|answer| Command::Apply(set, Some(agreed), answer))
-            .await?
+        self.try_ask(|answer| Command::Apply(set, Some(agreed), answer))
+            .await
     }
 
     /// Pauses or resumes a queue.
@@ -144,8 +146,8 @@ impl Handle {
     /// # Errors
     /// `unknown-queue`.
     pub async fn pause_queue(&self, name: QueueName, paused: bool) -> Result<(), ApiError> {
-        self.ask(|answer| Command::Pause(PauseTarget::Queue(name), paused, answer))
-            .await?
+        self.try_ask(|answer| Command::Pause(PauseTarget::Queue(name), paused, answer))
+            .await
     }
 
     /// Pauses or resumes every queue bound to a process definition.
@@ -153,8 +155,8 @@ impl Handle {
     /// # Errors
     /// `unknown-process`.
     pub async fn pause_process(&self, name: ProcessName, paused: bool) -> Result<(), ApiError> {
-        self.ask(|answer| Command::Pause(PauseTarget::Process(name), paused, answer))
-            .await?
+        self.try_ask(|answer| Command::Pause(PauseTarget::Process(name), paused, answer))
+            .await
     }
 
     /// Pauses or resumes all triggering.
@@ -162,8 +164,8 @@ impl Handle {
     /// # Errors
     /// A store that does not write.
     pub async fn pause_host(&self, paused: bool) -> Result<(), ApiError> {
-        self.ask(|answer| Command::Pause(PauseTarget::Host, paused, answer))
-            .await?
+        self.try_ask(|answer| Command::Pause(PauseTarget::Host, paused, answer))
+            .await
     }
 
     /// Turns a queue's trigger on or off.
@@ -171,7 +173,7 @@ impl Handle {
     /// # Errors
     /// `unknown-queue`, or a store that does not write.
     pub async fn trigger(&self, name: QueueName, on: bool) -> Result<QueueView, ApiError> {
-        self.ask(|answer| Command::Trigger(name, on, answer))
-            .await?
+        self.try_ask(|answer| Command::Trigger(name, on, answer))
+            .await
     }
 }

@@ -163,6 +163,7 @@ impl Handle {
         request: &GetRequest,
         max_bytes: u64,
     ) -> Result<Option<(ClaimedMessages<'_>, Vec<Message>)>, ApiError> {
+        self.check_owner()?;
         let attributes = queue_state.attributes.load();
         if !attributes.get {
             return Err(ApiError::new(
@@ -257,7 +258,7 @@ impl Handle {
             lock: None,
             new_leases: leased.iter().map(|one| one.token).collect(),
         };
-        commit.finish().await?;
+        commit.finish().await.map_err(|error| self.refusal(error))?;
         self.shared
             .metrics
             .applications
@@ -338,7 +339,8 @@ impl Handle {
         let began = self.shared.trace_time();
         let owner = self.shared.new_owner();
         let lock = self.lease_locks.lock(token).await;
-        let (queue, message) = self.shared.store.take_leased(owner, token)?;
+        let taken = self.shared.store.take_leased(owner, token);
+        let (queue, message) = taken.map_err(|error| self.refusal(error))?;
         let sequence = message.header.id.sequence;
         let held = ClaimedMessages {
             handle: self,
@@ -364,7 +366,7 @@ impl Handle {
             lock: Some(lock),
             new_leases: Vec::new(),
         };
-        commit.finish().await?;
+        commit.finish().await.map_err(|error| self.refusal(error))?;
         self.shared.metrics.settled(By::Application, &done);
         self.shared
             .remember(&queue, &message, &done, Settler::Consumer);

@@ -121,7 +121,10 @@ impl Handle {
             wait.await.ok()
         });
         let hangs = || not_yet("the plugins directory does not answer", "it can be read");
-        looked.await.ok_or_else(hangs)?.ok_or_else(stopping)
+        looked
+            .await
+            .ok_or_else(hangs)?
+            .ok_or_else(|| self.refusal(stopping()))
     }
 
     async fn until_loaded(
@@ -140,11 +143,11 @@ impl Handle {
                 biased;
                 error = self.client_left() => return Err(error),
                 changed = self.shared.clock.timeout(left, loading.changed()) => changed,
-                () = self.shared.reached(Phase::Draining) => return Err(stopping()),
+                () = self.shared.reached(Phase::Draining) => return Err(self.refusal(stopping())),
             };
             changed
                 .ok_or_else(|| still_loading(&plugin, stage))?
-                .map_err(|_| stopping())?;
+                .map_err(|_| self.refusal(stopping()))?;
         }
     }
 }

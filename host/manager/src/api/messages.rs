@@ -54,7 +54,10 @@ impl Handle {
                 counts.put.add(count - repeated);
                 counts.repeated.add(repeated);
             }
-            Err(_) => counts.refused.add(count),
+            Err(error) => {
+                counts.refused.add(count);
+                return Err(self.refusal(error.clone()));
+            }
         }
         answers
     }

@@ -32,6 +32,7 @@ mod dead_letter_counts;
 mod dead_letters;
 mod definitions;
 mod failures;
+mod hosts;
 mod import;
 mod lease_commit;
 mod leases;
@@ -127,15 +128,24 @@ impl Handle {
                     Code::TooManyRequests,
                     "the queue manager has too many commands waiting; try again",
                 ),
-                InboxRefused::Closed => stopping(),
+                InboxRefused::Closed => self.refusal(stopping()),
             })?;
         wait.await.map_err(|_| stopping())
     }
 
+    /// As [`Self::ask`], for what the loop may refuse.
+    async fn try_ask<T>(
+        &self,
+        make: impl FnOnce(Answer<Result<T, ApiError>>) -> Command,
+    ) -> Result<T, ApiError> {
+        self.ask(make).await?.map_err(|error| self.refusal(error))
+    }
+
     pub(crate) fn queue_state(&self, queue: &QueueName) -> Result<Arc<QueueState>, ApiError> {
+        self.check_owner()?;
         self.shared
             .look_up(queue, Arc::clone)
-            .ok_or_else(|| self.shared.unknown_queue(queue))
+            .ok_or_else(|| self.refusal(self.shared.unknown_queue(queue)))
     }
 
     /// All queues, by name.
@@ -194,7 +204,7 @@ impl Handle {
     /// # Errors
     /// `unknown-queue`.
     pub async fn queue(&self, name: QueueName) -> Result<QueueView, ApiError> {
-        self.ask(|answer| Command::Queue(name, answer)).await?
+        self.try_ask(|answer| Command::Queue(name, answer)).await
     }
 
     /// All process definitions, by name.
@@ -223,7 +233,7 @@ impl Handle {
     /// # Errors
     /// `unknown-process`.
     pub async fn process(&self, name: ProcessName) -> Result<ProcessView, ApiError> {
-        self.ask(|answer| Command::Process(name, answer)).await?
+        self.try_ask(|answer| Command::Process(name, answer)).await
     }
 
     /// Why a queue does or does not trigger.
@@ -243,8 +253,8 @@ impl Handle {
         name: QueueName,
         seen: VisibleQueues,
     ) -> Result<Explanation, ApiError> {
-        self.ask(|answer| Command::Explain(name, seen, answer))
-            .await?
+        self.try_ask(|answer| Command::Explain(name, seen, answer))
+            .await
     }
 
     /// Applies a plugin's update; answers when it is durable and in force.
@@ -303,7 +313,8 @@ impl Handle {
     /// # Errors
     /// `unknown-plugin`.
     pub async fn plugin(&self, name: PluginName) -> Result<PluginView, ApiError> {
-        self.ask(|answer| Command::PluginOne(name, answer)).await?
+        self.try_ask(|answer| Command::PluginOne(name, answer))
+            .await
     }
 
     /// The host in numbers.
@@ -353,7 +364,7 @@ impl Handle {
     /// The store's health.
     #[must_use]
     pub fn store_status(&self) -> StoreStatus {
-        self.shared.store.status()
+        self.shared.store_status()
     }
 
     /// Whether work can be taken on: recovered, writing, not stopping.
@@ -364,7 +375,7 @@ impl Handle {
         if self.shared.phase() >= Phase::Draining {
             return Err("the queue manager is stopping".to_owned());
         }
-        match self.shared.store.status().stopped {
+        match self.store_status().stopped {
             None => Ok(()),
             Some(why) => Err(format!(
                 "the store does not write: {}",

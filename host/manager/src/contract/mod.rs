@@ -6,6 +6,7 @@ pub mod command;
 pub mod definition_set;
 pub mod error;
 pub mod failures;
+pub mod hosts;
 pub mod idempotency;
 pub mod numbers;
 pub mod plugin;
@@ -22,4 +23,4 @@ pub mod task_record;
 pub mod time;
 pub(crate) mod trace_headers;
 
-pub use oncue_store::{clock, random};
+pub use oncue_store::{clock, cluster, random};

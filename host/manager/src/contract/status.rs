@@ -385,6 +385,8 @@ pub struct StatusView {
     pub alarms: u64,
     /// `ok`, or why the store does not write.
     pub store: &'static str,
+    /// Who owns the store and who could take over, in a line.
+    pub hosts: String,
     /// Bytes on disk.
     pub disk_used: u64,
     /// Bytes free on that disk.

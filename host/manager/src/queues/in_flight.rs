@@ -14,6 +14,7 @@ use memmap2::MmapMut;
 use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::QueueName;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 /// Messages that can be marked at once. More tasks than this run unmarked: their messages are then
 /// not suspects after a crash, which loses a diagnosis and no message.
@@ -22,14 +23,25 @@ const SLOTS: usize = 8192;
 /// The same without a file.
 const SLOTS_IN_MEMORY: usize = 256;
 
-/// Bytes of one slot: a used flag, the length of the queue's name, origin, sequence, the name.
+/// Bytes of one slot: a used flag, the length of the queue's name, the interrupted count,
+/// origin, sequence, the name.
 const SLOT: usize = 160;
 
 const USED: usize = 0;
 const NAME_LENGTH: usize = 1;
+const INTERRUPTED: usize = 2;
 const ORIGIN: usize = 4;
 const SEQUENCE: usize = 8;
 const NAME: usize = 16;
+
+/// A message that a handler works on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mark {
+    pub queue: QueueName,
+    pub id: MessageId,
+    /// The low byte of its interrupted count then. Once that has risen, the mark is used up.
+    pub interrupted: u8,
+}
 
 /// The file, or nothing for a volatile manager.
 #[derive(Debug)]
@@ -55,7 +67,7 @@ impl InFlight {
     ///
     /// # Errors
     /// The file cannot be made or mapped.
-    pub fn open(path: &Path) -> io::Result<(Self, Vec<(QueueName, MessageId)>)> {
+    pub fn open(path: &Path) -> io::Result<(Self, Vec<Mark>)> {
         let file = OpenOptions::new()
             .read(true)
             .write(true)
@@ -74,6 +86,12 @@ impl InFlight {
         Ok((Self::over(map), found))
     }
 
+    /// What stands in the file, which is left as it is. Nothing if it cannot be read.
+    #[must_use]
+    pub fn peek(path: &Path) -> Vec<Mark> {
+        marked(&std::fs::read(path).unwrap_or_default())
+    }
+
     /// Marks that end with the process, for a simulation.
     pub(crate) fn in_memory() -> io::Result<Self> {
         MmapMut::map_anon(SLOTS_IN_MEMORY * SLOT).map(Self::over)
@@ -88,13 +106,13 @@ impl InFlight {
     }
 
     /// The messages that are marked now.
-    pub(crate) fn marked(&self) -> Vec<(QueueName, MessageId)> {
+    pub(crate) fn marked(&self) -> Vec<Mark> {
         let slots = self.0.as_ref();
         slots.map_or_else(Vec::new, |slots| marked(&slots.lock().map))
     }
 
     /// Marks a message as in flight; answers its slot.
-    pub fn mark(&self, queue: &QueueName, id: MessageId) -> Option<u32> {
+    pub fn mark(&self, queue: &QueueName, id: MessageId, interrupted: u32) -> Option<u32> {
         let mut slots = self.0.as_ref()?.lock();
         let number = slots.free.pop()?;
         let used = u8::from(slots.accuses);
@@ -107,6 +125,7 @@ impl InFlight {
         slot.get_mut(ORIGIN..SEQUENCE)?
             .copy_from_slice(&id.origin.to_le_bytes());
         *slot.get_mut(NAME_LENGTH)? = u8::try_from(name.len()).ok()?;
+        *slot.get_mut(INTERRUPTED)? = interrupted as u8;
         // The flag last: a process that dies in between leaves an empty slot.
         *slot.get_mut(USED)? = used;
         Some(number)
@@ -140,13 +159,13 @@ impl InFlight {
     }
 }
 
-fn marked(map: &[u8]) -> Vec<(QueueName, MessageId)> {
+fn marked(map: &[u8]) -> Vec<Mark> {
     let slots = map.chunks_exact(SLOT);
     let used = slots.filter(|slot| slot.get(USED) == Some(&1));
     used.filter_map(read).collect()
 }
 
-fn read(slot: &[u8]) -> Option<(QueueName, MessageId)> {
+fn read(slot: &[u8]) -> Option<Mark> {
     let length = usize::from(*slot.get(NAME_LENGTH)?);
     let name = std::str::from_utf8(slot.get(NAME..NAME + length)?).ok()?;
     let origin = u32::from_le_bytes(slot.get(ORIGIN..SEQUENCE)?.try_into().ok()?);
@@ -155,7 +174,11 @@ fn read(slot: &[u8]) -> Option<(QueueName, MessageId)> {
         origin,
         sequence: Sequence(sequence),
     };
-    Some((QueueName::new(name).ok()?, id))
+    Some(Mark {
+        queue: QueueName::new(name).ok()?,
+        id,
+        interrupted: *slot.get(INTERRUPTED)?,
+    })
 }
 
 #[cfg(test)]
@@ -174,13 +197,20 @@ mod tests {
         {
             let (file, before) = InFlight::open(&path).expect("open");
             assert!(before.is_empty());
-            let first = file.mark(&queue, id(1));
-            file.mark(&queue, id(2));
+            let first = file.mark(&queue, id(1), 0);
+            file.mark(&queue, id(2), 3);
             file.clear(first);
             // Dropped without clearing: as a killed process leaves it.
         }
         let (_, after) = InFlight::open(&path).expect("open again");
-        assert_eq!(after, [(queue, id(2))]);
+        assert_eq!(
+            after,
+            [Mark {
+                queue,
+                id: id(2),
+                interrupted: 3
+            }]
+        );
         let (_, third) = InFlight::open(&path).expect("open a third time");
         assert!(third.is_empty(), "read once, then forgotten");
     }

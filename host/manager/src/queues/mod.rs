@@ -15,6 +15,7 @@ pub(crate) mod lease_end;
 pub mod pending;
 mod recent;
 mod state;
+mod tenure;
 pub(crate) mod wake;
 
 use std::collections::HashMap;
@@ -36,6 +37,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, broadcast};
 
 use crate::contract::clock::Clock;
+use crate::contract::cluster::Member;
 use crate::contract::error::ApiError;
 use crate::contract::probe::Probe;
 use crate::contract::random::Random;
@@ -65,6 +67,8 @@ const MAX_COMPARED_NAMES: usize = 10_000;
 pub struct ManagerState {
     /// Where messages are.
     pub store: Arc<dyn Store>,
+    /// Where that store is shared.
+    tenure: Option<tenure::Tenure>,
     /// The machine's clocks.
     pub clock: Arc<dyn Clock>,
     pub(crate) random: Random,
@@ -151,6 +155,7 @@ pub enum Phase {
 /// What a [`ManagerState`] is made of; see its fields.
 pub(crate) struct StateParts {
     pub(crate) store: Arc<dyn Store>,
+    pub(crate) member: Option<Arc<Member>>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Random,
     pub(crate) name: String,
@@ -175,6 +180,7 @@ impl ManagerState {
     pub(crate) fn new(parts: StateParts) -> Arc<Self> {
         let StateParts {
             store,
+            member,
             clock,
             random,
             name,
@@ -187,6 +193,7 @@ impl ManagerState {
         } = parts;
         Arc::new(Self {
             store,
+            tenure: member.map(tenure::Tenure::new),
             clock,
             time: SteadyTime::default(),
             name,
@@ -518,6 +525,7 @@ impl ChangeSink for ManagerState {
     }
 
     fn stopped(&self, why: Option<StopReason>) {
+        self.note_store_stop(why);
         self.inbox.push(Event::StoreStopped(why));
     }
 }

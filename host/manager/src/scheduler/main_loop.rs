@@ -27,7 +27,6 @@ use super::schedules::Schedules;
 use super::sweep::Sweep;
 use crate::contract::command::Answer;
 use crate::contract::plugin::PluginUpdate;
-use crate::contract::status::HostEvent;
 use crate::observe::metrics::LoopCounts;
 use crate::queues::event::{Event, Timer};
 use crate::queues::pending::Pending;
@@ -102,6 +101,8 @@ pub struct Manager {
     pub(crate) next_task: TaskId,
     pub(crate) sweep: Sweep,
     pub(crate) alarms: Alarms,
+    pub(crate) host_alarms: super::host_alarms::Onsets,
+    pub(crate) store_state: super::store_state::StoreState,
     pub(crate) alarm_queues: super::alarm_queues::AlarmQueues,
     pub(crate) targets: super::targets::Targets,
     pub(crate) schedules: Schedules,
@@ -140,6 +141,7 @@ impl Manager {
         let now = self.read_clocks();
         self.host.draining =
             self.shared.phase() != Phase::Running && !canary("start-while-draining");
+        self.check_lease(now);
         self.poll_commits();
         // First what time alone has changed, so that the rule sees the state as it is now.
         let due = self.apply_due(now);
@@ -172,6 +174,7 @@ impl Manager {
             self.limit_suspect_turn(now);
             self.check_clock_alarm(now);
             self.check_damage_alarm(now);
+            self.check_host_alarms(now);
             self.check_schedule_alarms(now);
             self.sweep_targets(now);
             self.forget_past_alarms(now);
@@ -203,7 +206,7 @@ impl Manager {
         if let Some(look) = self.schedules.next_look() {
             next = next.min(self.shared.time.skew().to_steady(look));
         }
-        if !self.behind_suspect.is_empty() {
+        if !self.behind_suspect.is_empty() || self.store_state.is_untold() {
             next = next.min(now.after(super::suspects::LOOK_PERIOD));
         }
         match due {
@@ -264,22 +267,7 @@ impl Manager {
             Event::TaskEnded(_) if canary("forget-step-68") => {}
             Event::TaskEnded(end) => self.task_ended(*end, now),
             Event::Command(command) => self.command(*command, now),
-            Event::StoreStopped(why) => {
-                self.host.store_stopped = why.is_some();
-                let state = crate::contract::status::store_word(why);
-                if why.is_some() {
-                    tracing::error!(state, "the store does not write");
-                } else {
-                    tracing::info!("the store writes again");
-                    // This turn has passed over what fell due meanwhile.
-                    if !canary("freed-disk-leaves-dues") {
-                        self.shared.inbox.wake_loop();
-                    }
-                }
-                self.shared.emit(|| HostEvent::Store { state, time: now });
-                self.check_store_alarm(why.is_some().then_some(state), now);
-                self.ask_all();
-            }
+            Event::StoreStopped(why) => self.store_told(why, now),
         }
     }
 

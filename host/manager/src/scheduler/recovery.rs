@@ -17,10 +17,12 @@ use oncue_core::trigger::{ControlRecord, TaskId};
 use oncue_core::unit_of_work::{RecordKind, Settle, Unit};
 use oncue_store::{MessageState, Recovered};
 
+use super::inheritance::Inheritance;
 use super::main_loop::Manager;
 use super::rows::{HOST_ROW, HostRow, ProcessRow, QueueRow, TASKS_PER_START, row};
 use crate::contract::error::ApiError;
 use crate::queues::QueueState;
+use crate::queues::in_flight::Mark;
 
 /// Different rows of queues that are remembered while the rest are read.
 const MAX_KNOWN_ROWS: usize = 1000;
@@ -30,7 +32,7 @@ impl Manager {
     pub(crate) async fn take_over(
         &mut self,
         recovered: &Recovered,
-        in_flight: &[(QueueName, MessageId)],
+        in_flight: &[Mark],
     ) -> Result<(), ApiError> {
         self.recover(recovered)?;
         self.notice_upgrade(recovered);
@@ -38,6 +40,7 @@ impl Manager {
         attach(self);
         self.suspect(in_flight).await?;
         self.follow_wall_clock();
+        Inheritance::pass_on(&self.shared);
         self.prepare(recovered).await
     }
 
@@ -172,19 +175,25 @@ impl Manager {
         ))
     }
 
+    /// Whether another owner has counted the crash that left this mark.
+    fn is_used_up(&self, mark: &Mark) -> Result<bool, ApiError> {
+        let found = self.shared.store.find(&mark.queue, mark.id)?;
+        Ok(found.is_none_or(|it| it.message.attempts.interrupted_count as u8 != mark.interrupted))
+    }
+
     /// Messages that were in flight at an unclean end: each becomes a suspect, and is charged only
     /// when it was the only suspect in flight.
-    pub(crate) async fn suspect(
-        &mut self,
-        in_flight: &[(QueueName, MessageId)],
-    ) -> Result<(), ApiError> {
+    pub(crate) async fn suspect(&mut self, in_flight: &[Mark]) -> Result<(), ApiError> {
         let owner = self.shared.new_owner();
         let mut taken = Vec::new();
-        for (queue, id) in in_flight {
+        for mark @ Mark { queue, id, .. } in in_flight {
             if self.queues.get(queue).is_none() || canary("suspects-forgotten") {
                 continue;
             }
             if !self.is_free(queue, *id)? && !canary("settled-message-suspected") {
+                continue;
+            }
+            if self.shared.member().is_some() && self.is_used_up(mark)? {
                 continue;
             }
             if let Some(message) = self.shared.store.take_any(owner, queue, *id)? {

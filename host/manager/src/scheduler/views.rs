@@ -189,7 +189,7 @@ impl Manager {
             owed: counted.saturating_sub(u64::from(entry.gate.starting())),
             verdict: word(&verdict),
             reason: verdict.reason().map(HoldReason::as_str),
-            reason_text: verdict.reason().map(ToString::to_string),
+            reason_text: verdict.reason().map(|reason| self.reason_text(reason)),
             control: entry.gate.control().as_str(),
             start_owed: entry.gate.start_owed(),
             paused: entry.paused,
@@ -281,7 +281,10 @@ impl Manager {
             verdict: word(&explained.verdict),
             reason: explained.verdict.reason().map(HoldReason::as_str),
             sentence: self.sentence(name, &explained.verdict, seen, now),
-            conditions: conditions.chain(self.served_condition(entry)).collect(),
+            conditions: conditions
+                .chain(self.served_condition(entry))
+                .chain(self.owner_condition())
+                .collect(),
             last_trace: note.trace.numbers(),
             last_fired: self.shared.to_wall(entry.gate.last_fired()),
             next_check: self.shared.to_wall(note.next_check),
@@ -305,7 +308,7 @@ impl Manager {
             }
             Verdict::Hold { reason, until } => (reason, until),
         };
-        let mut sentence = format!("queue \"{name}\" is held: {reason}");
+        let mut sentence = format!("queue \"{name}\" is held: {}", self.reason_text(reason));
         sentence.push_str(&self.holders(name, reason, seen, now));
         if self.behind_suspect.contains(name) {
             sentence.push_str(
@@ -367,7 +370,7 @@ impl Manager {
     }
 
     fn status_view(&self, now: Timestamp) -> StatusView {
-        let store = self.shared.store.status();
+        let store = self.shared.store_status();
         let depth = |entry: &QueueEntry| u64::try_from(entry.counts.depth()).unwrap_or(0);
         let dead_letters = self.queues.get(&QueueName::dead_letter()).map_or(0, depth);
         StatusView {
@@ -391,6 +394,7 @@ impl Manager {
             dead_letters,
             alarms: self.shared.alarm_counts.active(),
             store: crate::contract::status::store_word(store.stopped),
+            hosts: self.shared.hosts().summary,
             disk_used: store.disk_used,
             disk_free: store.disk_free,
             commits: store.commits,

@@ -370,6 +370,9 @@ impl<H: Handler> Drain<'_, H> {
             // What is under way has slots, too.
             session.caught_up().await?;
         }
+        if session.shared.is_lease_lapsed() {
+            return Ok(Settled::NotTried);
+        }
         let Some((delivered, savepoint)) = mark_in_flight(session, index) else {
             return Ok(Settled::NotTried);
         };
@@ -411,6 +414,7 @@ impl<H: Handler> Drain<'_, H> {
         if is_blamed(&report.end) {
             session.in_flight_is_durable().await?;
         }
+        let report = session.excused(&report).unwrap_or(report);
         Ok(failed_call(session, &delivered, &savepoint, &report))
     }
 }
@@ -427,8 +431,7 @@ fn mark_in_flight(session: &TaskSession, index: usize) -> Option<(Arc<Delivered>
     let mut unit = session.unit.lock();
     let taken = unit.taken.get_mut(index)?;
     let delivered = Arc::clone(&taken.delivered);
-    let header = &delivered.message.header;
-    taken.in_flight = session.shared.in_flight.mark(&delivered.queue, header.id);
+    taken.in_flight = session.mark(&delivered);
     begin_call(session, &mut unit, &delivered);
     let savepoint = unit.savepoint();
     Some((delivered, savepoint))

@@ -90,6 +90,9 @@ impl Rollout {
             }
             session.caught_up().await?;
             session.in_flight_is_durable().await?;
+            if let Some(excused) = session.excused(&report) {
+                return Ok(excused);
+            }
             let outcome = session.outcome(&report.end);
             if matches!(outcome, Outcome::Cancelled | Outcome::StateConflict) {
                 return Ok(report);

@@ -60,6 +60,8 @@ pub struct TaskSession {
     /// Set by the manager: end at the next unit boundary.
     boundary_stop: AtomicBool,
     boundary: Notify,
+    /// The lease of a shared store lapsed while it ran.
+    pub(crate) met_lapse: AtomicBool,
     first_answered: AtomicBool,
     /// It has looked for a message at least once.
     tried: AtomicBool,
@@ -135,6 +137,7 @@ impl TaskSession {
             traced: Mutex::new(None),
             boundary_stop: AtomicBool::new(false),
             boundary: Notify::new(),
+            met_lapse: AtomicBool::new(false),
             first_answered: AtomicBool::new(false),
             tried: AtomicBool::new(false),
             served: AtomicU32::new(0),
@@ -208,15 +211,16 @@ impl TaskSession {
         &self.boundary
     }
 
-    /// True when no further unit should begin: the manager asked, the host is stopping, the task
-    /// deadline is over, or the quantum is spent while another queue is held for want of resources.
+    /// True when no further unit should begin: the manager asked, the host is stopping or may
+    /// have lost the store, the task deadline is over, or the quantum is spent while another queue
+    /// is held for want of resources.
     #[must_use]
     pub fn should_end(&self) -> bool {
         if self.boundary_stop.load(Ordering::SeqCst) || self.shared.phase() != Phase::Running {
             return true;
         }
         let ran = self.shared.now().since(self.started);
-        if ran >= self.spec.attributes.task_deadline {
+        if ran >= self.spec.attributes.task_deadline || self.shared.is_lease_lapsed() {
             return true;
         }
         let served = self.served.load(Ordering::Relaxed);
@@ -331,10 +335,7 @@ impl TaskSession {
         };
         let delivered = self.deliver(queue_state, message);
         self.shared.metrics.handlers.got.add(1);
-        let slot = self
-            .shared
-            .in_flight
-            .mark(&queue_state.name, delivered.message.header.id);
+        let slot = self.mark(&delivered);
         unit.got(Arc::clone(&delivered), slot);
         if self.spec.component.style.works_the_queue() {
             match &mut unit.trace {

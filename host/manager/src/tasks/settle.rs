@@ -154,6 +154,34 @@ impl TaskSession {
         }
     }
 
+    /// Marks a message as in flight; answers its slot.
+    #[inline]
+    pub(super) fn mark(&self, delivered: &Delivered) -> Option<u32> {
+        let message = &delivered.message;
+        let interrupted = message.attempts.interrupted_count;
+        self.shared
+            .in_flight
+            .mark(&delivered.queue, message.header.id, interrupted)
+    }
+
+    /// A failed call as the host's failure, if the lease lapsed under this task: the handler may
+    /// have waited in vain for a commit or a reply. The task ends with it.
+    pub(super) fn excused(&self, report: &CallReport) -> Option<CallReport> {
+        let lapsed = self.met_lapse.load(Ordering::SeqCst) || self.shared.is_lease_lapsed();
+        if !(lapsed && is_blamed(&report.end)) {
+            return None;
+        }
+        self.stop_at_boundary();
+        Some(CallReport {
+            end: CallEnd::HostFailed(format!(
+                "not charged, since the host lost touch with the shared store: {}",
+                detail(&report.end)
+            )),
+            fuel: report.fuel,
+            log_tail: report.log_tail.clone(),
+        })
+    }
+
     /// Notes in the task's record how an attempt on a message failed.
     pub(crate) fn note_failure(&self, delivered: &Delivered, end: &CallEnd) {
         let id = Some(delivered.message.header.id);
@@ -165,6 +193,8 @@ impl TaskSession {
     /// Undoes the open unit after a failure, with blame: one message is charged; of several none
     /// is, and they are tried one by one from now on. A `depth` start's unit is charged as a whole.
     pub(crate) async fn undo_unit(&self, report: &CallReport) {
+        let excused = self.excused(report);
+        let report = excused.as_ref().unwrap_or(report);
         self.keep_failure(report, None);
         let taken: Vec<Arc<Delivered>> = {
             let mut unit = self.unit.lock();

@@ -42,6 +42,7 @@ mod rig;
 mod rollouts;
 mod scheduler;
 mod schedules;
+mod shared;
 mod steps;
 mod stored_data;
 mod targets;

@@ -9,6 +9,7 @@
 //! says how long the host was down. After a boot only the wall clock can; it is believed unless it
 //! is behind the note, or may have been corrected after a step back.
 
+mod database;
 mod wall;
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use super::clock::{Clock, Uptime};
 
+pub(crate) use database::DatabaseClock;
 pub(crate) use wall::ToWall;
 
 /// The clocks may be so far apart before the skew follows, milliseconds.
@@ -70,6 +72,15 @@ impl TimeNote {
         }
     }
 
+    /// The later of two notes.
+    pub(crate) fn or_later(self, other: Self) -> Self {
+        if other.steady > self.steady {
+            other
+        } else {
+            self
+        }
+    }
+
     /// Steady time at a later reading, if that is of the same boot.
     fn steady_by_uptime(&self, reading: &Reading) -> Option<Timestamp> {
         let passed = reading.uptime.as_ref()?.since(self.uptime.as_ref()?)?;
@@ -88,7 +99,10 @@ impl TimeNote {
         let steady = skew.unwrap_or(&self.skew).to_steady(wall).max(self.steady);
         if self.uptime.is_some() {
             let seconds = steady.since(self.steady) / 1_000;
-            tracing::info!(seconds, "the downtime over a boot is taken from the clock");
+            tracing::info!(
+                seconds,
+                "the time since the last run is taken from the clock"
+            );
         }
         steady
     }

@@ -1,0 +1,158 @@
+//! Every alarm with its name and its cure.
+
+macro_rules! alarms {
+    ($($(#[$doc:meta])* $alarm:ident = $name:literal, $cure:literal;)+) => {
+        /// Every alarm.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum Alarm {
+            $($(#[$doc])* $alarm,)+
+        }
+
+        impl Alarm {
+            /// All of them, in the order of the documentation.
+            pub const ALL: &[Self] = &[$(Self::$alarm),+];
+
+            /// The permanent name.
+            #[must_use]
+            pub const fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$alarm => $name,)+
+                }
+            }
+
+            const fn cure_of_any(self) -> &'static str {
+                match self {
+                    $(Self::$alarm => $cure,)+
+                }
+            }
+        }
+    };
+}
+
+alarms! {
+    /// The oldest message that counts is old, and nothing serves the queue.
+    OldestWaiting = "oldest-waiting",
+        "ask oncue explain {name} what holds it; alarm-oldest sets the age";
+    /// Messages wait, and none was got for the service interval.
+    ServiceInterval = "service-interval",
+        "see what its tasks do (oncue tasks --queue {name}), or whether its consumers are gone";
+    /// The queue is nearly full.
+    DepthHigh = "depth-high",
+        "drain it faster (max-tasks), or raise max-depth; alarm-depth-high sets the level";
+    /// It was nearly full and is no longer. News that nobody need act on.
+    DepthLow = "depth-low",
+        "nothing: puts have room again";
+    /// A put was refused because the queue is full.
+    QueueFull = "queue-full",
+        "drain it or raise max-depth; its putters are being refused";
+    /// A start is held for a reason that does not go away by itself.
+    HeldByError = "held-by-error",
+        "ask oncue explain {name}; bind a process, or bring its component in order";
+    /// Messages are set aside because nothing could take them.
+    ParkedMessage = "parked-message",
+        "make room in the dead-letter queue, or name a backout queue";
+    /// Dead letters wait to be looked at.
+    DeadLetter = "dead-letter",
+        "look at them (oncue dlq list, oncue dlq show), then redrive or discard them";
+    /// A scheduled put was refused.
+    ScheduleRefused = "schedule-refused",
+        "enable put, or make room in the queue; it is tried again until the next time is due";
+    /// A plugin was refused.
+    Quarantined = "quarantined",
+        "see oncue plugin show {name} for the reason, and drop a version that is in order";
+    /// The store does not write.
+    StoreStopped = "store-stopped",
+        "free disk space; after a failed sync look at the disk and restart the host";
+    /// The store has met damage since the host started.
+    StoreDamaged = "store-damaged",
+        "check the disk and stop the host; restore a backup, or keep what can be read: oncue \
+         repair --accept-loss";
+    /// The tokens file is there and cannot be used.
+    TokensUnusable = "tokens-unusable",
+        "mend the owner, mode or text of tokens.toml; the host reads it again by itself";
+    /// The wall clock was set within the last hour.
+    ClockStepped = "clock-stepped",
+        "check that the clock is right, and have a time service slew it; over after an hour";
+    /// A schedule puts to a queue for which no task could be started.
+    ScheduleUnserved = "schedule-unserved",
+        "ask oncue explain {name}; bind a process, or set trigger to none if applications get \
+         its messages";
+    /// Most messages for a target fail, and its queues wait.
+    CircuitOpen = "circuit-open",
+        "see why (oncue tasks --failed); it ends when a probe succeeds, and oncue target probe \
+         {name} tries now";
+    /// The owner of a shared store cannot reach its database.
+    DatabaseUnreachable = "database-unreachable",
+        "check the database and the network; hosts go on by themselves when it answers";
+    /// No other host could take over the shared store.
+    NoFollower = "no-follower",
+        "start another host on this store, or see what holds the followers: oncue hosts";
+    /// A follower runs and cannot take over.
+    HostLagging = "host-lagging",
+        "read that host's log; check its disk, its load and its line to the database";
+    /// A host has vanished without stopping in order.
+    HostSilent = "host-silent",
+        "start it again, or mend its line to the database; it is forgotten after an hour";
+    /// Running hosts share a name.
+    DuplicateHostName = "duplicate-host-name",
+        "restart one of them with another host-name";
+    /// An owner lost the store within the last hour.
+    UnplannedTakeover = "unplanned-takeover",
+        "find the cause in the logs of the last owner and the database; over after an hour";
+}
+
+/// In the text of a cure, the queue or the plugin that the alarm is about.
+const NAME: &str = "{name}";
+
+impl Alarm {
+    /// What to do about it, when it is about the queue or the plugin of that name. An alarm of the
+    /// host names nothing.
+    #[must_use]
+    pub fn cure(self, name: &str) -> String {
+        self.cure_of_any().replace(NAME, name)
+    }
+
+    /// A person must act: nothing else ends it.
+    #[must_use]
+    pub const fn needs_a_person(self) -> bool {
+        matches!(
+            self,
+            Self::HeldByError
+                | Self::ParkedMessage
+                | Self::Quarantined
+                | Self::StoreStopped
+                | Self::StoreDamaged
+                | Self::TokensUnusable
+                | Self::ScheduleUnserved
+                | Self::DuplicateHostName
+        )
+    }
+
+    /// Its place in a [`Watch`]. Only alarms of queues have one.
+    pub(super) const fn bit(self) -> u16 {
+        match self {
+            Self::Quarantined
+            | Self::StoreStopped
+            | Self::StoreDamaged
+            | Self::TokensUnusable
+            | Self::ClockStepped
+            | Self::CircuitOpen
+            | Self::DatabaseUnreachable
+            | Self::NoFollower
+            | Self::HostLagging
+            | Self::HostSilent
+            | Self::DuplicateHostName
+            | Self::UnplannedTakeover => 0,
+            Self::OldestWaiting => 1,
+            Self::ServiceInterval => 1 << 1,
+            Self::DepthHigh => 1 << 2,
+            Self::DepthLow => 1 << 3,
+            Self::QueueFull => 1 << 4,
+            Self::HeldByError => 1 << 5,
+            Self::ParkedMessage => 1 << 6,
+            Self::DeadLetter => 1 << 7,
+            Self::ScheduleRefused => 1 << 8,
+            Self::ScheduleUnserved => 1 << 9,
+        }
+    }
+}

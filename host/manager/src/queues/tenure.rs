@@ -1,0 +1,76 @@
+//! This manager's turn as the owner of a shared store, as any thread sees it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use oncue_store::{StopReason, StoreStatus};
+
+use super::{ManagerState, Phase};
+use crate::contract::cluster::{Member, Role};
+use crate::contract::hosts::HostsView;
+
+pub(crate) struct Tenure {
+    member: Arc<Member>,
+    /// The member outlives this manager, and may own the store again for another one.
+    is_over: AtomicBool,
+}
+
+impl Tenure {
+    pub(super) fn new(member: Arc<Member>) -> Self {
+        Self {
+            member,
+            is_over: AtomicBool::new(false),
+        }
+    }
+
+    fn is_lapsed(&self) -> bool {
+        self.is_over.load(Ordering::Acquire) || !self.member.is_confirmed()
+    }
+
+    fn has_ended(&self) -> bool {
+        self.is_over.load(Ordering::Acquire)
+            || (!self.member.is_confirmed() && *self.member.role().borrow() != Role::Owning)
+    }
+}
+
+impl ManagerState {
+    pub(crate) fn member(&self) -> Option<&Arc<Member>> {
+        self.tenure.as_ref().map(|tenure| &tenure.member)
+    }
+
+    pub(crate) fn hosts(&self) -> HostsView {
+        match self.member() {
+            Some(member) => HostsView::of(member),
+            None => HostsView::alone(&self.name),
+        }
+    }
+
+    /// Whether another host may own the store by now. It asks the clock, since a process that was
+    /// frozen runs on before the store has noticed.
+    #[inline]
+    pub(crate) fn is_lease_lapsed(&self) -> bool {
+        self.tenure.as_ref().is_some_and(Tenure::is_lapsed)
+    }
+
+    /// Whether requests are for the next owner.
+    #[inline]
+    pub(crate) fn has_moved(&self) -> bool {
+        let tenure = self.tenure.as_ref();
+        tenure.is_some_and(|tenure| tenure.has_ended() || self.phase() == Phase::Cancelling)
+    }
+
+    /// The store's own, with a lapse that it has not noticed yet.
+    pub(crate) fn store_status(&self) -> StoreStatus {
+        let mut status = self.store.status();
+        let lapse = self.is_lease_lapsed().then_some(StopReason::Unconfirmed);
+        status.stopped = status.stopped.or(lapse);
+        status
+    }
+
+    pub(super) fn note_store_stop(&self, why: Option<StopReason>) {
+        if let (Some(tenure), Some(StopReason::Moved | StopReason::Closed)) = (&self.tenure, why) {
+            tenure.is_over.store(true, Ordering::Release);
+            self.stop.notify_waiters();
+        }
+    }
+}

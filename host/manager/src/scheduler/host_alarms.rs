@@ -1,0 +1,137 @@
+//! Alarms about the hosts of a shared store. Its owner raises them.
+
+use std::collections::BTreeMap;
+
+use oncue_core::alarm::{Alarm, coarse};
+use oncue_core::time::{Millis, Timestamp};
+use oncue_store::StopReason;
+
+use super::alarms::Subject;
+use super::main_loop::Manager;
+use crate::contract::hosts::{HostRole, HostsView};
+
+/// Since when the cause of each alarm has lasted.
+pub(crate) type Onsets = BTreeMap<Alarm, Timestamp>;
+
+/// Leases in which a follower may restart and catch up without an alarm.
+const RESTART_LEASES: u64 = 6;
+
+/// Leases after which the roster is true again, when a host or the database has come back.
+const ROSTER_LEASES: u64 = 2;
+
+/// How long the alarm of a take-over stands, milliseconds.
+const TAKEOVER_TIME: Millis = 3_600_000;
+
+/// Hosts that one alarm names.
+const MAX_NAMED: usize = 10;
+
+impl Manager {
+    pub(super) fn check_host_alarms(&mut self, now: Timestamp) {
+        let Some(member) = self.shared.member().filter(|_| !self.shared.has_moved()) else {
+            return;
+        };
+        let (view, lease) = (HostsView::of(member), member.lease().as_millis() as Millis);
+        let is_away = self.store_state.stopped == Some(StopReason::Unconfirmed);
+        let away = (is_away || view.database_error.is_some()).then(|| {
+            let why = view
+                .database_error
+                .as_deref()
+                .unwrap_or("it does not confirm the lease");
+            format!(
+                "host \"{}\" cannot reach the database: {why}",
+                view.answered_by
+            )
+        });
+        let is_stale = away.is_some();
+        let grace = if is_away { 0 } else { lease };
+        self.turn_after(Alarm::DatabaseUnreachable, away, grace, now);
+        if is_stale {
+            return;
+        }
+        let causes = [
+            (Alarm::NoFollower, no_follower(&view), RESTART_LEASES),
+            (Alarm::HostLagging, lagging(&view), RESTART_LEASES),
+            (Alarm::HostSilent, silent(&view), ROSTER_LEASES),
+            (Alarm::DuplicateHostName, namesakes(&view), ROSTER_LEASES),
+            (
+                Alarm::UnplannedTakeover,
+                unplanned(&view, self.shared.to_wall(now)),
+                0,
+            ),
+        ];
+        for (alarm, cause, leases) in causes {
+            self.turn_after(alarm, cause, leases * lease, now);
+        }
+    }
+
+    /// Raises an alarm whose cause has lasted for `grace`, or clears one that has no cause.
+    fn turn_after(&mut self, alarm: Alarm, cause: Option<String>, grace: Millis, now: Timestamp) {
+        if cause.is_none() {
+            self.host_alarms.remove(&alarm);
+        } else if now.since(*self.host_alarms.entry(alarm).or_insert(now)) < grace {
+            return;
+        }
+        self.turn_listed(Subject::Host, alarm, cause, now);
+    }
+}
+
+fn listed(facts: impl Iterator<Item = String>) -> Option<String> {
+    facts
+        .take(MAX_NAMED)
+        .reduce(|all, fact| format!("{all}; {fact}"))
+}
+
+fn no_follower(view: &HostsView) -> Option<String> {
+    let owner = &view.answered_by;
+    (view.candidates() == 0).then(|| format!("no follower could take over if \"{owner}\" failed"))
+}
+
+fn lagging(view: &HostsView) -> Option<String> {
+    listed(view.hosts.iter().filter_map(|host| {
+        let (name, why, lag) = (&host.name, host.trouble.as_ref()?, coarse(host.lag?));
+        Some(format!(
+            "host \"{name}\" cannot take over: {why} (lag {lag})"
+        ))
+    }))
+}
+
+fn silent(view: &HostsView) -> Option<String> {
+    listed(view.with_role(HostRole::Silent).map(|host| {
+        format!(
+            "host \"{}\" has been silent for {}",
+            host.name,
+            coarse(host.heard_age)
+        )
+    }))
+}
+
+fn namesakes(view: &HostsView) -> Option<String> {
+    let mut urls: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for host in &view.hosts {
+        urls.entry(&host.name)
+            .or_default()
+            .extend(host.url.as_deref());
+    }
+    urls.retain(|_, urls| urls.len() > 1);
+    listed(urls.iter().map(|(name, urls)| {
+        format!(
+            "the hosts at {} share the name \"{name}\"",
+            urls.join(" and ")
+        )
+    }))
+}
+
+fn unplanned(view: &HostsView, wall: Timestamp) -> Option<String> {
+    let all = view.takeovers.iter();
+    let mut recent = all.filter(|it| !it.planned && wall.0.abs_diff(it.time.0) < TAKEOVER_TIME);
+    let last = recent.next()?;
+    let (to, from) = (&last.to, last.from.as_deref().unwrap_or_default());
+    let more = match recent.count() {
+        0 => String::new(),
+        count => format!("; {count} more within the hour"),
+    };
+    Some(format!(
+        "host \"{to}\" took over from \"{from}\": {} [{}]{more}",
+        last.detail, last.reason
+    ))
+}

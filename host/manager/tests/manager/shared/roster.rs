@@ -1,0 +1,85 @@
+//! What people see of the hosts, and the alarms about them.
+
+use oncue_manager::contract::hosts::HostsView;
+
+use super::{HOUR, Owner, World};
+
+fn raised(owner: &mut Owner) -> Vec<&'static str> {
+    let handle = owner.rig.handle.clone();
+    let alarms = owner.rig.ask(handle.alarms()).unwrap().alarms;
+    let mut names: Vec<_> = alarms.iter().map(|it| it.alarm).collect();
+    names.sort_unstable();
+    names
+}
+
+#[test]
+fn a_follower_is_missed_after_a_grace_and_shown_as_ready_lagging_or_silent() {
+    let world = World::new();
+    let mut a = world.own("a", 0);
+    world.pass(29, &mut a, || ());
+    assert!(raised(&mut a).is_empty());
+    world.pass(2, &mut a, || ());
+    assert_eq!(raised(&mut a), ["no-follower"]);
+
+    let mut b = world.join("b", -HOUR);
+    world.pass(1, &mut a, || _ = b.follow());
+    assert!(raised(&mut a).is_empty());
+    for view in [a.rig.handle.hosts(), HostsView::of(&b.member)] {
+        assert_eq!(view.summary, "a owns the store; 1 follower can take over");
+        assert_eq!(
+            (view.hosts[1].lag, view.hosts[1].clock_offset),
+            (Some(0), -HOUR)
+        );
+    }
+
+    world.pass(40, &mut a, || drop(b.member.refresh()));
+    assert_eq!(raised(&mut a), ["host-lagging", "no-follower"]);
+    let detail = a.rig.alarm("host-lagging").unwrap().detail;
+    assert_eq!(
+        detail,
+        "host \"b\" cannot take over: its copy is behind (lag 40s)"
+    );
+
+    world.pass(20, &mut a, || ());
+    assert_eq!(raised(&mut a), ["host-silent", "no-follower"]);
+    let mut again = world.join("b", 0);
+    world.pass(1, &mut a, || _ = again.follow());
+    assert!(raised(&mut a).is_empty());
+}
+
+#[test]
+fn two_running_hosts_of_one_name_are_an_alarm() {
+    let world = World::new();
+    let (mut a, mut twin) = (world.own("a", 0), world.join("a", 0));
+    world.pass(12, &mut a, || _ = twin.follow());
+    assert_eq!(raised(&mut a), ["duplicate-host-name"]);
+}
+
+#[test]
+fn an_unplanned_takeover_is_an_alarm_for_an_hour() {
+    let world = World::new();
+    world.own("a", 0).kill();
+    let mut b = world.own("b", HOUR);
+    world.pass(1, &mut b, || ());
+    let detail = b.rig.alarm("unplanned-takeover").unwrap().detail;
+    assert!(
+        detail.contains("from \"a\"") && detail.contains("lease-expired"),
+        "{detail}"
+    );
+    world.freeze(HOUR.unsigned_abs());
+    world.pass(1, &mut b, || ());
+    assert!(b.rig.alarm("unplanned-takeover").is_none());
+}
+
+#[test]
+fn a_roster_that_cannot_be_read_is_one_alarm_and_accuses_no_host() {
+    let world = World::new();
+    let mut a = world.own("a", 0);
+    world.database.0.lock().is_away = true;
+    world.pass(40, &mut a, || ());
+    assert_eq!(raised(&mut a), ["database-unreachable"]);
+    assert_eq!(
+        a.rig.handle.hosts().summary,
+        "a cannot reach the database: connection refused"
+    );
+}
