@@ -71,3 +71,38 @@ tests:
             exp_annotations:
               summary: "alarm dead-letter has stood for a day on a"
               description: "It was told when it was raised. `oncue alarms` says what to do."
+  - interval: 1m
+    input_series:
+      - series: 'oncue_host_role{job="oncue", instance="a", role="owner"}'
+        values: "1 0x20"
+      - series: 'oncue_host_role{job="oncue", instance="b", role="owner"}'
+        values: "0 1 1 1 0x20"
+      - series: 'oncue_database_unreachable{instance="a"}'
+        values: "0 1x20"
+      - series: 'oncue_host_clock_offset_seconds{instance="a"}'
+        values: "-3600x20"
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: OncueNoOwner
+        exp_alerts: []
+      - eval_time: 15m
+        alertname: OncueNoOwner
+        exp_alerts:
+          - exp_labels: { severity: critical, job: oncue }
+            exp_annotations:
+              summary: "no host of oncue owns the store"
+              description: "No message moves. `oncue hosts` says why; check the database."
+      - eval_time: 15m
+        alertname: OncueDatabaseUnreachable
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: "a cannot reach the database"
+              description: "It cannot take over. `oncue hosts` on that host has the error."
+      - eval_time: 15m
+        alertname: OncueClockOff
+        exp_alerts:
+          - exp_labels: { severity: info, instance: a }
+            exp_annotations:
+              summary: "the clock of a differs from the database's"
+              description: "Run a time service on both machines."

@@ -11,11 +11,33 @@ groups:
           summary: "{{ $labels.instance }} does not answer"
           description: "No scrape for a minute. `systemctl status oncue`, then its log."
       - alert: OncueStoreStopped
-        expr: max by (instance, reason) (oncue_store_stopped) > 0
+        expr: max by (instance, reason) (oncue_store_stopped{reason!~"unconfirmed|moved"}) > 0
         labels: { severity: critical }
         annotations:
           summary: "the store of {{ $labels.instance }} does not write ({{ $labels.reason }})"
           description: "full: make room on its disk, it goes on by itself. sync-failed: look at the disk, then restart the host."
+      # For a shared store, whose hosts are one job.
+      - alert: OncueNoOwner
+        expr: max by (job) (oncue_host_role{role="owner"}) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "no host of {{ $labels.job }} owns the store"
+          description: "No message moves. `oncue hosts` says why; check the database."
+      - alert: OncueDatabaseUnreachable
+        expr: max by (instance) (oncue_database_unreachable) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach the database"
+          description: "It cannot take over. `oncue hosts` on that host has the error."
+      - alert: OncueClockOff
+        expr: max by (instance) (abs(oncue_host_clock_offset_seconds)) > 5
+        for: 10m
+        labels: { severity: info }
+        annotations:
+          summary: "the clock of {{ $labels.instance }} differs from the database's"
+          description: "Run a time service on both machines."
       - alert: OncueDiskLow
         expr: min by (instance) (oncue_disk_free_bytes) < 1e9
         for: 5m

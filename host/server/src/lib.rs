@@ -47,6 +47,7 @@ mod failures;
 mod files;
 mod front;
 mod guard;
+mod hosts;
 mod json_answer;
 mod listener;
 mod openapi;

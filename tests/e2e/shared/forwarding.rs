@@ -276,7 +276,7 @@ fn a_follower_lets_nobody_in_whom_it_or_the_owner_would_refuse() {
         "b",
         &["--store-lease", "5s", "--auth", "off"],
     );
-    for path in ["/v1/queues", "/v1/doctor", "/metrics"] {
+    for path in ["/v1/queues", "/v1/doctor", "/v1/hosts", "/metrics"] {
         open.get(path).expect(401);
         open.request("GET", path, &admin, b"").unwrap().expect(200);
     }

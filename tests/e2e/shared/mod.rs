@@ -7,3 +7,4 @@ mod forwarding;
 mod handover;
 mod hosts;
 mod joining;
+mod watching;

@@ -13,7 +13,7 @@ const GROUPS: [(&str, &str); 6] = [
     ),
     (
         "See what happens",
-        "status top explain alarms tasks task logs ledger check",
+        "status top explain alarms hosts tasks task logs ledger check",
     ),
     ("Write handlers", "new dev run test replay wit"),
     ("Run a host", "serve handover config doctor token audit"),

@@ -263,6 +263,8 @@ pub(crate) enum Command {
     Doctor(serve::DoctorArgs),
     /// List the alarms that are raised, each with what to do about it
     Alarms,
+    /// Show who owns the store, who could take over, and the last take-overs
+    Hosts,
     /// Make, list and revoke the tokens of a data directory
     #[command(subcommand, after_long_help = token::EXAMPLES)]
     Token(token::TokenCommand),

@@ -19,6 +19,7 @@ mod export;
 mod failures;
 mod get;
 mod handover;
+mod hosts;
 mod import;
 mod lease;
 mod lineage;
@@ -128,6 +129,7 @@ fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
         Command::Check(command) => check::run(context, command),
         Command::Doctor(args) => doctor::run(context, cli, args),
         Command::Alarms => alarms::run(context),
+        Command::Hosts => hosts::run(context),
         Command::Wit(args) => oncue_authors::commands::wit::run(&context.screen, args),
         Command::Completions(args) => shell::completions(context, args),
         Command::Man(args) => shell::man(context, args),

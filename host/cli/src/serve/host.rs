@@ -25,6 +25,9 @@ use super::{Home, home, machine};
 use crate::commands::doctor;
 use crate::config::Config;
 
+/// In the data directory.
+pub(super) const IN_FLIGHT_FILE: &str = "in-hand";
+
 /// Opens the store. A second host over the same directory is refused here.
 fn open_store(config: &Config, home: &Home) -> Result<Arc<dyn Store>, Failure> {
     if config.is_on("volatile") {
@@ -75,7 +78,8 @@ impl Host {
 
     /// What looks at the process and the machine of this host.
     pub(crate) fn doctor(&self, config: &Config) -> Doctor {
-        doctor::within(config.clone(), self.limits, Some(self.handle()))
+        let member = self.handle().member().cloned();
+        doctor::within(config.clone(), self.limits, Some(self.handle()), member)
     }
 }
 
@@ -117,7 +121,7 @@ pub(super) fn start_on(
         name: config.text("name").to_owned(),
         build: crate::build::view(),
         capacity,
-        in_flight: (!is_volatile).then(|| home.data.join("in-hand")),
+        in_flight: (!is_volatile).then(|| home.data.join(IN_FLIGHT_FILE)),
         headroom: Some(Box::new(machine::headroom())),
         retention: retention(config),
         awaits_plugins: true,

@@ -15,7 +15,7 @@ use crate::auth::identity::Right;
 pub(super) const NOTE: &str = "note";
 
 /// The sections of the navigation: address and name.
-const SECTIONS: [(&str, &str); 9] = [
+const SECTIONS: [(&str, &str); 10] = [
     ("/", "Overview"),
     ("/queues", "Queues"),
     ("/tasks", "Tasks"),
@@ -23,6 +23,7 @@ const SECTIONS: [(&str, &str); 9] = [
     ("/dead-letters", "Dead letters"),
     ("/schedules", "Schedules"),
     ("/ledger", "Ledger"),
+    ("/hosts", "Hosts"),
     ("/tokens", "Tokens"),
     ("/audit", "Audit"),
 ];
@@ -194,6 +195,15 @@ fn warnings(status: &StatusView) -> Vec<Warning> {
             true,
             "The disk is full: puts are refused and no task starts. Make room; the store goes on \
              by itself.",
+        ),
+        "unconfirmed" => warn(
+            true,
+            "The database does not answer: puts wait and no task starts. The store goes on by \
+             itself, here or on another host.",
+        ),
+        "moved" => warn(
+            true,
+            "This host has lost the store; the next owner goes on.",
         ),
         other => warn(
             true,

@@ -7,7 +7,7 @@
 //!
 //! | Module | What |
 //! |---|---|
-//! | `overview`, `queues`, `queue`, `messages`, `message`, `tasks` | one page each |
+//! | `overview`, `queues`, `queue`, `messages`, `message`, `tasks`, `hosts` | one page each |
 //! | `plugins`, `dead_letters`, `ledger`, `audit`, `schedules`, `tokens`, `find` | the same |
 //! | `failures` | what failed, as every page shows it |
 //! | `editor`, `define`, `schedule_fields`, `token_form` | forms with a dry run |
@@ -44,6 +44,7 @@ mod flow;
 mod form;
 mod format;
 mod frame;
+mod hosts;
 mod ledger;
 mod lineage;
 mod live;
@@ -147,6 +148,7 @@ pub(crate) fn routes() -> Router<App> {
         )
         .route("/tokens/define/preview", post(token_form::preview))
         .route("/ledger", get(ledger::show))
+        .route("/hosts", get(hosts::show))
         .route("/audit", get(audit::show))
         .route(live::PATH, get(live::watch))
         .route("/login", get(login::show))

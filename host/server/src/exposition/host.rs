@@ -12,13 +12,13 @@ use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 
 use super::machine::Machine;
-use super::{Labels, MetricsPage, seconds, unsigned};
+use super::{Labels, Membership, MetricsPage, seconds, unsigned};
 
 /// States of plugins that have a file.
 const PLUGIN_STATES: [&str; 4] = ["ready", "compiling", "quarantined", "missing"];
 
 /// Why a store does not write.
-const STOP_REASONS: [&str; 3] = ["full", "sync-failed", "closed"];
+const STOP_REASONS: [&str; 5] = ["full", "sync-failed", "closed", "unconfirmed", "moved"];
 
 /// A count of messages: its name, what it tells, where it stands.
 type Shown = (&'static str, &'static str, fn(&MessageCounts) -> u64);
@@ -28,6 +28,7 @@ type Shown = (&'static str, &'static str, fn(&MessageCounts) -> u64);
 pub(crate) struct HostPage {
     pub(crate) view: MetricsView,
     pub(crate) alarms: Vec<AlarmCount>,
+    pub(crate) membership: Membership,
     pub(crate) machine: Machine,
 }
 
@@ -45,6 +46,7 @@ impl Collector for HostPage {
         self.ledger(&mut page)?;
         self.targets(&mut page)?;
         self.store(&mut page)?;
+        self.membership.encode(&mut page)?;
         self.machine.encode(&mut page)
     }
 }

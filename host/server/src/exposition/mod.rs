@@ -17,6 +17,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
 mod host;
+mod hosts;
 pub(crate) mod machine;
 #[cfg(test)]
 pub(crate) mod parser;
@@ -26,6 +27,7 @@ mod rollouts;
 mod tests;
 
 pub(crate) use host::HostPage;
+pub(crate) use hosts::{Membership, of_member};
 pub(crate) use queues::{Family, QueuesPage};
 
 /// A text format.

@@ -14,14 +14,20 @@ use crate::auth::rights;
 use crate::error::Problem;
 use crate::extract::Query;
 use crate::guard::ALWAYS;
-use crate::origin;
-use crate::routes::{Readiness, doctor};
+use crate::routes::{Readiness, doctor, metrics};
+use crate::{content, exposition, hosts, origin};
 
 /// Pages that a follower makes itself, in [`Front::own_page`].
-const PAGES: [&str; 1] = ["/v1/doctor"];
+const PAGES: [&str; 3] = ["/v1/doctor", "/v1/hosts", "/metrics"];
 
 /// An owner answers what begins so even while it is unconfirmed, since they tell of that.
-const DIAGNOSES: [&str; 3] = ["/v1/status", "/v1/alarms", "/v1/health/"];
+const DIAGNOSES: [&str; 5] = [
+    "/v1/status",
+    "/v1/alarms",
+    "/v1/health/",
+    "/hosts",
+    "/assets/",
+];
 
 pub(super) fn is_own(request: &Buffered) -> bool {
     let path = request.parts.uri.path();
@@ -30,7 +36,7 @@ pub(super) fn is_own(request: &Buffered) -> bool {
 }
 
 fn is_diagnosis(path: &str) -> bool {
-    DIAGNOSES.iter().any(|start| path.starts_with(start))
+    DIAGNOSES.iter().any(|start| path.starts_with(start)) || path.ends_with("/explain")
 }
 
 impl Front {
@@ -68,10 +74,18 @@ impl Front {
         self.own_page(request).await
     }
 
-    async fn own_page(&self, _request: &Buffered) -> Result<Response, Problem> {
-        Ok(doctor::findings(self.options.doctor.as_ref())
-            .await?
-            .into_response())
+    async fn own_page(&self, request: &Buffered) -> Result<Response, Problem> {
+        match request.parts.uri.path() {
+            "/v1/hosts" => Ok(Json(hosts::view(&self.member).await).into_response()),
+            "/metrics" => {
+                let member = Arc::clone(&self.member);
+                let page = content::off_the_loop(move || exposition::of_member(&member)).await?;
+                metrics::write(&request.parts.headers, page)
+            }
+            _ => Ok(doctor::findings(self.options.doctor.as_ref())
+                .await?
+                .into_response()),
+        }
     }
 
     /// It stays ready for as long as it would hold a request: if all hosts left the balancer at a

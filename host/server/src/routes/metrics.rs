@@ -14,7 +14,7 @@ use crate::app::App;
 use crate::content::{self, accepts};
 use crate::error::Problem;
 use crate::exposition::machine::Machine;
-use crate::exposition::{Family, Format, HostPage, QueuesPage};
+use crate::exposition::{Family, Format, HostPage, Membership, QueuesPage};
 use crate::extract::Query;
 use crate::openapi::Common;
 use crate::wire::fields::{boolean, integer, shown, text};
@@ -61,6 +61,7 @@ async fn metrics(
         HostPage {
             view,
             alarms,
+            membership: Membership::of(handle.member().map(AsRef::as_ref)),
             machine,
         }
     })
@@ -149,7 +150,7 @@ fn read_families(raw: &Raw) -> Result<Vec<Family>, String> {
     Ok(families)
 }
 
-fn write(headers: &HeaderMap, page: impl Collector) -> RouteResult<Response> {
+pub(crate) fn write(headers: &HeaderMap, page: impl Collector) -> RouteResult<Response> {
     let format = if accepts(headers, OPEN_METRICS) {
         Format::OpenMetrics
     } else {

@@ -21,10 +21,11 @@ pub(crate) mod events;
 mod handover;
 pub(crate) mod health;
 mod host;
+mod hosts;
 mod leases;
 mod lineage;
 pub(crate) mod messages;
-mod metrics;
+pub(crate) mod metrics;
 mod plugins;
 mod processes;
 mod queues;
@@ -56,6 +57,7 @@ fn all() -> OpenApiRouter<App> {
         .merge(plugins::routes())
         .merge(triggering::routes())
         .merge(targets::routes())
+        .merge(hosts::routes())
         .merge(tasks::routes())
         .merge(host::routes())
         .merge(metrics::routes())

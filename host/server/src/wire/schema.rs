@@ -105,6 +105,8 @@ pub(crate) struct StatusSchema {
     alarms: u64,
     /// `ok`, or why the store does not write.
     store: String,
+    /// Who owns the store and who could take over, in a line.
+    hosts: String,
     /// Bytes on disk.
     disk_used: u64,
     /// Bytes free on that disk.

@@ -98,7 +98,7 @@ pub(crate) async fn act(server: &Server, path: &str, form: &str) -> HtmlPage {
 }
 
 /// Every page that needs no object.
-const PAGES: [&str; 10] = [
+const PAGES: [&str; 11] = [
     "/schedules",
     "/tokens",
     "/define",
@@ -109,6 +109,7 @@ const PAGES: [&str; 10] = [
     "/tasks",
     "/plugins",
     "/ledger",
+    "/hosts",
 ];
 
 const ACTIONS: [&str; 18] = [

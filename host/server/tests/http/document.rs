@@ -6,7 +6,7 @@ use crate::harness::Server;
 use crate::schema::Document;
 
 /// Every route of the API. The order is that of the formats' table.
-pub(crate) const ROUTES: [&str; 68] = [
+pub(crate) const ROUTES: [&str; 69] = [
     "GET /v1/queues",
     "PUT /v1/queues/{queue}",
     "GET /v1/queues/{queue}",
@@ -59,6 +59,7 @@ pub(crate) const ROUTES: [&str; 68] = [
     "GET /v1/alarms",
     "GET /v1/status",
     "GET /v1/ledger",
+    "GET /v1/hosts",
     "GET /v1/targets",
     "POST /v1/targets/{target}/probe",
     "POST /v1/targets/{target}/close",

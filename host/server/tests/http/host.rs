@@ -26,6 +26,25 @@ async fn the_host_shows_its_numbers_and_pauses() {
 }
 
 #[tokio::test]
+async fn a_single_host_is_the_owner_of_a_store_that_is_not_shared() {
+    let server = Server::start().await;
+    let view = server.get("/v1/hosts").await.is(200).json();
+    assert_eq!(
+        (&view["shared"], &view["owner"]),
+        (&json!(false), &json!("oncue"))
+    );
+    assert_eq!(view["hosts"][0]["role"], "owner");
+    assert_eq!(
+        server.get("/v1/status").await.json()["hosts"],
+        view["summary"]
+    );
+    server
+        .get("/v1/hosts?all")
+        .await
+        .problem(400, "invalid-parameter");
+}
+
+#[tokio::test]
 async fn health_is_answered() {
     let server = Server::start().await;
     assert_eq!(

@@ -19,8 +19,27 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Plugins whose names are said.
 const NAMED: usize = 5;
 
+const NO_OWNER: &str =
+    "Check the database and \"oncue hosts\"; work goes on once a host reaches it.";
+
+/// A host of a shared store that knows no owner. It would hold every other question.
+fn without_owner(context: &Context) -> Option<Line> {
+    let view = context
+        .client
+        .waiting(WAIT_MAX)
+        .ask(Request::get(&["hosts"]))
+        .ok()?;
+    let summary = at(&view, "summary")
+        .as_str()
+        .filter(|_| at(&view, "owner").is_null())?;
+    Some(of_host(Line::fail("host", summary, NO_OWNER)))
+}
+
 /// Looks at the host, and says whether one runs.
 pub(super) fn check(context: &Context, config: &Config) -> (Vec<Line>, bool) {
+    if let Some(line) = without_owner(context) {
+        return (vec![line], true);
+    }
     let client = context.client.waiting(WAIT_MAX);
     let status = client.ask(Request::get(&["status"]));
     match status {
@@ -86,6 +105,7 @@ fn judge_status(status: &Value, base: &str) -> Line {
     if store != "ok" {
         let cure = match store.as_str() {
             "full" => "Make room on the data directory's disk: it takes puts again by itself.",
+            "unconfirmed" | "moved" => NO_OWNER,
             _ => "Read the host's log, cure the disk, restart the host: it checks what is written.",
         };
         return Line::fail(NAME, format!("{fact}; the store is {store}"), cure);

@@ -9,11 +9,15 @@ mod clock;
 mod disk;
 mod host;
 mod machine;
+mod shared;
 
 use std::borrow::Cow;
 use std::path::Path;
+use std::sync::Arc;
 
 use oncue_manager::Handle;
+use oncue_manager::contract::cluster::Member;
+use oncue_manager::contract::hosts::HostsView;
 use oncue_runtime::SandboxLimits;
 use oncue_server::{Doctor, Finding, Standing};
 use oncue_terminal::exit::{Exit, Failure};
@@ -221,14 +225,23 @@ fn process(config: &Config, pool: Line, host: Option<&Handle>) -> Vec<Line> {
     lines.extend(disk::plugins(Path::new(config.text("plugins-dir")), config));
     lines.push(clock.end(host.and_then(Handle::last_clock_step)));
     lines.push(clock::synchronised());
+    lines.extend(shared::database(config));
     lines
 }
 
 /// What looks at a host from within.
-pub(crate) fn within(config: Config, limits: SandboxLimits, handle: Option<Handle>) -> Doctor {
+pub(crate) fn within(
+    config: Config,
+    limits: SandboxLimits,
+    handle: Option<Handle>,
+    member: Option<Arc<Member>>,
+) -> Doctor {
     Doctor::new(move || {
         let pool = machine::pool_of(config.number("slots"), limits);
-        let lines = process(&config, pool, handle.as_ref());
+        let mut lines = process(&config, pool, handle.as_ref());
+        if let Some(member) = &member {
+            lines.extend(shared::hosts(&HostsView::of(member)));
+        }
         lines.into_iter().map(Finding::from).collect()
     })
 }

@@ -16,6 +16,8 @@ use anyhow::Context as _;
 use oncue_manager::SystemClock;
 use oncue_manager::contract::random::Random;
 use oncue_manager::observe::traces::TraceConfig;
+use oncue_manager::queues::in_flight::InFlight;
+use oncue_manager::scheduler::inheritance;
 use oncue_postgres::Postgres;
 use oncue_server::{Front, Security, ServerOptions};
 use oncue_store::cluster::Member;
@@ -26,6 +28,7 @@ use tokio::task::{block_in_place, spawn_blocking};
 use tokio_rustls::rustls::RootCertStore;
 
 use super::capacity::TaskRuntime;
+use super::host::IN_FLIGHT_FILE;
 use super::listener::{address_of, announce, listen, server_options, server_result};
 use super::log::Log;
 use super::otlp::Otlp;
@@ -110,6 +113,7 @@ impl<'a> SharedHost<'a> {
             &Random::new(None),
         );
         let follower = turns::open_copy(config, home, &member)?;
+        inheritance::publish(&member, InFlight::peek(&home.data.join(IN_FLIGHT_FILE)));
         let security = security::audited(security, &home.data)?;
         let runtime = block_in_place(|| TaskRuntime::make(config, home))?;
         let options = ServerOptions {
@@ -117,6 +121,7 @@ impl<'a> SharedHost<'a> {
                 config.clone(),
                 runtime.sandbox.limits(),
                 None,
+                Some(Arc::clone(&member)),
             )),
             ..server_options(
                 config,

@@ -65,6 +65,7 @@ impl SharedHost<'_> {
     fn start_host(&self, store: Arc<dyn Store>) -> Result<Option<Host>, Failure> {
         let given = ManagerConfig {
             traces: self.traces.clone(),
+            member: Some(Arc::clone(&self.member)),
             ..ManagerConfig::default()
         };
         let failure = match start_on(self.config, self.home, &self.runtime, store.clone(), given) {

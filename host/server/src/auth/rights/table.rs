@@ -223,6 +223,7 @@ pub(super) const TABLE: &[Rule] = &[
     change("POST", "/v1/resume", Everywhere(Operate), "host-resume"),
     look("/v1/status", Everywhere(Observe)),
     look("/v1/ledger", Everywhere(Observe)),
+    look("/v1/hosts", Everywhere(Observe)),
     look("/v1/targets", Everywhere(Observe)),
     change(
         "POST",

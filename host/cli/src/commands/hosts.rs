@@ -1,0 +1,88 @@
+//! `hosts`: the owner of the store, its followers, and the last take-overs.
+
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::table::{Cell, Table, Tone};
+use oncue_terminal::render::time::{duration_cell, format_duration};
+use oncue_terminal::render::values::{at, cell, items, plain};
+use serde_json::Value;
+
+use super::Context;
+use crate::client::Request;
+
+/// Take-overs in the table; `-o json` has the rest.
+const TAKEOVERS: usize = 10;
+
+pub(super) fn run(context: &Context) -> Result<(), Failure> {
+    let (view, screen) = (
+        context.client.ask(Request::get(&["hosts"]))?,
+        &context.screen,
+    );
+    if screen.is_json() {
+        return screen.json(&view);
+    }
+    screen.headline(&plain(at(&view, "summary")))?;
+    if at(&view, "shared") != true {
+        return Ok(());
+    }
+    if at(&view, "database-error").is_string() {
+        screen.line("as it was seen last:")?;
+    }
+    screen.table(&hosts(&view), "no host is known")?;
+    screen.line("")?;
+    screen.table(&takeovers(&view), "no take-over is known")
+}
+
+fn hosts(view: &Value) -> Table {
+    let mut table = Table::new(&["HOST", "ROLE", ">LAG", ">CLOCK", "VERSION", "URL", "STATE"]);
+    for host in items(at(view, "hosts")) {
+        let (tone, state) = state(host);
+        let offset = at(host, "clock-offset").as_i64().unwrap_or_default();
+        let sign = if offset < 0 { '-' } else { '+' };
+        table.row(vec![
+            cell(host, "name"),
+            cell(host, "role").tone(tone),
+            Cell::new(
+                at(host, "lag")
+                    .as_u64()
+                    .map(duration_cell)
+                    .unwrap_or_default(),
+            ),
+            Cell::new(format!("{sign}{}", duration_cell(offset.unsigned_abs()))),
+            cell(host, "version"),
+            cell(host, "url"),
+            Cell::new(state),
+        ]);
+    }
+    table
+}
+
+fn state(host: &Value) -> (Tone, String) {
+    match (at(host, "role").as_str(), at(host, "trouble").as_str()) {
+        (Some("owner"), _) => (Tone::Strong, "runs the queues".to_owned()),
+        (Some("follower"), None) => (Tone::Good, "can take over".to_owned()),
+        (Some("follower"), Some(why)) => (Tone::Warn, format!("cannot take over: {why}")),
+        _ => {
+            let age = at(host, "heard-age").as_u64().unwrap_or_default();
+            (Tone::Bad, format!("not heard for {}", format_duration(age)))
+        }
+    }
+}
+
+fn takeovers(view: &Value) -> Table {
+    let mut table = Table::new(&["TAKE-OVER", "FROM", "TO", "REASON", "DETAIL"]);
+    for takeover in items(at(view, "takeovers")).iter().take(TAKEOVERS) {
+        let tone = if at(takeover, "planned") == true {
+            Tone::Plain
+        } else {
+            Tone::Warn
+        };
+        table.row(vec![
+            cell(takeover, "time"),
+            cell(takeover, "from"),
+            cell(takeover, "to"),
+            cell(takeover, "reason").tone(tone),
+            cell(takeover, "detail"),
+        ]);
+    }
+    table
+}

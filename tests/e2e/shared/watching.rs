@@ -1,0 +1,109 @@
+//! What an operator sees of the hosts: command line, console, metrics, alarms and doctor.
+
+use super::database::Database;
+use super::hosts::{self, join, wait_for_followers};
+use crate::host::{Dirs, Host, oncue};
+use crate::wait::until;
+use crate::work::sample;
+
+fn page(host: &Host, path: &str) -> String {
+    String::from_utf8_lossy(&host.get(path).body).into_owned()
+}
+
+fn shows(text: impl Fn() -> String, parts: &[&str]) {
+    until(&parts.join(", "), || {
+        let text = text();
+        parts.iter().all(|part| text.contains(part))
+    });
+}
+
+#[test]
+fn every_view_shows_followers_a_takeover_and_a_database_that_is_away() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (_homes, [a, b]) = hosts::start(&database.url(), &["--store-lease", "4s"]);
+    assert_eq!(wait_for_followers(&b, 1)["answered-by"], "b");
+    b.define_plain("q");
+    let said = |arguments: &[&str]| oncue(&b, arguments).1;
+    for command in ["hosts", "status", "doctor"] {
+        shows(
+            || said(&[command]),
+            &["a owns the store; 1 follower can take over"],
+        );
+    }
+    shows(
+        || page(&a, "/metrics"),
+        &["oncue_host_role{role=\"owner\"} 1", "followers_ready 1"],
+    );
+    shows(
+        || page(&b, "/metrics"),
+        &["oncue_host_role{role=\"follower\"} 1"],
+    );
+    assert!(
+        !page(&b, "/metrics").contains("oncue_queue"),
+        "sums would count twice"
+    );
+
+    a.kill();
+    hosts::owner([&b]);
+    let news = [
+        "b owns the store; no follower",
+        "not heard for",
+        "lease-expired",
+    ];
+    shows(|| said(&["hosts"]), &news);
+    shows(|| page(&b, "/hosts"), &news);
+    shows(|| said(&["alarms"]), &["unplanned-takeover"]);
+
+    database.crash();
+    shows(
+        || said(&["explain", "q"]),
+        &["the database has not confirmed"],
+    );
+    shows(|| said(&["hosts"]), &["b cannot reach the database"]);
+    shows(
+        || page(&b, "/metrics"),
+        &["database_unreachable 1", "{role=\"waiting\"} 1"],
+    );
+    let (code, _, error) = oncue(&b, &["doctor"]);
+    assert!(code == 1 && error.contains("database"), "{error}");
+}
+
+#[test]
+fn the_doctor_looks_at_the_database_before_any_host_runs() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    database.set("autovacuum", "off");
+    let home = Dirs::new();
+    let plugins = format!("--plugins-dir={}", home.plugins().display());
+    let doctor = |url: &str| home.offline(&["doctor", "--here", &plugins, "--store", url]);
+    shows(
+        || doctor(&database.url()).1,
+        &["no store yet", "database vacuum (warn)"],
+    );
+    let (code, text) = doctor("mysql://me:hunter2@/db");
+    assert!(
+        code == 1 && text.contains("database (fail)") && !text.contains("hunter2"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_restarted_host_tells_the_others_what_it_had_in_hand() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (home, lease) = (Dirs::new(), ["--store-lease", "60s"]);
+    let slow = [("20 M", "100 G"), ("5s", "60s")];
+    home.drop_as("spins", sample("spins"), &slow);
+    let a = join(&home, &database.url(), "a", &lease);
+    a.wait_for_plugin("spins", "ready");
+    let id = a.put("spins", b"m");
+    let file = || std::fs::read(home.data().join("in-hand")).unwrap();
+    shows(|| String::from_utf8_lossy(&file()).into_owned(), &["spins"]);
+    a.kill();
+    let _a = join(&home, &database.url(), "a", &lease);
+    shows(|| database.psql("SELECT notes FROM oncue.hosts"), &[&id]);
+}
