@@ -4,6 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use parking_lot::Mutex;
+
 use super::base::BaseWriter;
 use super::committer::Committer;
 use super::copy::Merging;
@@ -14,7 +16,14 @@ use super::shared::StoreState;
 pub(super) enum Drivers {
     /// The committer, and the others.
     Threads(JoinHandle<Progress>, Vec<JoinHandle<()>>),
-    Caller(Box<Committer>, DiskGuard, Option<BaseWriter>),
+    Caller(Arc<Stepped>),
+}
+
+/// Each has a lock of its own, so that one can be stepped while another waits for the database.
+pub(super) struct Stepped {
+    pub(super) committer: Mutex<Option<Committer>>,
+    pub(super) guard: Mutex<DiskGuard>,
+    pub(super) base: Option<Mutex<BaseWriter>>,
 }
 
 impl Drivers {
@@ -27,7 +36,11 @@ impl Drivers {
         let committer = Committer::new(shared.clone(), progress);
         let (guard, base) = (DiskGuard::new(shared.clone()), BaseWriter::of(shared));
         if shared.options.stepped {
-            return Ok(Self::Caller(Box::new(committer), guard, base));
+            return Ok(Self::Caller(Arc::new(Stepped {
+                committer: Mutex::new(Some(committer)),
+                guard: Mutex::new(guard),
+                base: base.map(Mutex::new),
+            })));
         }
         let named = |name: &str| std::thread::Builder::new().name(name.to_owned());
         let (folder, compactor) = (shared.clone(), shared.clone());

@@ -97,9 +97,10 @@ pub use self::legacy::copy::OlderCopy;
 pub use self::options::{EmbeddedOptions, OpenError};
 pub use self::verify::Verdict;
 
+use self::committer::Committer;
 use self::copy::Merging;
 use self::data_dir::{DataDir, Marker};
-use self::drivers::Drivers;
+use self::drivers::{Drivers, Stepped};
 use self::engine::{Engine, WriteFault};
 use self::facts::Facts;
 use self::index::Index;
@@ -184,18 +185,23 @@ impl EmbeddedStore {
         })
     }
 
+    fn stepped(&self) -> Option<Arc<Stepped>> {
+        match &*self.drivers.lock() {
+            Some(Drivers::Caller(stepped)) => Some(stepped.clone()),
+            _ => None,
+        }
+    }
+
     /// Writes one batch of a [stepped](EmbeddedOptions::stepped) store; false when no unit waited.
     pub fn step_committer(&self) -> bool {
-        match &mut *self.drivers.lock() {
-            Some(Drivers::Caller(committer, ..)) => committer.step(),
-            _ => false,
-        }
+        self.stepped()
+            .is_some_and(|it| it.committer.lock().as_mut().is_some_and(Committer::step))
     }
 
     /// Has a [stepped](EmbeddedOptions::stepped) store look at its disk once.
     pub fn step_disk_guard(&self) {
-        if let Some(Drivers::Caller(_, guard, _)) = &mut *self.drivers.lock() {
-            guard.step();
+        if let Some(stepped) = self.stepped() {
+            stepped.guard.lock().step();
         }
     }
 
@@ -209,8 +215,10 @@ impl EmbeddedStore {
 
     /// Has a [stepped](EmbeddedOptions::stepped) shared store write a base if due, and prune.
     pub fn step_base(&self) {
-        if let Some(Drivers::Caller(.., Some(base))) = &mut *self.drivers.lock() {
-            base.step();
+        if let Some(stepped) = self.stepped()
+            && let Some(base) = &stepped.base
+        {
+            base.lock().step();
         }
     }
 
@@ -263,7 +271,7 @@ impl EmbeddedStore {
         self.shared.ending.notify_all();
         let (committer, others) = match drivers {
             Drivers::Threads(committer, others) => (committer, others),
-            Drivers::Caller(committer, ..) => return Some(committer.run()),
+            Drivers::Caller(stepped) => return stepped.committer.lock().take().map(Committer::run),
         };
         if let Some(engine) = &*self.shared.engine.read() {
             engine.tables.interrupt();
