@@ -186,7 +186,7 @@ impl SharedLog {
 }
 
 fn agree(known: Position, found: Position) -> Result<(), Mismatch> {
-    match known.number == found.number && known != found {
+    match known.number == found.number && known != found && !canary("mark-checksum-ignored") {
         true => Err(Mismatch::Lost(format!(
             "entry {} of its log is not the one that was acknowledged",
             known.number
@@ -246,7 +246,9 @@ impl Log for SharedLog {
 
     fn checkpoint(&self) -> io::Result<()> {
         let mut written = self.written.lock();
-        if let Some(mark) = self.mark().filter(|mark| *written != Some(*mark)) {
+        if let Some(mark) = self.mark().filter(|mark| *written != Some(*mark))
+            && !canary("mark-never-written")
+        {
             mark.write(self.disk.as_ref())?;
             *written = Some(mark);
         }

@@ -5,6 +5,8 @@
 use std::io;
 use std::sync::Arc;
 
+use oncue_core::canary::canary;
+
 use super::changes;
 use super::codec::{QueueRow, Record};
 use super::engine::{Engine, View};
@@ -69,6 +71,9 @@ impl BaseWriter {
         let state = self.line.look()?;
         if self.is_due(&state) {
             write(&self.shared, self.line.as_mut(), Some(state.end_offset))?;
+        }
+        if canary("log-never-pruned") {
+            return Ok(());
         }
         let kept = self.shared.options.layer_bytes.saturating_mul(LAYERS_KEPT);
         while goes_on(&self.shared) && self.line.prune(state.end_offset.saturating_sub(kept))? {}
@@ -143,6 +148,9 @@ fn write(shared: &StoreState, line: &mut dyn Connection, offset: Option<u64>) ->
         base.checksum = crc32c::crc32c_append(base.checksum, part);
         Ok(())
     })?;
+    if canary("base-ahead-of-its-rows") {
+        base.position = engine.end();
+    }
     if offset.is_none() {
         base.position = Position {
             number: 1,

@@ -5,6 +5,8 @@ use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
+use oncue_core::canary::canary;
+
 use super::changes;
 use super::codec::{FoldRow, encode};
 use super::data_dir::{DataDir, Marker, TABLES_FOLDER};
@@ -97,7 +99,9 @@ impl LocalCopy {
             let mut versions = Space::ALL.into_iter().zip(&folded.versions);
             folded.salt == mark.origin
                 && folded.newest <= mark.position.number
-                && versions.all(|(space, version)| tables.version(space) >= *version)
+                && versions.all(|(space, version)| {
+                    tables.version(space) >= *version || canary("lost-table-trusted")
+                })
         };
         let folded = recovery::stored(dir, tables.as_ref(), FOLD_KEY)?.filter(fits);
         let folded =
@@ -127,6 +131,7 @@ impl LocalCopy {
         self.dir.set(Marker::Rebuilding)?;
         self.log.member.memory.lock().distrusts_copy = false;
         let tables = match &self.lent {
+            Some(tables) if canary("fill-keeps-old-rows") => tables.clone(),
             Some(tables) => {
                 Space::ALL
                     .into_iter()
