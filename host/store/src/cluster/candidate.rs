@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use oncue_core::canary::canary;
+
 use super::database::Lease;
 use super::member::Member;
 use super::roster::Reason;
@@ -15,8 +17,8 @@ pub(crate) struct Candidate {
     seen: (u64, u64),
     /// When that look was answered, unless one has failed since.
     looked: Option<Duration>,
-    /// How long they were seen to stand still. An outage of the database does not count, as the
-    /// owner could not beat either.
+    /// How long they were seen to stand still. An error starts it anew: the owner may not have
+    /// reached the database either, and after a failover the same numbers can be a new beat.
     still: Duration,
 }
 
@@ -26,7 +28,8 @@ impl Candidate {
         match lease.map(|lease| (lease.epoch, lease.beat)) {
             Some(seen) if seen != self.seen => (self.seen, self.still) = (seen, Duration::ZERO),
             Some(_) => self.still += now.saturating_sub(before.unwrap_or(now)),
-            None => {}
+            None if canary("silence-counted-over-failover") => {}
+            None => self.still = Duration::ZERO,
         }
     }
 

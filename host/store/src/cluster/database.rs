@@ -19,7 +19,8 @@ pub trait Database: Send + Sync + Debug {
 ///
 /// An answered write is durable, and so is all that was committed before it. A read may show a
 /// commit that a failover then takes back. After an error the statement may still take effect, at
-/// any later time. Two calls reach different servers only if an error lies between them.
+/// any later time, on the server that it was sent to. Two calls reach different servers only if an
+/// error lies between them.
 ///
 /// An error of the kind `StorageFull` is a full disk; `Unsupported` needs an operator.
 pub trait Connection: Send {

@@ -209,11 +209,10 @@ impl Follower {
 
     fn look(&mut self) -> io::Result<State> {
         let member = &self.log.member;
-        let state = self.log.look();
-        let lease = state.as_ref().ok().map(|state| &state.lease);
-        self.candidate.observe(lease, member.clock.stopwatch());
-        let state = state?;
+        let state = self.log.look()?;
         let lease = &state.lease;
+        self.candidate
+            .observe(Some(lease), member.clock.stopwatch());
         if lease.epoch == 0 && state.base.is_none() && state.is_base_begun {
             return Err(io::Error::other(
                 "a restore into the store has not finished; wait for it, or run it again",
@@ -321,6 +320,8 @@ impl Follower {
             }
             Fault::Disk(error) => Err(self.copy.dir.disk_error(error)),
             Fault::Database(error) => {
+                self.candidate
+                    .observe(None, self.log.member.clock.stopwatch());
                 if let Some(Mismatch::Lost(what)) = mismatch(&error) {
                     self.accept_loss(what)?;
                 }
