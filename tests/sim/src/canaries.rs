@@ -1,6 +1,6 @@
 //! The faults that can be planted in the product. Search `host/` for a name to see what it does.
 
-/// Every canary. A test holds this list equal to the names in the source.
+/// Those for one host. A test holds the two lists equal to the names in the source.
 pub const CANARIES: &[&str] = &[
     // Triggering.
     "forget-step-66",
@@ -65,4 +65,25 @@ pub const CANARIES: &[&str] = &[
     "replayed-rows-cancel",
     "trust-page-cache-after-restart",
     "unknown-means-absent",
+];
+
+/// Those for three hosts.
+pub const SHARED_CANARIES: &[&str] = &[
+    // Lease and log.
+    "no-epoch-check",
+    "settle-by-reading",
+    "claim-in-one-statement",
+    "lost-lease-renewed",
+    "follow-unacknowledged",
+    "fold-before-log-is-safe",
+    "silence-counted-over-failover",
+    "late-answer-sets-clock",
+    // Base and fill.
+    "base-ahead-of-its-rows",
+    "log-never-pruned",
+    "fill-keeps-old-rows",
+    "lost-table-trusted",
+    // High-water mark.
+    "mark-never-written",
+    "mark-checksum-ignored",
 ];

@@ -4,7 +4,8 @@
 //! | Part | Job |
 //! |---|---|
 //! | `plan` | what a seed stands for: a setup and a list of steps |
-//! | `world` | carries a plan out |
+//! | `run`, `world`, `cluster` | carry a plan out, on one host or on three |
+//! | `database`, `fiber` | what those three share, and how they wait for it |
 //! | `machine` | what outlives a process: disk, tables, clock |
 //! | `host` | one process: the product, with scripted handlers and clients |
 //! | `oracle` | predicts, without calling a rule of the product |
@@ -15,15 +16,19 @@
 
 mod auditor;
 pub mod canaries;
+mod cluster;
+mod database;
+mod fiber;
 mod host;
 mod machine;
 mod oracle;
 mod plan;
 pub mod report;
+mod run;
 mod shrink;
 mod world;
 
 pub use auditor::{Finding, Promise};
 pub use plan::Plan;
+pub use run::{Run, run, run_traced};
 pub use shrink::shrink;
-pub use world::{Run, run, run_traced};

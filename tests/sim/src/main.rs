@@ -6,13 +6,17 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Parser;
-use oncue_sim::canaries::CANARIES;
+use oncue_sim::canaries::{CANARIES, SHARED_CANARIES};
 use oncue_sim::{Plan, report, run, run_traced};
 
 /// Runs manager, core and store under seeded faults, and audits what they promise.
 #[derive(Parser)]
 #[command(bin_name = "cargo sim")]
 struct Args {
+    /// One host with a store of its own, or three that share one [default: 1, or what the canary
+    /// needs]
+    #[arg(long, value_parser = ["1", "3"])]
+    hosts: Option<String>,
     /// The first seed [default: a fresh one]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
@@ -34,16 +38,23 @@ struct Args {
 }
 
 fn canary(name: &str) -> Result<&'static str, String> {
-    let known = CANARIES
-        .iter()
-        .chain(&["all"])
-        .find(|known| **known == name);
+    let names = [CANARIES, SHARED_CANARIES].concat();
+    let known = names.iter().chain(&["all"]).find(|known| **known == name);
     known
         .copied()
-        .ok_or_else(|| format!("use `all` or one of: {}", CANARIES.join(", ")))
+        .ok_or_else(|| format!("use `all` or one of: {}", names.join(", ")))
 }
 
 impl Args {
+    fn is_shared(&self) -> bool {
+        match &self.hosts {
+            Some(hosts) => hosts == "3",
+            None => self
+                .canary
+                .is_some_and(|name| name != "all" && !CANARIES.contains(&name)),
+        }
+    }
+
     fn plans(&self, first: u64, canary: Option<&'static str>) -> impl Iterator<Item = Plan> {
         let count = self
             .seeds
@@ -55,6 +66,13 @@ impl Args {
                     .is_none_or(|most| began.elapsed().as_secs() < most)
             })
             .map(move |offset| Plan::new(first.wrapping_add(offset), canary))
+            .map(|plan| {
+                if self.is_shared() {
+                    plan.shared()
+                } else {
+                    plan
+                }
+            })
             .map(|plan| match &self.steps {
                 Some(steps) => plan.only(steps),
                 None => plan,
@@ -119,7 +137,12 @@ fn try_canaries(args: &Args, first: u64, out: &mut impl Write) -> io::Result<Tal
         }
         seeds += 1;
     }
-    for canary in CANARIES {
+    let canaries = if args.is_shared() {
+        SHARED_CANARIES
+    } else {
+        CANARIES
+    };
+    for canary in canaries {
         let plans = args.plans(first, Some(canary)).take(seeds);
         let findings: Vec<_> = plans.map(|plan| run(&plan).finding).collect();
         let promises: BTreeSet<_> = findings.iter().flatten().map(|one| one.promise).collect();

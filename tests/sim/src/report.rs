@@ -6,6 +6,9 @@ use crate::{Finding, Plan, run_traced, shrink};
 #[must_use]
 pub fn command(plan: &Plan) -> String {
     let mut command = format!("cargo sim --seed {}", plan.seed);
+    if plan.sharing.is_some() {
+        command += " --hosts 3";
+    }
     if let Some(canary) = plan.canary {
         command += &format!(" --canary {canary}");
     }

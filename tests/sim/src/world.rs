@@ -1,7 +1,5 @@
 //! Carries a plan out on a machine.
 
-use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -11,44 +9,16 @@ use oncue_manager::Clock;
 use oncue_store::embedded::OpenError;
 use oncue_store::{StopReason, Store};
 
-use crate::auditor::{Auditor, Contents, Finding, Promise, SharedAuditor};
+use crate::auditor::{Auditor, Contents, Promise, SharedAuditor};
 use crate::host::{DiskIs, Host};
 use crate::machine::Machine;
-use crate::plan::{Action, End, Plan, SERVED, Setup, Step};
+use crate::plan::{Action, End, GUARD_INTERVAL, PATIENCE, Plan, SERVED, Setup, Step, TICK};
+use crate::run::{Checked, Scene};
 
-/// By how much the clock advances at once. Every length of time in a plan is a multiple.
-const TICK: Millis = 10;
-const GUARD_INTERVAL: Millis = 100;
 /// Moves without time passing that count as spinning.
 const MAX_MOVES: usize = 10_000;
-/// Within which a sound host has stopped, or handled everything.
-const PATIENCE: Millis = 60_000;
 
-/// How a run went.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Run {
-    pub finding: Option<Finding>,
-    /// How often each situation came about.
-    pub reached: BTreeMap<&'static str, u64>,
-    /// Empty unless asked for.
-    pub trace: Vec<String>,
-}
-
-/// Runs a plan up to the first broken promise.
-#[must_use]
-pub fn run(plan: &Plan) -> Run {
-    World::new(plan, false).run(plan)
-}
-
-/// The same run, with a line for all that happens.
-#[must_use]
-pub fn run_traced(plan: &Plan) -> Run {
-    World::new(plan, true).run(plan)
-}
-
-type Checked<T = ()> = Result<T, Finding>;
-
-struct World {
+pub(crate) struct World {
     setup: Setup,
     machine: Machine,
     host: Option<Rc<Host>>,
@@ -58,44 +28,9 @@ struct World {
     death: End,
 }
 
-impl World {
-    fn new(plan: &Plan, is_traced: bool) -> Self {
-        let machine = Machine::new(plan.seed);
-        let auditor = Auditor::new(plan.setup, Arc::clone(&machine.clock), is_traced);
-        Self {
-            setup: plan.setup,
-            machine,
-            host: None,
-            auditor: Arc::new(auditor.into()),
-            chance: Rng::with_seed(!plan.seed),
-            death: End::PowerCut,
-        }
-    }
-
-    fn run(mut self, plan: &Plan) -> Run {
-        oncue_core::canary::plant(plan.canary);
-        let ended = catch_unwind(AssertUnwindSafe(|| {
-            let checked = self.play(plan);
-            self.end(End::Kill);
-            checked
-        }));
-        oncue_core::canary::plant(None);
-        let checked = ended.unwrap_or_else(|panic| {
-            // Its destructors may panic again.
-            std::mem::forget(self.host.take());
-            let text = panic.downcast_ref::<String>().map(String::as_str);
-            let text = text.or(panic.downcast_ref::<&str>().copied());
-            self.fail(
-                Promise::StaysUp,
-                format!("panic: {}", text.unwrap_or_default()),
-            )
-        });
-        let mut auditor = self.auditor.lock();
-        Run {
-            finding: checked.err(),
-            reached: std::mem::take(&mut auditor.reached),
-            trace: auditor.trace.take().unwrap_or_default(),
-        }
+impl Scene for World {
+    fn auditor(&self) -> &SharedAuditor {
+        &self.auditor
     }
 
     fn play(&mut self, plan: &Plan) -> Checked {
@@ -106,6 +41,25 @@ impl World {
         self.start()?;
         plan.steps.iter().try_for_each(|step| self.step(step))?;
         self.finish()
+    }
+
+    fn clear_away(&mut self) {
+        self.end(End::Kill);
+    }
+}
+
+impl World {
+    pub(crate) fn new(plan: &Plan, is_traced: bool) -> Self {
+        let machine = Machine::new(plan.seed);
+        let auditor = Auditor::new(plan.setup, Arc::clone(&machine.clock), is_traced);
+        Self {
+            setup: plan.setup,
+            machine,
+            host: None,
+            auditor: Arc::new(auditor.into()),
+            chance: Rng::with_seed(!plan.seed),
+            death: End::PowerCut,
+        }
     }
 
     fn host(&self) -> &Rc<Host> {
@@ -153,6 +107,7 @@ impl World {
             }
             Action::Restart(end) => self.restart(end)?,
             Action::Damage => self.damage()?,
+            Action::Fault(_) => unreachable!("only a shared store has these"),
         }
         for _ in 0..step.moves {
             if !self.make_a_move(DiskIs::Answering)? {

@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::process::Command;
 
-use oncue_sim::canaries::CANARIES;
+use oncue_sim::canaries::{CANARIES, SHARED_CANARIES};
 use oncue_sim::{Plan, Run, report, run, run_traced};
 
 const FIXED_SEEDS: Range<u64> = 0..100;
+
+const FIXED_SHARED_SEEDS: Range<u64> = 0..40;
 
 /// Wide, because any change to the product changes which seeds catch a canary.
 const CANARY_SEEDS: Range<u64> = 0..1_000;
@@ -32,8 +34,33 @@ const SITUATIONS: [&str; 16] = [
     "write fails",
 ];
 
-fn pass(seed: u64) -> Run {
-    let plan = Plan::new(seed, None);
+const SHARED_SITUATIONS: [&str; 16] = [
+    "batch in doubt is absent",
+    "batch in doubt is there",
+    "behind the pruned log",
+    "claim waits for an append",
+    "commit after its error",
+    "commit taken back",
+    "database full",
+    "death amid a base",
+    "death amid a fill",
+    "deposed owner still runs",
+    "fold fails",
+    "handover",
+    "lease-expired",
+    "read from a replaced server",
+    "refused as moved",
+    "resumed",
+];
+
+/// From a seed and a canary to a plan.
+type Hosts = fn(u64, Option<&'static str>) -> Plan;
+
+const ONE_HOST: Hosts = Plan::new;
+const THREE_HOSTS: Hosts = |seed, canary| Plan::new(seed, canary).shared();
+
+fn pass(hosts: Hosts, seed: u64) -> Run {
+    let plan = hosts(seed, None);
     let run = run(&plan);
     if let Some(finding) = &run.finding {
         panic!(
@@ -45,9 +72,9 @@ fn pass(seed: u64) -> Run {
     run
 }
 
-fn first_to_catch(canary: &'static str) -> Option<u64> {
+fn first_to_catch(hosts: Hosts, canary: &'static str) -> Option<u64> {
     let mut seeds = CANARY_SEEDS;
-    seeds.find(|seed| run(&Plan::new(*seed, Some(canary))).finding.is_some())
+    seeds.find(|seed| run(&hosts(*seed, Some(canary))).finding.is_some())
 }
 
 /// The exit code of `cargo sim`, and what it prints.
@@ -63,12 +90,11 @@ fn sim(arguments: &str) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8_lossy(&text).into())
 }
 
-#[test]
-fn the_fixed_seeds_pass_and_reach_the_hard_situations() {
-    let reached: BTreeSet<_> = FIXED_SEEDS
-        .flat_map(|seed| pass(seed).reached.into_keys())
+fn pass_and_reach(hosts: Hosts, seeds: Range<u64>, situations: &[&str]) {
+    let reached: BTreeSet<_> = seeds
+        .flat_map(|seed| pass(hosts, seed).reached.into_keys())
         .collect();
-    let missed: Vec<_> = SITUATIONS
+    let missed: Vec<_> = situations
         .iter()
         .filter(|one| !reached.contains(*one))
         .collect();
@@ -76,20 +102,44 @@ fn the_fixed_seeds_pass_and_reach_the_hard_situations() {
 }
 
 #[test]
+fn the_fixed_seeds_pass_and_reach_the_hard_situations() {
+    pass_and_reach(ONE_HOST, FIXED_SEEDS, &SITUATIONS);
+}
+
+#[test]
+fn three_hosts_pass_the_fixed_seeds_and_reach_the_hard_situations() {
+    pass_and_reach(THREE_HOSTS, FIXED_SHARED_SEEDS, &SHARED_SITUATIONS);
+}
+
+#[test]
 fn the_seeds_that_once_failed_pass() {
     let lines = include_str!("../failed-seeds.txt").lines();
     for line in lines.filter(|line| !line.starts_with('#')) {
-        let (seed, _fault) = line.split_once(' ').expect("a seed and its fault");
-        pass(seed.parse().expect("a seed"));
+        let (seed, fault) = line.split_once(' ').expect("a seed and its fault");
+        let hosts = match fault.starts_with("--hosts 3") {
+            true => THREE_HOSTS,
+            false => ONE_HOST,
+        };
+        pass(hosts, seed.parse().expect("a seed"));
+    }
+}
+
+fn catch_all(hosts: Hosts, canaries: &[&'static str]) {
+    let catch =
+        |canary| first_to_catch(hosts, canary).unwrap_or_else(|| panic!("{canary} survives"));
+    for seed in canaries.iter().copied().map(catch).collect::<BTreeSet<_>>() {
+        pass(hosts, seed);
     }
 }
 
 #[test]
 fn every_canary_is_caught_by_a_seed_that_passes_without_it() {
-    let catch = |canary| first_to_catch(canary).unwrap_or_else(|| panic!("{canary} survives"));
-    for seed in CANARIES.iter().copied().map(catch).collect::<BTreeSet<_>>() {
-        pass(seed);
-    }
+    catch_all(ONE_HOST, CANARIES);
+}
+
+#[test]
+fn three_hosts_catch_every_canary_of_the_shared_store() {
+    catch_all(THREE_HOSTS, SHARED_CANARIES);
 }
 
 #[test]
@@ -101,10 +151,11 @@ fn the_canaries_in_the_source_are_those_of_the_list() {
         .flat_map(|source| source.text.split("canary(\"").skip(1))
         .filter_map(|rest| rest.split('"').next())
         .collect();
-    let listed: BTreeSet<_> = CANARIES.iter().copied().collect();
+    let mut listed: BTreeSet<_> = CANARIES.iter().copied().collect();
+    assert!(listed.len() >= 30 && listed.len() == CANARIES.len());
+    listed.extend(SHARED_CANARIES);
     let odd: Vec<_> = planted.symmetric_difference(&listed).collect();
     assert!(odd.is_empty(), "planted or listed, but not both: {odd:?}");
-    assert!(listed.len() >= 30 && listed.len() == CANARIES.len());
 }
 
 #[test]
@@ -116,9 +167,23 @@ fn a_seed_repeats_exactly_and_another_differs() {
 }
 
 #[test]
+fn a_failure_of_three_hosts_repeats_exactly_by_its_command() {
+    let seed = first_to_catch(THREE_HOSTS, "lost-lease-renewed").expect("it is caught");
+    let (code, text) = sim(&format!(
+        "--seed {seed} --canary lost-lease-renewed --trace"
+    ));
+    assert_eq!(code, Some(1), "{text}");
+    let mut lines = text.lines();
+    let arguments = lines.find_map(|line| line.strip_prefix("  replay: cargo sim "));
+    let arguments = arguments.expect("a command");
+    assert!(arguments.contains("--hosts 3"), "{arguments}");
+    assert!(sim(&format!("{arguments} --trace")) == (code, text));
+}
+
+#[test]
 fn a_failure_is_shrunk_and_its_command_replays_it() {
     let canary = "failed-call-keeps-puts";
-    let seed = first_to_catch(canary).expect("it is caught");
+    let seed = first_to_catch(ONE_HOST, canary).expect("it is caught");
     let (code, text) = sim(&format!("--seed {seed} --canary {canary}"));
     assert_eq!(code, Some(1), "{text}");
     assert!(text.starts_with(&format!("seed {seed}\n")), "{text}");
@@ -147,5 +212,6 @@ fn the_command_counts_seeds_and_refuses_what_would_test_nothing() {
     );
     let (code, text) = sim("--canary parrot");
     assert!(code == Some(2) && text.contains(CANARIES[0]), "{text}");
+    assert_eq!(sim("--hosts 2").0, Some(2));
     assert_eq!(sim("--seeds 0").0, Some(2));
 }

@@ -29,6 +29,7 @@ pub(crate) enum Wish {
     Redrive,
 }
 
+#[derive(Clone)]
 pub(super) struct Lease {
     token: LeaseToken,
     /// It holds its queue open for input.
@@ -180,6 +181,8 @@ impl Auditor {
                 self.has_doubts() || end_of(lease).is_none_or(|until| until <= self.now())
             }
             (Wish::Remove(entry), Ok(())) => !self.oracle.messages.contains_key(&entry.id.sequence),
+            // The store has moved when part of the work was done.
+            (Wish::Redrive, Err(error)) if error.code == Code::Draining => self.is_shared,
             (_, Ok(())) => true,
             (_, Err(error)) => is_foreseen(error),
         };
@@ -228,6 +231,7 @@ fn is_foreseen(error: &ApiError) -> bool {
             | Code::UnknownMessage
             | Code::StoreFull
             | Code::StoreStopped
+            | Code::StoreMoved
             | Code::CommitUnknown
     )
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use oncue_core::message::MessageId;
 use oncue_core::time::Timestamp;
 use oncue_store::{Browse, Browsed, MessageState, Store, StoreError};
 
@@ -59,6 +60,11 @@ impl Contents {
                 return Ok(());
             }
         }
+    }
+
+    pub(super) fn has(&self, id: MessageId) -> bool {
+        let mut messages = self.messages.iter();
+        messages.any(|(_, found, _)| found.message.header.id == id)
     }
 
     fn compare(&self, oracle: &Oracle) -> Result<(), String> {

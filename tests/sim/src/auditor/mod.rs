@@ -15,6 +15,7 @@ macro_rules! ensure {
 mod clients;
 mod contents;
 mod explain;
+mod heir;
 mod service;
 mod tasks;
 mod units;
@@ -57,6 +58,10 @@ pub enum Promise {
     TrueAnswers,
     /// The host starts on a sound disk, and neither panics nor spins.
     StaysUp,
+    /// No host of a shared store is confirmed while another holds the lease.
+    OneOwner,
+    /// Each of them comes to the same rows.
+    SameCopies,
 }
 
 /// A broken promise.
@@ -85,6 +90,7 @@ pub(crate) enum Actor {
 
 pub(crate) struct Auditor {
     setup: Setup,
+    is_shared: bool,
     clock: Arc<ManualClock>,
     /// Steady time less the time that has really passed.
     epoch: Millis,
@@ -117,7 +123,7 @@ struct Process {
     /// When a task of each queue last ended, or failed to start.
     last_end: BTreeMap<Queue, Millis>,
     owed_since: BTreeMap<service::Duty, Millis>,
-    /// Units that were not applied. Each may undo calls of the tasks that run.
+    /// Refused units and lapses of the lease. Each may undo calls of the tasks that run.
     refusals: u64,
     is_draining: bool,
 }
@@ -126,6 +132,7 @@ impl Auditor {
     pub(crate) fn new(setup: Setup, clock: Arc<ManualClock>, is_traced: bool) -> Self {
         Self {
             setup,
+            is_shared: false,
             epoch: clock.now().0 - clock.ran(),
             clock,
             oracle: Oracle::default(),
@@ -197,12 +204,12 @@ impl Auditor {
         self.actor = Actor::Recovery;
     }
 
-    /// The manager is open and shows `steady`. After a boot it has only the wall clock to go by.
-    pub(crate) fn host_recovered(&mut self, steady: Millis, may_be_misled: bool) {
+    /// The manager is open and shows `steady`, which may be off by `slip`.
+    pub(crate) fn host_recovered(&mut self, steady: Millis, slip: Millis) {
         let off = steady.abs_diff(self.now());
         ensure!(
             self,
-            may_be_misled || off <= 100,
+            off <= slip,
             Attempts,
             "a restart moved time by {off} ms"
         );

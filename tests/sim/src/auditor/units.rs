@@ -16,7 +16,7 @@ type OwedPut = (Arc<Letter>, u8, Millis);
 /// A unit on its way to the store.
 #[derive(Default)]
 pub(crate) struct Submitted {
-    effects: Effects,
+    pub(crate) effects: Effects,
     /// The bound of depth that each put carries.
     max_depths: Vec<Option<u64>>,
 }
@@ -196,6 +196,7 @@ impl Auditor {
                 Err(CommitError::QueueFull { .. }) => self.reach("queue full"),
                 Err(CommitError::Full) => self.reach("disk full"),
                 Err(CommitError::Undone) => self.reach("chain cut"),
+                Err(CommitError::Moved) => self.reach("refused as moved"),
                 Err(_) => {}
             }
         }

@@ -14,7 +14,8 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 
 use fastrand::Rng;
-use oncue_core::time::Timestamp;
+use oncue_core::time::{Millis, Timestamp};
+use oncue_manager::queues::in_flight::Mark;
 use oncue_manager::{ApiError, Handle, Manager, ManagerConfig, ManualClock};
 use oncue_store::Store;
 use oncue_store::embedded::EmbeddedStore;
@@ -22,7 +23,7 @@ use tokio::runtime::Runtime;
 
 use self::handlers::Starter;
 pub(crate) use self::moves::DiskIs;
-use self::witness::Witness;
+pub(crate) use self::witness::Witness;
 use crate::auditor::{Contents, Promise, SharedAuditor};
 use crate::machine::Machine;
 use crate::plan::{OUT, Order, QUEUES, SERVED, Setup, name};
@@ -42,7 +43,7 @@ pub(crate) struct Host {
     handle: Handle,
     witness: Arc<Witness>,
     starter: Arc<Starter>,
-    auditor: SharedAuditor,
+    pub(crate) auditor: SharedAuditor,
     clock: Arc<ManualClock>,
     setup: Setup,
     pub(crate) chance: RefCell<Rng>,
@@ -72,6 +73,31 @@ impl Host {
         (setup, seed): (Setup, u64),
     ) -> Result<Rc<Self>, ApiError> {
         let witness = Witness::new(store, Arc::clone(auditor));
+        let config = ManagerConfig {
+            left_in_flight: Some(std::mem::take(&mut machine.in_flight)),
+            ..ManagerConfig::default()
+        };
+        let host =
+            Self::over(&witness, config, &machine.clock, (setup, seed)).inspect_err(|_| {
+                machine.disk.state().is_dead = true;
+                witness.close();
+            })?;
+        // After a boot it has only the wall clock to go by.
+        let slip = match std::mem::take(&mut machine.misleads) {
+            true => Millis::MAX,
+            false => 100,
+        };
+        auditor.lock().host_recovered(host.now(), slip);
+        Ok(host)
+    }
+
+    pub(crate) fn over(
+        witness: &Arc<Witness>,
+        config: ManagerConfig,
+        clock: &Arc<ManualClock>,
+        (setup, seed): (Setup, u64),
+    ) -> Result<Rc<Self>, ApiError> {
+        let auditor = &witness.auditor;
         let starter = Arc::new(Starter {
             auditor: Arc::clone(auditor),
             started: Vec::new().into(),
@@ -80,19 +106,11 @@ impl Host {
         let mut config = ManagerConfig {
             seed: Some(seed),
             sweep_period: setup.sweep_period,
-            left_in_flight: Some(std::mem::take(&mut machine.in_flight)),
-            ..ManagerConfig::default()
+            ..config
         };
         config.capacity.slots = setup.slots;
-        let clock = Arc::clone(&machine.clock);
         let opening = Manager::opening(config, witness.clone(), clock.clone(), starter.clone());
-        let (manager, handle, _) = drive(opening, || witness.catch_up()).inspect_err(|_| {
-            machine.disk.state().is_dead = true;
-            witness.close();
-        })?;
-        auditor
-            .lock()
-            .host_recovered(manager.now().0, std::mem::take(&mut machine.misleads));
+        let (manager, handle, _) = drive(opening, || witness.catch_up())?;
         let background = tokio::runtime::Builder::new_current_thread().build();
         Ok(Rc::new(Self {
             futures: RefCell::default(),
@@ -102,10 +120,10 @@ impl Host {
             manager: manager.into(),
             fold_is_due: false.into(),
             handle,
-            witness,
+            witness: Arc::clone(witness),
             starter,
             auditor: Arc::clone(auditor),
-            clock,
+            clock: Arc::clone(clock),
             setup,
             chance: Rng::with_seed(seed).into(),
         }))
@@ -132,6 +150,15 @@ impl Host {
             self.turn();
             self.witness.catch_up();
         })
+    }
+
+    /// The manager's steady time.
+    pub(crate) fn now(&self) -> Millis {
+        self.manager.borrow().now().0
+    }
+
+    pub(crate) fn marks(&self) -> Vec<Mark> {
+        self.manager.borrow().marks()
     }
 
     pub(crate) fn store(&self) -> &EmbeddedStore {

@@ -11,17 +11,18 @@ use oncue_store::{Commit, CommitAnswer, CommitError, MessageState, Store};
 use parking_lot::Mutex;
 
 use crate::auditor::{SharedAuditor, Submitted};
+use crate::oracle::Effects;
 use crate::plan::name;
 
-pub(super) struct Witness {
+pub(crate) struct Witness {
     pub(super) store: EmbeddedStore,
-    auditor: SharedAuditor,
+    pub(super) auditor: SharedAuditor,
     under_way: Mutex<Vec<(Commit, Submitted, CommitAnswer)>>,
     held_back: Mutex<VecDeque<(CommitAnswer, Result<Receipt, CommitError>)>>,
 }
 
 impl Witness {
-    pub(super) fn new(store: EmbeddedStore, auditor: SharedAuditor) -> Arc<Self> {
+    pub(crate) fn new(store: EmbeddedStore, auditor: SharedAuditor) -> Arc<Self> {
         Arc::new(Self {
             store,
             auditor,
@@ -30,13 +31,24 @@ impl Witness {
         })
     }
 
-    pub(super) fn has_units(&self) -> bool {
+    pub(crate) fn unanswered(&self) -> Vec<Effects> {
+        let under_way = self.under_way.lock();
+        under_way
+            .iter()
+            .map(|(_, unit, _)| unit.effects.clone())
+            .collect()
+    }
+
+    pub(crate) fn has_units(&self) -> bool {
         !self.under_way.lock().is_empty()
     }
 
     /// Takes the store's answers to the auditor.
-    pub(super) fn collect(&self) {
+    pub(crate) fn collect(&self) {
         let mut under_way = self.under_way.lock();
+        if under_way.is_empty() {
+            return;
+        }
         let mut answers = Vec::new();
         for (mut commit, unit, sender) in std::mem::take(&mut *under_way) {
             let Some(answer) = commit.try_answer() else {

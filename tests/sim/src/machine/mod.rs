@@ -6,23 +6,28 @@ mod tables;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
+use fastrand::Rng;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 use oncue_manager::{Clock, ManualClock};
-use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
+use oncue_store::cluster::Member;
+use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, Follower, OpenError};
 use oncue_store::random::Random;
-use oncue_store::tables::{MapTables, Rows, Space};
+use oncue_store::tables::{MapTables, Rows, Space, Tables};
 
-use self::disk::SimulatedDisk;
-pub(crate) use self::disk::with_slow_syncs;
+pub(crate) use self::disk::{SimulatedDisk, with_slow_syncs};
 use self::tables::SimulatedTables;
-use crate::plan::Setup;
+use crate::plan::{GUARD_INTERVAL, Setup};
 
+pub(crate) const START: Timestamp = Timestamp(1_000_000_001);
 const RESERVE_BYTES: u64 = 1 << 20;
 const FREE_BYTES: u64 = 1 << 40;
 
+/// A clone has the same clock, disk and tables.
+#[derive(Clone)]
 pub(crate) struct Machine {
     pub(crate) clock: Arc<ManualClock>,
     pub(crate) disk: SimulatedDisk,
@@ -39,7 +44,7 @@ impl Machine {
     pub(crate) fn new(seed: u64) -> Self {
         let disk = SimulatedDisk::new(seed);
         Self {
-            clock: Arc::new(ManualClock::new(Timestamp(1_000_000_001))),
+            clock: Arc::new(ManualClock::new(START)),
             tables: Arc::new(SimulatedTables {
                 map: MapTables::default(),
                 disk: disk.clone(),
@@ -53,7 +58,30 @@ impl Machine {
     }
 
     pub(crate) fn open_store(&self, setup: &Setup, seed: u64) -> Result<EmbeddedStore, OpenError> {
+        let options = self.options(setup, seed);
+        EmbeddedStore::open_on(Arc::new(self.disk.clone()), self.tables.clone(), options)
+    }
+
+    pub(crate) fn open_copy(
+        &self,
+        member: Arc<Member>,
+        setup: &Setup,
+        seed: u64,
+    ) -> Result<Follower, OpenError> {
         let options = EmbeddedOptions {
+            guard_interval: Duration::from_millis(GUARD_INTERVAL),
+            ..self.options(setup, seed)
+        };
+        Follower::open_on(
+            Arc::new(self.disk.clone()),
+            self.tables.clone(),
+            member,
+            options,
+        )
+    }
+
+    fn options(&self, setup: &Setup, seed: u64) -> EmbeddedOptions {
+        EmbeddedOptions {
             reserve_bytes: RESERVE_BYTES,
             ballast_bytes: 0,
             free_bytes: Some(Arc::clone(&self.free_bytes)),
@@ -63,8 +91,33 @@ impl Machine {
             random: Random::new(Some(seed)),
             stepped: true,
             ..EmbeddedOptions::default()
+        }
+    }
+
+    pub(crate) fn replace_disk(&mut self, seed: u64) {
+        *self = Self {
+            clock: Arc::clone(&self.clock),
+            ..Self::new(seed)
         };
-        EmbeddedStore::open_on(Arc::new(self.disk.clone()), self.tables.clone(), options)
+    }
+
+    /// One keyspace is as if it had never been written.
+    pub(crate) fn lose_table(&mut self, chance: &mut Rng) {
+        let (old, map, lost) = (
+            &self.tables.map,
+            MapTables::default(),
+            chance.choice(Space::ALL),
+        );
+        for space in Space::ALL.into_iter().filter(|space| Some(*space) != lost) {
+            let pairs = old.scan(space, &[], &[u8::MAX; 32]).flatten();
+            let mut rows: Vec<_> = pairs.map(|(key, row)| (key, row.ok())).collect();
+            while map.version(space) < old.version(space) {
+                map.ingest(space, &std::mem::take(&mut rows))
+                    .expect("a map takes rows");
+            }
+        }
+        let disk = self.disk.clone();
+        self.tables = Arc::new(SimulatedTables { map, disk });
     }
 
     /// How many bodies the tables hold.

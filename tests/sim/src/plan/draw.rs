@@ -54,6 +54,7 @@ impl Plan {
             seed,
             canary,
             setup,
+            sharing: None,
             steps,
         }
     }

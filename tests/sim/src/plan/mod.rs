@@ -2,12 +2,23 @@
 //! out, which is how a failure is shrunk.
 
 mod draw;
+mod faults;
 
 use std::fmt;
 
 use oncue_core::definition::TriggerType;
 use oncue_core::names::QueueName;
 use oncue_core::time::Millis;
+
+pub(crate) use self::faults::{
+    Fault, HOSTS, Harm, Mishap, STORE_LEASE, Sharing, Statement, Trap, Whom,
+};
+
+/// By how much the clock advances at once. Every length of time in a plan is a multiple.
+pub(crate) const TICK: Millis = 10;
+pub(crate) const GUARD_INTERVAL: Millis = 100;
+/// Within which a sound host has stopped, or handled everything.
+pub(crate) const PATIENCE: Millis = 60_000;
 
 pub(crate) type Queue = &'static str;
 
@@ -50,6 +61,8 @@ pub struct Plan {
     /// The fault that is planted in the product.
     pub canary: Option<&'static str>,
     pub(crate) setup: Setup,
+    /// `None` for one host.
+    pub(crate) sharing: Option<Sharing>,
     pub(crate) steps: Vec<Step>,
 }
 
@@ -138,6 +151,7 @@ pub(crate) enum Action {
     Restart(End),
     /// A bit of a file flips, or its end is lost, while the host is down.
     Damage,
+    Fault(Fault),
 }
 
 #[derive(Clone, Debug)]
