@@ -6,6 +6,7 @@
 //! | `session`, `faults` | one line to the primary; errors with their cure |
 //! | `schema`, `checks` | the tables; the server's settings |
 //! | `statements`, `roster` | the SQL of [`Connection`] |
+//! | `files` | the SQL for plugins and tokens |
 //!
 //! An error of the kind `InvalidInput` or `Unsupported` needs an operator. None shows the password.
 
@@ -14,6 +15,7 @@
 mod address;
 mod checks;
 mod faults;
+mod files;
 mod roster;
 mod schema;
 mod session;
@@ -30,6 +32,7 @@ pub use tokio_postgres::types::ToSql;
 
 use self::address::Address;
 pub use self::checks::Check;
+pub use self::files::{Document, Files};
 pub use self::session::Session;
 
 /// Where a shared store is. It is shown as its URL without the password.

@@ -81,3 +81,20 @@ CREATE TABLE takeovers (
     to_host text NOT NULL,
     reason text NOT NULL
 );
+
+-- Revisions are drawn, not counted: after a failover a number could stand for two bodies.
+CREATE TABLE documents (
+    name text PRIMARY KEY,
+    revision uuid NOT NULL DEFAULT gen_random_uuid(),
+    body bytea NOT NULL DEFAULT '',
+    needs text [] NOT NULL DEFAULT '{}'
+);
+INSERT INTO documents (name) VALUES ('plugins'), ('tokens'), ('sessions');
+
+CREATE TABLE contents (
+    digest text,
+    part integer,
+    bytes bytea STORAGE EXTERNAL NOT NULL,
+    uploaded timestamptz NOT NULL DEFAULT now(),
+    PRIMARY KEY (digest, part)
+);

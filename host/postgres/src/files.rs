@@ -1,0 +1,120 @@
+//! What hosts share beside the log: documents that are replaced whole, and contents by digest.
+//!
+//! No statement here locks the lease, so none can hold up a commit or a take-over.
+
+use std::io;
+
+use crate::{Postgres, Session};
+
+/// Bytes of a content in one statement. Its last part has fewer.
+const PART: usize = 1 << 20;
+
+/// Largest document, in bytes.
+const MAX_DOCUMENT: usize = 16 << 20;
+
+/// A document, and the conditions on which it is written.
+#[derive(Debug, Default)]
+pub struct Document<'a> {
+    pub name: &'a str,
+    pub body: &'a [u8],
+    /// The contents that it keeps from being pruned.
+    pub needs: &'a [&'a str],
+    /// The revision that must be the present one.
+    pub replaces: &'a str,
+    /// Contents that must have been uploaded so recently that no pruning can have them in hand.
+    pub uploaded: &'a [&'a str],
+    /// The nonce that must hold the lease.
+    pub owner: Option<u64>,
+}
+
+/// A line of its own.
+pub struct Files(Session);
+
+impl Files {
+    #[must_use]
+    pub fn new(database: &Postgres) -> Self {
+        Self(database.session())
+    }
+
+    /// A document's revision and body, unless the revision is `known`. It begins empty.
+    pub fn read(&mut self, name: &str, known: &str) -> io::Result<Option<(String, Vec<u8>)>> {
+        let sql = "SELECT length(body), revision::text FROM documents WHERE name = $1";
+        let row = self.0.one(sql, &[&name])?;
+        if row.get::<_, &str>(1) == known {
+            return Ok(None);
+        }
+        let length = within_bound(name, row.get::<_, i32>(0).unsigned_abs() as usize)?;
+        let sql = "SELECT revision::text, body FROM documents WHERE name = $1";
+        let row = self.0.transfer(length, sql, &[&name])?.pop();
+        Ok(row.map(|row| (row.get(0), row.get(1))))
+    }
+
+    /// Answers the new revision; `None` when a condition does not hold.
+    pub fn write(&mut self, new: &Document<'_>) -> io::Result<Option<String>> {
+        let sql = "UPDATE documents SET revision = DEFAULT, body = $2, needs = $3
+            WHERE name = $1 AND revision::text = $4
+            AND cardinality($5::text[]) = (SELECT count(*) FROM contents
+                WHERE digest = ANY($5) AND part = 0 AND uploaded > now() - interval '30 minutes')
+            AND ($6::bigint IS NULL OR $6 = (SELECT nonce FROM lease))
+            RETURNING revision::text";
+        let owner = new.owner.map(u64::cast_signed);
+        let rows = self.0.transfer(
+            within_bound(new.name, new.body.len())?,
+            sql,
+            &[
+                &new.name,
+                &new.body,
+                &new.needs,
+                &new.replaces,
+                &new.uploaded,
+                &owner,
+            ],
+        )?;
+        Ok(rows.first().map(|row| row.get(0)))
+    }
+
+    pub fn upload(&mut self, digest: &str, bytes: &[u8]) -> io::Result<()> {
+        let sql = "INSERT INTO contents (digest, part, bytes) VALUES ($1, $2, $3)
+            ON CONFLICT (digest, part) DO UPDATE SET bytes = $3, uploaded = now()";
+        let full = bytes.chunks_exact(PART);
+        let last = full.remainder();
+        for (part, bytes) in (0_i32..).zip(full.chain([last])) {
+            self.0
+                .transfer(bytes.len(), sql, &[&digest, &part, &bytes])?;
+        }
+        Ok(())
+    }
+
+    /// What there is of a content, up to about `max` bytes. The caller checks the digest.
+    pub fn download(&mut self, digest: &str, max: u64) -> io::Result<Vec<u8>> {
+        let sql = "SELECT bytes FROM contents WHERE digest = $1 AND part = $2";
+        let mut all = Vec::new();
+        for part in 0_i32.. {
+            let rows = self.0.transfer(PART, sql, &[&digest, &part])?;
+            let bytes: &[u8] = rows.first().map(|row| row.get(0)).unwrap_or_default();
+            all.extend_from_slice(bytes);
+            if bytes.len() < PART || all.len() as u64 > max {
+                break;
+            }
+        }
+        Ok(all)
+    }
+
+    /// Deletes some parts that no document needs.
+    pub fn prune(&mut self) -> io::Result<()> {
+        // The outer condition is checked again for a part that is uploaded meanwhile.
+        let sql = "DELETE FROM contents WHERE uploaded < now() - interval '1 hour'
+            AND (digest, part) IN (SELECT digest, part FROM contents
+                WHERE uploaded < now() - interval '1 hour'
+                AND digest NOT IN (SELECT unnest(needs) FROM documents) LIMIT 32)";
+        self.0.query(sql, &[]).map(drop)
+    }
+}
+
+fn within_bound(name: &str, length: usize) -> io::Result<usize> {
+    if length > MAX_DOCUMENT {
+        let text = format!("the list of {name} has {length} bytes of {MAX_DOCUMENT}; remove some");
+        return Err(io::Error::other(text));
+    }
+    Ok(length)
+}
