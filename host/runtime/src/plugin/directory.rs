@@ -28,6 +28,7 @@ use super::kept::Source;
 use super::loader::{Loader, cache_in};
 use super::schedule::Schedule;
 use super::seam;
+use super::shared::{PATIENCE, SharedPlugins};
 use super::signatures::PluginKeys;
 use super::storage::make_private;
 use crate::engine::Sandbox;
@@ -60,6 +61,8 @@ pub struct PluginDirectoryConfig {
     pub keys: PluginKeys,
     /// False: every new version takes over at once, whatever `rollout.share` says.
     pub rollouts: bool,
+    /// On a shared store: the files of all hosts, which serve in place of the directory's.
+    pub shared: Option<Arc<SharedPlugins>>,
 }
 
 impl PluginDirectoryConfig {
@@ -81,6 +84,7 @@ impl PluginDirectoryConfig {
             capacity,
             keys: PluginKeys::default(),
             rollouts: true,
+            shared: None,
         }
     }
 }
@@ -145,7 +149,7 @@ impl PluginDirectory {
         let (trials, work) = sync_channel(workers);
         let work = Arc::new(Mutex::new(work));
         for index in 0..workers {
-            let loader = directory.loader(&config, sandbox)?;
+            let loader = loader(&config, sandbox, &directory.cancelled)?;
             let (work, done) = (Arc::clone(&work), directory.inbox.clone());
             let components = components.clone();
             directory.spawn(format!("oncue-compile-{index}"), move || {
@@ -168,31 +172,11 @@ impl PluginDirectory {
                 stopping,
                 is_read: false,
                 loading: watch::Sender::default(),
+                shared: config.shared.clone(),
             };
-            runtime.block_on(thread.run(config, components, &handle, inbox));
+            runtime.block_on(thread.take_turn(config, components, &handle, inbox));
         })?;
         Ok(directory)
-    }
-
-    fn loader(
-        &self,
-        config: &PluginDirectoryConfig,
-        sandbox: &Sandbox,
-    ) -> Result<Loader, PluginError> {
-        let engine = seam::compatibility()?;
-        let cache = cache_in(&config.data, &engine);
-        let made = Loader::new(
-            sandbox.clone(),
-            Some(cache),
-            config.compiler.clone(),
-            engine,
-            config.compile,
-            Arc::clone(&self.cancelled),
-        );
-        let mut loader =
-            made.map_err(|error| PluginError::Io(format!("plugins cannot be tried: {error}")))?;
-        loader.keys = config.keys.clone();
-        Ok(loader)
     }
 
     fn spawn(
@@ -249,8 +233,29 @@ impl Drop for PluginDirectory {
     }
 }
 
+pub(super) fn loader(
+    config: &PluginDirectoryConfig,
+    sandbox: &Sandbox,
+    cancelled: &Cancelled,
+) -> Result<Loader, PluginError> {
+    let engine = seam::compatibility()?;
+    let cache = cache_in(&config.data, &engine);
+    let made = Loader::new(
+        sandbox.clone(),
+        Some(cache),
+        config.compiler.clone(),
+        engine,
+        config.compile,
+        Arc::clone(cancelled),
+    );
+    let mut loader =
+        made.map_err(|error| PluginError::Io(format!("plugins cannot be tried: {error}")))?;
+    loader.keys = config.keys.clone();
+    Ok(loader)
+}
+
 /// Refuses settings under which the directory would see its own outputs.
-fn check(config: &PluginDirectoryConfig) -> Result<(), PluginError> {
+pub(super) fn check(config: &PluginDirectoryConfig) -> Result<(), PluginError> {
     let (plugins, data) = (&config.directory, &config.data);
     let resolved = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_path_buf());
     if resolved(plugins) == resolved(data) {
@@ -297,6 +302,7 @@ struct Thread {
     is_read: bool,
     /// What is loading, kept up to date while somebody waits for it.
     loading: watch::Sender<Loading>,
+    shared: Option<Arc<SharedPlugins>>,
 }
 
 /// What the thread wakes up for.
@@ -307,6 +313,26 @@ enum Wake {
 }
 
 impl Thread {
+    async fn take_turn(
+        self,
+        config: PluginDirectoryConfig,
+        components: Components,
+        handle: &Handle,
+        inbox: mpsc::Sender<Event>,
+    ) {
+        let Some(shared) = self.shared.clone() else {
+            return self.run(config, components, handle, inbox).await;
+        };
+        let hints = inbox.clone();
+        // A full inbox leads to a look anyway.
+        shared.begin_turn(
+            Arc::new(move || drop(hints.try_send(Event::Hint))),
+            &self.stopping,
+        );
+        self.run(config, components, handle, inbox).await;
+        shared.end_turn();
+    }
+
     async fn run(
         mut self,
         config: PluginDirectoryConfig,
@@ -326,13 +352,14 @@ impl Thread {
         });
         let mut keeper = Keeper::new(
             config.directory.clone(),
-            config.data.join("plugins-kept"),
+            config.data.join(super::kept::FOLDER),
             config.settle,
             config.capacity,
             publish,
             unload,
         )
-        .with_keys(config.keys.clone());
+        .with_keys(config.keys.clone())
+        .with_shared(config.shared.clone());
         let workers = self.idle;
         let mut schedule = Schedule::new(&config, inbox);
         let mut commands_open = true;
@@ -382,15 +409,22 @@ impl Thread {
     ) {
         match command {
             PluginCommand::Rollback(plugin, answer) => {
-                keeper
-                    .roll_back(&plugin, Box::new(|result| reply(answer, result)))
-                    .await;
+                let shared = self.shared.clone();
+                let done = move |result| reply(answer, stored(shared.as_deref(), result));
+                keeper.roll_back(&plugin, Box::new(done)).await;
             }
             PluginCommand::Promote(plugin, version, answer) => {
-                reply(answer, keeper.promote(&plugin, &version).await);
+                let result = keeper.promote(&plugin, &version).await;
+                reply(answer, stored(self.shared.as_deref(), result));
             }
             PluginCommand::Rollout(report) => keeper.reported(*report).await,
             PluginCommand::Look(answer) => {
+                if let Some(shared) = &self.shared {
+                    // Whoever asks gives up first if the database stays away.
+                    shared.catch_up_unless(|| {
+                        answer.is_closed() || self.stopping.load(Ordering::Relaxed)
+                    });
+                }
                 self.look(keeper, schedule, handle).await;
                 self.loading.send_replace(keeper.loading());
                 // Whoever asked may have gone.
@@ -460,6 +494,19 @@ async fn overriding_share(
     };
     let is_operators = process.origins.get("rollout.share") == Some(&Origin::Operator);
     Ok(is_operators.then_some(process.attributes.rollout.share))
+}
+
+/// A decision counts once the next owner would find it.
+fn stored<T>(
+    shared: Option<&SharedPlugins>,
+    result: Result<T, (Code, String)>,
+) -> Result<T, (Code, String)> {
+    if result.is_err() || shared.is_none_or(|shared| shared.catch_up(PATIENCE)) {
+        return result;
+    }
+    let text = "that version serves, but the database has not confirmed it and a take-over may \
+                undo it; look at the plugin when the database is back";
+    Err((Code::CommitUnknown, text.to_owned()))
 }
 
 /// Answers a rollback or a promotion. That nobody waits any more is fine.

@@ -2,6 +2,8 @@
 //!
 //! It has no thread and no clock; `directory` gives it both, and tests drive it by hand.
 
+mod shared;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,7 +11,7 @@ use std::time::Duration;
 
 use oncue_core::code::Code;
 use oncue_core::names::PluginName;
-use oncue_manager::contract::plugin::{IgnoredFile, Loading};
+use oncue_manager::contract::plugin::{IgnoredFile, LoadStage, Loading};
 use oncue_manager::contract::rollout::RolloutReport;
 use tracing::{debug, info, warn};
 
@@ -22,6 +24,7 @@ use super::digest::Digest;
 use super::kept::{Record, Source, VersionArchive};
 use super::scan::{self, Content, FileKind, FileStamp, classify};
 use super::settle::{Moment, Settler};
+use super::shared::{SharedPlugins, View};
 use super::signatures::PluginKeys;
 use super::writers::Writers;
 
@@ -52,6 +55,11 @@ pub(crate) struct Keeper<T> {
     blind: Option<String>,
     passed_over: usize,
     keys: PluginKeys,
+    /// Takes the directory's place.
+    shared: Option<Arc<SharedPlugins>>,
+    /// What it showed at the last look.
+    view: Arc<View>,
+    taken: shared::Taken,
 }
 
 impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
@@ -83,6 +91,9 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
             blind: None,
             passed_over: 0,
             keys: PluginKeys::default(),
+            shared: None,
+            view: Arc::default(),
+            taken: BTreeMap::new(),
         }
     }
 
@@ -92,8 +103,17 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         self
     }
 
+    pub(crate) fn with_shared(mut self, shared: Option<Arc<SharedPlugins>>) -> Self {
+        self.shared = shared;
+        self
+    }
+
     /// Looks at the directory once, and does what follows.
     pub(crate) async fn look(&mut self, now: Moment) {
+        if let Some(shared) = self.shared.clone() {
+            self.read_shared(&shared);
+            return self.turn().await;
+        }
         let listing = match scan::list(&self.directory, !self.keys.is_empty()) {
             Ok(listing) => listing,
             Err(error) => {
@@ -155,7 +175,10 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
                         self.settler.disturb(file, now);
                         return;
                     }
-                    Ok(Content::Bytes(bytes)) => Some(self.take(file, stem, kind, bytes)),
+                    Ok(Content::Bytes(bytes)) => {
+                        let signed = self.keys.check(&self.directory.join(file), &bytes);
+                        Some(signed.and_then(|it| self.take(file, stem, kind, bytes, it)))
+                    }
                     Err(error) => Some(Err(format!("cannot be read: it {error}"))),
                 }
             }
@@ -175,8 +198,8 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
         stem: &str,
         kind: FileKind,
         bytes: Vec<u8>,
+        signature: Option<String>,
     ) -> Result<FileState, String> {
-        let signature = self.keys.check(&self.directory.join(file), &bytes)?;
         match kind {
             FileKind::Component => {
                 let embedded = ManifestFile::embedded(&bytes, file);
@@ -197,11 +220,18 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
 
     /// Tries again what failed for reasons outside of the directory.
     pub(crate) async fn retry(&mut self, now: Moment) {
-        for file in &self.unreadable {
-            self.settler.disturb(file, now);
+        for file in self.unreadable.clone() {
+            self.read_again(&file, now);
         }
         self.catalog.retry();
         self.turn().await;
+    }
+
+    fn read_again(&mut self, file: &str, now: Moment) {
+        self.settler.disturb(file, now);
+        if let Some(taken) = self.taken.get_mut(file) {
+            *taken = None;
+        }
     }
 
     /// When the next look can settle something.
@@ -222,17 +252,20 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
 
     /// The plugins whose files neither serve nor are refused yet.
     pub(crate) fn loading(&self) -> Loading {
-        self.catalog.loading()
+        let mut loading = self.catalog.loading();
+        let writing = self.view.writing.iter().cloned();
+        loading.extend(writing.map(|plugin| (plugin, LoadStage::Writing)));
+        loading
     }
 
     /// The files that are no plugin's, for their names.
     pub(crate) fn ignored(&self) -> Vec<IgnoredFile> {
-        self.catalog.ignored()
+        [self.catalog.ignored(), self.view.ignored.clone()].concat()
     }
 
     /// Whether every file has settled, and what it makes was told.
     pub(crate) fn has_settled(&self) -> bool {
-        self.settler.next().is_none()
+        self.settler.next().is_none() && self.view.writing.is_empty()
     }
 
     /// Whether there is nothing to wait for: every file has settled, every trial is given out.
@@ -254,7 +287,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
             Err(NotPassed::Host(reason)) => {
                 debug!("plugin \"{}\" is tried again later: {reason}", trial.plugin);
                 // Its kept copy may be damaged: the file is read anew.
-                self.settler.disturb(&trial.file, now);
+                self.read_again(&trial.file, now);
             }
             Err(NotPassed::Refused(_)) => {}
         }
@@ -333,6 +366,9 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
             self.perform(actions).await;
         }
         self.clean_up();
+        if let Some(shared) = &self.shared {
+            shared.touch();
+        }
     }
 
     async fn perform(&mut self, actions: Vec<Action>) {

@@ -21,6 +21,9 @@ use super::digest::Digest;
 use super::signatures::{PluginKeys, beside};
 use super::storage::{make_private, remove, replace, sweep};
 
+/// In the data directory.
+pub(crate) const FOLDER: &str = "plugins-kept";
+
 /// One version of a plugin that was good.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeptVersion {

@@ -15,7 +15,8 @@
 //!   run` and `oncue test`, all without a server; `componentize` and `packed` make files for it.
 //!
 //! It never loads a file that is still being written, never lets a bad file remove a good version,
-//! never loads compiled code that it has not verified, and never writes to the directory itself.
+//! never loads compiled code that it has not verified, and writes to the directory only on a
+//! `shared` store.
 
 mod adapt;
 mod bounds;
@@ -43,6 +44,7 @@ mod schedule;
 mod seam;
 mod settle;
 mod shape;
+mod shared;
 mod signatures;
 mod single;
 mod storage;
@@ -60,6 +62,7 @@ pub use digest::Digest;
 pub use directory::{PluginDirectory, PluginDirectoryConfig};
 pub use inspect::{EmptyCall, InspectFault, Inspected, Inspection, inspect};
 pub use packed::{Packed, pack};
+pub use shared::{FileStore, NewListing, PluginSharing, SharedPlugins};
 pub use signatures::PluginKeys;
 pub use single::{SingleFault, SinglePlugin, SingleRequest, load_single};
 pub use watch::Hint;

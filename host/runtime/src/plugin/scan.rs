@@ -72,6 +72,10 @@ pub(crate) struct Fingerprint {
 }
 
 impl Fingerprint {
+    pub(crate) fn is_written_since(&self, before: &Self) -> bool {
+        self.modified != before.modified
+    }
+
     /// The same file, whatever its signature is.
     fn is_of(&self, metadata: &Metadata) -> bool {
         let bare = Self {
@@ -116,6 +120,15 @@ pub(crate) struct Listing {
 /// # Errors
 /// When the directory itself cannot be read. Nothing follows from that about its files.
 pub(crate) fn list(directory: &Path, signed: bool) -> io::Result<Listing> {
+    list_of(directory, signed, |name| classify(name).is_some())
+}
+
+/// The same for any choice of names.
+pub(crate) fn list_of(
+    directory: &Path,
+    signed: bool,
+    is_meant: impl Fn(&str) -> bool,
+) -> io::Result<Listing> {
     let mut listing = Listing::default();
     for (count, entry) in fs::read_dir(directory)?.enumerate() {
         let entry = entry?;
@@ -125,7 +138,7 @@ pub(crate) fn list(directory: &Path, signed: bool) -> io::Result<Listing> {
         }
         let exact = entry.file_name();
         let name = exact.to_string_lossy().into_owned();
-        if classify(&name).is_none() {
+        if !is_meant(&name) {
             continue;
         }
         if exact.to_str().is_none() {
@@ -149,7 +162,7 @@ pub(crate) fn list(directory: &Path, signed: bool) -> io::Result<Listing> {
 }
 
 /// Looks at one path; `None` when nothing is there that could be a plugin's file.
-fn look_at(path: &Path) -> Option<FileStamp> {
+pub(crate) fn look_at(path: &Path) -> Option<FileStamp> {
     match fs::metadata(path) {
         Ok(metadata) if metadata.is_file() => Some(FileStamp::File(Fingerprint::of(&metadata))),
         // A folder, a pipe, a device: opening one could block for ever.

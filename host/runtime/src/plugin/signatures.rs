@@ -15,10 +15,10 @@ use oncue_core::code::Code;
 use oncue_core::text::read_text;
 
 /// Behind a file's name, that of its signature.
-const SUFFIX: &str = ".minisig";
+pub(crate) const SUFFIX: &str = ".minisig";
 
 /// Longest signature, in bytes.
-const MAX_SIGNATURE: u64 = 8 << 10;
+pub(crate) const MAX_SIGNATURE: u64 = 8 << 10;
 
 /// Longest file of keys, in bytes.
 const MAX_KEYS_FILE: u64 = 64 << 10;
@@ -75,12 +75,22 @@ impl PluginKeys {
     /// # Errors
     /// What is wrong, as it follows after the file's name.
     pub(crate) fn check(&self, path: &Path, bytes: &[u8]) -> Result<Option<String>, String> {
+        let file = path.file_name().unwrap_or_default().to_string_lossy();
+        self.check_with(&file, bytes, || read(&beside(path)))
+    }
+
+    /// The same with a signature from elsewhere.
+    pub(crate) fn check_with(
+        &self,
+        file: &str,
+        bytes: &[u8],
+        signature: impl FnOnce() -> io::Result<String>,
+    ) -> Result<Option<String>, String> {
         if self.is_empty() {
             return Ok(None);
         }
-        let beside = beside(path);
-        let name = beside.file_name().unwrap_or_default().to_string_lossy();
-        let signature = match read(&beside) {
+        let name = format!("{file}{SUFFIX}");
+        let signature = match signature() {
             Ok(signature) => signature,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Err(format!(

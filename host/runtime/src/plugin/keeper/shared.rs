@@ -1,0 +1,54 @@
+//! The look of a shared store's owner: at the files that all hosts share, which are always whole.
+
+use std::collections::BTreeMap;
+
+use super::Keeper;
+use crate::plugin::catalog::{FileState, Update};
+use crate::plugin::digest::Digest;
+use crate::plugin::scan::classify;
+use crate::plugin::shared::SharedPlugins;
+use crate::plugin::signatures::SUFFIX;
+
+/// Each file that the catalog knows, with its signature; `None`: it is to be read again.
+pub(super) type Taken = BTreeMap<String, Option<(Digest, Option<Digest>)>>;
+
+impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
+    pub(super) fn read_shared(&mut self, shared: &SharedPlugins) {
+        let view = shared.view.lock();
+        self.view = view.clone();
+        let mut before = std::mem::take(&mut self.taken);
+        for (file, digest) in &view.files {
+            let Some((stem, kind)) = classify(file) else {
+                continue;
+            };
+            let signature = view.files.get(&format!("{file}{SUFFIX}"));
+            let now = Some((digest.clone(), signature.cloned()));
+            self.taken.insert(file.clone(), now.clone());
+            if before.remove(file) == Some(now) {
+                continue;
+            }
+            let state = match shared.contents.read(digest) {
+                Ok(bytes) if bytes.len() as u64 > kind.max_bytes() => {
+                    Err(format!("has more than {} bytes", kind.max_bytes()))
+                }
+                Ok(bytes) => self
+                    .keys
+                    .check_with(file, &bytes, || shared.contents.signature(signature))
+                    .and_then(|signature| self.take(file, stem, kind, bytes.to_vec(), signature)),
+                Err(error) => Err(format!(
+                    "has no good copy on this host ({error}); see its log"
+                )),
+            };
+            self.unreadable.remove(file);
+            let state = state.unwrap_or_else(|reason| {
+                self.unreadable.insert(file.clone());
+                FileState::Unreadable(reason)
+            });
+            self.catalog.settled(file, Some(state));
+        }
+        for gone in before.keys() {
+            self.unreadable.remove(gone);
+            self.catalog.settled(gone, None);
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! A follower fills its own compile cache, so that a take-over compiles nothing. Machine code never
+//! comes from the database.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use tracing::info;
+
+use super::SharedPlugins;
+use crate::plugin::catalog::NotPassed;
+use crate::plugin::digest::Digest;
+use crate::plugin::form::Form;
+use crate::plugin::loader::Loader;
+use crate::plugin::signatures::SUFFIX;
+
+/// Time until a compilation that failed for the host's reasons is tried again.
+const RETRY: Duration = Duration::from_secs(60);
+
+/// A component and its signature.
+type Signed = (Digest, Option<Digest>);
+
+pub(super) fn run(shared: &SharedPlugins, loader: &Loader) {
+    // With the time of the next try, if there is to be one.
+    let mut tried: BTreeMap<Signed, Option<Instant>> = BTreeMap::new();
+    let is_cancelled = || shared.cancelled.load(Ordering::Relaxed);
+    while shared.pause() {
+        let view = shared.view.lock().clone();
+        let all = || components(&view.files).chain(components(&view.kept));
+        let wanted: BTreeSet<Signed> = all().map(|(_, signed)| signed).collect();
+        let now = Instant::now();
+        tried.retain(|signed, again| wanted.contains(signed) && again.is_none_or(|at| at > now));
+        for (file, signed) in all() {
+            if is_cancelled() || tried.contains_key(&signed) {
+                continue;
+            }
+            let again = match compile(shared, loader, file, &signed) {
+                Err(NotPassed::Host(_)) if is_cancelled() => continue,
+                Err(NotPassed::Host(why)) => {
+                    info!("not compiled ahead: {why}");
+                    Some(Instant::now() + RETRY)
+                }
+                // The owner says why a file is refused.
+                Ok(()) | Err(NotPassed::Refused(_)) => None,
+            };
+            tried.insert(signed, again);
+        }
+    }
+}
+
+fn components(files: &BTreeMap<String, Digest>) -> impl Iterator<Item = (&String, Signed)> {
+    let components = files.iter().filter(|(name, _)| name.ends_with(".wasm"));
+    components.map(|(name, digest)| {
+        let signature = files.get(&format!("{name}{SUFFIX}"));
+        (name, (digest.clone(), signature.cloned()))
+    })
+}
+
+fn compile(
+    shared: &SharedPlugins,
+    loader: &Loader,
+    file: &str,
+    (digest, signature): &Signed,
+) -> Result<(), NotPassed> {
+    if loader.has_compiled(digest) {
+        return Ok(());
+    }
+    let bytes = shared.contents.read(digest);
+    let bytes = bytes.map_err(|error| NotPassed::Host(format!("\"{file}\": {error}")))?;
+    let signature = || shared.contents.signature(signature.as_ref());
+    let signed = loader.keys.check_with(file, &bytes, signature);
+    signed.map_err(NotPassed::Refused)?;
+    let component = loader.component(&bytes, digest, file)?;
+    loader.interfaces(&component, digest, file)?;
+    loader.make(Form::Compiled, &component, digest, file)?;
+    info!(file, version = digest.short(), "compiled ahead");
+    Ok(())
+}

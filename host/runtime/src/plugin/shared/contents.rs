@@ -1,0 +1,63 @@
+//! This host's copies of the files that the listing names, by digest.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use oncue_core::text::read_text;
+
+use crate::plugin::digest::Digest;
+use crate::plugin::kept::Source;
+use crate::plugin::signatures::MAX_SIGNATURE;
+use crate::plugin::storage::{remove, replace, sweep};
+
+#[derive(Debug)]
+pub(crate) struct Contents {
+    pub(super) folder: PathBuf,
+}
+
+impl Contents {
+    pub(super) fn open(folder: PathBuf) -> Self {
+        sweep(&folder);
+        Self { folder }
+    }
+
+    fn path(&self, digest: &Digest) -> PathBuf {
+        self.folder.join(digest.as_str())
+    }
+
+    pub(super) fn has(&self, digest: &Digest) -> bool {
+        self.path(digest).exists()
+    }
+
+    pub(super) fn add(&self, digest: &Digest, bytes: &[u8]) -> io::Result<()> {
+        replace(&self.path(digest), bytes, true).map_err(|error| {
+            let folder = self.folder.display();
+            io::Error::other(format!(
+                "\"{folder}\" takes no file ({error}); free the disk"
+            ))
+        })
+    }
+
+    /// A damaged copy is removed, and so fetched again.
+    pub(crate) fn read(&self, digest: &Digest) -> io::Result<Arc<[u8]>> {
+        Source::File(self.path(digest)).read(digest)
+    }
+
+    pub(crate) fn signature(&self, digest: Option<&Digest>) -> io::Result<String> {
+        let bytes = self.read(digest.ok_or(io::ErrorKind::NotFound)?)?;
+        read_text(&*bytes, MAX_SIGNATURE)
+    }
+
+    pub(super) fn keep_only(&self, wanted: &BTreeSet<&Digest>) {
+        for entry in fs::read_dir(&self.folder).into_iter().flatten().flatten() {
+            let digest = entry.file_name().to_str().and_then(Digest::parse);
+            if digest.is_some_and(|digest| !wanted.contains(&digest)) {
+                // What cannot be removed is found again the next time.
+                let _ = remove(&entry.path());
+            }
+        }
+    }
+}

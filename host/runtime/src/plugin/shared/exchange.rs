@@ -1,0 +1,389 @@
+//! The rounds between one host and the database. Each compares everything, so any may fail.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Instant;
+
+use oncue_core::names::PluginName;
+use oncue_manager::contract::plugin::IgnoredFile;
+use tracing::{info, warn};
+
+use super::listing::{FileStore, Listing, MAX_FILES, NewListing, plugin_file};
+use super::local::Local;
+use super::rule::{Found, Seen, is_newer};
+use super::{POLL, SharedPlugins, State, View, versions};
+use crate::plugin::bounds::{MAX_COMPONENT_BYTES, MAX_IGNORED, RESCAN};
+use crate::plugin::digest::Digest;
+use crate::plugin::storage::replace;
+
+const SEEN: &str = "seen.json";
+
+/// Somebody else was faster. That is no trouble: the next round begins from there.
+const OVERTAKEN: io::ErrorKind = io::ErrorKind::Interrupted;
+
+pub(super) struct Exchange {
+    shared: Arc<SharedPlugins>,
+    store: Box<dyn FileStore>,
+    local: Local,
+    kept: PathBuf,
+    listing: Listing,
+    revision: String,
+    /// The revision whose contents this host has.
+    fetched: Option<String>,
+    seen: BTreeMap<String, Seen>,
+    /// The turn as owner for which the kept versions were laid out.
+    turn: Option<u64>,
+    /// Contents that the database does not have whole; asked for again with the next revision.
+    lost: BTreeSet<Digest>,
+    /// Files that could not be written back since the last retry, and why.
+    unwritten: BTreeMap<String, String>,
+    /// Why the directory could not be looked at.
+    blind: Option<String>,
+}
+
+impl Exchange {
+    pub(super) fn new(
+        shared: Arc<SharedPlugins>,
+        local: Local,
+        data: &Path,
+        store: Box<dyn FileStore>,
+    ) -> Self {
+        // Without it this is a new host, which undoes nothing.
+        let seen = fs::read(shared.contents.folder.join(SEEN)).unwrap_or_default();
+        Self {
+            shared,
+            store,
+            local,
+            kept: data.join(crate::plugin::kept::FOLDER),
+            listing: Listing::default(),
+            revision: String::new(),
+            fetched: None,
+            seen: serde_json::from_slice(&seen).unwrap_or_default(),
+            turn: None,
+            lost: BTreeSet::new(),
+            unwritten: BTreeMap::new(),
+            blind: None,
+        }
+    }
+
+    pub(super) fn run(mut self) {
+        let shared = self.shared.clone();
+        let (mut said, mut retried) = (BTreeSet::new(), Instant::now());
+        let mut state = shared.state.lock();
+        while !state.is_stopped {
+            let (asked, turn) = (state.asked, state.catalog.as_ref().map(|_| state.turns));
+            let is_touched = std::mem::take(&mut state.is_touched);
+            drop(state);
+            if retried.elapsed() >= RESCAN {
+                self.retry();
+                retried = Instant::now();
+            }
+            let done = self.round(turn, is_touched);
+            let error = done
+                .as_ref()
+                .err()
+                .filter(|error| error.kind() != OVERTAKEN);
+            let troubles = self.troubles(error);
+            troubles.difference(&said).for_each(|text| warn!("{text}"));
+            self.store.report(troubles.first().cloned());
+            said = troubles;
+            state = shared.state.lock();
+            match done {
+                Ok(()) => state.answered = asked,
+                Err(_) => state.is_touched = true,
+            }
+            shared.changed.notify_all();
+            let rests = |state: &mut State| state.asked == asked && !state.is_stopped;
+            let pause = if error.is_some() { POLL * 5 } else { POLL };
+            shared.changed.wait_while_for(&mut state, rests, pause);
+        }
+    }
+
+    fn retry(&mut self) {
+        self.local.retry();
+        self.unwritten.clear();
+        self.fetched = None;
+        if self.turn.is_some()
+            && let Err(error) = self.store.prune()
+        {
+            tracing::debug!(%error, "old plugin files stay in the database for now");
+        }
+    }
+
+    fn troubles(&self, error: Option<&io::Error>) -> BTreeSet<String> {
+        let directory = self.local.directory.display();
+        let files = self.local.faults.iter().chain(&self.unwritten);
+        files
+            .map(|(name, why)| format!("\"{directory}/{name}\" {why}"))
+            .chain(self.blind.iter().map(|why| {
+                format!("\"{directory}\" cannot be read ({why}); the plugins stay as they are")
+            }))
+            .chain(self.lost.iter().map(|digest| {
+                format!("the database has lost plugin file {digest}; remove it and drop it again")
+            }))
+            .chain(error.map(|error| format!("plugins are not shared for now: {error}")))
+            .collect()
+    }
+
+    /// `turn` counts this host's turns while it is the owner.
+    pub(super) fn round(&mut self, turn: Option<u64>, is_touched: bool) -> io::Result<()> {
+        let expected = self.seen.iter().filter(|(_, seen)| seen.local.is_some());
+        let looked = self.local.look(expected.map(|(name, _)| name));
+        self.blind = looked.err().map(|error| error.to_string());
+        if let Some((revision, bytes)) = self.store.read(&self.revision)? {
+            self.listing = Listing::parse(&bytes)?;
+            self.revision = revision;
+            self.lost.clear();
+        }
+        if turn != self.turn {
+            (self.turn, self.fetched) = (None, None);
+            if turn.is_some() {
+                // A write of the last owner that is still under way fails after this one.
+                self.write(self.listing.clone(), &BTreeSet::new(), true)?;
+            }
+        } else if turn.is_some() && is_touched {
+            self.send_versions()?;
+        }
+        self.send_files()?;
+        let is_news = self.fetched.as_ref() != Some(&self.revision);
+        if is_news {
+            self.fetch()?;
+        }
+        self.turn = turn;
+        self.shared.show(self.view());
+        if is_news {
+            self.shared.contents.keep_only(&self.listing.needs());
+        }
+        self.write_back();
+        Ok(())
+    }
+
+    pub(super) fn view(&self) -> View {
+        let writing = self
+            .local
+            .writing()
+            .into_iter()
+            .filter(|_| self.blind.is_none());
+        let ignored = self.local.faults.iter().map(|(file, why)| IgnoredFile {
+            file: file.clone(),
+            reason: format!("it {why}"),
+        });
+        View {
+            files: self.listing.present(),
+            kept: self.listing.kept.clone().unwrap_or_default(),
+            writing: writing.flat_map(|stem| PluginName::new(&stem)).collect(),
+            ignored: ignored.take(MAX_IGNORED).collect(),
+        }
+    }
+
+    fn write(
+        &mut self,
+        listing: Listing,
+        uploaded: &BTreeSet<Digest>,
+        as_owner: bool,
+    ) -> io::Result<()> {
+        let written = self.store.write(&NewListing {
+            bytes: &serde_json::to_vec(&listing)?,
+            needs: listing.needs().into_iter().map(Digest::as_str).collect(),
+            replaces: &self.revision,
+            uploaded: uploaded.iter().map(Digest::as_str).collect(),
+            as_owner,
+        })?;
+        self.revision = written.ok_or(OVERTAKEN)?;
+        self.listing = listing;
+        self.lost.clear();
+        Ok(())
+    }
+
+    /// The files that can be compared now.
+    fn names(&self) -> BTreeSet<String> {
+        let held = self.local.held();
+        let is_free = |name: &&String| {
+            self.blind.is_none() && plugin_file(name).is_some_and(|(stem, _)| !held.contains(stem))
+        };
+        let known = self.listing.files.keys().chain(self.seen.keys());
+        let here = self.local.files.keys().chain(self.local.found.keys());
+        known.chain(here).filter(is_free).cloned().collect()
+    }
+
+    /// The listing with this host's drops and removals, and their names.
+    fn changes(&mut self) -> (Listing, Vec<String>) {
+        let (mut listing, mut changed) = (self.listing.clone(), Vec::new());
+        for name in self.names() {
+            let (local, entry) = (self.local.files.get(&name), self.listing.files.get(&name));
+            let seen = self.seen.get(&name).cloned().unwrap_or_default();
+            let found = self.local.found.get(&name).copied();
+            if !is_newer(local, entry, &seen, found.unwrap_or(Found::Running)) {
+                continue;
+            }
+            if listing.set(&name, local.cloned()) {
+                changed.push(name);
+            } else {
+                let why = format!("is one more than the {MAX_FILES} files of a store; remove some");
+                self.local.faults.insert(name, why);
+            }
+        }
+        (listing, changed)
+    }
+
+    fn send_files(&mut self) -> io::Result<()> {
+        let mut uploaded = BTreeSet::new();
+        loop {
+            let faults = self.local.faults.len();
+            let (listing, changed) = self.changes();
+            if self.local.faults.len() > faults {
+                continue;
+            }
+            if changed.is_empty() {
+                return Ok(());
+            }
+            for name in &changed {
+                if let Some(digest) = listing.content(name)
+                    && uploaded.insert(digest.clone())
+                {
+                    let bytes = self.local.read(name).ok_or(OVERTAKEN)?;
+                    self.store.upload(digest.as_str(), &bytes)?;
+                }
+            }
+            // A large file must not be sent anew whenever the owner has noted a rollout's counts.
+            if let Some((revision, bytes)) = self.store.read(&self.revision)? {
+                (self.listing, self.revision) = (Listing::parse(&bytes)?, revision);
+                continue;
+            }
+            self.write(listing, &uploaded, false)?;
+            for file in changed {
+                match self.listing.content(&file) {
+                    Some(digest) => info!(file, version = digest.short(), "shared with all hosts"),
+                    None => info!(file, "removed for all hosts"),
+                }
+            }
+            return Ok(());
+        }
+    }
+
+    fn send_versions(&mut self) -> io::Result<()> {
+        let (mut kept, mut uploaded) = (BTreeMap::new(), BTreeSet::new());
+        let stored = self.listing.needs();
+        for (path, mut digest) in versions::list(&self.kept)? {
+            if !stored.contains(&digest) {
+                let Some(bytes) = versions::if_there(fs::read(self.kept.join(&path)))? else {
+                    continue;
+                };
+                // A record may have been replaced since, and a component be damaged.
+                digest = Digest::of(&bytes);
+                if path.ends_with(".wasm") && !path.starts_with(digest.as_str()) {
+                    continue;
+                }
+                self.store.upload(digest.as_str(), &bytes)?;
+                uploaded.insert(digest.clone());
+            }
+            kept.insert(path, digest);
+        }
+        if kept == self.listing.kept.clone().unwrap_or_default() {
+            return Ok(());
+        }
+        let (files, kept) = (self.listing.files.clone(), Some(kept));
+        self.write(Listing { files, kept }, &uploaded, true)
+    }
+
+    fn fetch(&mut self) -> io::Result<()> {
+        let contents = &self.shared.contents;
+        for digest in self.listing.needs() {
+            if contents.has(digest) || self.lost.contains(digest) {
+                continue;
+            }
+            let bytes = self.store.download(digest.as_str(), MAX_COMPONENT_BYTES)?;
+            if Digest::of(&bytes) == *digest {
+                contents.add(digest, &bytes)?;
+            } else if self.store.read(&self.revision)?.is_some() {
+                return Err(OVERTAKEN.into());
+            } else {
+                self.lost.insert(digest.clone());
+            }
+        }
+        if let (None, Some(kept)) = (self.turn, &self.listing.kept) {
+            versions::lay_out(&self.kept, kept, contents).map_err(|error| {
+                io::Error::other(format!(
+                    "\"{}\" cannot be written ({error})",
+                    self.kept.display()
+                ))
+            })?;
+        }
+        self.fetched = Some(self.revision.clone());
+        Ok(())
+    }
+
+    /// Brings the directory up to the listing, where it can be written, and notes both.
+    fn write_back(&mut self) {
+        let mut is_changed = false;
+        for name in self.names() {
+            let shared = self.listing.content(&name).cloned();
+            if self.local.files.get(&name) != shared.as_ref() && !self.unwritten.contains_key(&name)
+            {
+                match self.give_way(&name) {
+                    Ok(true) => {}
+                    Ok(false) => continue,
+                    Err(error) => {
+                        let why = format!("cannot be updated ({error}); the shared file is in use");
+                        self.unwritten.insert(name.clone(), why);
+                    }
+                }
+            }
+            self.local.found.remove(&name);
+            let local = self.local.files.get(&name).cloned();
+            let seen = Seen { local, shared };
+            is_changed |= self.seen.remove(&name).unwrap_or_default() != seen;
+            if seen != Seen::default() {
+                self.seen.insert(name, seen);
+            }
+        }
+        if is_changed && let Err(error) = self.save_seen() {
+            warn!("\"{SEEN}\" cannot be written ({error}); free the disk");
+        }
+    }
+
+    fn save_seen(&self) -> io::Result<()> {
+        let path = self.shared.contents.folder.join(SEEN);
+        replace(&path, &serde_json::to_vec(&self.seen)?, true)
+    }
+
+    /// The shared side of a file holds. False when the local one has just changed.
+    fn give_way(&mut self, name: &str) -> io::Result<bool> {
+        let entry = self.listing.files.get(name).cloned().unwrap_or_default();
+        let local = self.local.files.get(name).cloned();
+        let seen = self.seen.get(name).cloned().unwrap_or_default();
+        let was_changed = local != seen.local;
+        if !self.local.is_writable {
+            if was_changed || (local.is_some() && seen.shared != entry.content) {
+                warn!(
+                    "\"{name}\" differs from the shared store's, which holds; to change that for \
+                     all hosts, drop or remove the file while this one runs"
+                );
+            }
+            return Ok(true);
+        }
+        let unsent = local.filter(|local| was_changed || !entry.had(local));
+        let aside = unsent.map(|local| format!("{name}.conflict-{}", local.short()));
+        let shared = entry.content.as_ref();
+        let bytes = shared
+            .map(|digest| self.shared.contents.read(digest))
+            .transpose()?;
+        let is_done = self
+            .local
+            .put(name, shared.zip(bytes.as_deref()), aside.as_deref())?;
+        match aside {
+            Some(aside) if is_done => warn!(
+                "\"{name}\" conflicts with the shared store's, which holds; this host's is kept as \
+                 \"{aside}\": rename it back to use it on all hosts"
+            ),
+            None if is_done && was_changed => warn!(
+                "\"{name}\" is put back from the shared store; remove it now to remove it for all"
+            ),
+            _ => {}
+        }
+        Ok(is_done)
+    }
+}

@@ -1,0 +1,189 @@
+//! This host's plugins directory: the files that are whole, and writing back those of others.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use rustix::fs::Access;
+
+use super::listing::plugin_file;
+use super::rule::Found;
+use crate::plugin::bounds::MAX_ENTRIES;
+use crate::plugin::digest::Digest;
+use crate::plugin::scan::{self, Content, FileStamp};
+use crate::plugin::settle::Settler;
+use crate::plugin::writers::Writers;
+
+pub(super) struct Local {
+    pub(super) directory: PathBuf,
+    pub(super) files: BTreeMap<String, Digest>,
+    /// Files that cannot be read, and why.
+    pub(super) faults: BTreeMap<String, String>,
+    pub(super) is_writable: bool,
+    /// Those that were not simply seen to change, until they are compared.
+    pub(super) found: BTreeMap<String, Found>,
+    /// How the files looked when they were read.
+    stamps: BTreeMap<String, FileStamp>,
+    /// Device and inode of the directory.
+    identity: Option<(u64, u64)>,
+    settler: Settler,
+    writers: Writers,
+    start: Instant,
+}
+
+impl Local {
+    pub(super) fn new(directory: PathBuf, settle: Duration) -> Self {
+        Self {
+            writers: Writers::new(directory.clone()),
+            directory,
+            files: BTreeMap::new(),
+            faults: BTreeMap::new(),
+            is_writable: false,
+            found: BTreeMap::new(),
+            stamps: BTreeMap::new(),
+            identity: None,
+            settler: Settler::new(settle),
+            start: Instant::now(),
+        }
+    }
+
+    /// Looks once. `expected` are the files that were here before.
+    pub(super) fn look<'a>(
+        &mut self,
+        expected: impl Iterator<Item = &'a String>,
+    ) -> io::Result<()> {
+        let listing = scan::list_of(&self.directory, false, |name| plugin_file(name).is_some())?;
+        if listing.passed_over > 0 {
+            return Err(io::Error::other(format!("it has over {MAX_ENTRIES} files")));
+        }
+        let (there, folder) = (listing.files, fs::metadata(&self.directory)?);
+        self.is_writable = !folder.permissions().readonly()
+            && rustix::fs::access(&self.directory, Access::WRITE_OK).is_ok();
+        let before = self.identity.replace((folder.dev(), folder.ino()));
+        // A mount that goes away leaves another, empty directory.
+        if before.is_none() || (before != self.identity && there.is_empty()) {
+            let is_deployed = !self.is_writable && !there.is_empty();
+            let found = if is_deployed {
+                Found::Deployed
+            } else {
+                Found::AtStart
+            };
+            let names = expected.cloned().chain(there.keys().cloned());
+            self.found = names.map(|name| (name, found)).collect();
+        }
+        self.writers.catch_up();
+        let is_writing = |name: &str| self.writers.is_writing(name);
+        let round = self.settler.look(&there, self.start.elapsed(), is_writing);
+        for name in round.slow {
+            tracing::warn!("\"{name}\" is still being written; it is shared once it is closed");
+        }
+        for (name, stamp) in round.settled {
+            self.writers.watch_link(&name);
+            self.take(name, stamp);
+        }
+        // A file that was written back may be gone before any look has met it.
+        let restless = self.settler.restless();
+        self.files
+            .retain(|name, _| there.contains_key(name) || restless.contains(name));
+        Ok(())
+    }
+
+    fn take(&mut self, name: String, stamp: Option<FileStamp>) {
+        self.faults.remove(&name);
+        let before = self.stamps.remove(&name);
+        let Some(stamp) = stamp else { return };
+        // All links of a ConfigMap lead to new files when one of them changes.
+        if let (Some(FileStamp::File(before)), FileStamp::File(now)) = (&before, &stamp)
+            && now.is_written_since(before)
+            && !self.is_writable
+            && !self.directory.join(&name).is_symlink()
+        {
+            self.found.insert(name.clone(), Found::Rewritten);
+        }
+        self.stamps.insert(name.clone(), stamp);
+        if let Some(bytes) = self.read(&name) {
+            self.files.insert(name, Digest::of(&bytes));
+        }
+    }
+
+    /// A file as it was when it settled. After `None` it is restless, or among the faults.
+    pub(super) fn read(&mut self, name: &str) -> Option<Vec<u8>> {
+        let (path, (_, max)) = (self.directory.join(name), plugin_file(name)?);
+        let read = match self.stamps.get(name)? {
+            FileStamp::File(print) => scan::read(&path, print, max),
+            FileStamp::Unreadable(why) => Err(io::Error::other(why.clone())),
+        };
+        match read {
+            Ok(Content::Bytes(bytes)) => return Some(bytes),
+            Ok(Content::Changed) => self.settler.disturb(name, self.start.elapsed()),
+            Err(error) => {
+                let why = format!("cannot be read ({error}); see its size and permissions");
+                self.faults.insert(name.to_owned(), why);
+            }
+        }
+        None
+    }
+
+    /// Reads again what could not be read.
+    pub(super) fn retry(&mut self) {
+        for name in self.faults.keys() {
+            self.settler.disturb(name, self.start.elapsed());
+        }
+    }
+
+    /// Plugins with a file that is not whole yet.
+    pub(super) fn writing(&self) -> BTreeSet<String> {
+        stems(self.settler.restless().iter())
+    }
+
+    /// Plugins whose files wait for one of them: a component must not go without its manifest.
+    pub(super) fn held(&self) -> BTreeSet<String> {
+        stems(self.settler.restless().iter().chain(self.faults.keys()))
+    }
+
+    /// Replaces or removes a file, which is renamed to `aside` if that is given. False when
+    /// somebody has touched it since the last look.
+    pub(super) fn put(
+        &mut self,
+        name: &str,
+        content: Option<(&Digest, &[u8])>,
+        aside: Option<&str>,
+    ) -> io::Result<bool> {
+        let path = self.directory.join(name);
+        let new = content.map(|(_, bytes)| {
+            let mut file = tempfile::Builder::new()
+                .prefix(".new-")
+                .permissions(Permissions::from_mode(0o666))
+                .tempfile_in(&self.directory)?;
+            file.write_all(bytes)?;
+            file.as_file().sync_data().map(|()| file)
+        });
+        let new = new.transpose()?;
+        if scan::look_at(&path).as_ref() != self.stamps.get(name) {
+            return Ok(false);
+        }
+        if let Some(aside) = aside {
+            fs::rename(&path, self.directory.join(aside))?;
+            self.files.remove(name);
+        }
+        match new.zip(content) {
+            Some((file, (digest, _))) => {
+                file.persist(&path)?;
+                self.files.insert(name.to_owned(), digest.clone());
+            }
+            None => {
+                crate::plugin::storage::remove(&path)?;
+                self.files.remove(name);
+            }
+        }
+        Ok(true)
+    }
+}
+
+fn stems<'a>(names: impl Iterator<Item = &'a String>) -> BTreeSet<String> {
+    let files = names.filter_map(|name| plugin_file(name));
+    files.map(|(stem, _)| stem.to_owned()).collect()
+}

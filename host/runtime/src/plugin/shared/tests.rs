@@ -1,0 +1,293 @@
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+
+use serde_json::json;
+
+use super::listing::{Listing, MAX_FILES};
+use super::local::Local;
+use super::*;
+
+#[derive(Default)]
+struct Tables {
+    revision: u32,
+    listing: Vec<u8>,
+    contents: BTreeMap<String, Vec<u8>>,
+}
+
+#[derive(Clone, Default)]
+struct Memory(Arc<Mutex<Tables>>);
+
+impl FileStore for Memory {
+    fn read(&mut self, known: &str) -> io::Result<Option<(String, Vec<u8>)>> {
+        let tables = self.0.lock();
+        let revision = tables.revision.to_string();
+        Ok((revision != known).then(|| (revision, tables.listing.clone())))
+    }
+
+    fn write(&mut self, new: &NewListing<'_>) -> io::Result<Option<String>> {
+        let mut tables = self.0.lock();
+        assert_eq!(new.replaces, tables.revision.to_string());
+        tables.revision += 1;
+        tables.listing = new.bytes.to_vec();
+        tables
+            .contents
+            .retain(|digest, _| new.needs.contains(&digest.as_str()));
+        Ok(Some(tables.revision.to_string()))
+    }
+
+    fn upload(&mut self, digest: &str, bytes: &[u8]) -> io::Result<()> {
+        self.0
+            .lock()
+            .contents
+            .insert(digest.to_owned(), bytes.to_vec());
+        Ok(())
+    }
+
+    fn download(&mut self, digest: &str, _max: u64) -> io::Result<Vec<u8>> {
+        Ok(self
+            .0
+            .lock()
+            .contents
+            .get(digest)
+            .cloned()
+            .unwrap_or_default())
+    }
+
+    fn prune(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn report(&mut self, _trouble: Option<String>) {}
+}
+
+impl Memory {
+    fn text(&self, name: &str) -> Option<String> {
+        let tables = self.0.lock();
+        let listing = Listing::parse(&tables.listing).expect("a listing");
+        let bytes = &tables.contents[listing.content(name)?.as_str()];
+        Some(String::from_utf8_lossy(bytes).into_owned())
+    }
+}
+
+const FILE: &str = "p.wasm";
+const WRITABLE: u32 = 0o755;
+const READ_ONLY: u32 = 0o555;
+
+/// It starts with its first rounds.
+struct Host {
+    root: tempfile::TempDir,
+    mode: u32,
+    exchange: Option<Exchange>,
+}
+
+impl Host {
+    fn new(mode: u32) -> Self {
+        let root = tempfile::tempdir().expect("a directory");
+        let host = Self {
+            root,
+            mode,
+            exchange: None,
+        };
+        fs::create_dir(host.path("")).expect("made");
+        host.set_mode(mode);
+        host
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.root.path().join("plugins").join(name)
+    }
+
+    fn set_mode(&self, mode: u32) {
+        fs::set_permissions(self.path(""), Permissions::from_mode(mode)).expect("set");
+    }
+
+    /// Writes a file, with a later time than it had; an empty text removes it.
+    fn set(&mut self, name: &str, text: &str) -> &mut Self {
+        self.set_mode(WRITABLE);
+        let (path, new) = (self.path(name), self.path(".dropped"));
+        if text.is_empty() {
+            fs::remove_file(path).expect("removed");
+        } else {
+            fs::write(&new, text).expect("written");
+            if let Ok(before) = path.metadata().and_then(|it| it.modified()) {
+                let later = before + Duration::from_secs(1);
+                fs::File::open(&new)
+                    .and_then(|it| it.set_modified(later))
+                    .expect("set");
+            }
+            fs::rename(new, path).expect("renamed");
+        }
+        self.set_mode(self.mode);
+        self
+    }
+
+    fn stop(&mut self) -> &mut Self {
+        self.exchange = None;
+        self
+    }
+
+    fn run(&mut self, store: &Memory) -> &mut Self {
+        let (plugins, data) = (self.path(""), self.root.path().join("data"));
+        let exchange = self.exchange.get_or_insert_with(|| {
+            let local = Local::new(plugins, Duration::ZERO);
+            Exchange::new(
+                SharedPlugins::new(&data),
+                local,
+                &data,
+                Box::new(store.clone()),
+            )
+        });
+        // A child of another test may hold a new file open for a moment.
+        let (mut quiet, end) = (0, Instant::now() + Duration::from_secs(60));
+        while quiet < 2 {
+            assert!(Instant::now() < end, "the files settle");
+            exchange.round(None, false).expect("a round");
+            quiet = if exchange.view().writing.is_empty() {
+                quiet + 1
+            } else {
+                0
+            };
+        }
+        self
+    }
+
+    /// The texts of all files, by their names.
+    fn texts(&self) -> Vec<String> {
+        let entries = fs::read_dir(self.path("")).expect("read").flatten();
+        let paths: BTreeSet<_> = entries.map(|entry| entry.path()).collect();
+        paths.iter().flat_map(fs::read_to_string).collect()
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        self.set_mode(WRITABLE);
+    }
+}
+
+/// Two hosts that both had version 1.
+fn pair(mode: u32) -> (Memory, Host, Host) {
+    let (store, mut a, mut b) = (Memory::default(), Host::new(mode), Host::new(mode));
+    a.set(FILE, "1").run(&store);
+    b.set(FILE, "1").run(&store);
+    (store, a, b)
+}
+
+#[test]
+fn of_two_drops_at_once_the_second_is_kept_aside_and_a_later_one_replaces() {
+    let (store, mut a, mut b) = pair(WRITABLE);
+    b.set(FILE, "b");
+    a.set(FILE, "a").run(&store);
+    assert_eq!(b.run(&store).texts(), ["a", "b"]);
+    b.set(FILE, "1").run(&store);
+    assert_eq!(a.run(&store).texts(), ["1"]);
+}
+
+#[test]
+fn a_host_that_comes_back_or_is_new_undoes_nothing() {
+    for mode in [WRITABLE, READ_ONLY] {
+        for newer in ["2", ""] {
+            let (store, mut a, mut b) = pair(mode);
+            a.set(FILE, newer).run(&store);
+            b.stop().run(&store);
+            Host::new(mode).run(&store);
+            Host::new(mode).set(FILE, "1").run(&store);
+            assert_eq!(store.text(FILE).unwrap_or_default(), newer);
+            assert_eq!(
+                b.texts().concat(),
+                if mode == WRITABLE { newer } else { "1" }
+            );
+        }
+    }
+}
+
+#[test]
+fn a_directory_that_was_emptied_or_reset_during_a_stop_undoes_nothing() {
+    for (mode, found) in [(WRITABLE, ""), (WRITABLE, "1"), (READ_ONLY, "")] {
+        let (store, mut a, _) = pair(mode);
+        a.set(FILE, "2")
+            .run(&store)
+            .stop()
+            .set(FILE, found)
+            .run(&store);
+        assert_eq!(store.text(FILE).as_deref(), Some("2"));
+        a.stop().set(FILE, "3").run(&store);
+        assert_eq!(store.text(FILE).as_deref(), Some("3"));
+    }
+}
+
+#[test]
+fn a_mount_that_goes_away_removes_nothing() {
+    let (store, mut a, _) = pair(WRITABLE);
+    fs::rename(a.path(""), a.root.path().join("away")).expect("renamed");
+    a.run(&store);
+    fs::create_dir(a.path("")).expect("made");
+    assert_eq!(a.run(&store).texts(), ["1"]);
+}
+
+#[test]
+fn read_only_directories_deploy_go_back_and_remove() {
+    let (store, mut a, _) = pair(READ_ONLY);
+    let mut image = Host::new(READ_ONLY);
+    image.set(FILE, "2").set("q.wasm", "q").run(&store);
+    assert_eq!(a.run(&store).texts(), ["1"]);
+    assert_eq!(store.text(FILE).as_deref(), Some("2"));
+    a.set(FILE, "1").run(&store);
+    assert_eq!(store.text(FILE).as_deref(), Some("1"));
+    a.stop().set(FILE, "2").run(&store);
+    image.stop().set("q.wasm", "").run(&store);
+    assert_eq!(
+        (store.text(FILE).as_deref(), store.text("q.wasm")),
+        (Some("2"), None)
+    );
+}
+
+#[test]
+fn another_store_gets_the_files_and_takes_none_away() {
+    let (_, mut a, mut b) = pair(WRITABLE);
+    let other = Memory::default();
+    a.stop().set(FILE, "2").run(&other);
+    assert_eq!(b.stop().run(&other).texts(), ["2", "1"]);
+}
+
+#[test]
+fn a_component_does_not_travel_without_its_oversized_manifest() {
+    let (store, mut a, _) = pair(WRITABLE);
+    a.set(FILE, "2")
+        .set("p.toml", &"#".repeat((1 << 20) + 1))
+        .run(&store);
+    assert_eq!(store.text(FILE).as_deref(), Some("1"));
+    a.set("p.toml", "#").run(&store);
+    assert_eq!(store.text(FILE).as_deref(), Some("2"));
+}
+
+#[test]
+fn names_that_leave_a_directory_and_damaged_contents_are_not_written() {
+    let (mut store, mut host) = (Memory::default(), Host::new(WRITABLE));
+    let (good, bad) = (Digest::of(b"x"), Digest::of(b"y"));
+    for digest in [&good, &bad] {
+        store.upload(digest.as_str(), b"x").expect("stored");
+    }
+    let outside = host.root.path().join("out.wasm");
+    let entry = |digest: &Digest| json!({"content": digest, "earlier": []});
+    let listing = json!({
+        "files": {
+            "../out.wasm": entry(&good), outside.to_str().expect("a text"): entry(&good),
+            "good.wasm": entry(&good), "bad.wasm": entry(&bad), "other.sh": entry(&good),
+        },
+        "kept": {"../../out.wasm": good, "records/../../../out.json": good},
+    });
+    store.0.lock().listing = listing.to_string().into_bytes();
+    assert_eq!(host.run(&store).texts(), ["x"]);
+    assert_eq!(fs::read_dir(host.root.path()).expect("read").count(), 2);
+}
+
+#[test]
+fn a_full_listing_makes_room_only_of_removed_files() {
+    let (mut listing, content) = (Listing::default(), Some(Digest::of(b"x")));
+    assert!((0..MAX_FILES).all(|it| listing.set(&format!("{it}.wasm"), content.clone())));
+    assert!(!listing.set(FILE, content.clone()));
+    assert!(listing.set("7.wasm", None) && listing.set(FILE, content));
+    assert_eq!(listing.files.len(), MAX_FILES);
+}

@@ -1,0 +1,70 @@
+//! The folder of kept versions, with its rollbacks and rollouts, as paths and digests.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use oncue_core::names::PluginName;
+
+use super::contents::Contents;
+use crate::plugin::digest::Digest;
+use crate::plugin::signatures::SUFFIX;
+use crate::plugin::storage::{remove, replace};
+
+const RECORDS: &str = "records/";
+
+fn component(path: &str) -> Option<Digest> {
+    Digest::parse(path.strip_suffix(".wasm")?)
+}
+
+pub(super) fn is_kept_path(path: &str) -> bool {
+    let record = path.strip_prefix(RECORDS);
+    let plugin = record.and_then(|name| name.strip_suffix(".json"));
+    plugin.is_some_and(|plugin| PluginName::new(plugin).is_ok())
+        || component(path.strip_suffix(SUFFIX).unwrap_or(path)).is_some()
+}
+
+/// Records come first: the catalog keeps a component before it names it.
+pub(super) fn list(folder: &Path) -> io::Result<BTreeMap<String, Digest>> {
+    let mut all = BTreeMap::new();
+    for part in [RECORDS, ""] {
+        for entry in if_there(fs::read_dir(folder.join(part)))?
+            .into_iter()
+            .flatten()
+        {
+            let path = format!("{part}{}", entry?.file_name().to_string_lossy());
+            if let Some(digest) = component(&path) {
+                all.insert(path, digest);
+            } else if is_kept_path(&path)
+                && let Some(bytes) = if_there(fs::read(folder.join(&path)))?
+            {
+                all.insert(path, Digest::of(&bytes));
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// Makes the folder what the owner's is, but for contents that the database has lost.
+pub(super) fn lay_out(
+    folder: &Path,
+    wanted: &BTreeMap<String, Digest>,
+    contents: &Contents,
+) -> io::Result<()> {
+    let there = list(folder)?;
+    for (path, digest) in wanted {
+        if there.get(path) != Some(digest) && contents.has(digest) {
+            replace(&folder.join(path), &contents.read(digest)?, true)?;
+        }
+    }
+    let mut unwanted = there.keys().filter(|path| !wanted.contains_key(*path));
+    unwanted.try_for_each(|path| remove(&folder.join(path)))
+}
+
+pub(super) fn if_there<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
