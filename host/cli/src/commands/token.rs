@@ -88,6 +88,11 @@ fn create(context: &Context, args: &CreateArgs, path: &Path) -> Result<(), Failu
             data.display()
         ));
     }
+    if tokens::shared::is_pending(path) {
+        context.screen.say(
+            "it does not hold on the other hosts until this one runs and reaches the database",
+        );
+    }
     if is_first {
         warn(context, args.role);
     }

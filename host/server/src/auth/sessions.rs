@@ -1,7 +1,7 @@
 //! Sessions of the console: a cookie that stands for a token, so that the browser keeps no token.
 //!
-//! In memory only: a restart ends them. A session is worth what its token is worth at each request:
-//! revoked or expired, it is nothing.
+//! In memory only: a restart ends them, though the owner of a shared store hands them to the next.
+//! A session is worth what its token is worth at each request: revoked or expired, it is nothing.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -37,11 +37,14 @@ const fn cookie_name(is_secure: bool) -> &'static str {
     }
 }
 
+#[derive(serde::Serialize, serde::Deserialize)]
 struct Session {
     token: Hash,
     csrf: String,
-    begun: u64,
-    used: u64,
+    /// When it is over in any case.
+    ends: u64,
+    /// When it is over unless it is used.
+    idle: u64,
 }
 
 /// What a request's cookie stands for.
@@ -77,8 +80,8 @@ impl Sessions {
         let session = Session {
             token,
             csrf: random(),
-            begun: now,
-            used: now,
+            ends: now + MAX_LIFE,
+            idle: now + MAX_IDLE,
         };
         self.with(|sessions| {
             sessions.retain(|_, session| is_alive(session, now));
@@ -89,7 +92,7 @@ impl Sessions {
                 }
                 let idle = sessions
                     .iter()
-                    .min_by_key(|(_, session)| (Reverse(counts.get(&session.token)), session.used));
+                    .min_by_key(|(_, session)| (Reverse(counts.get(&session.token)), session.idle));
                 if let Some(id) = idle.map(|(id, _)| *id) {
                     sessions.remove(&id);
                 }
@@ -109,7 +112,7 @@ impl Sessions {
                 sessions.remove(&id);
                 return None;
             }
-            session.used = now.max(session.used);
+            session.idle = session.idle.max(now + MAX_IDLE);
             Some(InSession {
                 id,
                 token: session.token,
@@ -122,8 +125,7 @@ impl Sessions {
     pub(super) fn ends(&self, id: &Hash, now: u64) -> Option<u64> {
         self.with(|sessions| {
             let session = sessions.get(id).filter(|session| is_alive(session, now))?;
-            let idle = session.used.saturating_add(MAX_IDLE);
-            Some(idle.min(session.begun.saturating_add(MAX_LIFE)))
+            Some(session.idle.min(session.ends))
         })
     }
 
@@ -137,8 +139,42 @@ impl Sessions {
     }
 }
 
+impl super::Access {
+    /// Ends all sessions here, and answers them for another host if there are any. No cookie can
+    /// be made of that. `common` is the time, in milliseconds, by a clock that both hosts know.
+    #[must_use]
+    pub fn take_sessions(&self, common: u64) -> Option<Vec<u8>> {
+        let all = moved(self.0.sessions.with(std::mem::take), super::ran(), common);
+        serde_json::to_vec(&all).ok().filter(|_| !all.is_empty())
+    }
+
+    /// Goes on with what [`Self::take_sessions`] answered elsewhere.
+    pub fn resume_sessions(&self, taken: &[u8], common: u64) {
+        let all: Vec<_> = serde_json::from_slice(taken).unwrap_or_default();
+        let all = moved(all, common, super::ran());
+        self.0
+            .sessions
+            .with(|sessions| *sessions = all.into_iter().collect());
+    }
+}
+
+/// The living sessions, from a clock that shows `now` to one that shows `other`.
+fn moved(
+    all: impl IntoIterator<Item = (Hash, Session)>,
+    now: u64,
+    other: u64,
+) -> Vec<(Hash, Session)> {
+    let alive = all.into_iter().filter(|(_, it)| is_alive(it, now));
+    let moved = alive.map(|(id, mut session)| {
+        session.ends = other + MAX_LIFE.min(session.ends - now);
+        session.idle = other + MAX_IDLE.min(session.idle - now);
+        (id, session)
+    });
+    moved.take(MAX_SESSIONS).collect()
+}
+
 fn is_alive(session: &Session, now: u64) -> bool {
-    now.saturating_sub(session.begun) < MAX_LIFE && now.saturating_sub(session.used) < MAX_IDLE
+    now < session.idle.min(session.ends)
 }
 
 fn set_cookie(id: &str, seconds: u64, is_secure: bool) -> HeaderValue {

@@ -4,6 +4,8 @@
 //! there is nothing to guess. The file is written whole and renamed into place, mode 0600, under a
 //! lock, and belongs to the host's user whoever writes it; a host reads it again when it changes.
 
+pub mod shared;
+
 use std::collections::{BTreeSet, HashMap};
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -106,7 +108,7 @@ pub(super) fn hash_of(token: &str) -> Hash {
 }
 
 /// One token as it stands in the file.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct Written {
     name: String,
@@ -120,7 +122,7 @@ struct Written {
     grants: WrittenGrants,
 }
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct WrittenGrants {
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -282,7 +284,7 @@ impl Tokens {
         self.by_hash.get(hash).and_then(|at| self.all.get(*at))
     }
 
-    fn write(&self) -> String {
+    fn written(&self) -> Vec<Written> {
         let tokens = self.all.iter().map(|token| Written {
             name: token.identity.name.clone(),
             role: token.identity.role,
@@ -291,12 +293,14 @@ impl Tokens {
             expires: token.expires,
             grants: WrittenGrants::from(&token.identity.grants),
         });
-        let file = WrittenFile {
-            tokens: tokens.collect(),
-        };
-        let body = toml::to_string(&file).expect("names, numbers and lists can be written");
-        format!("{HEAD}{body}")
+        tokens.collect()
     }
+}
+
+fn text_of(tokens: Vec<Written>) -> String {
+    let file = WrittenFile { tokens };
+    let body = toml::to_string(&file).expect("names, numbers and lists can be written");
+    format!("{HEAD}{body}")
 }
 
 fn written_hash(hash: &Hash) -> String {
@@ -424,17 +428,24 @@ pub(crate) fn alter(path: &Path, known: &Token, wanted: NewToken) -> Result<(), 
 /// # Errors
 /// There is no such token, or the file cannot be read or written.
 pub fn revoke(path: &Path, name: &str) -> Result<usize, TokensError> {
-    change(path, |tokens| {
+    let left = change(path, |tokens| {
         let kept = tokens.all.iter().filter(|it| it.identity.name != name);
         let kept: Vec<Token> = kept.cloned().collect();
         if kept.len() == tokens.all.len() {
             let cure = "is not there; see \"oncue token list\"";
             return Err(TokensError::Refused(name.to_owned(), cure));
         }
+        shared::note_revoked(path, tokens, name)?;
         *tokens = Tokens::default();
         kept.into_iter().for_each(|token| tokens.insert(token));
         Ok(tokens.all.len())
-    })
+    })?;
+    if shared::is_pending(path) {
+        let cure = "is revoked here, but the other hosts do not know yet: this one is stopped or \
+                    does not reach the database; revoke it on one that runs";
+        return Err(TokensError::Refused(name.to_owned(), cure));
+    }
+    Ok(left)
 }
 
 /// Reads, changes and writes the file while nobody else does.
@@ -442,13 +453,27 @@ fn change<T>(
     path: &Path,
     edit: impl FnOnce(&mut Tokens) -> Result<T, TokensError>,
 ) -> Result<T, TokensError> {
-    let failed = |source| TokensError::io(path, "written", source);
-    let owner = Owner::of(directory_of(path)).map_err(failed)?;
-    // The directory is the lock: a lock file would belong to whoever came first.
-    let directory = std::fs::File::open(directory_of(path)).map_err(failed)?;
-    directory.lock().map_err(failed)?;
+    let locked = lock(path)?;
     let mut tokens = Tokens::read(path)?.unwrap_or_default();
     let done = edit(&mut tokens)?;
+    replace(path, &text_of(tokens.written()))?;
+    drop(locked);
+    shared::wait(path);
+    Ok(done)
+}
+
+/// The directory is the lock: a lock file would belong to whoever came first.
+fn lock(path: &Path) -> Result<std::fs::File, TokensError> {
+    let failed = |source| TokensError::io(path, "written", source);
+    let directory = std::fs::File::open(directory_of(path)).map_err(failed)?;
+    directory.lock().map_err(failed)?;
+    Ok(directory)
+}
+
+/// Writes a file whole or not at all. The caller holds the lock.
+fn replace(path: &Path, text: &str) -> Result<(), TokensError> {
+    let failed = |source| TokensError::io(path, "written", source);
+    let owner = Owner::of(directory_of(path)).map_err(failed)?;
     let new = path.with_extension("new");
     // What a write that did not end has left has another's bytes, and maybe another mode.
     match std::fs::remove_file(&new) {
@@ -461,16 +486,15 @@ fn change<T>(
     let mut file = options.open(&new).map_err(failed)?;
     let written = owner
         .adopt(&file)
-        .and_then(|()| file.write_all(tokens.write().as_bytes()))
+        .and_then(|()| file.write_all(text.as_bytes()))
         .and_then(|()| file.sync_all())
         .and_then(|()| std::fs::rename(&new, path))
-        .and_then(|()| directory.sync_all());
+        .and_then(|()| std::fs::File::open(directory_of(path))?.sync_all());
     if written.is_err() {
         // The first error is the one to report; the next change removes what this leaves.
         let _ = std::fs::remove_file(&new);
     }
-    written.map_err(failed)?;
-    Ok(done)
+    written.map_err(failed)
 }
 
 #[cfg(test)]

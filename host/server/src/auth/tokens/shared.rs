@@ -1,0 +1,213 @@
+//! One set of tokens for all hosts of a shared store.
+//!
+//! Each host merges its tokens file with a [`TokenSet`] in the database, and remembers the result
+//! beside the file. Only [`revoke`](super::revoke) takes a token out, and that for ever: a file
+//! that is old, cut short or missing neither brings one back nor shuts anybody out.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use super::{MAX_TOKENS, Tokens, TokensError, Written, lock, replace};
+use crate::files::Stamp;
+
+/// Time between two looks of a host at its file and at the database.
+pub const POLL: Duration = Duration::from_millis(200);
+
+/// How long a change waits until this host has shared it.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// After so many revocations no token is added, so that there is room to revoke all the others.
+const MAX_REVOKED: usize = 100_000;
+
+/// The tokens of a shared store.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct TokenSet {
+    /// `None` until some host has a tokens file.
+    tokens: Option<Vec<Written>>,
+    /// The last digits of hashes.
+    revoked: BTreeSet<String>,
+}
+
+fn mark(token: &Written) -> String {
+    let from = token.hash.len().saturating_sub(16);
+    token.hash.get(from..).unwrap_or_default().to_owned()
+}
+
+fn memory_of(path: &Path) -> PathBuf {
+    path.with_file_name("tokens-shared.json")
+}
+
+fn remembered(path: &Path) -> Result<Option<TokenSet>, TokensError> {
+    let path = memory_of(path);
+    let bytes = match fs::read(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        read => read.map_err(|error| TokensError::io(&path, "read", error))?,
+    };
+    serde_json::from_slice(&bytes)
+        .map_err(|error| TokensError::Malformed(path, format!("{error}; remove it")))
+}
+
+fn remember(path: &Path, set: &TokenSet) -> Result<(), TokensError> {
+    let text = serde_json::to_string(set).expect("names, numbers and lists can be written");
+    replace(&memory_of(path), &text)
+}
+
+/// Notes a revocation for the other hosts, if there are any. The caller holds the lock.
+pub(super) fn note_revoked(path: &Path, tokens: &Tokens, name: &str) -> Result<(), TokensError> {
+    let Some(mut set) = remembered(path)? else {
+        return Ok(());
+    };
+    for token in tokens.written().into_iter().filter(|it| it.name == name) {
+        set.revoked.insert(mark(&token));
+        // Until the host has merged, what it remembers differs from the file.
+        set.tokens.get_or_insert_default().push(token);
+    }
+    remember(path, &set)
+}
+
+/// Whether the host of this file follows a shared store, which lacks a change of the file.
+#[must_use]
+pub fn is_pending(path: &Path) -> bool {
+    let tokens = Tokens::read(path).ok().flatten().map(|it| it.written());
+    is_of_shared_store(path)
+        && remembered(path)
+            .ok()
+            .flatten()
+            .is_none_or(|it| it.tokens != tokens)
+}
+
+fn is_of_shared_store(path: &Path) -> bool {
+    memory_of(path).exists() && path.with_file_name("copy").exists()
+}
+
+/// Waits until the host has shared a change, and the others have had the time to see it.
+pub(super) fn wait(path: &Path) {
+    if !is_of_shared_store(path) {
+        return;
+    }
+    let end = Instant::now() + PATIENCE;
+    while is_pending(path) && Instant::now() < end {
+        std::thread::sleep(POLL / 8);
+    }
+    std::thread::sleep(POLL * 2);
+}
+
+/// A host's side, as of one moment.
+#[derive(Debug)]
+pub struct Local {
+    path: PathBuf,
+    stamps: [Option<Stamp>; 2],
+    file: Result<Option<Vec<Written>>, TokensError>,
+    remembered: Option<TokenSet>,
+}
+
+impl Local {
+    /// # Errors
+    /// What the host remembers cannot be read.
+    pub fn read(path: &Path) -> Result<Self, TokensError> {
+        let _lock = lock(path)?;
+        Ok(Self {
+            path: path.to_owned(),
+            stamps: [Stamp::of(path), Stamp::of(&memory_of(path))],
+            file: Tokens::read(path).map(|tokens| tokens.map(|it| it.written())),
+            remembered: remembered(path)?,
+        })
+    }
+
+    /// Whether the files are still what was read.
+    #[must_use]
+    pub fn is_current(&self) -> bool {
+        self.stamps == [Stamp::of(&self.path), Stamp::of(&memory_of(&self.path))]
+    }
+
+    fn tokens(&self) -> Option<&Vec<Written>> {
+        self.file.as_ref().ok()?.as_ref()
+    }
+
+    /// The store's set with this host's changes.
+    #[must_use]
+    pub fn merge(&self, shared: &TokenSet) -> TokenSet {
+        let (mut set, before) = (shared.clone(), self.remembered.clone().unwrap_or_default());
+        set.revoked.extend(before.revoked);
+        let before = before.tokens.unwrap_or_default();
+        if self.tokens().is_none() && set.tokens.is_none() {
+            return set;
+        }
+        let all = set.tokens.get_or_insert_default();
+        let holds = |token: &Written| !set.revoked.contains(&mark(token));
+        all.retain(holds);
+        for token in self.tokens().into_iter().flatten().filter(|it| holds(it)) {
+            if all
+                .iter()
+                .any(|it| it.name == token.name && it.hash != token.hash)
+            {
+                continue;
+            }
+            let is_altered = before.iter().any(|it| it.hash == token.hash && it != token);
+            let has_room = all.len() < MAX_TOKENS && set.revoked.len() < MAX_REVOKED;
+            match all.iter_mut().find(|it| it.hash == token.hash) {
+                Some(known) if is_altered => known.clone_from(token),
+                None if has_room => all.push(token.clone()),
+                _ => {}
+            }
+        }
+        set
+    }
+
+    /// Makes the files what the store has, unless they have changed meanwhile.
+    ///
+    /// # Errors
+    /// They cannot be written.
+    pub fn adopt(&self, set: &TokenSet) -> Result<(), TokensError> {
+        let _lock = lock(&self.path)?;
+        let is_news = self.remembered.as_ref() != Some(set);
+        // A faulty file is left to whoever edits it, until it keeps out a change.
+        if !self.is_current() || (self.file.is_err() && !is_news) {
+            return Ok(());
+        }
+        if let Some(all) = set
+            .tokens
+            .as_ref()
+            .filter(|all| self.tokens() != Some(*all))
+        {
+            if let Err(error) = &self.file {
+                let aside = self.path.with_extension("faulty");
+                let moved = fs::rename(&self.path, &aside);
+                moved.map_err(|error| TokensError::io(&self.path, "written", error))?;
+                tracing::warn!("{error}; it is kept as \"{}\"", aside.display());
+            }
+            replace(&self.path, &super::text_of(all.clone()))?;
+            self.warn_of_undone(all, &set.revoked);
+        }
+        if is_news {
+            remember(&self.path, set)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn warn_of_undone(&self, all: &[Written], revoked: &BTreeSet<String>) {
+        let Some(here) = self.tokens() else { return };
+        let has = |list: &[Written], token: &Written| list.iter().any(|it| it.hash == token.hash);
+        for token in here
+            .iter()
+            .filter(|it| !has(all, it) && !revoked.contains(&mark(it)))
+        {
+            tracing::warn!(
+                "token \"{}\" of this host does not hold: the shared store has another of that \
+                 name, or too many; make a new one",
+                token.name
+            );
+        }
+        let before = self.remembered.iter().flat_map(|set| &set.tokens).flatten();
+        for token in before.filter(|it| has(all, it) && !has(here, it)) {
+            let name = &token.name;
+            tracing::warn!("token \"{name}\" is put back; end it with \"oncue token revoke\"");
+        }
+    }
+}
