@@ -25,10 +25,11 @@ const RESTORE: &str = "\
 Examples:
   oncue restore monday.backup --check
   oncue restore monday.backup --data-dir ./data    as the host's user, then: oncue serve
+  oncue restore monday.backup --store postgres://oncue@db/oncue
   gunzip < monday.backup.gz | oncue restore -
 
-The data directory must hold no store. Messages keep their ids, and new ones get ids that the old \
-host never gives. What was handled since the backup is handled again.";
+The data directory or database must hold no store. Messages keep their ids, and new ones get ids \
+that the old host never gives. What was handled since the backup is handled again.";
 
 /// Arguments of `backup`.
 #[derive(Args, Debug)]
@@ -54,6 +55,9 @@ pub(crate) struct RestoreArgs {
     pub(crate) file: PathBuf,
     #[command(flatten)]
     pub(crate) data: DataArgs,
+    /// Restore into this shared store, which no host has used; the data directory lends the room
+    #[arg(long, value_name = "URL", conflicts_with = "check")]
+    pub(crate) store: Option<String>,
     /// Only read the file, and say whether it is whole
     #[arg(long)]
     pub(crate) check: bool,

@@ -14,7 +14,7 @@ use crate::args::Cli;
 use crate::args::token::DataArgs;
 use crate::args::verify::{RepairArgs, VerifyArgs};
 use crate::config::Config;
-use crate::serve::home::{check_user, store_path};
+use crate::serve::home::{check_user, refuse_copy, store_path};
 
 const REPAIR: &str = "restore a backup, or keep what can be read: oncue repair --accept-loss";
 
@@ -56,6 +56,9 @@ fn find_store(cli: &Cli, data: &DataArgs) -> Result<PathBuf, Failure> {
     let config = Config::load(data.flags(), cli.globals.config.as_deref())?;
     let data = Path::new(config.text("data-dir"));
     check_user(data)?;
+    let cure = "in doubt stop the host and remove the copy, which it then fetches anew; \"oncue \
+                backup\" through any host reads every message";
+    refuse_copy(data, cure)?;
     let store = store_path(data)?;
     if store.try_exists().is_ok_and(|exists| !exists) {
         let message = format!(

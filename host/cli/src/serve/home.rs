@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use oncue_core::code::Code;
 use oncue_server::Owner;
-use oncue_terminal::exit::Failure;
+use oncue_terminal::exit::{Exit, Failure};
 
 use crate::config::Config;
 
@@ -62,6 +62,19 @@ pub(super) fn copy_path(data: &Path) -> Result<PathBuf, Failure> {
         return Err(Failure::coded(Code::InvalidConfiguration, message));
     }
     Ok(data.join(COPY))
+}
+
+/// Refuses offline work on a directory that has only a copy of a shared store: it may lag behind.
+pub(crate) fn refuse_copy(data: &Path, cure: &str) -> Result<(), Failure> {
+    let copy = data.join(COPY);
+    if copy.exists() && !data.join(STORE).exists() {
+        let message = format!(
+            "\"{}\" is only a copy of a shared store; {cure}",
+            copy.display()
+        );
+        return Err(Failure::new(Exit::Refused, message));
+    }
+    Ok(())
 }
 
 /// Where the host keeps what is its own.

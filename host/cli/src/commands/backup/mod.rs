@@ -4,6 +4,7 @@ mod partial;
 mod restore;
 mod save;
 mod source;
+mod upload;
 
 use std::io::{self, BufRead};
 use std::path::Path;

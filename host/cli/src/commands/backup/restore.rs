@@ -17,7 +17,7 @@ use super::{
 use crate::args::Cli;
 use crate::args::backup::RestoreArgs;
 use crate::config::Config;
-use crate::serve::home::{RESTORING, STORE, check_user, make_data};
+use crate::serve::home::{RESTORING, STORE, check_user, make_data, refuse_copy};
 
 /// The new store within the staging folder, under a name that no host opens.
 const PARTIAL: &str = "partial";
@@ -35,21 +35,24 @@ pub(in crate::commands) fn run(
         return whole.report(context, &format!("\"{}\" is whole", file.display()));
     }
     let mut reader = Reader::open(input).map_err(bad)?;
-    let config = Config::load(args.data.flags(), cli.globals.config.as_deref())?;
+    let mut flags = args.data.flags();
+    flags.extend(args.store.clone().map(|url| ("store", url)));
+    let config = Config::load(flags, cli.globals.config.as_deref())?;
     let data = Path::new(config.text("data-dir"));
+    if let Some(url) = config.optional("store") {
+        return super::upload::run(context, url, data, file, &mut reader);
+    }
+    refuse_copy(
+        data,
+        "to leave that store, stop the host and remove the copy; or name --store",
+    )?;
     let _lock = claim(data)?;
     let staging = data.join(RESTORING);
     let built = staging.join(PARTIAL);
-    let progress = |reader: &Reader<_>| show_progress(screen, reader);
-    if let Err(error) = EmbeddedStore::restore(&built, &store_options(), &mut reader, progress) {
+    build(context, &built, file, &mut reader).inspect_err(|_| {
         // What cannot be removed keeps hosts away, and goes at the next try.
         let _ = fs::remove_dir_all(&staging);
-        let failure = match error {
-            RestoreError::File(error) => bad(error),
-            RestoreError::Store(why) => Failure::new(Exit::Failed, why),
-        };
-        return Err(failure.with_faults(vec!["nothing was restored".to_owned()]));
-    }
+    })?;
     rename_durably(&built, &data.join(STORE)).map_err(|error| unwritable(data, error))?;
     // Beside a store it means nothing.
     let _ = fs::remove_dir(&staging);
@@ -60,6 +63,23 @@ pub(in crate::commands) fn run(
     Ok(())
 }
 
+/// Makes a store of the backup.
+pub(super) fn build(
+    context: &Context,
+    place: &Path,
+    file: &Path,
+    reader: &mut Reader<impl BufRead>,
+) -> Result<(), Failure> {
+    let progress = |reader: &Reader<_>| show_progress(&context.screen, reader);
+    EmbeddedStore::restore(place, &store_options(), reader, progress).map_err(|error| {
+        let failure = match error {
+            RestoreError::File(error) => bad_file(file, &error),
+            RestoreError::Store(why) => Failure::new(Exit::Failed, why),
+        };
+        failure.with_faults(vec!["nothing was restored".to_owned()])
+    })
+}
+
 fn open(file: &Path) -> io::Result<Box<dyn BufRead>> {
     if is_standard_stream(file) {
         return Ok(Box::new(io::stdin().lock()));
@@ -67,8 +87,8 @@ fn open(file: &Path) -> io::Result<Box<dyn BufRead>> {
     Ok(Box::new(BufReader::new(File::open(file)?)))
 }
 
-/// Locks a data directory that has no store against other restores, and empties its staging folder.
-fn claim(data: &Path) -> Result<File, Failure> {
+/// Locks a data directory against other restores.
+pub(super) fn lock(data: &Path) -> Result<File, Failure> {
     check_user(data)?;
     let disk = |error: io::Error| unwritable(data, error);
     let folder = make_data(data)
@@ -84,6 +104,13 @@ fn claim(data: &Path) -> Result<File, Failure> {
         }
         locked => locked.map_err(|error| disk(error.into()))?,
     }
+    Ok(folder)
+}
+
+/// Locks a data directory that has no store, and empties its staging folder.
+fn claim(data: &Path) -> Result<File, Failure> {
+    let folder = lock(data)?;
+    let disk = |error: io::Error| unwritable(data, error);
     let store = data.join(STORE);
     // Only an empty folder can be removed so.
     if store.symlink_metadata().is_ok() && fs::remove_dir(&store).is_err() {

@@ -14,7 +14,7 @@ use oncue_terminal::render::values::{at, plain};
 
 use super::store_options;
 use crate::client::{Client, Request};
-use crate::serve::home::{check_user, store_path};
+use crate::serve::home::{check_user, refuse_copy, store_path};
 
 /// Seconds between the tries for one piece.
 const PAUSES: [u64; 3] = [1, 2, 4];
@@ -77,6 +77,10 @@ impl<'a> Source<'a> {
 
     pub(super) fn directory(data: &Path) -> Result<Self, Failure> {
         check_user(data)?;
+        refuse_copy(
+            data,
+            "leave out --data-dir, and back up through any host that runs",
+        )?;
         let (path, data) = (store_path(data)?, data.display());
         let why_not = match path.read_dir().map(|mut entries| entries.next()) {
             Ok(entry) => entry.is_none().then(|| "it is empty".to_owned()),

@@ -1,0 +1,89 @@
+//! `restore --store`: a local store is built, and then becomes the shared one in a single step.
+
+use std::fs;
+use std::io::{self, BufRead};
+use std::path::Path;
+use std::time::Duration;
+
+use oncue_core::code::Code;
+use oncue_postgres::Postgres;
+use oncue_store::Store as _;
+use oncue_store::backup::Reader;
+use oncue_store::cluster::Database as _;
+use oncue_store::embedded::EmbeddedStore;
+use oncue_terminal::exit::{Exit, Failure};
+
+use super::restore::{build, lock};
+use super::{Context, Whole, store_options, unwritable};
+
+/// The local store in the data directory, under a name that no host opens.
+const UPLOADING: &str = "uploading";
+
+/// In place of a lease: no host waits for these statements.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+pub(super) fn run(
+    context: &Context,
+    url: &str,
+    data: &Path,
+    file: &Path,
+    reader: &mut Reader<impl BufRead>,
+) -> Result<(), Failure> {
+    let database = unused(url)?;
+    let _lock = lock(data)?;
+    let built = data.join(UPLOADING);
+    if built.exists() {
+        fs::remove_dir_all(&built).map_err(|error| unwritable(&built, error))?;
+    }
+    let done = build(context, &built, file, reader).and_then(|()| {
+        context.screen.progress(|| format!("writing to {database}"));
+        upload(&built, &database)
+    });
+    // What cannot be removed goes at the next try.
+    let _ = fs::remove_dir_all(&built);
+    done?;
+    Whole::of(reader).report(context, &format!("restored to {database}"))?;
+    context.screen.say(
+        "plugins, tokens and settings are in no backup; start the host that has them first, with \
+         --store",
+    );
+    Ok(())
+}
+
+/// Refuses before the backup is read. The upload checks again.
+fn unused(url: &str) -> Result<Postgres, Failure> {
+    let database = Postgres::new(url, PATIENCE).map_err(failed)?;
+    database.prepare().map_err(failed)?;
+    let state = database.connect().look().map_err(failed)?;
+    if state.lease.epoch > 0 || state.base.is_some() {
+        let message = format!(
+            "{database} holds a store, and a restore replaces nothing; name an empty database, or \
+             another schema with ?schema=NAME"
+        );
+        return Err(Failure::new(Exit::Refused, message));
+    }
+    Ok(database)
+}
+
+fn upload(built: &Path, database: &Postgres) -> Result<(), Failure> {
+    let store = EmbeddedStore::open(built, store_options());
+    let store = store.map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
+    let done = store.upload(database);
+    store.close();
+    done.map_err(|error| {
+        let cure = "the database has all of the backup or none of it; run this again";
+        let is_refused = error.kind() == io::ErrorKind::AlreadyExists;
+        failed(error).with_faults(Vec::from_iter((!is_refused).then(|| cure.to_owned())))
+    })
+}
+
+fn failed(error: io::Error) -> Failure {
+    let exit = match error.kind() {
+        io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported => {
+            return Failure::coded(Code::InvalidConfiguration, error);
+        }
+        io::ErrorKind::AlreadyExists => Exit::Refused,
+        _ => Exit::Failed,
+    };
+    Failure::new(exit, error.to_string())
+}
