@@ -1,11 +1,13 @@
 //! What tasks run in, and how much there is of it.
 
 use std::num::NonZeroUsize;
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use oncue_core::admission::Resources;
 use oncue_manager::ManagerConfig;
 use oncue_runtime::engine::pools;
+use oncue_runtime::plugin::SharedPlugins;
 use oncue_runtime::{Sandbox, SandboxConfig};
 use oncue_terminal::exit::Failure;
 
@@ -19,6 +21,8 @@ const FUEL_SECONDS: u64 = 30;
 pub(super) struct TaskRuntime {
     pub(super) sandbox: Sandbox,
     pub(super) capacity: Resources,
+    /// On a shared store.
+    pub(super) plugins: Option<Arc<SharedPlugins>>,
 }
 
 impl TaskRuntime {
@@ -31,7 +35,11 @@ impl TaskRuntime {
             fuel = capacity.fuel,
             "capacity for tasks"
         );
-        Ok(Self { sandbox, capacity })
+        Ok(Self {
+            sandbox,
+            capacity,
+            plugins: None,
+        })
     }
 }
 

@@ -13,7 +13,7 @@ use oncue_manager::{Handle, ManagerConfig, QueueManager, SystemClock};
 use oncue_runtime::plugin::{
     Capacity, CompileCommand, Compiler, PluginDirectory, PluginDirectoryConfig, PluginKeys,
 };
-use oncue_runtime::{Components, Sandbox, SandboxLimits, Secrets, WasmTaskHost};
+use oncue_runtime::{Components, SandboxLimits, Secrets, WasmTaskHost};
 use oncue_server::Doctor;
 use oncue_store::Store;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
@@ -134,11 +134,13 @@ pub(super) fn start_on(
         Arc::new(tasks),
     )
     .map_err(|error| Failure::new(Exit::of_code(error.code), error.message))?;
-    let total = Demand {
-        memory: capacity.memory,
-        fuel: capacity.fuel,
-    };
-    let plugins = start_plugins(config, home, total, &mut manager, sandbox, &components)?;
+    let directory = plugin_directory(config, home, runtime)?;
+    let commands = manager
+        .take_plugin_commands()
+        .expect("they are taken once, here");
+    let plugins =
+        PluginDirectory::start(directory, sandbox, &components, manager.handle(), commands)
+            .map_err(|error| Failure::new(Exit::of_code(error.code()), error.to_string()))?;
     Ok(Host {
         manager,
         limits: sandbox.limits(),
@@ -170,14 +172,11 @@ pub(crate) fn plugin_keys(config: &Config) -> Result<PluginKeys, Failure> {
     })
 }
 
-fn start_plugins(
+pub(super) fn plugin_directory(
     config: &Config,
     home: &Home,
-    total: Demand,
-    manager: &mut QueueManager,
-    sandbox: &Sandbox,
-    components: &Components,
-) -> Result<PluginDirectory, Failure> {
+    runtime: &TaskRuntime,
+) -> Result<PluginDirectoryConfig, Failure> {
     let command = CompileCommand::this_binary().context("find this program, to compile with")?;
     let command = if home.is_dev {
         command.in_foreground()
@@ -185,8 +184,11 @@ fn start_plugins(
         command
     };
     let limits = Capacity {
-        total,
-        table_elements: sandbox.limits().max_table_elements,
+        total: Demand {
+            memory: runtime.capacity.memory,
+            fuel: runtime.capacity.fuel,
+        },
+        table_elements: runtime.sandbox.limits().max_table_elements,
     };
     let usual = PluginDirectoryConfig::new(
         home.plugins.clone(),
@@ -194,18 +196,14 @@ fn start_plugins(
         Compiler::Child(command),
         limits,
     );
-    let directory = PluginDirectoryConfig {
+    Ok(PluginDirectoryConfig {
         settle: config.duration("plugin-settle"),
         rescan: config.duration("plugin-rescan"),
         keys: plugin_keys(config)?,
         rollouts: !home.is_dev,
+        shared: runtime.plugins.clone(),
         ..usual
-    };
-    let commands = manager
-        .take_plugin_commands()
-        .expect("they are taken once, here");
-    PluginDirectory::start(directory, sandbox, components, manager.handle(), commands)
-        .map_err(|error| Failure::new(Exit::of_code(error.code()), error.to_string()))
+    })
 }
 
 /// Ends plugins, tasks and store, in this order.

@@ -202,6 +202,9 @@ impl From<&PluginUpdate> for PluginView {
     }
 }
 
+/// Begins the keys of the roster's notes in which a host says what it cannot share.
+pub const UNSHARED: &str = "unshared-";
+
 /// A component or manifest whose name no plugin can have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct IgnoredFile {

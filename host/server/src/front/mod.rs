@@ -6,6 +6,7 @@
 //! | `service` | takes a request in |
 //! | `request` | keeps it, so that it can be sent again |
 //! | `delivery` | holds it until an owner serves, and repeats it where that is safe |
+//! | `dropped` | lets plugin files go first |
 //! | `turn` | the routes, while this host owns the store |
 //! | `forward`, `link`, `proof` | the way to another host |
 //! | `body` | answers that are still being sent |
@@ -14,6 +15,7 @@
 
 mod body;
 mod delivery;
+mod dropped;
 mod forward;
 mod handover;
 mod link;
@@ -96,6 +98,7 @@ pub struct Front {
     unknown_bodies: Arc<Pool>,
     ids: RequestIds,
     warnings: Throttle,
+    dropped: std::sync::OnceLock<Arc<dropped::Dropped>>,
 }
 
 impl Front {
@@ -129,6 +132,7 @@ impl Front {
             unknown_bodies: bytes(options.body_limit.saturating_mul(2)),
             ids: RequestIds::new(),
             warnings: Throttle::default(),
+            dropped: std::sync::OnceLock::new(),
             options,
         }))
     }

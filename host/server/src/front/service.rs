@@ -72,6 +72,9 @@ impl FrontService {
             }
         };
         let _working = self.connection.work();
+        if known.is_some() && forwarded.is_none() {
+            front.await_files(&parts).await;
+        }
         let request = Buffered {
             parts,
             payload,

@@ -4,6 +4,7 @@
 //! sandbox, roster, the ready line. From then on it follows and owns in [`turns`], behind one
 //! listener. At the first signal an owner hands over, and only then the listener ends.
 
+mod files;
 mod joining;
 mod settings;
 mod turns;
@@ -27,8 +28,9 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::{block_in_place, spawn_blocking};
 use tokio_rustls::rustls::RootCertStore;
 
+use self::files::{SharedFiles, SharedTokens};
 use super::capacity::TaskRuntime;
-use super::host::IN_FLIGHT_FILE;
+use super::host::{IN_FLIGHT_FILE, plugin_directory};
 use super::listener::{address_of, announce, listen, server_options, server_result};
 use super::log::Log;
 use super::otlp::Otlp;
@@ -49,6 +51,7 @@ struct SharedHost<'a> {
     front: Arc<Front>,
     security: Security,
     runtime: TaskRuntime,
+    files: SharedFiles,
     traces: Option<TraceConfig>,
     is_stopping: watch::Sender<bool>,
 }
@@ -103,6 +106,7 @@ impl<'a> SharedHost<'a> {
         let certificates = tls::roots(config.optional("ca-file"))?;
         roots.add_parsable_certificates(certificates.iter().map(|it| it.der().into()));
         let secret = joining::prepare(database).await?;
+        let tokens = SharedTokens::fetch(database, &home.data).await?;
         let security = security::of(config, &home.data)?;
         let listener = listen(config.text("listen"), &security)?;
         let member = Member::new(
@@ -115,7 +119,7 @@ impl<'a> SharedHost<'a> {
         let follower = turns::open_copy(config, home, &member)?;
         inheritance::publish(&member, InFlight::peek(&home.data.join(IN_FLIGHT_FILE)));
         let security = security::audited(security, &home.data)?;
-        let runtime = block_in_place(|| TaskRuntime::make(config, home))?;
+        let mut runtime = block_in_place(|| TaskRuntime::make(config, home))?;
         let options = ServerOptions {
             doctor: Some(doctor::within(
                 config.clone(),
@@ -132,6 +136,11 @@ impl<'a> SharedHost<'a> {
         let front = Front::new(Arc::clone(&member), secret, roots, options);
         let front = front.context("set up TLS to other hosts")?;
         joining::enrol(database, &member, &front).await?;
+        let directory = plugin_directory(config, home, &runtime)?;
+        let share = || SharedFiles::start(database, &member, tokens, &directory, &runtime.sandbox);
+        let files = block_in_place(share)?;
+        let plugins = runtime.plugins.insert(files.plugins()).clone();
+        front.await_files_with(move || plugins.wait_until_sent());
         let host = Self {
             config,
             home,
@@ -139,6 +148,7 @@ impl<'a> SharedHost<'a> {
             front,
             security,
             runtime,
+            files,
             traces,
             is_stopping: watch::Sender::new(false),
         };

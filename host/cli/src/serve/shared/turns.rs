@@ -68,7 +68,8 @@ impl SharedHost<'_> {
             member: Some(Arc::clone(&self.member)),
             ..ManagerConfig::default()
         };
-        let failure = match start_on(self.config, self.home, &self.runtime, store.clone(), given) {
+        let start = |()| start_on(self.config, self.home, &self.runtime, store.clone(), given);
+        let failure = match self.files.begin_turn(&self.security.access).and_then(start) {
             Ok(host) => return Ok(Some(host)),
             Err(failure) => failure,
         };
@@ -92,6 +93,7 @@ impl SharedHost<'_> {
             () = self.prepare_handover(&turn) => {}
         }
         self.front.end_turn(turn).await;
+        block_in_place(|| self.files.end_turn(&self.security.access));
         end_host(host, LAST_TASKS).await;
     }
 

@@ -1,0 +1,86 @@
+//! What the hosts of a store share beside its log: plugins, tokens and the console's sessions.
+
+mod plugins;
+mod sessions;
+mod tokens;
+
+use std::io;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use oncue_postgres::Postgres;
+use oncue_runtime::Sandbox;
+use oncue_runtime::plugin::{PluginDirectoryConfig, PluginSharing, SharedPlugins};
+use oncue_server::auth::Access;
+use oncue_server::auth::tokens::shared::POLL;
+use oncue_store::cluster::{Member, Role};
+use oncue_terminal::exit::{Exit, Failure};
+
+pub(super) use self::tokens::SharedTokens;
+use super::settings::invalid;
+
+/// It lives as long as the process. All its calls block.
+pub(super) struct SharedFiles {
+    member: Arc<Member>,
+    tokens: SharedTokens,
+    plugins: PluginSharing,
+}
+
+impl SharedFiles {
+    pub(super) fn start(
+        database: &Postgres,
+        member: &Arc<Member>,
+        tokens: SharedTokens,
+        directory: &PluginDirectoryConfig,
+        sandbox: &Sandbox,
+    ) -> Result<Self, Failure> {
+        tokens
+            .follow(member.clone())
+            .context("start the thread for tokens")?;
+        let store = plugins::store(database, member.clone());
+        let plugins = PluginSharing::start(directory, sandbox, store)
+            .map_err(|error| Failure::new(Exit::of_code(error.code()), error.to_string()))?;
+        // What is copied after the ready line must not pass for something found at the start.
+        plugins.shared().wait_until_sent();
+        Ok(Self {
+            member: member.clone(),
+            tokens,
+            plugins,
+        })
+    }
+
+    pub(super) fn plugins(&self) -> Arc<SharedPlugins> {
+        self.plugins.shared()
+    }
+
+    /// Before the manager starts: no owner serves by stale tokens.
+    pub(super) fn begin_turn(&self, access: &Access) -> Result<(), Failure> {
+        while let Err(error) = self.tokens.merge() {
+            if error.kind() == io::ErrorKind::Unsupported
+                || *self.member.role().borrow() != Role::Owning
+            {
+                return Err(invalid(error));
+            }
+            std::thread::sleep(POLL);
+        }
+        warn_of_sessions(sessions::resume(
+            &mut self.tokens.line(),
+            &self.member,
+            access,
+        ));
+        Ok(())
+    }
+
+    /// After the last request, and before the lease is released.
+    pub(super) fn end_turn(&self, access: &Access) {
+        if let Some(all) = sessions::take(&self.member, access) {
+            warn_of_sessions(sessions::swap(&mut self.tokens.line(), &self.member, &all).map(drop));
+        }
+    }
+}
+
+fn warn_of_sessions(passed: io::Result<()>) {
+    if let Err(error) = passed {
+        tracing::warn!("users of the console have to log in again: {error}");
+    }
+}

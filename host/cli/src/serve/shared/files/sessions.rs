@@ -1,0 +1,40 @@
+//! The console's sessions go from an owner that steps down to the next. They are in one place at a
+//! time, so a logout is never undone; a crash ends them.
+
+use std::io;
+
+use oncue_postgres::{Document, Files};
+use oncue_server::auth::Access;
+use oncue_store::cluster::Member;
+
+const NAME: &str = "sessions";
+
+/// Ends them here; answers them if the lease is still held.
+pub(super) fn take(member: &Member, access: &Access) -> Option<Vec<u8>> {
+    access
+        .take_sessions(now(member))
+        .filter(|_| member.is_confirmed())
+}
+
+pub(super) fn resume(files: &mut Files, member: &Member, access: &Access) -> io::Result<()> {
+    access.resume_sessions(&swap(files, member, &[])?, now(member));
+    Ok(())
+}
+
+fn now(member: &Member) -> u64 {
+    member.database_now().unwrap_or_default().0
+}
+
+/// Answers what was there; nothing if this host is not the owner.
+pub(super) fn swap(files: &mut Files, member: &Member, body: &[u8]) -> io::Result<Vec<u8>> {
+    let (revision, before) = files.read(NAME, "")?.unwrap_or_default();
+    let new = Document {
+        name: NAME,
+        body,
+        replaces: &revision,
+        owner: Some(member.nonce()),
+        ..Document::default()
+    };
+    let is_swapped = before != body && files.write(&new)?.is_some();
+    Ok(if is_swapped { before } else { Vec::new() })
+}
