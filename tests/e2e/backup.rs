@@ -9,7 +9,7 @@ use crate::auth::run;
 use crate::host::{Dirs, Host};
 
 /// Runs a line in a home; it must end with that code, and say those words.
-fn expect(home: &Dirs, line: &str, code: i32, words: &str) {
+pub(crate) fn expect(home: &Dirs, line: &str, code: i32, words: &str) {
     let (ended, out, talk) = run(home, &Vec::from_iter(line.split(' ')), &[]);
     let said = out + &talk;
     assert!(

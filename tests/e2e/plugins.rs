@@ -4,7 +4,7 @@ mod bad_files;
 mod cache;
 mod command_line;
 mod files;
-mod guarded;
+pub(crate) mod guarded;
 mod holds;
 mod modules;
 mod names;
@@ -26,10 +26,11 @@ use crate::wait::until;
 use crate::work::{outcome_of, sample};
 
 /// The manifest of a plugin that serves the queue `p` and may put to `out`'s queue.
-const MANIFEST: &str = "[process.grants]\nput = [\"echo.out\"]\n\n[queue.p]\ntrigger = \"first\"\n";
+pub(crate) const MANIFEST: &str =
+    "[process.grants]\nput = [\"echo.out\"]\n\n[queue.p]\ntrigger = \"first\"\n";
 
 /// The sample `echo` with a custom section: as good as the sample, of another digest.
-fn version(number: u8) -> Vec<u8> {
+pub(crate) fn version(number: u8) -> Vec<u8> {
     let mut bytes = std::fs::read(sample("echo").component).expect("the sample is read");
     bytes.extend([0, 9, 7]);
     bytes.extend(*b"version");
@@ -38,7 +39,7 @@ fn version(number: u8) -> Vec<u8> {
 }
 
 /// The digest by which a host knows a component.
-fn digest(component: &[u8]) -> String {
+pub(crate) fn digest(component: &[u8]) -> String {
     let mut text = String::new();
     for byte in Sha256::digest(component) {
         write!(text, "{byte:02x}").expect("a string takes it");
@@ -58,7 +59,7 @@ fn host_with_version_1() -> (Dirs, Host) {
 }
 
 /// Waits until a plugin is ready with this component, and demands that it handles a message.
-fn serves(host: &Host, plugin: &str, component: &[u8]) {
+pub(crate) fn serves(host: &Host, plugin: &str, component: &[u8]) {
     let wanted = digest(component);
     until(&format!("{plugin} to be ready with {wanted}"), || {
         let view = plugin_view(host, plugin);
@@ -68,7 +69,7 @@ fn serves(host: &Host, plugin: &str, component: &[u8]) {
 }
 
 /// Demands that the next message is handled, by this component.
-fn handles(host: &Host, queue: &str, component: &[u8]) {
+pub(crate) fn handles(host: &Host, queue: &str, component: &[u8]) {
     let id = host.put(queue, b"hello");
     let record = host.record_of(queue, &id);
     assert_eq!(outcome_of(&record, &id), "committed", "{record}");
@@ -76,7 +77,7 @@ fn handles(host: &Host, queue: &str, component: &[u8]) {
 }
 
 /// What the host says of a plugin; null when it knows none.
-fn plugin_view(host: &Host, plugin: &str) -> Value {
+pub(crate) fn plugin_view(host: &Host, plugin: &str) -> Value {
     let answer = host.get(&format!("/v1/plugins/{plugin}"));
     if answer.status == 404 {
         Value::Null
@@ -86,7 +87,7 @@ fn plugin_view(host: &Host, plugin: &str) -> Value {
 }
 
 /// Waits until a plugin is quarantined; answers the reason.
-fn quarantined(host: &Host, plugin: &str) -> String {
+pub(crate) fn quarantined(host: &Host, plugin: &str) -> String {
     let view = host.wait_for_plugin(plugin, "quarantined");
     view["reason"].as_str().expect("a reason").to_owned()
 }

@@ -133,11 +133,11 @@ fn a_secret_of_the_environment_is_given_too_and_the_hosts_own_is_not() {
     );
 }
 
-fn pair() -> minisign::KeyPair {
+pub(crate) fn pair() -> minisign::KeyPair {
     minisign::KeyPair::generate_unencrypted_keypair().expect("a pair of keys")
 }
 
-fn sign(pair: &minisign::KeyPair, path: &Path) {
+pub(crate) fn sign(pair: &minisign::KeyPair, path: &Path) {
     let bytes = std::fs::read(path).expect("the file");
     let signed = minisign::sign(None, &pair.sk, Cursor::new(bytes), None, None);
     let beside = format!("{}.minisig", path.display());

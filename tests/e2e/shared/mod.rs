@@ -1,5 +1,6 @@
 //! Several hosts on one store, in a real PostgreSQL.
 
+mod backup;
 mod connecting;
 mod copies;
 mod database;
@@ -7,4 +8,6 @@ mod forwarding;
 mod handover;
 mod hosts;
 mod joining;
+mod plugins;
+mod tokens;
 mod watching;

@@ -1,0 +1,86 @@
+//! From one host into a shared store, and back.
+
+use std::fs;
+
+use super::database::Database;
+use super::hosts::{join, owner};
+use super::plugins::STEADY;
+use crate::backup::expect;
+use crate::host::{Dirs, Host};
+use crate::work::sample;
+
+/// Has the plugin add one to its state, which must then be `total`.
+fn counts_to(host: &Host, total: u64) {
+    host.wait_for_plugin("running-total", "ready");
+    host.put("running-total", br#"{"kind":"tea","amount":1}"#);
+    host.wait_for_depth("totals", total);
+    let wanted = format!(r#"{{"kind":"tea","total":{total}}}"#);
+    assert_eq!(host.bodies("totals").last(), Some(&wanted));
+}
+
+fn put_once(host: &Host, key: &str) -> String {
+    host.put_with("q", &[("idempotency-key", key)], key.as_bytes())
+}
+
+#[test]
+fn messages_ids_state_and_keys_go_into_a_shared_store_and_come_back() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (url, home, other) = (database.url(), Dirs::new(), Dirs::new());
+    home.drop_sample(sample("running-total"));
+    let single = home.start();
+    single.define_plain("q");
+    single.define_plain("totals");
+    counts_to(&single, 1);
+    let first = put_once(&single, "first");
+    let before = single.browse("q");
+    assert_eq!(single.stop(), 0);
+    expect(&home, "backup in --data-dir data", 0, "2 messages");
+    let whole = fs::read(home.path().join("in")).unwrap();
+    fs::write(home.path().join("cut"), &whole[..whole.len() - 1]).unwrap();
+    let restore = |file| format!("restore {file} --data-dir data --store {url}");
+    expect(&home, "restore in --store nonsense", 2, "postgres://");
+    expect(&home, &restore("cut"), 1, "nothing was restored");
+    expect(&home, &restore("in"), 0, "2 messages");
+    expect(&home, &restore("in"), 4, "replaces nothing");
+    assert!(!home.data().join("uploading").exists());
+
+    fs::remove_dir_all(home.data().join("store")).unwrap();
+    let a = join(&home, &url, "a", &STEADY);
+    owner([&a]);
+    let b = join(&other, &url, "b", &STEADY);
+    assert_eq!(
+        (put_once(&b, "first"), b.browse("q")),
+        (first.clone(), before)
+    );
+    counts_to(&b, 2);
+    let second = put_once(&b, "second");
+    let before = b.browse("q");
+    expect(
+        &other,
+        &format!("backup out --url {}", b.url),
+        0,
+        "4 messages",
+    );
+    assert_eq!((b.stop(), a.stop()), (0, 0));
+
+    for line in [
+        "backup again",
+        "verify",
+        "repair --accept-loss",
+        "restore out",
+    ] {
+        expect(&other, &format!("{line} --data-dir data"), 4, "only a copy");
+    }
+    fs::remove_dir_all(other.data().join("copy")).unwrap();
+    expect(&other, "restore out --data-dir data", 0, "4 messages");
+    let single = other.start();
+    assert_eq!(
+        ["first", "second"].map(|key| put_once(&single, key)),
+        [first, second]
+    );
+    assert_eq!(single.browse("q"), before);
+    assert_eq!(single.bodies("q"), ["first", "second"]);
+    counts_to(&single, 3);
+}

@@ -1,0 +1,135 @@
+//! Plugins and definitions reach all hosts, and outlive the one that they came from.
+
+use std::fs::{self, File, Permissions};
+use std::io::Write as _;
+use std::os::unix::fs::PermissionsExt as _;
+
+use super::database::Database;
+use super::hosts::{join, owner, start};
+use crate::host::{Dirs, Host, oncue};
+use crate::plugins::guarded::{pair, sign};
+use crate::plugins::{MANIFEST, digest, handles, plugin_view, quarantined, serves, version};
+use crate::wait::until;
+
+/// Long enough for the owner to stay on a busy machine.
+pub const STEADY: [&str; 2] = ["--store-lease", "30s"];
+
+pub fn run(host: &Host, line: &str) {
+    let (code, said, error) = oncue(host, &Vec::from_iter(line.split(' ')));
+    assert_eq!(code, 0, "{line}: {said}{error}");
+}
+
+fn arrives(home: &Dirs, name: &str, bytes: Option<&[u8]>) {
+    until(&format!("{name} to be written back"), || {
+        fs::read(home.plugins().join(name)).ok().as_deref() == bytes
+    });
+}
+
+#[test]
+fn a_signed_plugin_and_definitions_from_a_follower_outlive_it_and_are_compiled_ahead() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (keys, author) = (pair(), Dirs::new());
+    let public = keys.pk.to_base64();
+    let flags = [&STEADY[..], &["--plugin-keys", &public]].concat();
+    let (homes, [a, b]) = start(&database.url(), &flags);
+    b.define_plain("echo.out");
+    for (name, bytes) in [("p.toml", MANIFEST.into()), ("p.wasm", version(1))] {
+        author.write(name, bytes);
+        sign(&keys, &author.plugins().join(name));
+        homes[1].copy(&author.plugins().join(name), name);
+    }
+    assert!(quarantined(&b, "p").contains("[signature-missing]"));
+    for name in ["p.toml.minisig", "p.wasm.minisig"] {
+        homes[1].copy(&author.plugins().join(name), name);
+    }
+    run(&b, "plugin wait p");
+    run(&b, "process alter p description=altered");
+    b.kill();
+
+    let image = Dirs::new();
+    fs::set_permissions(image.plugins(), Permissions::from_mode(0o555)).unwrap();
+    let c = join(&image, &database.url(), "c", &flags);
+    until("a compilation ahead", || c.log().contains("compiled ahead"));
+    run(&a, "handover --to c");
+    serves(&c, "p", &version(1));
+    assert!(plugin_view(&c, "p").to_string().contains("from the cache"));
+    assert!(
+        c.get("/v1/processes/p")
+            .json()
+            .to_string()
+            .contains("altered")
+    );
+    assert_eq!(image.plugins().read_dir().unwrap().count(), 0);
+
+    arrives(&homes[0], "p.wasm", Some(&version(1)));
+    homes[0].remove("p.wasm");
+    homes[0].remove("p.toml");
+    until("the plugin to be gone", || plugin_view(&c, "p").is_null());
+    let _b = join(&homes[1], &database.url(), "b", &flags);
+    arrives(&homes[1], "p.wasm", None);
+}
+
+#[test]
+fn a_rollout_a_rollback_and_the_last_good_version_hold_under_the_next_owner() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (homes, [a, b]) = start(&database.url(), &["--store-lease", "4s"]);
+    a.define_plain("echo.out");
+    homes[0].write("p.toml", MANIFEST);
+    homes[0].write("p.wasm", version(1));
+    run(&a, "plugin wait p");
+    run(&a, "process alter p rollout.share=50 rollout.time=never");
+    homes[0].write("p.wasm", version(2));
+    run(&a, "plugin wait p");
+    until("a follower", || b.log().contains("compiled ahead"));
+    run(&a, "handover --to b");
+    run(&b, "plugin wait p");
+    let view = plugin_view(&b, "p");
+    assert_eq!(
+        view["rollout"]["next"]["digest"],
+        digest(&version(2)),
+        "{view}"
+    );
+
+    run(&b, "plugin rollback p");
+    b.kill();
+    owner([&a]);
+    serves(&a, "p", &version(1));
+    assert!(plugin_view(&a, "p")["rollout"].is_null());
+
+    homes[0].write("p.wasm", "no component");
+    let reason = quarantined(&a, "p");
+    assert_eq!(a.stop(), 0);
+    let fresh = Dirs::new();
+    let c = join(&fresh, &database.url(), "c", &STEADY);
+    assert_eq!(quarantined(&c, "p"), reason);
+    handles(&c, "p", &version(1));
+}
+
+#[test]
+fn a_large_file_travels_once_it_is_whole_and_is_pruned_after_its_removal() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (homes, [_a, b]) = start(&database.url(), &STEADY);
+    // Exactly two parts.
+    let bytes = vec![7; 2 << 20];
+    let mut writer = File::create(homes[1].plugins().join("large.wasm")).unwrap();
+    writer.write_all(&bytes[..1000]).unwrap();
+    homes[1].write("later.toml", "");
+    arrives(&homes[0], "later.toml", Some(b""));
+    assert!(!homes[0].plugins().join("large.wasm").exists());
+    writer.write_all(&bytes[1000..]).unwrap();
+    drop(writer);
+    arrives(&homes[0], "large.wasm", Some(&bytes));
+    homes[0].remove("large.wasm");
+    homes[1].write("huge.toml", &bytes);
+    database.psql("UPDATE oncue.contents SET uploaded = uploaded - interval '2 hours'");
+    until("only what is needed to be left", || {
+        database.psql("SELECT digest FROM oncue.contents").trim() == digest(b"")
+    });
+    until("a warning", || b.log().contains("huge.toml"));
+}

@@ -1,0 +1,87 @@
+//! Tokens and sessions hold on all hosts.
+
+use std::fs;
+
+use super::database::Database;
+use super::hosts::{join, owner, start};
+use super::plugins::STEADY;
+use crate::auth::{run, token};
+use crate::host::{Dirs, Host};
+use crate::wait::until;
+
+fn status(host: &Host, token: &str) -> u16 {
+    let bearer = format!("Bearer {token}");
+    let answer = host.request("GET", "/v1/queues", &[("authorization", &bearer)], &[]);
+    answer.unwrap().status
+}
+
+fn revoke(home: &Dirs, name: &str) -> (i32, String, String) {
+    run(home, &["token", "revoke", name, "--data-dir", "data"], &[])
+}
+
+#[test]
+fn tokens_hold_on_all_hosts_and_no_old_file_brings_a_revoked_one_back() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (homes, [a, b]) = start(&database.url(), &STEADY);
+    let [kept, gone, late] =
+        ["kept", "gone", "late"].map(|name| token(&homes[1], &[name, "--role", "admin"]));
+    until("the owner to know them", || {
+        (status(&a, &late), status(&a, "none")) == (200, 401)
+    });
+    assert_eq!(b.stop(), 0);
+    assert_eq!(revoke(&homes[0], "gone").0, 0);
+    let old = fs::read(homes[1].data().join("tokens.toml")).unwrap();
+    let (code, _, said) = revoke(&homes[1], "late");
+    assert!(
+        code != 0 && said.contains("other hosts do not know"),
+        "{said}"
+    );
+    a.freeze();
+    fs::write(homes[0].data().join("tokens.toml"), old).unwrap();
+    a.signal("CONT");
+    let b = join(&homes[1], &database.url(), "b", &STEADY);
+    let all = |host: &Host| [&kept, &gone, &late].map(|token| status(host, token));
+    until("both revocations", || all(&a) == [200, 401, 401]);
+    assert_eq!((b.stop(), a.stop()), (0, 0));
+
+    let fresh = Dirs::new();
+    let c = join(&fresh, &database.url(), "c", &["--auth", "required"]);
+    owner([&c]);
+    assert_eq!(all(&c), [200, 401, 401]);
+}
+
+#[test]
+fn the_first_token_of_a_name_holds_and_its_session_survives_a_handover() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let homes = [Dirs::new(), Dirs::new()];
+    let [first, second] = homes
+        .each_ref()
+        .map(|home| token(home, &["ops", "--role", "admin"]));
+    let a = join(&homes[0], &database.url(), "a", &STEADY);
+    owner([&a]);
+    let b = join(&homes[1], &database.url(), "b", &STEADY);
+    let browser = ureq::Agent::config_builder()
+        .max_redirects(0)
+        .proxy(None)
+        .build()
+        .new_agent();
+    let login = browser
+        .post(format!("{}/login", b.url))
+        .send_form([("token", &first)])
+        .unwrap();
+    let cookie = login.headers()["set-cookie"].to_str().unwrap();
+    let cookie = [("cookie", cookie.split(';').next().unwrap())];
+    assert_eq!(a.stop(), 0);
+    owner([&b]);
+    b.request("GET", "/v1/queues", &cookie, &[])
+        .unwrap()
+        .expect(200);
+    assert_eq!(status(&b, &second), 401);
+    assert!(b.log().contains("another of that name"), "{}", b.log());
+    let left = database.psql("SELECT length(body) FROM oncue.documents WHERE name = 'sessions'");
+    assert_eq!(left.trim(), "0");
+}
