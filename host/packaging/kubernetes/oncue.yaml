@@ -35,7 +35,7 @@ metadata:
   labels: { app.kubernetes.io/name: oncue }
 spec:
   serviceName: oncue
-  # One: a store belongs to one process.
+  # One: a store belongs to one process. For more, see shared-store.yaml.
   replicas: 1
   selector:
     matchLabels: { app.kubernetes.io/name: oncue }
