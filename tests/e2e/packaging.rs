@@ -9,12 +9,12 @@ use crate::wait::until;
 const DOCKERFILE: &str = include_str!("../../host/packaging/Dockerfile");
 const KUBERNETES: &str = include_str!("../../host/packaging/kubernetes/oncue.yaml");
 
-fn after<'a>(text: &'a str, mark: &str) -> &'a str {
+pub fn after<'a>(text: &'a str, mark: &str) -> &'a str {
     text.split_once(mark).expect(mark).1
 }
 
 /// The arguments of the first command in list form behind `mark`.
-fn probe<'a>(file: &'a str, mark: &str) -> Vec<&'a str> {
+pub fn probe<'a>(file: &'a str, mark: &str) -> Vec<&'a str> {
     let list = after(after(file, mark), "[").split(']').next().unwrap();
     list.split('"').skip(3).step_by(2).collect()
 }

@@ -1,13 +1,21 @@
 //! Several hosts on one store, in a real PostgreSQL.
 
 mod backup;
+mod broken_lines;
 mod connecting;
 mod copies;
+mod cycles;
 mod database;
 mod forwarding;
 mod handover;
 mod hosts;
 mod joining;
+mod orders;
+mod packaging;
 mod plugins;
+mod proxy;
+mod standbys;
+mod stepped;
 mod tokens;
 mod watching;
+mod wrong_clock;

@@ -31,8 +31,11 @@ const ENVIRONMENT_PREFIX: &str = "ONCUE_";
 
 /// Variables that are no settings: a token, secrets of plugins, and those of tests.
 const OTHERS: &[&str] = &[
+    "ONCUE_CYCLES",
+    "ONCUE_EVERY_BYTE",
     "ONCUE_FAIL_POINT",
     "ONCUE_NEED_",
+    "ONCUE_POSTGRES",
     "ONCUE_SECRET_",
     "ONCUE_SOAK",
     TOKEN_VARIABLE,

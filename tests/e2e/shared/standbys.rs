@@ -1,0 +1,144 @@
+//! The database fails over to a standby that lacks something.
+
+use std::time::Duration;
+
+use oncue_store::Store as _;
+use oncue_store::embedded::{Follower, OpenError};
+
+use super::database::{Database, url_of};
+use super::hosts::{join, owner};
+use super::stepped::{Machine, catch_up, commit, units};
+use crate::host::Dirs;
+use crate::wait::until;
+
+/// No statement runs out of time.
+const LEASE: Duration = Duration::from_secs(40);
+
+fn machines<const N: usize>(primary: &Database, standby: &Database) -> [Machine; N] {
+    std::array::from_fn(|_| Machine::new(&url_of(&[primary.port, standby.port]), LEASE))
+}
+
+/// The standby gets all that is committed now, and nothing after it.
+fn leave_behind(primary: &Database, standby: &Database) {
+    let end = primary.psql("SELECT pg_current_wal_flush_lsn()");
+    primary.wait_for_standby(&format!("flush_lsn >= '{end}'"));
+    standby.crash();
+}
+
+fn fail_over(primary: &Database, standby: &Database) {
+    primary.crash();
+    standby.restart();
+    standby.promote();
+}
+
+fn expect_loss(mut follower: Follower) {
+    until("the loss to be reported", || {
+        let error = follower.step().err();
+        assert!(
+            matches!(error, None | Some(OpenError::Diverged { .. })),
+            "{error:?}"
+        );
+        error.is_some()
+    });
+}
+
+#[test]
+fn a_commit_whose_wait_for_the_standby_was_cancelled_is_not_believed() {
+    let Some(primary) = Database::start() else {
+        return;
+    };
+    let standby = primary.synchronous_standby();
+    let [first, second] = machines(&primary, &standby);
+    let (store, mut follower) = (first.own(), second.follow());
+    commit(&store, 1).unwrap();
+    first.beat(&store);
+    catch_up(&mut follower, &store);
+    first.beat(&store);
+    standby.crash();
+    let waiting = || primary.psql("SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
+    let end = |database: &Database| database.psql("SELECT max(number) FROM oncue.log");
+    std::thread::scope(|scope| {
+        let committer = scope.spawn(|| commit(&store, 2));
+        until("the append to wait", || !waiting().is_empty());
+        let (session, before, copy) = (waiting(), end(&primary), follower.digest());
+        // The owner is told of success, with a warning, and everybody sees the entry.
+        primary.psql(&format!("SELECT pg_cancel_backend({session})"));
+        until("the entry to be seen", || end(&primary) != before);
+        until("the settling write to wait", || {
+            assert!(!committer.is_finished(), "answered without the standby");
+            !["", &session].contains(&waiting().as_str())
+        });
+        follower.step().unwrap();
+        assert_eq!(follower.digest(), copy);
+        fail_over(&primary, &standby);
+        assert_eq!(committer.join().unwrap(), Ok(()));
+    });
+    assert_eq!(units(&second.take_over(follower)), [1, 2]);
+}
+
+#[test]
+fn a_loss_is_noticed_by_each_copy_even_after_the_log_has_grown_past_it() {
+    let Some(primary) = Database::start() else {
+        return;
+    };
+    let standby = primary.standby();
+    let [mut first, mut second] = machines(&primary, &standby);
+    let (store, mut follower) = (first.own(), second.follow());
+    commit(&store, 1).unwrap();
+    leave_behind(&primary, &standby);
+    commit(&store, 2).unwrap();
+    first.beat(&store);
+    catch_up(&mut follower, &store);
+    fail_over(&primary, &standby);
+    assert!(commit(&store, 3).is_err());
+    store.close();
+    drop(store);
+    first.restart();
+    expect_loss(first.follow());
+
+    first.accept_loss = true;
+    first.restart();
+    let store = first.own();
+    (4..=6).for_each(|number| commit(&store, number).unwrap());
+    first.beat(&store);
+    assert_eq!(units(&store), [1, 4, 5, 6]);
+    expect_loss(follower);
+    second.restart();
+    expect_loss(second.follow());
+    second.accept_loss = true;
+    second.restart();
+    catch_up(&mut second.follow(), &store);
+}
+
+#[test]
+fn a_host_ends_when_an_asynchronous_standby_is_promoted_and_goes_on_with_accept_loss() {
+    let Some(primary) = Database::start() else {
+        return;
+    };
+    let standby = primary.standby();
+    let (home, url) = (Dirs::new(), url_of(&[primary.port, standby.port]));
+    let mut host = join(&home, &url, "a", &[]);
+    owner([&host]);
+    host.define_plain("orders");
+    host.put("orders", b"kept");
+    leave_behind(&primary, &standby);
+    let lost = host.put("orders", b"lost");
+    fail_over(&primary, &standby);
+    until("the host's end", || !host.is_running());
+    let (code, log) = host.wait();
+    assert!(code != 0 && log.contains("--accept-loss"), "{code}: {log}");
+
+    let log = match home.try_start(&["--store", &url], &[]) {
+        Ok(mut host) => {
+            until("the host's second end", || !host.is_running());
+            host.wait().1
+        }
+        Err(log) => log,
+    };
+    assert!(log.contains("--accept-loss"), "{log}");
+
+    let host = join(&home, &url, "a", &["--accept-loss"]);
+    owner([&host]);
+    assert_ne!(host.put("orders", b"new"), lost);
+    assert_eq!(host.bodies("orders"), ["kept", "new"]);
+}

@@ -1,0 +1,161 @@
+//! A host's store without the host: the test makes each of its steps, on a real database.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{StateWrite, Unit};
+use oncue_postgres::Postgres;
+use oncue_store::clock::{Clock, Sleep, SystemClock};
+use oncue_store::cluster::{Identity, Member};
+use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, Follower, Step};
+use oncue_store::random::Random;
+use oncue_store::{CommitError, Store as _};
+
+use crate::wait::until;
+
+/// What every unit writes, and nothing else in the log holds.
+pub const VALUE: &str = "a numbered unit";
+
+const NAMESPACE: &str = "units";
+
+/// The real seconds in which a lease passes by itself: a busy machine deposes nobody, and an owner
+/// whose test has failed still gives up.
+const LEASE_SECONDS: f64 = 60.0;
+
+#[derive(Debug)]
+struct SlowClock {
+    lease: Duration,
+    skipped: Mutex<Duration>,
+}
+
+impl Clock for SlowClock {
+    fn now(&self) -> Timestamp {
+        SystemClock.now()
+    }
+
+    fn ran(&self) -> u64 {
+        SystemClock.ran()
+    }
+
+    fn stopwatch(&self) -> Duration {
+        let leases = SystemClock.stopwatch().as_secs_f64() / LEASE_SECONDS;
+        *self.skipped.lock().unwrap() + self.lease.mul_f64(leases)
+    }
+
+    fn sleep(&self, time: Duration) -> Sleep<'_> {
+        SystemClock.sleep(time)
+    }
+}
+
+pub struct Machine {
+    database: Postgres,
+    member: Arc<Member>,
+    clock: Arc<SlowClock>,
+    directory: tempfile::TempDir,
+    pub accept_loss: bool,
+}
+
+impl Machine {
+    /// The timeouts of its statements are parts of `lease`, in real time.
+    pub fn new(url: &str, lease: Duration) -> Self {
+        let database = Postgres::new(url, lease).unwrap();
+        database.prepare().unwrap();
+        let skipped = Mutex::default();
+        let clock = Arc::new(SlowClock { lease, skipped });
+        Self {
+            member: member(&database, &clock),
+            database,
+            clock,
+            // Hundreds of openings would wait for a disk that is not what is tested.
+            directory: (tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())).unwrap(),
+            accept_loss: false,
+        }
+    }
+
+    /// A new process on the same copy.
+    pub fn restart(&mut self) {
+        self.member = member(&self.database, &self.clock);
+    }
+
+    pub fn follow(&self) -> Follower {
+        let options = EmbeddedOptions {
+            accept_loss: self.accept_loss,
+            reserve_bytes: 0,
+            ballast_bytes: 0,
+            stepped: true,
+            ..EmbeddedOptions::default()
+        };
+        Follower::open(self.directory.path(), self.member.clone(), options).unwrap()
+    }
+
+    /// Outwaits the lease and claims it.
+    pub fn claim(&self, mut follower: Follower) -> Follower {
+        until("the claim", || {
+            *self.clock.skipped.lock().unwrap() += self.member.lease();
+            follower.step().unwrap() == Step::Claimed
+        });
+        follower
+    }
+
+    /// Claims as often as it takes to become the owner.
+    pub fn take_over(&self, follower: Follower) -> EmbeddedStore {
+        let (mut first, mut store) = (Some(follower), None);
+        until("the take-over", || {
+            let follower = first.take().unwrap_or_else(|| self.follow());
+            store = self.claim(follower).promote().unwrap();
+            store.is_some()
+        });
+        store.unwrap()
+    }
+
+    pub fn own(&self) -> EmbeddedStore {
+        self.take_over(self.follow())
+    }
+
+    /// Renews the lease, so that the next statement is no beat.
+    pub fn beat(&self, store: &EmbeddedStore) {
+        *self.clock.skipped.lock().unwrap() += self.member.beat();
+        store.step_committer();
+    }
+}
+
+fn member(database: &Postgres, clock: &Arc<SlowClock>) -> Arc<Member> {
+    let (database, random) = (Arc::new(database.clone()), Random::default());
+    Member::new(
+        database,
+        Identity::default(),
+        clock.lease,
+        clock.clone(),
+        &random,
+    )
+}
+
+/// Steps a follower until its rows are those of an owner that has just beaten.
+pub fn catch_up(follower: &mut Follower, owner: &EmbeddedStore) {
+    let wanted = owner.digest().unwrap();
+    until("a copy equal to the owner's", || {
+        follower.step().unwrap();
+        follower.digest() == Ok(wanted)
+    });
+}
+
+pub fn commit(store: &EmbeddedStore, number: u64) -> Result<(), CommitError> {
+    let write = StateWrite {
+        namespace: NAMESPACE.to_owned(),
+        key: format!("{number:08}"),
+        value: Some(VALUE.into()),
+    };
+    let mut commit = store.commit(Unit {
+        writes: vec![write],
+        ..Unit::default()
+    });
+    store.step_committer();
+    commit.try_answer().expect("one step answers").map(drop)
+}
+
+/// The numbers of the units that are in effect, in order.
+pub fn units(store: &EmbeddedStore) -> Vec<u64> {
+    let keys = store.state_keys(NAMESPACE, None, 100_000).unwrap();
+    keys.iter().map(|key| key.parse().unwrap()).collect()
+}

@@ -1,0 +1,57 @@
+//! A wall clock of a host's own, by libfaketime. The monotonic clock stays true, as it does on a
+//! machine whose time is set wrongly.
+
+use std::process::Command;
+use std::sync::LazyLock;
+
+use crate::host::{Dirs, Host};
+
+const FILE: &str = "clock";
+
+/// The command `faketime` would stay between test and host, and take the host's signals.
+static LIBRARY: LazyLock<Option<String>> = LazyLock::new(|| {
+    let line = ["-m", "-f", "+0", "printenv", "LD_PRELOAD"];
+    let output = Command::new("faketime").args(line).output().ok();
+    let output = output.filter(|output| output.status.success());
+    if output.is_none() {
+        let sentence = "faketime cannot be run: .ci/tools installs it";
+        assert!(
+            std::env::var_os("ONCUE_NEED_FAKETIME").is_none(),
+            "{sentence}"
+        );
+        eprintln!("\nWARNING: {sentence}; wrong clocks are not tried\n");
+    }
+    Some(String::from_utf8(output?.stdout).ok()?.trim().to_owned())
+});
+
+pub fn is_available() -> bool {
+    LIBRARY.is_some()
+}
+
+/// Sets how far ahead the clock is. A running host sees that within two seconds.
+pub fn set(home: &Dirs, hours: i32) {
+    let partial = home.path().join("clock.partial");
+    std::fs::write(&partial, format!("{hours:+}h\n")).unwrap();
+    std::fs::rename(partial, home.path().join(FILE)).unwrap();
+}
+
+/// Starts a host on the clock that was [`set`].
+pub fn start(home: &Dirs, flags: &[&str]) -> Host {
+    let Some(library) = &*LIBRARY else {
+        return home.start_with(flags, &[]);
+    };
+    let file = home.path().join(FILE);
+    let environment = [
+        ("LD_PRELOAD", library.as_str()),
+        ("FAKETIME_TIMESTAMP_FILE", file.to_str().unwrap()),
+        ("FAKETIME_CACHE_DURATION", "1"),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
+        ("NO_FAKE_STAT", "1"),
+    ];
+    let host = home.start_with(flags, &environment);
+    // The library has opened these, and would leave them behind at a kill.
+    for name in ["faketime_shm", "sem.faketime_sem"] {
+        let _ = std::fs::remove_file(format!("/dev/shm/{name}_{}", host.id()));
+    }
+    host
+}
