@@ -26,7 +26,7 @@ const READY: &str = "oncue: ready on http://";
 /// A running host. Killed when it is dropped.
 pub(crate) struct Host {
     process: Child,
-    address: String,
+    pub(crate) address: String,
     /// From the start of the process until it was ready.
     pub(crate) ready: Duration,
     /// When the process was started.
@@ -36,12 +36,17 @@ pub(crate) struct Host {
 impl Host {
     /// Starts a host over `home`, and waits until it is ready.
     pub(crate) fn start(home: &Path) -> anyhow::Result<Self> {
+        Self::start_with(home, &[])
+    }
+
+    pub(crate) fn start_with(home: &Path, flags: &[&str]) -> anyhow::Result<Self> {
         std::fs::create_dir_all(home.join("plugins"))?;
         let log = home.join("host.log");
         let begun = Instant::now();
         let mut process = Command::new(std::env::current_exe()?)
             .args(["oncue", "serve", "--listen", "127.0.0.1:0", "--log", "warn"])
             .args(["--data-dir", "data", "--plugins-dir", "plugins"])
+            .args(flags)
             .current_dir(home)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

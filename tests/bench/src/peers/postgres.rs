@@ -36,7 +36,7 @@ const HANDLE: &str = "with next as (
 
 pub(crate) struct Postgres {
     _server: Server,
-    settings: String,
+    pub(crate) url: String,
     client: Client,
 }
 
@@ -83,8 +83,8 @@ impl Postgres {
             start.args(["-c", option]);
         }
         let server = Server::start(start, home, port, "-INT")?;
-        let settings = format!("host=127.0.0.1 port={port} user={USER} dbname=postgres");
-        let client = connect_when_ready(&settings).await?;
+        let url = format!("postgres://{USER}@127.0.0.1:{port}/postgres");
+        let client = connect_when_ready(&url).await?;
         client.batch_execute(TABLES).await?;
         let note = format!(
             "{}; fsync on, synchronous_commit on, shared_buffers 512MB, max_wal_size 4GB; client \
@@ -94,7 +94,7 @@ impl Postgres {
         );
         let postgres = Self {
             _server: server,
-            settings,
+            url,
             client,
         };
         Ok(Some((note, postgres)))
@@ -160,7 +160,7 @@ impl Contender for Postgres {
         };
         let mut putters = Vec::new();
         for _ in 0..count {
-            let client = connect(&self.settings).await?;
+            let client = connect(&self.url).await?;
             let insert = client.prepare(insert).await?;
             putters.push(Put {
                 client,
@@ -181,7 +181,7 @@ impl Contender for Postgres {
     ) -> anyhow::Result<JoinSet<anyhow::Result<()>>> {
         let mut consumers = JoinSet::new();
         for _ in 0..WORKERS {
-            let client = connect(&self.settings).await?;
+            let client = connect(&self.url).await?;
             let handle = client.prepare(HANDLE).await?;
             let progress = Arc::clone(progress);
             consumers.spawn(async move {

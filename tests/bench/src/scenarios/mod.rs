@@ -11,6 +11,8 @@ mod mixed;
 mod peers;
 mod puts;
 mod reload;
+#[cfg(feature = "peers")]
+mod shared;
 mod smoke;
 mod soak;
 mod store;
@@ -33,6 +35,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     smoke::SCENARIO,
     floor::SCENARIO,
     store::SCENARIO,
+    #[cfg(feature = "peers")]
+    shared::SCENARIO,
     trigger::SCENARIO,
     latency::SCENARIO,
     puts::SCENARIO,

@@ -33,9 +33,7 @@ const OWNER: OwnerId = OwnerId(1);
 type Step<'a> = (Option<&'a QueueName>, Option<&'a QueueName>);
 
 fn run(run: &mut Run) -> anyhow::Result<()> {
-    let queues = [QueueName::new("in")?, QueueName::new("out")?];
-    let [first, second] = queues.each_ref().map(Some);
-    let life = [(None, first), (first, second), (second, None)];
+    let units = run.size(2_000_000, 500_000);
     for _ in 0..run.rounds() {
         for (name, in_flight) in [("life-256", 256), ("life-2048", 2048), ("backlog", 256)] {
             if !run.wants(name) {
@@ -43,22 +41,14 @@ fn run(run: &mut Run) -> anyhow::Result<()> {
             }
             let directory = host::directory()?;
             let store = EmbeddedStore::open(directory.path(), EmbeddedOptions::default())?;
-            let records = queues.iter().map(|queue| RecordChange {
-                kind: RecordKind::Queue,
-                name: queue.to_string(),
-                value: Some(Bytes::new()),
-            });
-            store
-                .commit(Unit {
-                    records: records.collect(),
-                    ..Unit::default()
-                })
-                .wait()?;
+            let queues = define_queues(&store)?;
+            let [first, second] = queues.each_ref().map(Some);
+            let life = [(None, first), (first, second), (second, None)];
             if name == "backlog" {
-                measure(run, "fill", &store, &[(None, first)], in_flight)?;
-                measure(run, "drain", &store, &[(first, None)], in_flight)?;
+                measure(run, "fill", &store, &[(None, first)], (in_flight, units))?;
+                measure(run, "drain", &store, &[(first, None)], (in_flight, units))?;
             } else {
-                measure(run, name, &store, &life, in_flight)?;
+                measure(run, name, &store, &life, (in_flight, units))?;
             }
             store.close();
         }
@@ -66,15 +56,30 @@ fn run(run: &mut Run) -> anyhow::Result<()> {
     Ok(())
 }
 
+pub(super) fn define_queues(store: &dyn Store) -> anyhow::Result<[QueueName; 2]> {
+    let queues = [QueueName::new("in")?, QueueName::new("out")?];
+    let records = queues.iter().map(|queue| RecordChange {
+        kind: RecordKind::Queue,
+        name: queue.to_string(),
+        value: Some(Bytes::new()),
+    });
+    store
+        .commit(Unit {
+            records: records.collect(),
+            ..Unit::default()
+        })
+        .wait()?;
+    Ok(queues)
+}
+
 /// Each answered unit is followed by one that takes the next step.
-fn measure(
+pub(super) fn measure(
     run: &mut Run,
     name: &str,
     store: &dyn Store,
     steps: &[Step],
-    in_flight: usize,
+    (in_flight, units): (usize, u32),
 ) -> anyhow::Result<()> {
-    let units: u32 = run.size(2_000_000, 500_000);
     let (mut waiting, mut latencies) = (VecDeque::new(), Vec::with_capacity(units as usize));
     let (cpu, begun) = (Cpu::now(), Instant::now());
     let submit = |step: usize| {

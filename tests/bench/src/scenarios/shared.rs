@@ -1,0 +1,207 @@
+//! A shared store beside a local one. PostgreSQL runs on the same cores and the same disk.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use oncue_store::Store as _;
+use oncue_store::clock::SystemClock;
+use oncue_store::cluster::{Identity, LEASE, Member};
+use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, Follower};
+use oncue_store::random::Random;
+use serde_json::{Value, json};
+
+use super::Scenario;
+use super::store::{define_queues, measure};
+use crate::callers::{HttpPut, closed};
+use crate::child::{self, Client, Host};
+use crate::host;
+use crate::peers::Postgres;
+use crate::run::{Bound, Run};
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "shared",
+    what: "a store in PostgreSQL: throughput, latency, a cold host, handover and take-over",
+    run,
+};
+
+/// Units in flight, and how many are measured.
+const LOADS: [(usize, u32); 3] = [(1, 2000), (256, 300_000), (2048, 300_000)];
+
+/// Each is two rows.
+const COLD_MESSAGES: u32 = 500_000;
+
+const PRODUCERS: usize = 256;
+
+type Part = fn(&mut Run, &Path, &str) -> anyhow::Result<()>;
+
+fn run(run: &mut Run) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Runtime::new()?;
+    let directory = host::directory()?;
+    let home = directory.path().canonicalize()?.join("postgres");
+    let Some((_, server)) = runtime.block_on(Postgres::start(&home))? else {
+        run.note(
+            "left-out",
+            "PostgreSQL is not installed: run tests/bench/install-peers",
+        );
+        return Ok(());
+    };
+    let mut session = oncue_postgres::Postgres::new(&server.url, LEASE * 10)?.session();
+    let parts: [(&str, Part); 4] = [
+        ("store", stores),
+        ("cold", cold),
+        ("http", puts),
+        ("owner", owners),
+    ];
+    for _ in 0..run.rounds() {
+        for (name, part) in parts {
+            if run.wants(name) {
+                part(run, host::directory()?.path(), &server.url)?;
+                session.query("DROP SCHEMA oncue CASCADE", &[])?;
+                session.query("CHECKPOINT", &[])?;
+            }
+        }
+    }
+    for load in ["256", "2048", "http"] {
+        let (shared, local) = (format!("shared-{load}"), format!("local-{load}"));
+        run.ratio(&shared, &local);
+        run.verdict(load, &format!("{shared}/{local}"), Bound::AtLeast(0.8));
+    }
+    run.ratio("shared-1", "bare-commit");
+    for (figure, seconds) in [("cold", 5.0), ("handover", 1.0), ("take-over", 8.0)] {
+        run.verdict(figure, figure, Bound::AtMost(seconds));
+    }
+    Ok(())
+}
+
+fn own(copy: &Path, url: &str) -> anyhow::Result<EmbeddedStore> {
+    let database = oncue_postgres::Postgres::new(url, LEASE)?;
+    database.prepare()?;
+    let (clock, random) = (Arc::new(SystemClock), Random::default());
+    let member = Member::new(
+        Arc::new(database),
+        Identity::default(),
+        LEASE,
+        clock,
+        &random,
+    );
+    let follower = Follower::open(copy, member, EmbeddedOptions::default())?;
+    follower
+        .run(&AtomicBool::new(false))?
+        .context("it was not stopped")
+}
+
+/// The lives of the scenario `store`, and the database's own commit of one row.
+fn stores(run: &mut Run, home: &Path, url: &str) -> anyhow::Result<()> {
+    let local = EmbeddedStore::open(&home.join("local"), EmbeddedOptions::default())?;
+    for (name, store) in [("local", local), ("shared", own(&home.join("copy"), url)?)] {
+        let queues = define_queues(&store)?;
+        let [first, second] = queues.each_ref().map(Some);
+        let life = [(None, first), (first, second), (second, None)];
+        for load in LOADS {
+            measure(run, &format!("{name}-{}", load.0), &store, &life, load)?;
+        }
+        store.close();
+    }
+    let mut session = oncue_postgres::Postgres::new(url, LEASE)?.session();
+    let (commits, begun) = (LOADS[0].1, Instant::now());
+    for _ in 0..commits {
+        session.query(
+            "INSERT INTO public.kept (body) VALUES ($1)",
+            &[&vec![0_u8; 1024]],
+        )?;
+    }
+    run.sample(
+        "bare-commit",
+        f64::from(commits) / begun.elapsed().as_secs_f64(),
+        "units/s",
+    );
+    Ok(())
+}
+
+/// From an empty directory to owning a store of a million rows.
+fn cold(run: &mut Run, home: &Path, url: &str) -> anyhow::Result<()> {
+    let store = own(&home.join("warm"), url)?;
+    let [queue, _] = define_queues(&store)?;
+    measure(
+        run,
+        "fill",
+        &store,
+        &[(None, Some(&queue))],
+        (2048, COLD_MESSAGES),
+    )?;
+    store.close();
+    let begun = Instant::now();
+    let store = own(&home.join("cold"), url)?;
+    run.sample("cold", begun.elapsed().as_secs_f64(), "s");
+    let depths = store
+        .recovered()
+        .counts
+        .into_iter()
+        .map(|(_, counts)| counts.depth());
+    anyhow::ensure!(
+        depths.sum::<i64>() == i64::from(COLD_MESSAGES),
+        "messages are missing"
+    );
+    store.close();
+    Ok(())
+}
+
+fn define_queue(client: &mut Client) -> anyhow::Result<Value> {
+    client.json(
+        "PUT",
+        "/v1/queues/kept",
+        &json!({ "max-depth": 10_000_000 }),
+    )
+}
+
+fn puts(run: &mut Run, home: &Path, url: &str) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    for (name, flags) in [("local-http", &[][..]), ("shared-http", &["--store", url])] {
+        let host = Host::start_with(&home.join(name), flags)?;
+        define_queue(&mut host.client()?)?;
+        let load = runtime.block_on(async {
+            let mut callers = Vec::new();
+            for _ in 0..PRODUCERS {
+                callers.push(HttpPut::connect(host.address.parse()?, "kept", &[b'x'; 1024]).await?);
+            }
+            closed(callers, Duration::from_secs(3)).await
+        })?;
+        run.sample(name, load.rate(), "puts/s");
+        host.stop()?;
+    }
+    Ok(())
+}
+
+/// The time until the next put is answered, after a handover and after a kill.
+fn owners(run: &mut Run, home: &Path, url: &str) -> anyhow::Result<()> {
+    child::drop_echo(&home.join("a"), 0)?;
+    let first = Host::start_with(&home.join("a"), &["--store", url])?;
+    let mut client = first.client()?;
+    define_queue(&mut client)?;
+    client.serves("echo")?;
+    let second = Host::start_with(&home.join("b"), &["--store", url])?;
+    let mut time = |name, change: Box<dyn FnOnce() -> anyhow::Result<()>>| {
+        client.until(|client| {
+            let view = client.json("GET", "/v1/hosts", &Value::Null)?;
+            let mut hosts = view["hosts"].as_array().into_iter().flatten();
+            Ok(hosts.any(|host| host["can-take-over"] == true))
+        })?;
+        let begun = Instant::now();
+        change()?;
+        client.send("POST", "/v1/queues/kept/messages", "text/plain", b"next")?;
+        run.sample(name, begun.elapsed().as_secs_f64(), "s");
+        anyhow::Ok(())
+    };
+    let mut operator = first.client()?;
+    time(
+        "handover",
+        Box::new(move || operator.json("POST", "/v1/handover", &json!({})).map(drop)),
+    )?;
+    time("take-over", Box::new(move || second.kill()))?;
+    first.stop()
+}
