@@ -39,9 +39,20 @@ const CLAIM: &str = "
             AND epoch <= (SELECT epoch FROM takeovers ORDER BY epoch DESC OFFSET 99 LIMIT 1)
     ) SELECT carried FROM claimed";
 
+/// A dump can be restored under a line that stays open, so this and the beat ask for the log's end.
 const APPEND: &str = "
     INSERT INTO log (number, checksum, previous, epoch, start, batch)
-    SELECT $1, $2, $3, $4, $5, $6 FROM lease WHERE epoch <= $4::bigint FOR SHARE RETURNING true";
+    SELECT $1, $2, $3, $4, $5, $6 FROM lease
+    WHERE epoch <= $4::bigint AND $3::bigint = coalesce(
+        (SELECT checksum FROM log WHERE number = $1::bigint - 1),
+        (SELECT checksum FROM base WHERE number = $1::bigint - 1)
+    ) FOR SHARE RETURNING true";
+
+const BEAT: &str = "
+    UPDATE lease SET beat = beat + 1, acknowledged = $2, carried = coalesce($3, carried)
+    WHERE epoch = $1
+        AND (EXISTS (SELECT FROM log WHERE number = $2) OR (SELECT number FROM base) = $2)
+    RETURNING true";
 
 const READ: &str = "
     SELECT number, checksum, previous, epoch, start, batch FROM log
@@ -122,10 +133,8 @@ impl Connection for Session {
     }
 
     fn beat(&mut self, beat: &Beat) -> io::Result<bool> {
-        let sql = "UPDATE lease SET beat = beat + 1, acknowledged = $2,
-            carried = coalesce($3, carried) WHERE epoch <= $1 RETURNING true";
         let rows = self.query(
-            sql,
+            BEAT,
             &[&big(beat.epoch), &big(beat.acknowledged), &beat.carried],
         )?;
         Ok(!rows.is_empty())

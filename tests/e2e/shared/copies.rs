@@ -10,8 +10,9 @@ use oncue_core::unit_of_work::{StateWrite, Unit};
 use oncue_postgres::Postgres;
 use oncue_store::Store as _;
 use oncue_store::clock::SystemClock;
-use oncue_store::cluster::{Database as _, Identity, Member};
+use oncue_store::cluster::{Beat, Database as _, Entry, Identity, Member};
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, Follower, OpenError, Step};
+use oncue_store::log::Position;
 use oncue_store::random::Random;
 
 use super::database::Database;
@@ -180,4 +181,32 @@ fn an_upload_fills_only_an_unused_store_and_a_copy_stays_with_its_own() {
     assert!(matches!(mistyped, Err(OpenError::Diverged { .. })));
     let mistaken = Follower::open(&local, member(&url, &local), options());
     assert!(matches!(mistaken, Err(OpenError::Foreign { .. })));
+}
+
+#[test]
+fn a_log_that_goes_back_under_an_open_line_takes_no_append_and_no_beat() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let mut line = prepared(&database.url()).connect();
+    let entry = |number: u32| Entry {
+        position: Position {
+            number: number.into(),
+            checksum: number,
+        },
+        previous: number - 1,
+        epoch: 0,
+        offset: 0,
+        batch: b"rows".as_slice(),
+    };
+    let beat = Beat {
+        epoch: 0,
+        acknowledged: 2,
+        carried: None,
+    };
+    assert!(line.append(&entry(1)).unwrap() && line.append(&entry(2)).unwrap());
+    assert!(line.beat(&beat).unwrap());
+    database.psql("DELETE FROM oncue.log WHERE number = 2");
+    assert!(!line.append(&entry(3)).unwrap());
+    assert!(!line.beat(&beat).unwrap());
 }

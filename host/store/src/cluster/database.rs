@@ -30,7 +30,8 @@ pub trait Connection: Send {
     /// makes the claimant the holder and records the take-over. Answers what the last beat carried.
     fn claim(&mut self, claim: &Claim<'_>) -> io::Result<Option<Vec<u8>>>;
 
-    /// Raises the beat; false when the lease's epoch is above the beat's.
+    /// Raises the beat; false when the lease's epoch is above the beat's, or when the database has
+    /// gone back to before it.
     fn beat(&mut self, beat: &Beat) -> io::Result<bool>;
 
     /// Waits for an append under way and writes the lease, whoever holds it. If `nonce` does,
@@ -41,7 +42,8 @@ pub trait Connection: Send {
     fn release(&mut self, epoch: u64, successor: Option<&str>) -> io::Result<()>;
 
     /// Stores an entry; false when the lease's epoch is above the entry's. The lease cannot change
-    /// between that check and the commit. A number that is taken is an error.
+    /// between that check and the commit. A number that is taken is an error. Also false when the
+    /// database has gone back, and lacks the entry before it.
     fn append(&mut self, entry: &Entry<&[u8]>) -> io::Result<bool>;
 
     /// The first entries above `after` and up to `last`, in order, of about `bytes` together.
