@@ -210,3 +210,15 @@ fn a_log_that_goes_back_under_an_open_line_takes_no_append_and_no_beat() {
     assert!(!line.append(&entry(3)).unwrap());
     assert!(!line.beat(&beat).unwrap());
 }
+
+#[test]
+fn bases_that_fail_do_not_pile_up() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let folder = tempfile::tempdir().unwrap();
+    let owner = own(follow(&database.url(), &folder.path().join("a")));
+    database.psql("ALTER TABLE oncue.base_parts ADD CHECK (part = 0)");
+    churn(&owner, 40);
+    assert_eq!(database.psql("SELECT count(*) FROM oncue.base_parts"), "1");
+}

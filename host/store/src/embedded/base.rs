@@ -69,15 +69,17 @@ impl BaseWriter {
 
     fn shorten_log(&mut self) -> io::Result<()> {
         let state = self.line.look()?;
-        if self.is_due(&state) {
-            write(&self.shared, self.line.as_mut(), Some(state.end_offset))?;
-        }
+        let written = match self.is_due(&state) {
+            true => write(&self.shared, self.line.as_mut(), Some(state.end_offset)).map(drop),
+            false => Ok(()),
+        };
         if canary("log-never-pruned") {
             return Ok(());
         }
+        // After a failure too: each try leaves parts behind.
         let kept = self.shared.options.layer_bytes.saturating_mul(LAYERS_KEPT);
         while goes_on(&self.shared) && self.line.prune(state.end_offset.saturating_sub(kept))? {}
-        Ok(())
+        written
     }
 
     fn is_due(&self, state: &State) -> bool {
