@@ -9,7 +9,7 @@ use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::runtime::Runtime;
 use tokio_postgres::error::Severity;
@@ -30,6 +30,9 @@ const BYTES_PER_SECOND: f64 = 4.0 * 1024.0 * 1024.0;
 /// Time to connect, at least: a password's proof and TLS take the processor.
 const CONNECT_TIME_MIN: Duration = Duration::from_secs(2);
 
+/// The most that a slow line adds to the time of a bulk statement.
+const EXTRA_TIME_MAX: Duration = Duration::from_secs(300);
+
 type Stream = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream;
 type Wire = tokio_postgres::Connection<Socket, Stream>;
 
@@ -45,6 +48,8 @@ pub struct Session {
     address: Arc<Address>,
     /// After this the server ends a transaction.
     timeout: Duration,
+    /// What the next bulk statement gets beyond that.
+    extra_time: Duration,
     line: Option<Line>,
     /// The server that it is connected to, or tries first.
     server: usize,
@@ -56,6 +61,7 @@ impl Session {
         Self {
             address,
             timeout,
+            extra_time: Duration::ZERO,
             line: None,
             server: 0,
             runtime: None,
@@ -101,6 +107,35 @@ impl Session {
                 drive(wire, client.query(&prepared[sql], values)).await
             },
         )
+    }
+
+    /// A transfer that locks no lease. After a slow one the next gets more time, or a batch that
+    /// was stored might never be read: the server's timeout counts sending, but not receiving.
+    pub fn bulk(
+        &mut self,
+        bytes: usize,
+        sql: &'static str,
+        values: &[&(dyn ToSql + Sync)],
+    ) -> io::Result<Vec<Row>> {
+        let (usual, begun) = (self.timeout, Instant::now());
+        let rows = self
+            .set_timeout(usual + self.extra_time)
+            .and_then(|()| self.transfer(bytes, sql, values))
+            .and_then(|rows| self.set_timeout(usual).map(|()| rows));
+        // An error has ended the line, and its setting with it.
+        self.timeout = usual;
+        let needed = (begun.elapsed() * 3).saturating_sub(usual);
+        self.extra_time = needed.min(EXTRA_TIME_MAX);
+        rows
+    }
+
+    fn set_timeout(&mut self, timeout: Duration) -> io::Result<()> {
+        if timeout != self.timeout {
+            let milliseconds = timeout.as_millis().max(1);
+            self.script(&format!("SET transaction_timeout = {milliseconds}"))?;
+            self.timeout = timeout;
+        }
+        Ok(())
     }
 
     /// Statements without parameters.

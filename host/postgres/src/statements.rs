@@ -169,7 +169,7 @@ impl Connection for Session {
     }
 
     fn read(&mut self, after: u64, last: u64, bytes: u64) -> io::Result<Vec<Entry<Vec<u8>>>> {
-        let rows = self.transfer(READ_BYTES, READ, &[&big(after), &big(last), &big(bytes)])?;
+        let rows = self.bulk(READ_BYTES, READ, &[&big(after), &big(last), &big(bytes)])?;
         let entries = rows.into_iter().map(|row| Entry {
             position: position(&row, "number", "checksum"),
             previous: number(&row, "previous") as u32,
@@ -187,7 +187,7 @@ impl Connection for Session {
 
     fn write_part(&mut self, id: u64, part: u32, rows: &[u8]) -> io::Result<()> {
         let sql = "INSERT INTO base_parts (id, part, batch) VALUES ($1, $2, $3)";
-        self.transfer(rows.len(), sql, &[&big(id), &big(part), &rows])
+        self.bulk(rows.len(), sql, &[&big(id), &big(part), &rows])
             .map(drop)
     }
 
@@ -210,7 +210,7 @@ impl Connection for Session {
 
     fn read_part(&mut self, id: u64, part: u32) -> io::Result<Option<Vec<u8>>> {
         let sql = "SELECT batch FROM base_parts WHERE id = $1 AND part = $2";
-        let rows = self.transfer(READ_BYTES, sql, &[&big(id), &big(part)])?;
+        let rows = self.bulk(READ_BYTES, sql, &[&big(id), &big(part)])?;
         Ok(rows.first().map(|row| row.get("batch")))
     }
 

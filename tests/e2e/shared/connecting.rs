@@ -157,3 +157,16 @@ fn an_old_server_and_a_pooler_are_refused() {
     )]);
     assert_refused(&pooler, "the server's own port");
 }
+
+#[test]
+fn a_read_that_outlasts_the_timeout_gets_more_time_and_other_statements_do_not() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let postgres = Postgres::new(&database.url(), Duration::from_millis(500)).unwrap();
+    let mut session = postgres.session();
+    let slow = "SELECT FROM pg_sleep_for('400 ms')";
+    assert!((0..20).any(|_| session.bulk(0, slow, &[]).is_ok()));
+    let rows = (0..20).find_map(|_| session.query("SHOW transaction_timeout", &[]).ok());
+    assert_eq!(rows.unwrap()[0].get::<_, &str>(0), "300ms");
+}
