@@ -199,6 +199,10 @@ impl Session {
 
     async fn open(&self, server: &Server) -> io::Result<Line> {
         let mut config = self.address.config(server)?;
+        if config.get_connect_timeout().is_none() {
+            // It counts for each address of a name, so a silent one leaves time for the next.
+            config.connect_timeout(self.timeout.max(CONNECT_TIME_MIN) / 2);
+        }
         // Poolers pass on no option of the start, or refuse it.
         let options = format!(
             "{} -c oncue.direct=yes",
