@@ -21,8 +21,14 @@ const FACTS: &str = "
         (SELECT count(*) FROM pg_stat_replication) AS standbys,
         coalesce(inet_server_addr() <<= '127/8' OR inet_server_addr() = '::1', true) AS is_local,
         coalesce((SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()), false) AS ssl,
-        (SELECT coalesce(max(age(backend_xmin)), 0) FROM pg_stat_activity
-            WHERE datname = current_database()) AS snapshot_age,
+        greatest(0, (SELECT max(age(xmin)) FROM pg_replication_slots),
+            (SELECT max(age(backend_xmin)) FROM pg_stat_activity
+                WHERE datname = current_database() OR datname IS NULL)) AS snapshot_age,
+        current_setting('log_parameter_max_length') <> '0' AND (
+            current_setting('log_statement') IN ('mod', 'all')
+            OR current_setting('log_min_duration_statement') <> '-1'
+            OR current_setting('log_min_duration_sample') <> '-1'
+            OR current_setting('log_transaction_sample_rate') <> '0') AS logs_values,
         (SELECT pg_size_pretty(coalesce(sum(pg_total_relation_size(pg_class.oid)), 0))
             FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
             WHERE nspname = $1 AND relkind = 'r') AS size";
@@ -55,6 +61,7 @@ pub(crate) fn all(session: &mut Session, address: &Address) -> io::Result<Vec<Ch
         ("database sync", sync(&row)),
         ("database standby", standby(&row)),
         ("database vacuum", vacuum(&row)),
+        ("database log", log(&row)),
         ("database tls", tls(&row, address.trust.mode)),
     ];
     let checks = found.map(|(name, (fact, cure))| Check {
@@ -110,9 +117,22 @@ fn vacuum(row: &Row) -> Found {
         ),
         (true, age @ SNAPSHOT_AGE_MAX..) => (
             format!("a snapshot is held for {age} transactions, and the database grows"),
-            Some("end the session with the oldest backend_xmin in pg_stat_activity"),
+            Some("end what has the oldest xmin in pg_stat_activity or pg_replication_slots"),
         ),
         (true, _) => ("autovacuum is on".to_owned(), None),
+    }
+}
+
+fn log(row: &Row) -> Found {
+    match row.get("logs_values") {
+        true => (
+            "statements are logged with their values, which hold whole messages".to_owned(),
+            Some("ALTER ROLE user SET log_parameter_max_length = 0"),
+        ),
+        false => (
+            "statements are not logged with their values".to_owned(),
+            None,
+        ),
     }
 }
 

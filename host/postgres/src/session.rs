@@ -253,7 +253,8 @@ impl Session {
              SET synchronous_commit = on; SET client_min_messages = warning;
              SET statement_timeout = 0; SET lock_timeout = 0; SET transaction_timeout = {timeout};
              SET idle_session_timeout = '10min'; SET tcp_keepalives_idle = 30;
-             SET enable_seqscan = off; SET enable_bitmapscan = off; SET jit = off"
+             SET enable_seqscan = off; SET enable_bitmapscan = off; SET jit = off;
+             SET log_parameter_max_length_on_error = 0"
         )
     }
 }

@@ -97,6 +97,8 @@ fn settings_that_can_lose_messages_are_overridden_or_warned_of() {
     database.set("autovacuum", "on");
     database.set("fsync", "off");
     assert_eq!(warnings(&url), ["database sync"]);
+    database.set("log_min_duration_statement", "1s");
+    assert_eq!(warnings(&url), ["database sync", "database log"]);
     let error = at(&standby.url()).prepare().unwrap_err().to_string();
     assert!(error.contains("a primary is needed"), "{error}");
 }
