@@ -52,7 +52,7 @@ fn of_server(error: &DbError) -> io::Error {
         ),
         SqlState::INSUFFICIENT_PRIVILEGE => (
             ErrorKind::Unsupported,
-            "the user needs CONNECT and a schema of its own: CREATE SCHEMA oncue AUTHORIZATION user",
+            "the user needs CONNECT and its own schema: CREATE SCHEMA oncue AUTHORIZATION user",
         ),
         SqlState::DUPLICATE_TABLE => (
             ErrorKind::Unsupported,

@@ -43,7 +43,7 @@ const CLAIM: &str = "
 const APPEND: &str = "
     INSERT INTO log (number, checksum, previous, epoch, start, batch)
     SELECT $1, $2, $3, $4, $5, $6 FROM lease
-    WHERE epoch <= $4::bigint AND $3::bigint = coalesce(
+    WHERE epoch = $4::bigint AND $3::bigint = coalesce(
         (SELECT checksum FROM log WHERE number = $1::bigint - 1),
         (SELECT checksum FROM base WHERE number = $1::bigint - 1)
     ) FOR SHARE RETURNING true";

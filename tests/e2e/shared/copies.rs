@@ -151,6 +151,34 @@ fn nobody_takes_over_from_a_damaged_base_or_log() {
 }
 
 #[test]
+fn the_owner_replaces_what_a_follower_finds_damaged() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
+    let owning = member(&url, &folder.path().join("a"));
+    let owner = own(Follower::open(&folder.path().join("a"), owning.clone(), options()).unwrap());
+    for table in ["log", "base_parts"] {
+        churn(&owner, 2);
+        database.psql(&format!(
+            "UPDATE oncue.{table} SET batch = batch || 'x'::bytea"
+        ));
+        let copy = folder.path().join(table);
+        let member = member(&url, &copy);
+        let mut follower = Follower::open(&copy, member.clone(), options()).unwrap();
+        let mut trouble = || {
+            while follower.step().unwrap() == Step::Busy {}
+            member.report().trouble
+        };
+        assert!(trouble().unwrap().contains("damaged"));
+        member.refresh().unwrap();
+        owning.refresh().unwrap();
+        owner.step_base();
+        assert_eq!(trouble(), None);
+    }
+}
+
+#[test]
 fn an_upload_fills_only_an_unused_store_and_a_copy_stays_with_its_own() {
     let Some(database) = Database::start() else {
         return;

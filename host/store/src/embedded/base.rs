@@ -29,6 +29,9 @@ const LAYERS_KEPT: u64 = LAYERS_TO_WAIT as u64 + 1;
 /// Steps that are left out after a failure.
 const STEPS_AFTER_FAILURE: u32 = 10;
 
+/// The note by which a follower that cannot read the database asks for a base up to some entry.
+pub(super) const WANTED: &str = "wants-base";
+
 pub(super) struct BaseWriter {
     shared: Arc<StoreState>,
     member: Arc<Member>,
@@ -89,7 +92,17 @@ impl BaseWriter {
             .message_bytes
             .saturating_sub(message_bytes(&self.shared));
         let enough = base.bytes.max(self.shared.options.layer_bytes);
-        state.end.number > base.position.number && grown.max(2 * shrunk) >= enough
+        state.end.number > base.position.number
+            && (grown.max(2 * shrunk) >= enough || self.wanted() > Some(base.position.number))
+    }
+
+    fn wanted(&self) -> Option<u64> {
+        let roster = self.member.roster()?;
+        let notes = roster
+            .hosts
+            .iter()
+            .map(|host| host.report.notes.get(WANTED));
+        notes.filter_map(|number| number?.parse().ok()).max()
     }
 }
 

@@ -188,6 +188,7 @@ impl Follower {
         let now = member.clock.stopwatch();
         let mut memory = member.memory.lock();
         (memory.caught_up, memory.has_joined) = (now, true);
+        memory.report.notes.remove(base::WANTED);
         drop(memory);
         if now >= self.next_checkpoint {
             self.next_checkpoint = now + self.copy.options.guard_interval;
@@ -235,8 +236,10 @@ impl Follower {
     fn fill(&mut self, state: &State) -> Result<(), Fault> {
         let base = state.base.unwrap_or_default();
         if self.damaged_base == Some(base.id) {
+            let next = base.position.number + 1;
+            self.log.member.note(base::WANTED, Some(next.to_string()));
             return Err(Fault::Database(io::Error::other(
-                "the base in the database is damaged; back up through the owner, and restore",
+                "the base in the database is damaged; an owner replaces it, or restore a backup",
             )));
         }
         let filling = match &mut self.copy.stage {
@@ -280,6 +283,10 @@ impl Follower {
                 Some(Mismatch::Unreadable(number)) if in_base(*number) => {
                     self.copy.discard("the log does not reach back to it");
                     Ok(false)
+                }
+                Some(Mismatch::Unreadable(number)) => {
+                    self.log.member.note(base::WANTED, Some(number.to_string()));
+                    Err(Fault::Database(error))
                 }
                 _ => Err(Fault::Database(error)),
             },
