@@ -41,6 +41,8 @@ struct Tries {
     doubt: Option<Instant>,
     deadline: Option<Instant>,
     count: u32,
+    /// Why the last try failed that had its full time.
+    why: String,
 }
 
 impl Tries {
@@ -89,11 +91,14 @@ impl Front {
             let deadline = *tries
                 .deadline
                 .get_or_insert_with(|| self.deadline(request.arrived));
+            if tries.count == 0 || tries.doubt.is_some() || Instant::now() < deadline {
+                tries.why = why;
+            }
             tries.count += 1;
             let next = Instant::now() + MAX_PAUSE.min(RETRY * tries.count);
             // A host that stops learns of no new owner.
             if next >= deadline || (is_stopping && self.look_at_owner().await.is_none()) {
-                return Err(self.give_up(&tries, is_stopping, &why));
+                return Err(self.give_up(&tries, is_stopping));
             }
             let _ = tokio::time::timeout_at(next, route.changed()).await;
         }
@@ -126,7 +131,8 @@ impl Front {
         Ok((outcome, request.kind == Kind::Put))
     }
 
-    fn give_up(&self, tries: &Tries, is_stopping: bool, why: &str) -> Problem {
+    fn give_up(&self, tries: &Tries, is_stopping: bool) -> Problem {
+        let why = &tries.why;
         if tries.doubt.is_some() {
             return unknown(why);
         }
