@@ -114,7 +114,7 @@ fn a_large_file_travels_once_it_is_whole_and_is_pruned_after_its_removal() {
     let Some(database) = Database::start() else {
         return;
     };
-    let (homes, [_a, b]) = start(&database.url(), &STEADY);
+    let (homes, [a, _b]) = start(&database.url(), &[]);
     // Exactly two parts.
     let bytes = vec![7; 2 << 20];
     let mut writer = File::create(homes[1].plugins().join("large.wasm")).unwrap();
@@ -131,5 +131,7 @@ fn a_large_file_travels_once_it_is_whole_and_is_pruned_after_its_removal() {
     until("only what is needed to be left", || {
         database.psql("SELECT digest FROM oncue.contents").trim() == digest(b"")
     });
-    until("a warning", || b.log().contains("huge.toml"));
+    until("an alarm", || {
+        a.get("/v1/alarms").json().to_string().contains("huge.toml")
+    });
 }

@@ -99,6 +99,9 @@ alarms! {
     /// An owner lost the store within the last hour.
     UnplannedTakeover = "unplanned-takeover",
         "find the cause in the logs of the last owner and the database; over after an hour";
+    /// A host cannot exchange plugin files or tokens with the others.
+    FilesUnshared = "files-unshared",
+        "mend the file or the disk of that host; its log has all causes";
 }
 
 /// In the text of a cure, the queue or the plugin that the alarm is about.
@@ -142,7 +145,8 @@ impl Alarm {
             | Self::HostLagging
             | Self::HostSilent
             | Self::DuplicateHostName
-            | Self::UnplannedTakeover => 0,
+            | Self::UnplannedTakeover
+            | Self::FilesUnshared => 0,
             Self::OldestWaiting => 1,
             Self::ServiceInterval => 1 << 1,
             Self::DepthHigh => 1 << 2,

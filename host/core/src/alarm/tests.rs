@@ -98,6 +98,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "host-silent",
             "duplicate-host-name",
             "unplanned-takeover",
+            "files-unshared",
         ]
     );
     for alarm in Alarm::ALL {

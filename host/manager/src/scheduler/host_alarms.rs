@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use oncue_core::alarm::{Alarm, coarse};
 use oncue_core::time::{Millis, Timestamp};
 use oncue_store::StopReason;
+use oncue_store::cluster::Member;
 
 use super::alarms::Subject;
 use super::main_loop::Manager;
 use crate::contract::hosts::{HostRole, HostsView};
+use crate::contract::plugin::UNSHARED;
 
 /// Since when the cause of each alarm has lasted.
 pub(crate) type Onsets = BTreeMap<Alarm, Timestamp>;
@@ -31,6 +33,7 @@ impl Manager {
             return;
         };
         let (view, lease) = (HostsView::of(member), member.lease().as_millis() as Millis);
+        let unshared = unshared(member);
         let is_away = self.store_state.stopped == Some(StopReason::Unconfirmed);
         let away = (is_away || view.database_error.is_some()).then(|| {
             let why = view
@@ -51,6 +54,7 @@ impl Manager {
         let causes = [
             (Alarm::NoFollower, no_follower(&view), RESTART_LEASES),
             (Alarm::HostLagging, lagging(&view), RESTART_LEASES),
+            (Alarm::FilesUnshared, unshared, 1),
             (Alarm::HostSilent, silent(&view), ROSTER_LEASES),
             (Alarm::DuplicateHostName, namesakes(&view), ROSTER_LEASES),
             (
@@ -92,6 +96,19 @@ fn lagging(view: &HostsView) -> Option<String> {
         Some(format!(
             "host \"{name}\" cannot take over: {why} (lag {lag})"
         ))
+    }))
+}
+
+fn unshared(member: &Member) -> Option<String> {
+    let roster = member.roster()?;
+    let alive = roster.hosts.iter().filter(|row| roster.is_alive(row));
+    listed(alive.filter_map(|row| {
+        let (_, why) = row
+            .report
+            .notes
+            .iter()
+            .find(|(key, _)| key.starts_with(UNSHARED))?;
+        Some(format!("host \"{}\": {why}", row.report.identity.name))
     }))
 }
 
