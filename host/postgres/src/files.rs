@@ -45,7 +45,7 @@ impl Files {
         }
         let length = within_bound(name, row.get::<_, i32>(0).unsigned_abs() as usize)?;
         let sql = "SELECT revision::text, body FROM documents WHERE name = $1";
-        let row = self.0.transfer(length, sql, &[&name])?.pop();
+        let row = self.0.bulk(length, sql, &[&name])?.pop();
         Ok(row.map(|row| (row.get(0), row.get(1))))
     }
 
@@ -58,7 +58,7 @@ impl Files {
             AND ($6::bigint IS NULL OR $6 = (SELECT nonce FROM lease))
             RETURNING revision::text";
         let owner = new.owner.map(u64::cast_signed);
-        let rows = self.0.transfer(
+        let rows = self.0.bulk(
             within_bound(new.name, new.body.len())?,
             sql,
             &[
@@ -79,8 +79,7 @@ impl Files {
         let full = bytes.chunks_exact(PART);
         let last = full.remainder();
         for (part, bytes) in (0_i32..).zip(full.chain([last])) {
-            self.0
-                .transfer(bytes.len(), sql, &[&digest, &part, &bytes])?;
+            self.0.bulk(bytes.len(), sql, &[&digest, &part, &bytes])?;
         }
         Ok(())
     }
@@ -90,7 +89,7 @@ impl Files {
         let sql = "SELECT bytes FROM contents WHERE digest = $1 AND part = $2";
         let mut all = Vec::new();
         for part in 0_i32.. {
-            let rows = self.0.transfer(PART, sql, &[&digest, &part])?;
+            let rows = self.0.bulk(PART, sql, &[&digest, &part])?;
             let bytes: &[u8] = rows.first().map(|row| row.get(0)).unwrap_or_default();
             all.extend_from_slice(bytes);
             if bytes.len() < PART || all.len() as u64 > max {
