@@ -15,9 +15,11 @@ mod adaptive;
 pub mod backup;
 pub mod clock;
 pub mod cluster;
+mod commit;
 pub mod count;
 pub mod disk;
 pub mod embedded;
+mod error;
 mod fail_point;
 pub mod faulty;
 pub mod histogram;
@@ -28,22 +30,18 @@ pub mod random;
 pub mod tables;
 pub mod wrapper;
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use oncue_core::message::{Body, Message, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
-use oncue_core::queue::checks::RefusedUnit;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{
-    Chain, LeaseToken, OwnerId, Receipt, RecordKind, Revision, Unit, Wait,
-};
+use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, RecordKind, Revision, Unit, Wait};
 
 use backup::Snapshot;
+pub use commit::{Commit, CommitAnswer};
+pub use error::{CommitError, StoreError};
 use histogram::Distribution;
 
 /// A durable (or volatile) home of messages, state, definitions and task records.
@@ -384,233 +382,4 @@ pub enum StopReason {
     Moved,
     /// The store was closed.
     Closed,
-}
-
-/// Why a read or a take failed.
-#[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum StoreError {
-    /// No such queue.
-    #[error("queue \"{0}\" is not defined; define it first [unknown-queue]")]
-    UnknownQueue(QueueName),
-    /// No such lease.
-    #[error(
-        "the lease is not known: it was settled, taken back at its end, or never given \
-         [unknown-lease]"
-    )]
-    UnknownLease,
-    /// The message is no longer there.
-    #[error("the message is gone: it was settled meanwhile [unknown-message]")]
-    Gone,
-    /// The cursor was not made by this store.
-    #[error(
-        "the cursor is not one that a browse of this queue gave; start without it [invalid-cursor]"
-    )]
-    BadCursor,
-    /// A record on disk is not what was written.
-    #[error(
-        "the store is damaged: {0}; stop the host, then restore a backup or run: \
-         oncue repair --accept-loss [store-corrupt]"
-    )]
-    Corrupt(String),
-    /// The engine failed.
-    #[error("the store cannot read: {0} [store-stopped]")]
-    Unavailable(String),
-}
-
-/// Why a unit was not applied. Nothing of it is visible, except after [`CommitError::Unknown`].
-#[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum CommitError {
-    /// No such queue.
-    #[error("queue \"{0}\" is not defined; define it first [unknown-queue]")]
-    UnknownQueue(QueueName),
-    /// A put met the queue's bound.
-    #[error(
-        "queue \"{queue}\" is full (depth {depth} of {max}); raise max-depth or drain it \
-         [queue-full]"
-    )]
-    QueueFull {
-        queue: QueueName,
-        /// Messages in it.
-        depth: u64,
-        /// Its `max-depth`.
-        max: u64,
-    },
-    /// The key was used for another message.
-    #[error(
-        "idempotency key \"{key}\" was used in queue \"{queue}\" for another message; \
-         use a new key [duplicate-key]"
-    )]
-    KeyReused {
-        /// In which queue.
-        queue: QueueName,
-        key: String,
-    },
-    /// A state key, or for a handler an idempotency key, was changed by an earlier commit.
-    #[error("state \"{0}\" was changed by another unit of work; run again [state-conflict]")]
-    Conflict(String),
-    /// A message to settle is no longer held by the owner.
-    #[error("the unit of work no longer holds its messages [state-conflict]")]
-    Fenced,
-    /// The queue cannot be deleted.
-    #[error("queue \"{0}\" is not empty; clear it first [queue-not-empty]")]
-    QueueNotEmpty(QueueName),
-    /// An earlier unit of its chain was refused.
-    #[error(
-        "an earlier unit of work of the same task was refused, and this one is undone with it; \
-         run again [state-conflict]"
-    )]
-    Undone,
-    /// Too much waits for the disk already. Nothing of it was kept.
-    #[error(
-        "{units} units of work with {bytes} bytes wait to be written, and no put is taken on top \
-         of {units_max} units or {bytes_max} bytes; put it again later [store-busy]"
-    )]
-    Busy {
-        /// Units that wait.
-        units: usize,
-        /// The most that may.
-        units_max: usize,
-        bytes: u64,
-        /// The most that may wait.
-        bytes_max: u64,
-    },
-    /// The disk is full. Nothing was written.
-    #[error("the store is full; free disk space [store-full]")]
-    Full,
-    /// The store does not write any more. Nothing was written.
-    #[error("the store has stopped writing: {0} [store-stopped]")]
-    Stopped(String),
-    /// This host does not own the shared store any more. Nothing was written.
-    #[error("the store is moving to another host; send the request again [store-moved]")]
-    Moved,
-    /// A sync failed, or the line to the database: the unit may or may not be there.
-    #[error(
-        "it is unknown whether the unit is durable: {0}; look before repeating it \
-         [commit-unknown]"
-    )]
-    Unknown(String),
-}
-
-impl From<RefusedUnit> for CommitError {
-    fn from(refused: RefusedUnit) -> Self {
-        match refused {
-            RefusedUnit::Fenced => Self::Fenced,
-            RefusedUnit::Conflict(key) => Self::Conflict(key),
-            RefusedUnit::UnknownQueue(queue) => Self::UnknownQueue(queue),
-            RefusedUnit::QueueNotEmpty(queue) => Self::QueueNotEmpty(queue),
-            RefusedUnit::KeyReused { queue, key } => Self::KeyReused { queue, key },
-            RefusedUnit::QueueFull { queue, depth, max } => Self::QueueFull { queue, depth, max },
-            RefusedUnit::Full => Self::Full,
-            RefusedUnit::Undone => Self::Undone,
-        }
-    }
-}
-
-/// A commit under way. Await it, or [`Commit::wait`] on a thread that may block.
-#[must_use = "a commit that nobody waits for may have been refused"]
-#[derive(Debug)]
-pub struct Commit(CommitState);
-
-#[derive(Debug)]
-enum CommitState {
-    Done(Option<Result<Receipt, CommitError>>),
-    Waiting(tokio::sync::oneshot::Receiver<Result<Receipt, CommitError>>),
-}
-
-/// The other end of a [`Commit`]. Whatever is not answered well cuts the unit's chain, before the
-/// answer can be seen.
-#[derive(Debug)]
-pub struct CommitAnswer {
-    sender: Option<tokio::sync::oneshot::Sender<Result<Receipt, CommitError>>>,
-    chain: Option<Chain>,
-}
-
-impl CommitAnswer {
-    /// Answers. Whoever gave the commit up does not want the answer; that is its choice.
-    pub fn send(mut self, result: Result<Receipt, CommitError>) {
-        if let (Err(_), Some(chain)) = (&result, &self.chain) {
-            chain.cut();
-        }
-        if let Some(sender) = self.sender.take() {
-            let _ = sender.send(result);
-        }
-    }
-}
-
-impl Drop for CommitAnswer {
-    fn drop(&mut self) {
-        if let (Some(_), Some(chain)) = (&self.sender, &self.chain) {
-            chain.cut();
-        }
-    }
-}
-
-impl Commit {
-    /// A commit that is already answered.
-    pub fn done(result: Result<Receipt, CommitError>) -> Self {
-        Self(CommitState::Done(Some(result)))
-    }
-
-    /// A commit of a unit that is refused at once, which cuts its chain.
-    pub fn refused(unit: &Unit, error: CommitError) -> Self {
-        if let Some(chain) = &unit.chain {
-            chain.cut();
-        }
-        Self::done(Err(error))
-    }
-
-    /// A commit of `unit` and the end by which it is answered. Dropping that end answers
-    /// [`CommitError::Unknown`].
-    pub fn pending(unit: &Unit) -> (CommitAnswer, Self) {
-        let (sender, receiver) = tokio::sync::oneshot::channel();
-        let answer = CommitAnswer {
-            sender: Some(sender),
-            chain: unit.chain.clone(),
-        };
-        (answer, Self(CommitState::Waiting(receiver)))
-    }
-
-    /// The answer, if it is there; afterwards the commit has been answered.
-    pub fn try_answer(&mut self) -> Option<Result<Receipt, CommitError>> {
-        match &mut self.0 {
-            CommitState::Done(result) => Some(result.take().unwrap_or_else(|| Err(lost()))),
-            CommitState::Waiting(receiver) => match receiver.try_recv() {
-                Ok(answer) => Some(answer),
-                Err(tokio::sync::oneshot::error::TryRecvError::Empty) => None,
-                Err(tokio::sync::oneshot::error::TryRecvError::Closed) => Some(Err(lost())),
-            },
-        }
-    }
-
-    /// Blocks the thread until the commit is answered. Not for use inside an async runtime.
-    ///
-    /// # Errors
-    /// As the commit.
-    pub fn wait(self) -> Result<Receipt, CommitError> {
-        match self.0 {
-            CommitState::Done(result) => result.unwrap_or_else(|| Err(lost())),
-            CommitState::Waiting(receiver) => {
-                receiver.blocking_recv().unwrap_or_else(|_| Err(lost()))
-            }
-        }
-    }
-}
-
-impl Future for Commit {
-    type Output = Result<Receipt, CommitError>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        match &mut self.0 {
-            CommitState::Done(result) => Poll::Ready(result.take().unwrap_or_else(|| Err(lost()))),
-            CommitState::Waiting(receiver) => Pin::new(receiver)
-                .poll(context)
-                .map(|answer| answer.unwrap_or_else(|_| Err(lost()))),
-        }
-    }
-}
-
-fn lost() -> CommitError {
-    CommitError::Unknown("the store ended before it answered".to_owned())
 }
