@@ -74,6 +74,9 @@ pub struct ManagerConfig {
     pub left_in_flight: Option<Vec<(QueueName, MessageId)>>,
     /// This host among those of a shared store, which it must own.
     pub member: Option<Arc<Member>>,
+    /// For so many milliseconds after a start or a lapse, no consumer's lease is taken back: acks
+    /// that other hosts have held meanwhile go first.
+    pub lease_grace: Millis,
     /// Seed of all chance, lease tokens included: for tests. A host has `None`.
     pub seed: Option<u64>,
     /// Real memory headroom in bytes, if it can be measured.
@@ -112,6 +115,7 @@ impl Default for ManagerConfig {
             traces: None,
             probe: None,
             awaits_plugins: false,
+            lease_grace: 0,
         }
     }
 }
@@ -247,6 +251,7 @@ impl Manager {
             alarm_queues: crate::scheduler::alarm_queues::AlarmQueues::default(),
             targets: crate::scheduler::targets::Targets::default(),
             schedules: crate::scheduler::schedules::Schedules::default(),
+            grace: crate::scheduler::due::Grace::new(config.lease_grace),
             next_checkpoint: now,
             retention: config.retention,
             records_looked: now,

@@ -3,7 +3,7 @@
 
 use oncue_core::backout::Trouble;
 use oncue_core::canary::canary;
-use oncue_core::time::Timestamp;
+use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Disposition, Settle, Unit};
 use oncue_store::{Due, DueWhat};
 
@@ -22,12 +22,50 @@ const DUE_BATCH: usize = 1000;
 /// hold the loop.
 const DUE_UNITS: usize = 16;
 
+/// A pause after a time in which no consumer could settle. All that is due waits, because an ack
+/// would miss a message that is claimed just to see why it is due.
+pub(crate) struct Grace {
+    length: Millis,
+    is_owed: bool,
+    until: Option<Timestamp>,
+}
+
+impl Grace {
+    pub(crate) fn new(length: Millis) -> Self {
+        Self {
+            length,
+            is_owed: length > 0,
+            until: None,
+        }
+    }
+
+    /// One that has begun is not prolonged, or a database that keeps failing would stop all timers.
+    fn owe(&mut self) {
+        self.is_owed = self.length > 0 && self.until.is_none();
+    }
+}
+
 impl Manager {
+    /// When the grace ends, while there is one.
+    fn grace_end(&mut self, now: Timestamp) -> Option<Timestamp> {
+        if std::mem::take(&mut self.grace.is_owed)
+            && self.queues.iter().any(|entry| entry.counts.leased > 0)
+        {
+            self.grace.until = Some(now.after(self.grace.length));
+        }
+        self.grace.until = self.grace.until.filter(|until| *until > now);
+        self.grace.until
+    }
+
     /// Applies all that is due now. Answers with when the next is due; a change after that which
     /// makes anything due earlier asks for a turn of its own.
     pub(crate) fn apply_due(&mut self, now: Timestamp) -> Option<Timestamp> {
         if self.host.store_stopped {
+            self.grace.owe();
             return None;
+        }
+        if let Some(end) = self.grace_end(now) {
+            return Some(end);
         }
         for _ in 0..DUE_UNITS {
             let next = self.shared.store.next_due();

@@ -106,6 +106,7 @@ pub struct Manager {
     pub(crate) alarm_queues: super::alarm_queues::AlarmQueues,
     pub(crate) targets: super::targets::Targets,
     pub(crate) schedules: Schedules,
+    pub(crate) grace: super::due::Grace,
     pub(crate) next_checkpoint: Timestamp,
     pub(crate) retention: Retention,
     /// When old task records are looked for.

@@ -21,6 +21,9 @@ use crate::serve::{Home, home};
 /// What tasks get once clients are waiting for the next owner.
 const LAST_TASKS: Duration = Duration::from_millis(100);
 
+/// Milliseconds for held requests to reach an owner, and for clients to obey a `Retry-After`.
+const LEASE_GRACE: u64 = 3000;
+
 pub(super) fn open_copy(
     config: &Config,
     home: &Home,
@@ -64,6 +67,7 @@ impl SharedHost<'_> {
     /// `None` when the store was lost meanwhile.
     fn start_host(&self, store: Arc<dyn Store>) -> Result<Option<Host>, Failure> {
         let given = ManagerConfig {
+            lease_grace: LEASE_GRACE,
             traces: self.traces.clone(),
             member: Some(Arc::clone(&self.member)),
             ..ManagerConfig::default()

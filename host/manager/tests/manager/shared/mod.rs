@@ -1,6 +1,7 @@
 //! Managers that take turns on a shared store. Stores are stepped, and all clocks are manual.
 
 mod database;
+mod grace;
 mod lapses;
 mod poison;
 mod roster;
@@ -132,6 +133,7 @@ impl World {
         let store = Arc::new(Stepped(follower.promote().unwrap().unwrap()));
         let config = ManagerConfig {
             member: Some(member.clone()),
+            lease_grace: 3_000,
             in_flight: Some(self.file(&member.identity().name)),
             ..ManagerConfig::default()
         };
