@@ -102,7 +102,7 @@ fn lossy_relay(listener: TcpListener, owner: &Host) -> Arc<AtomicBool> {
 }
 
 #[test]
-fn after_a_lost_answer_puts_and_reads_are_repeated_unnoticed_and_nothing_else_is() {
+fn after_a_lost_answer_puts_and_reads_are_repeated_unnoticed_and_gets_are_not() {
     let Some(database) = Database::start() else {
         return;
     };
@@ -208,6 +208,54 @@ fn without_a_database_requests_are_refused_in_the_end_and_no_host_is_ready() {
     database.restart();
     all[1].put("orders", b"yes");
     assert_eq!(all[0].bodies("orders"), ["yes"]);
+}
+
+#[test]
+fn after_a_lost_answer_a_lease_is_settled_again_and_never_wrongly_called_unknown() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (homes, url) = ([Dirs::new(), Dirs::new()], database.url());
+    let relay = TcpListener::bind("127.0.0.1:0").unwrap();
+    let advertised = format!("http://{}", relay.local_addr().unwrap());
+    let flags = [LONG_LEASE, ["--advertise", &advertised]].concat();
+    let a = join(&homes[0], &url, "a", &flags);
+    hosts::owner([&a]);
+    let loses = lossy_relay(relay, &a);
+    let b = join(&homes[1], &url, "b", &[]);
+    b.define("orders", json!({}));
+    b.put("orders", b"one");
+    let got = b.post("/v1/queues/orders/get", b"").expect(200);
+    let lease = got.header("oncue-lease").unwrap();
+    let lossy = |verb: &str| {
+        loses.store(true, Ordering::SeqCst);
+        b.post(&format!("/v1/leases/{lease}/{verb}"), b"")
+    };
+    lossy("extend").expect(200);
+    assert_eq!(lossy("ack").json()["code"], "commit-unknown");
+    assert_eq!(a.depth("orders"), 0);
+}
+
+#[test]
+fn a_waiting_get_command_and_a_short_lease_outlast_a_killed_owner() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (_homes, [a, b]) = hosts::start(&database.url(), &["--store-lease", "5s"]);
+    b.define("orders", json!({}));
+    b.put("orders", b"1");
+    let got = b.post("/v1/queues/orders/get", b"").expect(200);
+    let lease = format!("/v1/leases/{}", got.header("oncue-lease").unwrap());
+    thread::scope(|scope| {
+        let get = scope.spawn(|| crate::host::oncue(&b, &["get", "orders", "--wait", "1m"]));
+        until("the get", || b.queue("orders")["waiting-inputs"] == 1);
+        b.post(&format!("{lease}/extend?lease=3s"), b"").expect(200);
+        a.kill();
+        b.post(&format!("{lease}/ack"), b"").expect(204);
+        b.put("orders", b"2");
+        let (code, out, err) = get.join().unwrap();
+        assert_eq!((code, out.as_str()), (0, "2"), "{err}");
+    });
 }
 
 /// Sends a request from another address of this machine.

@@ -4,7 +4,9 @@
 //! loses nothing.
 
 use std::io::{self, IsTerminal};
+use std::time::Instant;
 
+use oncue_core::code::Code;
 use oncue_core::quantity::format_millis;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::time::format_timestamp;
@@ -18,6 +20,9 @@ use crate::client::{HttpAnswer, Request};
 
 /// Longest wait of one request, in milliseconds: the host's own bound.
 const MAX_WAIT: u64 = 60_000;
+
+/// A failed try uses up at least so many milliseconds of the wait, which bounds their number.
+const LEAST_TRY: u64 = 1_000;
 
 /// Gets, prints and acknowledges.
 pub(super) fn run(context: &Context, args: &GetArgs) -> Result<(), Failure> {
@@ -71,7 +76,26 @@ fn wait_for(context: &Context, args: &GetArgs) -> Result<Option<HttpAnswer>, Fai
             .query("id", args.id)
             .query("correlation-id", args.correlation_id.as_ref())
             .wait(wait);
-        let answer = context.client.send(request)?;
+        let began = Instant::now();
+        let answer = match context.client.send(request) {
+            Err(failure)
+                if failure
+                    .message
+                    .ends_with(&format!("[{}]", Code::CommitUnknown)) =>
+            {
+                let waited = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+                left = left.saturating_sub(waited.max(LEAST_TRY));
+                if left == 0 {
+                    return Err(failure);
+                }
+                context.screen.say(
+                    "an answer was lost; still waiting. If it had a message, that returns when \
+                     its lease ends",
+                );
+                continue;
+            }
+            answer => answer?,
+        };
         if !answer.body.is_empty() {
             return Ok(Some(answer));
         }

@@ -67,9 +67,14 @@ impl Front {
             let began = Instant::now();
             let (outcome, has_key) = self.try_once(request, &mut tries, &mut place).await?;
             let why = match outcome {
+                Outcome::Answered(response) if tries.doubt.is_some() && lacks_lease(&response) => {
+                    return Err(unknown(
+                        "its answer was lost, and the lease has ended since",
+                    ));
+                }
                 Outcome::Answered(response) if has_key && leaves_doubt(&response, &tries) => {
                     tries.doubt.get_or_insert(began);
-                    "the owner could not tell whether the put was made".to_owned()
+                    "the owner could not tell whether it was done".to_owned()
                 }
                 Outcome::Answered(response) => return Ok(occupying(response, request, place)),
                 Outcome::Interrupted => {
@@ -104,7 +109,7 @@ impl Front {
         }
     }
 
-    /// The outcome, and whether the try was a put under a key.
+    /// The outcome, and whether the try was under a key: a put's, or a lease's token.
     async fn try_once(
         self: &Arc<Self>,
         request: &Buffered,
@@ -128,7 +133,7 @@ impl Front {
             .unwrap_or_else(|| self.deadline(request.arrived));
         let puts = || tries.puts(self.patience());
         let outcome = Box::pin(self.forward(owner, request, deadline, puts)).await;
-        Ok((outcome, request.kind == Kind::Put))
+        Ok((outcome, matches!(request.kind, Kind::Put | Kind::Settle)))
     }
 
     fn give_up(&self, tries: &Tries, is_stopping: bool) -> Problem {
@@ -169,6 +174,11 @@ fn unknown(why: &str) -> Problem {
          unless it has an idempotency key"
     );
     Problem::new(Code::CommitUnknown, detail)
+}
+
+/// An earlier try may have ended the lease, or its time.
+fn lacks_lease(response: &Response) -> bool {
+    response.extensions().get::<Code>() == Some(&Code::UnknownLease)
 }
 
 /// An event stream keeps its place for as long as its connection lasts.

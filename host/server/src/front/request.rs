@@ -25,6 +25,8 @@ pub(super) enum Kind {
     Put,
     /// With the milliseconds that it may wait for a message.
     Get(u64),
+    /// An ack, nack or extend: the lease's token makes a repeat harmless.
+    Settle,
     /// Of many commits: a refusal does not say that nothing was done.
     Bulk,
     Handover,
@@ -42,6 +44,7 @@ impl Kind {
             Method::GET | Method::HEAD => Self::Read,
             Method::POST if is_put => Self::Put,
             Method::POST if guard::is_get(path) => Self::Get(wait_of(uri).unwrap_or(0)),
+            Method::POST if path.starts_with("/v1/leases/") => Self::Settle,
             Method::POST if path == "/v1/handover" => Self::Handover,
             _ if bulk::is_bulk(method, path) => Self::Bulk,
             _ => Self::Change,
