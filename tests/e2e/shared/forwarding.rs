@@ -71,7 +71,7 @@ fn a_follower_answers_as_the_owner_does_with_large_bodies_streams_and_pages() {
 }
 
 /// Passes bytes on until `cuts` says that these are lost with their connection.
-fn pipe(from: &TcpStream, to: &TcpStream, cuts: impl Fn(&[u8]) -> bool + Send + 'static) {
+pub fn pipe(from: &TcpStream, to: &TcpStream, cuts: impl Fn(&[u8]) -> bool + Send + 'static) {
     let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
     thread::spawn(move || {
         let mut buffer = [0; 4096];

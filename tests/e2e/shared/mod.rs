@@ -14,6 +14,7 @@ mod orders;
 mod packaging;
 mod plugins;
 mod proxy;
+mod repeats;
 mod standbys;
 mod stepped;
 mod tokens;

@@ -42,17 +42,8 @@ impl Handle {
                 .attributes
                 .load()
                 .idempotency_window;
-            let own = &mut put.options.idempotency_key;
-            let part = match own {
-                None => Some(index.to_string()),
-                // Equal keys within a unit stay equal, and a bad one is still refused.
-                Some(key) if of_queue == 0 && (1..=MAX_TEXT).contains(&key.len()) => {
-                    let digest = Sha256::digest(key.as_bytes());
-                    Some(digest.iter().map(|byte| format!("{byte:02x}")).collect())
-                }
-                Some(_) => None,
-            };
-            let window = if part.is_some() {
+            let hidden = self.hidden_key(put, index, of_queue, request)?;
+            let window = if hidden.is_some() {
                 request.window
             } else {
                 of_queue
@@ -64,9 +55,9 @@ impl Handle {
                 let message = "an earlier try may have made the put, and its key is forgotten";
                 return Err(ApiError::new(Code::CommitUnknown, message));
             }
-            added.push(part.is_some());
-            if let Some(part) = part {
-                *own = Some(format!("forwarded:{:x}#{part}", request.id));
+            added.push(hidden.is_some());
+            if hidden.is_some() {
+                put.options.idempotency_key = hidden;
             }
         }
         let mut is_added = added.iter();
@@ -82,5 +73,33 @@ impl Handle {
             }
         }
         Ok(answers)
+    }
+
+    /// `None` when the put goes under its own key. `of_queue` is the queue's window.
+    fn hidden_key(
+        &self,
+        put: &PutRequest,
+        index: usize,
+        of_queue: Millis,
+        request: Repeatable,
+    ) -> Result<Option<String>, ApiError> {
+        let named = |part: String| format!("forwarded:{:x}#{part}", request.id);
+        let Some(own) = put.options.idempotency_key.as_deref() else {
+            return Ok(Some(named(index.to_string())));
+        };
+        let is_repeat = request.in_doubt_for.is_some();
+        // A bad key is still refused, and equal keys within a unit stay equal.
+        if !(1..=MAX_TEXT).contains(&own.len()) || (of_queue > 0 && !is_repeat) {
+            return Ok(None);
+        }
+        let digest = Sha256::digest(own.as_bytes());
+        let hidden = named(digest.iter().map(|byte| format!("{byte:02x}")).collect());
+        let is_known = |key: &str| {
+            let found = self.shared.store.key(&put.queue, key, self.shared.now());
+            found.map(|known| known.is_some())
+        };
+        // The window may have been turned on or off since the earlier try.
+        let is_used = !is_repeat || is_known(&hidden)? || (of_queue == 0 && !is_known(own)?);
+        Ok(is_used.then_some(hidden))
     }
 }

@@ -76,6 +76,10 @@ impl Front {
                     tries.doubt.get_or_insert(began);
                     "the owner could not tell whether it was done".to_owned()
                 }
+                Outcome::Answered(response) if tries.doubt.is_some() && is_shut_out(&response) => {
+                    let status = response.status();
+                    return Err(unknown(&format!("its repeat was refused with {status}")));
+                }
                 Outcome::Answered(response) => return Ok(occupying(response, request, place)),
                 Outcome::Interrupted => {
                     tries = Tries::default();
@@ -166,6 +170,18 @@ fn leaves_doubt(response: &Response, tries: &Tries) -> bool {
             tries.doubt.is_some() && is_turned_away
         }
     }
+}
+
+/// Whether a put was refused before its key was looked at, for something that may have changed
+/// since an earlier try: its token, its queue, the owner's `body-limit`.
+fn is_shut_out(response: &Response) -> bool {
+    [
+        StatusCode::UNAUTHORIZED,
+        StatusCode::FORBIDDEN,
+        StatusCode::NOT_FOUND,
+        StatusCode::PAYLOAD_TOO_LARGE,
+    ]
+    .contains(&response.status())
 }
 
 fn unknown(why: &str) -> Problem {
