@@ -85,3 +85,23 @@ fn the_first_token_of_a_name_holds_and_its_session_survives_a_handover() {
     let left = database.psql("SELECT length(body) FROM oncue.documents WHERE name = 'sessions'");
     assert_eq!(left.trim(), "0");
 }
+
+#[test]
+fn a_damaged_file_stops_no_revocation_and_an_unwritable_one_is_no_wrong_setting() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (homes, [a, mut b]) = start(&database.url(), &STEADY);
+    let gone = token(&homes[1], &["gone", "--role", "admin"]);
+    until("the owner to know it", || status(&a, "none") == 401);
+    fs::write(homes[0].data().join("tokens-shared.json"), "").unwrap();
+    assert_eq!(revoke(&homes[1], "gone").0, 0);
+    until("the revocation", || status(&a, &gone) == 401);
+
+    fs::create_dir(homes[1].data().join("tokens.new")).unwrap();
+    token(&homes[0], &["next", "--role", "admin"]);
+    until("the warning", || b.log().contains("cannot be written"));
+    a.signal("TERM");
+    until("the successor's end", || !b.is_running());
+    assert_eq!(b.wait().0, 1);
+}

@@ -115,7 +115,11 @@ impl Local {
             path: path.to_owned(),
             stamps: [Stamp::of(path), Stamp::of(&memory_of(path))],
             file: Tokens::read(path).map(|tokens| tokens.map(|it| it.written())),
-            remembered: remembered(path)?,
+            remembered: match remembered(path) {
+                // It is written anew: damage must not keep revocations from this host.
+                Err(TokensError::Malformed(..)) => None,
+                read => read?,
+            },
         })
     }
 

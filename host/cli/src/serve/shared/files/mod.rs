@@ -17,7 +17,6 @@ use oncue_store::cluster::{Member, Role};
 use oncue_terminal::exit::{Exit, Failure};
 
 pub(super) use self::tokens::SharedTokens;
-use super::settings::invalid;
 
 /// It lives as long as the process. All its calls block.
 pub(super) struct SharedFiles {
@@ -59,7 +58,7 @@ impl SharedFiles {
             if error.kind() == io::ErrorKind::Unsupported
                 || *self.member.role().borrow() != Role::Owning
             {
-                return Err(invalid(error));
+                return Err(Failure::new(Exit::Failed, error.to_string()));
             }
             std::thread::sleep(POLL);
         }

@@ -11,7 +11,7 @@ use oncue_postgres::{Document, Files, Postgres};
 use oncue_server::auth::tokens::shared::{Local, POLL, TokenSet};
 use oncue_server::auth::tokens::{Tokens, TokensError};
 use oncue_store::cluster::Member;
-use oncue_terminal::exit::Failure;
+use oncue_terminal::exit::{Exit, Failure};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use crate::serve::shared::joining::patiently;
@@ -41,7 +41,9 @@ impl SharedTokens {
             set: TokenSet::default(),
             merged: None,
         })));
-        patiently(database, move |_| tokens.merge().map(|()| tokens)).await
+        let merged = patiently(database, move |_| tokens.merge().map(|()| tokens)).await;
+        // A full disk is no wrong setting: systemd is to try again.
+        merged.map_err(|failure| Failure::new(Exit::Failed, failure.message))
     }
 
     /// Merges now. An error of the kind `Unsupported` needs an operator.
