@@ -50,8 +50,9 @@ spec:
   replicas: 3
   # A host on a dead node must not keep the others from starting. Updates still go one by one.
   podManagementPolicy: Parallel
-  # Time for an updated host's copy to catch up before the next host stops.
-  minReadySeconds: 15
+  # Time for an updated host's copy to catch up before the next host stops, and for DNS caches,
+  # which keep its old address for 30 s.
+  minReadySeconds: 35
   selector:
     matchLabels: { app.kubernetes.io/name: oncue }
   template:

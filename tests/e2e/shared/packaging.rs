@@ -182,3 +182,9 @@ fn a_pod_is_given_the_time_to_hand_over() {
     let stopping = seconds("sleep: { seconds: ") + seconds("ONCUE_SHUTDOWN_DEADLINE, value: ");
     assert!(stopping + SUCCESSOR_AND_CLOSING <= seconds("terminationGracePeriodSeconds: "));
 }
+
+#[test]
+fn an_update_waits_until_dns_caches_have_a_pods_new_address() {
+    let seconds = after(KUBERNETES, "minReadySeconds: ").lines().next();
+    assert!(seconds.unwrap().parse::<u32>().unwrap() > 30);
+}
