@@ -10,6 +10,7 @@ mod forwarding;
 mod handover;
 mod hosts;
 mod joining;
+mod mistakes;
 mod orders;
 mod packaging;
 mod plugins;

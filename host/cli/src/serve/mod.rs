@@ -24,6 +24,7 @@ use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use oncue_core::code::Code;
 use oncue_server::{Security, ServerOptions};
 use oncue_terminal::exit::{Exit, Failure};
 use tokio::runtime::Runtime;
@@ -48,6 +49,11 @@ pub(crate) use listener::{address_of, listen, server_options, server_result};
 pub(crate) fn run(globals: &Globals, args: &ServeArgs) -> Result<(), Failure> {
     let mut flags = globals.flags();
     flags.extend(args.flags());
+    // Most often a script's variable is not set, and this host would serve queues of its own.
+    if flags.contains(&("store", String::new())) {
+        let message = "--store is empty; give it a postgres:// URL, or leave it out";
+        return Err(Failure::coded(Code::InvalidConfiguration, message));
+    }
     let config = Config::load(flags.clone(), globals.config.as_deref())?;
     let log = log::start(&config)?;
     let settings = || Config::load(flags.clone(), globals.config.as_deref());

@@ -4,8 +4,9 @@
 //! It stands twice, in blocks of its own, so that a power cut leaves one.
 
 use std::io;
+use std::path::Path;
 
-use crate::disk::Disk;
+use crate::disk::{Directory, Disk};
 use crate::log::{HIGH_WATER_FILE, Position};
 
 const SLOTS: [u64; 2] = [0, 4096];
@@ -17,6 +18,16 @@ const SLOT_BYTES: usize = 20;
 pub(crate) struct Mark {
     pub(crate) origin: u32,
     pub(crate) position: Position,
+}
+
+/// The origin of the store that the copy in `path` is of, if that can be read. It changes nothing.
+#[must_use]
+pub fn origin_of_copy(path: &Path) -> Option<u32> {
+    if !path.join(HIGH_WATER_FILE).exists() {
+        return None;
+    }
+    let mark = Mark::read(&Directory::new(path).ok()?).ok()?;
+    mark.map(|mark| mark.origin)
 }
 
 impl Mark {

@@ -2,13 +2,14 @@
 //! confuse the others.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use oncue_postgres::Postgres;
 use oncue_server::Front;
-use oncue_store::cluster::{Database as _, Member};
+use oncue_store::cluster::{Database as _, Member, origin_of_copy};
 use oncue_terminal::exit::Failure;
 
 use super::settings::{self, invalid};
@@ -57,6 +58,22 @@ pub(super) async fn prepare(database: &Postgres) -> Result<[u8; 32], Failure> {
         }
     }
     Ok(secret)
+}
+
+/// Refuses a host of another store, before it exchanges tokens and plugins with this one.
+pub(super) async fn check_origin(database: &Postgres, copy: &Path) -> Result<(), Failure> {
+    let Some(origin) = origin_of_copy(copy) else {
+        return Ok(());
+    };
+    if patiently(database, |it| it.connect().look()).await?.origin == origin {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "\"{}\" is a copy of another store than {database}; check --store and --data-dir. If this \
+         host is to move there with its tokens and plugins, as after a restore, start it once \
+         with --accept-loss",
+        copy.display()
+    )))
 }
 
 /// Puts the host on the roster.

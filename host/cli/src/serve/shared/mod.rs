@@ -106,6 +106,9 @@ impl<'a> SharedHost<'a> {
         let certificates = tls::roots(config.optional("ca-file"))?;
         roots.add_parsable_certificates(certificates.iter().map(|it| it.der().into()));
         let secret = joining::prepare(database).await?;
+        if !config.is_on("accept-loss") {
+            joining::check_origin(database, &home.data.join(home::COPY)).await?;
+        }
         let tokens = SharedTokens::fetch(database, &home.data).await?;
         let security = security::of(config, &home.data)?;
         let listener = listen(config.text("listen"), &security)?;
