@@ -1,9 +1,12 @@
 //! Wrong settings do no harm, and an operator can see what is wrong.
 
+use std::net::TcpListener;
+
 use super::database::Database;
 use super::hosts::{self, join};
 use crate::auth::token;
-use crate::host::Dirs;
+use crate::host::{Dirs, oncue};
+use crate::wait::until;
 
 #[test]
 fn a_host_of_another_store_is_refused_before_it_shares_tokens_or_plugins() {
@@ -33,4 +36,41 @@ fn an_empty_store_flag_starts_no_host_of_its_own() {
         .err()
         .expect("refused");
     assert!(log.contains("--store is empty"), "{log}");
+}
+
+#[test]
+fn a_follower_at_a_wrong_address_is_shown_before_it_takes_over() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (_homes, [a]) = hosts::start(&database.url(), &["--store-lease", "3s"]);
+    let (home, wrong) = (Dirs::new(), ["--advertise", a.url.as_str()]);
+    let b = join(&home, &database.url(), "b", &wrong);
+    let page = |path: &str| String::from_utf8_lossy(&a.get(path).body).into_owned();
+    let cure = "correct its setting advertise";
+    for path in ["/v1/hosts", "/hosts", "/v1/doctor", "/v1/alarms"] {
+        until(path, || page(path).contains(cure));
+    }
+    until("the command to say so", || {
+        oncue(&b, &["hosts"]).1.contains(cure)
+    });
+    assert_eq!(b.stop(), 0);
+    until("the alarm's end", || {
+        !page("/v1/alarms").contains("host-unreachable")
+    });
+}
+
+#[test]
+fn the_doctor_fails_a_follower_that_does_not_reach_the_owner() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let wrong = format!("http://{}", silent.local_addr().unwrap());
+    let flags = ["--store-lease", "60s", "--advertise", &wrong];
+    let (_homes, [_a]) = hosts::start(&database.url(), &flags);
+    let home = Dirs::new();
+    let b = join(&home, &database.url(), "b", &flags[..2]);
+    let (code, out, _) = oncue(&b, &["doctor"]);
+    assert!(code == 1 && out.contains("owner does not answer"), "{out}");
 }

@@ -28,6 +28,9 @@ pub(super) fn run(context: &Context) -> Result<(), Failure> {
         screen.line("as it was seen last:")?;
     }
     screen.table(&hosts(&view), "no host is known")?;
+    for why in items(at(&view, "unreached")) {
+        screen.line(&plain(why))?;
+    }
     screen.line("")?;
     screen.table(&takeovers(&view), "no take-over is known")
 }

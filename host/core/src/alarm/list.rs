@@ -93,6 +93,9 @@ alarms! {
     /// A host has vanished without stopping in order.
     HostSilent = "host-silent",
         "start it again, or mend its line to the database; it is forgotten after an hour";
+    /// A running host could not forward requests to another.
+    HostUnreachable = "host-unreachable",
+        "check advertise, the certificate, ca-file and auth of both hosts, and the network";
     /// Running hosts share a name.
     DuplicateHostName = "duplicate-host-name",
         "restart one of them with another host-name";
@@ -144,6 +147,7 @@ impl Alarm {
             | Self::NoFollower
             | Self::HostLagging
             | Self::HostSilent
+            | Self::HostUnreachable
             | Self::DuplicateHostName
             | Self::UnplannedTakeover
             | Self::FilesUnshared => 0,

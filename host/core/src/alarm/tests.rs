@@ -96,6 +96,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "no-follower",
             "host-lagging",
             "host-silent",
+            "host-unreachable",
             "duplicate-host-name",
             "unplanned-takeover",
             "files-unshared",

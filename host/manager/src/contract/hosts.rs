@@ -9,6 +9,15 @@ use super::cluster::{HostRow, Member, Reason, Role, Roster, Takeover};
 /// A clock that is further from the database's is pointed out, milliseconds.
 const CLOCK_TOLERANCE: Millis = 5_000;
 
+/// Failed connections between hosts that a view lists.
+const MAX_UNREACHED: usize = 10;
+
+/// The note in which a host says why it could not forward to the process with this nonce.
+#[must_use]
+pub fn unreached_note(nonce: u64) -> String {
+    format!("unreached-{nonce}")
+}
+
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct HostsView {
@@ -22,6 +31,8 @@ pub struct HostsView {
     pub database_error: Option<String>,
     /// The owner first, the silent ones last.
     pub hosts: Vec<HostView>,
+    /// Which running host could not forward to which, and why.
+    pub unreached: Vec<String>,
     /// The newest first.
     pub takeovers: Vec<TakeoverView>,
 }
@@ -128,6 +139,7 @@ impl HostsView {
             answered_by: name.clone(),
             database_error,
             hosts,
+            unreached: unreached(&roster),
             takeovers: roster.takeovers.into_iter().map(TakeoverView::of).collect(),
         };
         view.summary = view.summarise();
@@ -157,8 +169,30 @@ impl HostsView {
             0 => String::new(),
             count => format!("; {} silent", number_of(count as u64, "host")),
         };
-        format!("{owner} owns the store; {followers} can take over{silent}")
+        let apart = match self.unreached.len() {
+            0 => "",
+            _ => "; not all hosts reach each other",
+        };
+        format!("{owner} owns the store; {followers} can take over{silent}{apart}")
     }
+}
+
+fn unreached(roster: &Roster) -> Vec<String> {
+    let alive: Vec<_> = roster
+        .hosts
+        .iter()
+        .filter(|row| roster.is_alive(row))
+        .collect();
+    let mut found = Vec::new();
+    for to in &alive {
+        let key = unreached_note(to.report.nonce);
+        found.extend(alive.iter().filter_map(|from| {
+            let why = from.report.notes.get(&key)?;
+            Some(format!("from \"{}\": {why}", from.report.identity.name))
+        }));
+        found.truncate(MAX_UNREACHED);
+    }
+    found
 }
 
 fn hosts_of(roster: &Roster) -> Vec<HostView> {

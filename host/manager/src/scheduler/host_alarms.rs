@@ -51,11 +51,13 @@ impl Manager {
         if is_stale {
             return;
         }
+        let unreached = listed(view.unreached.iter().cloned());
         let causes = [
             (Alarm::NoFollower, no_follower(&view), RESTART_LEASES),
             (Alarm::HostLagging, lagging(&view), RESTART_LEASES),
             (Alarm::FilesUnshared, unshared, 1),
             (Alarm::HostSilent, silent(&view), ROSTER_LEASES),
+            (Alarm::HostUnreachable, unreached, RESTART_LEASES),
             (Alarm::DuplicateHostName, namesakes(&view), ROSTER_LEASES),
             (
                 Alarm::UnplannedTakeover,

@@ -19,6 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
+use tokio::time::error::Elapsed;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -127,10 +128,16 @@ impl Links {
             let mut link = Box::pin(self.connect(to)).await?;
             self.hello(&mut link).await.map(|()| link)
         };
-        let opened = tokio::time::timeout(GREETING_TIME, opened).await;
-        let opened = opened.unwrap_or_else(|_late| Err("it does not answer".into()));
-        let (name, url) = (&to.identity.name, &to.identity.url);
-        opened.map_err(|error| format!("host \"{name}\" cannot be reached at {url}: {error}"))
+        in_words(to, tokio::time::timeout(GREETING_TIME, opened).await)
+    }
+
+    /// Greets on a new connection: a kept one would hide a certificate that has expired.
+    pub(super) async fn probe(&self, to: &Process) -> Result<Greeting, String> {
+        let opened = async {
+            let mut link = Box::pin(self.connect(to)).await?;
+            self.hello(&mut link).await.map(|()| link)
+        };
+        in_words(to, tokio::time::timeout(GREETING_TIME, opened).await).map(|link| link.greeting)
     }
 
     fn take_idle(&self, nonce: u64) -> Option<Link> {
@@ -172,6 +179,12 @@ impl Links {
             .fetch_or(link.greeting.has_tokens, Ordering::Relaxed);
         Ok(link.sender.ready().await?)
     }
+}
+
+fn in_words(to: &Process, opened: Result<Result<Link, Failed>, Elapsed>) -> Result<Link, String> {
+    let opened = opened.unwrap_or_else(|_late| Err("it does not answer".into()));
+    let (name, url) = (&to.identity.name, &to.identity.url);
+    opened.map_err(|error| format!("host \"{name}\" cannot be reached at {url}: {error}"))
 }
 
 async fn speak_http(

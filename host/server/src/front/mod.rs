@@ -9,6 +9,7 @@
 //! | `dropped` | lets plugin files go first |
 //! | `turn` | the routes, while this host owns the store |
 //! | `forward`, `link`, `proof` | the way to another host |
+//! | `reach` | tries that way before it is needed |
 //! | `body` | answers that are still being sent |
 //! | `own` | what each host answers for itself |
 //! | `handover` | a planned change of owner |
@@ -21,6 +22,7 @@ mod handover;
 mod link;
 mod own;
 mod proof;
+mod reach;
 mod request;
 mod service;
 mod turn;
@@ -159,7 +161,12 @@ impl Front {
         };
         let upkeep = async {
             let files = self.options.security.clone().watch_files(None);
-            tokio::join!(files, self.track_role(), self.watch_owner());
+            tokio::join!(
+                files,
+                self.track_role(),
+                self.watch_owner(),
+                self.watch_hosts()
+            );
         };
         listener::run(listener, &self.options, service, upkeep, shutdown).await
     }

@@ -34,6 +34,8 @@ struct HostsSchema {
     database_error: Option<String>,
     /// The owner first, the silent ones last; up to 256.
     hosts: Vec<HostSchema>,
+    /// Which running host could not forward to which, and why; up to 10.
+    unreached: Vec<String>,
     /// The newest first, up to 100.
     takeovers: Vec<TakeoverSchema>,
 }

@@ -23,24 +23,20 @@ const NO_OWNER: &str =
     "Check the database and \"oncue hosts\"; work goes on once a host reaches it.";
 
 /// A host of a shared store that knows no owner. It would hold every other question.
-fn without_owner(context: &Context) -> Option<Line> {
-    let view = context
-        .client
-        .waiting(WAIT_MAX)
-        .ask(Request::get(&["hosts"]))
-        .ok()?;
-    let summary = at(&view, "summary")
+fn without_owner(view: &Value) -> Option<Line> {
+    let summary = at(view, "summary")
         .as_str()
-        .filter(|_| at(&view, "owner").is_null())?;
+        .filter(|_| at(view, "owner").is_null())?;
     Some(of_host(Line::fail("host", summary, NO_OWNER)))
 }
 
 /// Looks at the host, and says whether one runs.
 pub(super) fn check(context: &Context, config: &Config) -> (Vec<Line>, bool) {
-    if let Some(line) = without_owner(context) {
+    let client = context.client.waiting(WAIT_MAX);
+    let view = client.ask(Request::get(&["hosts"])).ok();
+    if let Some(line) = view.as_ref().and_then(without_owner) {
         return (vec![line], true);
     }
-    let client = context.client.waiting(WAIT_MAX);
     let status = client.ask(Request::get(&["status"]));
     match status {
         Ok(status) => {
@@ -53,6 +49,11 @@ pub(super) fn check(context: &Context, config: &Config) -> (Vec<Line>, bool) {
                 lines.push(judge_queues(items(&queues)));
             }
             (lines.into_iter().map(of_host).collect(), true)
+        }
+        Err(failure) if failure.exit == Exit::Unreachable && view.is_some() => {
+            let fact = "it runs, but the store's owner does not answer through it";
+            let cure = "See \"oncue hosts\" and this host's log.";
+            (vec![of_host(Line::fail("host", fact, cure))], true)
         }
         Err(failure) if failure.exit == Exit::Unreachable => {
             let base = context.client.base();

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use oncue_core::alarm::Alarm;
 use oncue_manager::contract::hosts::HostsView;
 use oncue_postgres::{Check, Postgres};
 
@@ -46,6 +47,10 @@ pub(super) fn hosts(view: &HostsView) -> Vec<Line> {
     } else {
         Line::ok(NAME, &view.summary)
     }];
+    if !view.unreached.is_empty() {
+        let (fact, cure) = (view.unreached.join("; "), Alarm::HostUnreachable.cure(""));
+        lines.push(Line::warn("host connections", fact, cure));
+    }
     let off = view.hosts.iter().filter(|host| host.is_clock_off());
     let off: Vec<_> = off.map(|host| host.name.as_str()).collect();
     if !off.is_empty() {
