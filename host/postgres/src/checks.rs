@@ -5,6 +5,7 @@ use std::io;
 use tokio_postgres::Row;
 
 use crate::address::Address;
+use crate::faults::unsupported;
 use crate::schema;
 use crate::session::Session;
 use crate::tls::Mode;
@@ -29,6 +30,8 @@ const FACTS: &str = "
             OR current_setting('log_min_duration_statement') <> '-1'
             OR current_setting('log_min_duration_sample') <> '-1'
             OR current_setting('log_transaction_sample_rate') <> '0') AS logs_values,
+        coalesce((SELECT has_schema_privilege(oid, 'CREATE') FROM pg_namespace WHERE nspname = $1),
+            has_database_privilege(current_database(), 'CREATE')) AS may_create,
         (SELECT pg_size_pretty(coalesce(sum(pg_total_relation_size(pg_class.oid)), 0))
             FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
             WHERE nspname = $1 AND relkind = 'r') AS size";
@@ -47,6 +50,13 @@ pub(crate) fn all(session: &mut Session, address: &Address) -> io::Result<Vec<Ch
     let row = session.one(FACTS, &[&address.schema])?;
     let (version, size): (&str, &str) = (row.get("version"), row.get("size"));
     let store = match schema::version(session, &address.schema)? {
+        0 if !row.get::<_, bool>("may_create") => {
+            let name = &address.schema;
+            return Err(unsupported(format!(
+                "the user may not make tables in schema \"{name}\"; it needs its own: CREATE \
+                 SCHEMA {name} AUTHORIZATION user"
+            )));
+        }
         0 => "no store yet".to_owned(),
         schema => format!("schema version {schema}, {size}"),
     };

@@ -74,3 +74,26 @@ fn the_doctor_fails_a_follower_that_does_not_reach_the_owner() {
     let (code, out, _) = oncue(&b, &["doctor"]);
     assert!(code == 1 && out.contains("owner does not answer"), "{out}");
 }
+
+#[test]
+fn the_doctor_fails_store_settings_that_a_start_would_refuse() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (home, url) = (Dirs::new(), database.url());
+    let plugins = format!("--plugins-dir={}", home.plugins().display());
+    let fails = |flags: &[&str], cure: &str| {
+        let (code, text) = home.offline(&[&["doctor", "--here", plugins.as_str()], flags].concat());
+        assert!(code == 1 && text.contains(cure), "{text}");
+    };
+    fails(&["--store", &url, "--listen", "0.0.0.0:0"], "--advertise");
+    database.psql("CREATE USER app");
+    fails(
+        &["--store", &url.replace("postgres@", "app@")],
+        "CREATE SCHEMA",
+    );
+    std::fs::create_dir_all(home.data().join("copy")).unwrap();
+    fails(&[], "with --store");
+    std::fs::create_dir_all(home.data().join("store")).unwrap();
+    fails(&["--store", &url], "a store of its own");
+}

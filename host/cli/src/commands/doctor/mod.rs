@@ -203,7 +203,9 @@ fn look(context: &Context, config: &Config) -> Vec<Line> {
 
 /// What a start here would meet.
 fn own(config: &Config) -> Vec<Line> {
-    process(config, machine::pool(config.number("slots")), None)
+    let mut lines = process(config, machine::pool(config.number("slots")), None);
+    lines.extend(shared::start(config));
+    lines
 }
 
 /// Looks at this process, its machine and its directories.

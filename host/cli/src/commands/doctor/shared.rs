@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::path::Path;
 
 use oncue_core::alarm::Alarm;
 use oncue_manager::contract::hosts::HostsView;
@@ -9,6 +10,18 @@ use oncue_postgres::{Check, Postgres};
 
 use super::Line;
 use crate::config::Config;
+use crate::serve;
+
+/// Why the settings of the store do not fit each other or the data directory.
+pub(super) fn start(config: &Config) -> Option<Line> {
+    let failure = match config.optional("store") {
+        Some(_) => serve::shared::check(config).err(),
+        None if config.is_on("volatile") => None,
+        None => serve::home::store_path(Path::new(config.text("data-dir"))).err(),
+    }?;
+    let cure = "No host starts with these settings until that is put right.";
+    Some(Line::fail("store", failure.message, cure))
+}
 
 /// Nothing where no database is set.
 pub(super) fn database(config: &Config) -> Vec<Line> {

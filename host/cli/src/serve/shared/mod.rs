@@ -10,6 +10,7 @@ mod settings;
 mod turns;
 
 use std::net::TcpListener;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,6 +55,12 @@ struct SharedHost<'a> {
     files: SharedFiles,
     traces: Option<TraceConfig>,
     is_stopping: watch::Sender<bool>,
+}
+
+/// What a start refuses before it asks the database.
+pub(crate) fn check(config: &Config) -> Result<(), Failure> {
+    settings::check(config)?;
+    home::copy_path(Path::new(config.text("data-dir"))).map(drop)
 }
 
 /// `read_settings` reads them anew, for a reload.
