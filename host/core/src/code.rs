@@ -180,7 +180,7 @@ codes! {
     StoreFull = "store-full", Unavailable;
     /// More waits to be written than the store holds back; repeat the put later.
     StoreBusy = "store-busy", Unavailable;
-    /// A shared store is changing its owner. Nothing was done.
+    /// No owner of the shared store answers. Nothing was done.
     StoreMoved = "store-moved", Unavailable;
     /// The store stopped writing after a failed write; restart the host.
     StoreStopped = "store-stopped", Unavailable;

@@ -97,3 +97,34 @@ fn the_doctor_fails_store_settings_that_a_start_would_refuse() {
     std::fs::create_dir_all(home.data().join("store")).unwrap();
     fails(&["--store", &url], "a store of its own");
 }
+
+#[test]
+fn without_a_database_a_browser_gets_a_page_and_only_a_token_gets_the_address() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (homes, url) = ([Dirs::new(), Dirs::new()], database.url());
+    let bearer = format!("Bearer {}", token(&homes[0], &["ops", "--role", "admin"]));
+    let a = join(&homes[0], &url, "a", &[]);
+    hosts::owner([&a]);
+    let b = join(&homes[1], &url, "b", &[]);
+    database.crash();
+    until("no owner", || !hosts::is_owner(&a) && !hosts::is_owner(&b));
+    let refusal = |path: &str, header: (&str, &str)| {
+        let answer = b.request("GET", path, &[header], &[]).unwrap().expect(503);
+        String::from_utf8_lossy(&answer.body).into_owned()
+    };
+    let address = format!("127.0.0.1:{}", database.port);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let text = refusal("/v1/queues", ("authorization", bearer.as_str()));
+            assert!(text.contains(&address), "{text}");
+        });
+        let page = refusal("/", ("accept", "text/html"));
+        assert!(
+            page.contains("<p>this host cannot reach the database"),
+            "{page}"
+        );
+        assert!(!page.contains(&address), "{page}");
+    });
+}

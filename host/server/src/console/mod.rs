@@ -76,7 +76,7 @@ pub(crate) use csrf::Csrf;
 pub(crate) use form::Form;
 pub(crate) use live::PATH as LIVE_PATH;
 pub(crate) use notes::Notes;
-pub(crate) use page::{PageError, as_error_page, failure_of, not_found};
+pub(crate) use page::{PageError, as_error_page, failure_of, not_found, outage};
 pub(crate) use rates::{Rates, sample};
 pub(crate) use viewer::Viewer;
 

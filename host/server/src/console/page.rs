@@ -2,6 +2,7 @@
 
 use askama::Template;
 use axum::extract::Request;
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
 use oncue_core::code::Code;
@@ -123,4 +124,22 @@ pub(crate) fn not_found(request: &Request) -> Option<Response> {
     let path: String = request.uri().path().chars().take(200).collect();
     let detail = format!("there is no page \"{}\"", path.escape_debug());
     Some(PageError(Problem::new(Code::NotFound, detail)).into_response())
+}
+
+#[derive(Template)]
+#[template(path = "outage.html")]
+struct OutagePage {
+    detail: String,
+}
+
+/// The page of a store without an owner, for a browser that asks for a page.
+pub(crate) fn outage(request: &Parts, problem: &Problem) -> Option<Response> {
+    if request.uri.path().starts_with("/v1/") || !wants_page(&request.headers) {
+        return None;
+    }
+    let detail = problem.detail().to_owned();
+    let written = OutagePage { detail }.render().ok()?;
+    Some(super::secured(
+        (problem.status(), Html(written)).into_response(),
+    ))
 }

@@ -148,6 +148,10 @@ impl Front {
         if is_stopping {
             return Problem::new(Code::Draining, "this host is stopping; ask another");
         }
+        let why = match self.member.unreachable() {
+            Some(error) if !why.contains(&error) => format!("{why}; from here, {error}"),
+            _ => why.clone(),
+        };
         let waited = format_millis(millis(self.patience()));
         let detail = format!(
             "no owner of the store has taken the request within {waited}: {why}; nothing was \

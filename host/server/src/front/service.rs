@@ -11,6 +11,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use http_body_util::BodyExt as _;
+use oncue_core::code::Code;
 use tokio::time::Instant;
 use tower::Service;
 
@@ -89,6 +90,7 @@ impl FrontService {
             None if super::own::is_own(&request) => Box::pin(front.answer_own(&request)).await,
             None => front.deliver(&request, place).await,
         };
+        let answer = answer.or_else(|problem| front.refuse(&request.parts, known, problem));
         let response = front.finish(&request.parts.headers, answer);
         if self.connection.should_give_way() {
             closing(response)
@@ -146,6 +148,27 @@ impl FrontService {
 }
 
 impl Front {
+    /// Without an owner, a browser gets a page, and an unknown client no name or address.
+    fn refuse(
+        &self,
+        asked: &Parts,
+        known: Option<Holder>,
+        mut problem: Problem,
+    ) -> Result<Response, Problem> {
+        if problem.code() != Code::StoreMoved || guard::ALWAYS.contains(&asked.uri.path()) {
+            return Err(problem);
+        }
+        if known.is_none() {
+            let missing = match self.member.unreachable() {
+                Some(_) => "the database",
+                None => "an owner of the store",
+            };
+            let detail = format!("this host cannot reach {missing}; nothing was done");
+            problem = Problem::new(Code::StoreMoved, detail);
+        }
+        crate::console::outage(asked, &problem).ok_or(problem)
+    }
+
     /// Gives an answer that no route has made what the guard gives the others.
     fn finish(&self, asked: &HeaderMap, answer: Result<Response, Problem>) -> Response {
         let answer = match answer {
