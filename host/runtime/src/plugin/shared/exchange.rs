@@ -13,7 +13,7 @@ use tracing::{info, warn};
 
 use super::listing::{FileStore, Listing, MAX_FILES, NewListing, plugin_file};
 use super::local::Local;
-use super::rule::{Found, Seen, is_newer};
+use super::rule::{Found, Seen, judge, winners};
 use super::{POLL, SharedPlugins, State, View, versions};
 use crate::plugin::bounds::{MAX_COMPONENT_BYTES, MAX_IGNORED, RESCAN};
 use crate::plugin::digest::Digest;
@@ -212,14 +212,16 @@ impl Exchange {
     /// The listing with this host's drops and removals, and their names.
     fn changes(&mut self) -> (Listing, Vec<String>) {
         let (mut listing, mut changed) = (self.listing.clone(), Vec::new());
+        let mut verdicts = Vec::new();
         for name in self.names() {
             let (local, entry) = (self.local.files.get(&name), self.listing.files.get(&name));
             let seen = self.seen.get(&name).cloned().unwrap_or_default();
             let found = self.local.found.get(&name).copied();
-            if !is_newer(local, entry, &seen, found.unwrap_or(Found::Running)) {
-                continue;
-            }
-            if listing.set(&name, local.cloned()) {
+            let verdict = judge(local, entry, &seen, found.unwrap_or(Found::Running));
+            verdicts.push((name, verdict));
+        }
+        for name in winners(&verdicts) {
+            if listing.set(&name, self.local.files.get(&name).cloned()) {
                 changed.push(name);
             } else {
                 let why = format!("is one more than the {MAX_FILES} files of a store; remove some");

@@ -1,9 +1,11 @@
 //! When a host's file differs from the shared one: which of the two is the newer. No clocks are
 //! compared.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
-use super::listing::Entry;
+use super::listing::{Entry, plugin_file};
 use crate::plugin::digest::Digest;
 
 /// Both sides, as they were when this host compared them last.
@@ -26,13 +28,53 @@ pub(super) enum Found {
     Deployed,
 }
 
-/// Whether the host's side is to replace the shared one.
-pub(super) fn is_newer(
+/// What holds for one file, without regard to the others of its plugin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Newer,
+    /// An earlier content: stale by itself, but meant if it comes with a newer file.
+    Earlier,
+    /// Another host changed it first.
+    Conflict,
+    Nothing,
+}
+
+pub(super) fn judge(
     local: Option<&Digest>,
     entry: Option<&Entry>,
     seen: &Seen,
     found: Found,
-) -> bool {
+) -> Verdict {
+    let shared = entry.and_then(|entry| entry.content.as_ref());
+    if is_newer(local, entry, seen, found) {
+        Verdict::Newer
+    } else if local.is_none() || local == shared || local == seen.local.as_ref() {
+        Verdict::Nothing
+    } else if found == Found::Deployed || shared == seen.shared.as_ref() {
+        Verdict::Earlier
+    } else {
+        Verdict::Conflict
+    }
+}
+
+/// The files to share. Those of one plugin win or lose together, or a component would run with
+/// the manifest or signature of another version.
+pub(super) fn winners(files: &[(String, Verdict)]) -> Vec<String> {
+    let plugin = |name: &str| plugin_file(name).map(|(stem, _)| stem.to_owned());
+    let plugins_with = |wanted: Verdict| -> BTreeSet<Option<String>> {
+        let judged = files.iter().filter(|(_, verdict)| *verdict == wanted);
+        judged.map(|(name, _)| plugin(name)).collect()
+    };
+    let winning = &plugins_with(Verdict::Newer) - &plugins_with(Verdict::Conflict);
+    files
+        .iter()
+        .filter(|(name, verdict)| *verdict != Verdict::Nothing && winning.contains(&plugin(name)))
+        .map(|(name, _)| name.clone())
+        .collect()
+}
+
+/// Whether the host's side is to replace the shared one.
+fn is_newer(local: Option<&Digest>, entry: Option<&Entry>, seen: &Seen, found: Found) -> bool {
     let Some(entry) = entry else {
         return local.is_some();
     };

@@ -291,3 +291,24 @@ fn a_full_listing_makes_room_only_of_removed_files() {
     assert!(listing.set("7.wasm", None) && listing.set(FILE, content));
     assert_eq!(listing.files.len(), MAX_FILES);
 }
+
+#[test]
+fn an_earlier_component_is_shared_with_the_new_manifest_that_it_comes_with() {
+    for mode in [WRITABLE, READ_ONLY] {
+        let (store, mut a, _) = pair(WRITABLE);
+        a.set(FILE, "2").set("p.toml", "for 2").run(&store).stop();
+        let mut host = if mode == WRITABLE { a } else { Host::new(mode) };
+        host.set(FILE, "1").set("p.toml", "for 1").run(&store);
+        assert_eq!(store.text(FILE).as_deref(), Some("1"));
+        assert_eq!(store.text("p.toml").as_deref(), Some("for 1"));
+    }
+}
+
+#[test]
+fn a_manifest_is_kept_aside_with_its_conflicting_component() {
+    let (store, mut a, mut b) = pair(WRITABLE);
+    b.set(FILE, "b").set("p.toml", "for b");
+    a.set(FILE, "a").run(&store);
+    assert_eq!(b.run(&store).texts(), ["for b", "a", "b"]);
+    assert_eq!(store.text("p.toml"), None);
+}
