@@ -358,7 +358,8 @@ impl Exchange {
         let local = self.local.files.get(name).cloned();
         let seen = self.seen.get(name).cloned().unwrap_or_default();
         let was_changed = local != seen.local;
-        if !self.local.is_writable {
+        // Replacing a link would cut this host off from whatever deploys through it.
+        if !self.local.is_writable || self.local.directory.join(name).is_symlink() {
             if was_changed || (local.is_some() && seen.shared != entry.content) {
                 warn!(
                     "\"{name}\" differs from the shared store's, which holds; to change that for \

@@ -153,10 +153,11 @@ impl Local {
         aside: Option<&str>,
     ) -> io::Result<bool> {
         let path = self.directory.join(name);
+        let mode = fs::metadata(&path).map_or(0o666, |old| (old.mode() & 0o666) | 0o400);
         let new = content.map(|(_, bytes)| {
             let mut file = tempfile::Builder::new()
                 .prefix(".new-")
-                .permissions(Permissions::from_mode(0o666))
+                .permissions(Permissions::from_mode(mode))
                 .tempfile_in(&self.directory)?;
             file.write_all(bytes)?;
             file.as_file().sync_data().map(|()| file)

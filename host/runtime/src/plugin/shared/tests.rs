@@ -312,3 +312,19 @@ fn a_manifest_is_kept_aside_with_its_conflicting_component() {
     assert_eq!(b.run(&store).texts(), ["for b", "a", "b"]);
     assert_eq!(store.text("p.toml"), None);
 }
+
+#[test]
+fn writing_back_keeps_a_file_private_and_a_link_in_use() {
+    let (store, mut a, mut b) = pair(WRITABLE);
+    fs::set_permissions(b.path(FILE), Permissions::from_mode(0o600)).expect("set");
+    a.set(FILE, "2").run(&store);
+    assert_eq!(b.run(&store).texts(), ["2"]);
+    let written = b.path(FILE).metadata().expect("there");
+    assert_eq!(written.permissions().mode() & 0o777, 0o600);
+
+    b.set(FILE, "").set("release", "2");
+    std::os::unix::fs::symlink("release", b.path(FILE)).expect("linked");
+    a.set(FILE, "3").run(&store);
+    b.run(&store).set("release", "4").run(&store);
+    assert_eq!(store.text(FILE).as_deref(), Some("4"));
+}
