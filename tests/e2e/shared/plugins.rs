@@ -135,3 +135,25 @@ fn a_large_file_travels_once_it_is_whole_and_is_pruned_after_its_removal() {
         a.get("/v1/alarms").json().to_string().contains("huge.toml")
     });
 }
+
+#[test]
+fn a_wait_and_a_redrive_do_not_pass_over_a_drop_that_has_not_arrived() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (homes, hosts) = start::<2>(&database.url(), &STEADY);
+    for (home, host) in homes.iter().zip(&hosts) {
+        home.write("huge.toml", vec![b'#'; 2 << 20]);
+        let (code, _, error) = oncue(host, &["plugin", "wait"]);
+        assert!(code == 4 && error.contains("huge.toml"), "{error}");
+        home.remove("huge.toml");
+        run(host, "plugin wait");
+    }
+    let mut writer = File::create(homes[1].plugins().join("slow.wasm")).unwrap();
+    writer.write_all(b"half").unwrap();
+    let redrive = "/v1/queues/oncue.dead-letter/redrive";
+    for (method, path) in [("GET", "/v1/plugins/slow?wait=1s"), ("POST", redrive)] {
+        let answer = hosts[1].request(method, path, &[], &[]).unwrap();
+        assert_eq!(answer.json()["code"], "plugin-loading");
+    }
+}

@@ -3,44 +3,69 @@
 use std::sync::Arc;
 
 use axum::http::{Method, request::Parts};
+use oncue_core::code::Code;
+use percent_encoding::percent_decode_str;
 use tokio::sync::Semaphore;
 
 use super::Front;
+use crate::auth::identity::Right;
+use crate::error::Problem;
 
 /// Threads that may wait for files at a time.
 const MAX_WAITS: usize = 8;
 
+type Wait = dyn Fn(Option<&str>) -> Result<(), (Code, String)> + Send + Sync;
+
 pub(super) struct Dropped {
-    wait: Box<dyn Fn() + Send + Sync>,
+    wait: Box<Wait>,
     threads: Arc<Semaphore>,
 }
 
 impl Front {
     /// `wait` blocks, within a bound, until this host's plugin files have reached the database.
-    pub fn await_files_with(&self, wait: impl Fn() + Send + Sync + 'static) {
+    /// It fails if those of the named plugin, or of any, have not.
+    pub fn await_files_with(
+        &self,
+        wait: impl Fn(Option<&str>) -> Result<(), (Code, String)> + Send + Sync + 'static,
+    ) {
         let (wait, threads) = (Box::new(wait), Arc::new(Semaphore::new(MAX_WAITS)));
         self.dropped
             .get_or_init(|| Arc::new(Dropped { wait, threads }));
     }
 
-    /// The owner waits for its own files by itself.
-    pub(super) async fn await_files(&self, request: &Parts) {
-        if !counts_on_files(request) || self.turn().is_some() {
-            return;
+    /// Why the request must not go on, if it would take the version before for the new one.
+    pub(super) async fn await_files(&self, request: &Parts) -> Option<Problem> {
+        // The owner waits for its own files by itself, but only for those that it can read.
+        let is_change = request.method == Method::POST;
+        if !counts_on_files(request) || (is_change && self.turn().is_some()) {
+            return None;
         }
-        let Some(dropped) = self.dropped.get().cloned() else {
-            return;
-        };
+        let dropped = Arc::clone(self.dropped.get()?);
+        let path = request.uri.path();
+        let plugin = path.strip_prefix("/v1/plugins/");
+        let plugin = plugin.map(|name| percent_decode_str(name).decode_utf8_lossy().into_owned());
         let waited = async {
             let thread = Arc::clone(&dropped.threads).acquire_owned().await;
             tokio::task::spawn_blocking(move || {
-                (dropped.wait)();
+                let sent = (dropped.wait)(plugin.as_deref());
                 drop(thread);
+                sent
             })
             .await
         };
-        // In any case the request goes on: a stalled copy must not block a rollback.
-        let _ = tokio::time::timeout(self.patience(), waited).await;
+        let Ok(Ok(Err((code, why)))) = tokio::time::timeout(self.patience(), waited).await else {
+            return None;
+        };
+        // Whoever lacks the right hears that from the owner.
+        let who = self.options.security.access.peek(&request.headers)?;
+        let is_late = code == Code::PluginLoading && self.turn().is_none();
+        let is_stopped = if is_change {
+            // A stalled copy must not block a rollback.
+            is_late && path.ends_with("/redrive") && who.may_somewhere(Right::Operate)
+        } else {
+            (is_late || code == Code::PluginRefused) && who.may(Right::Observe)
+        };
+        is_stopped.then(|| Problem::new(code, why))
     }
 }
 

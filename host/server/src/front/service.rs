@@ -73,8 +73,11 @@ impl FrontService {
             }
         };
         let _working = self.connection.work();
-        if known.is_some() && forwarded.is_none() {
-            front.await_files(&parts).await;
+        if known.is_some()
+            && forwarded.is_none()
+            && let Some(problem) = front.await_files(&parts).await
+        {
+            return front.finish(&parts.headers, Err(problem));
         }
         let request = Buffered {
             parts,

@@ -150,7 +150,7 @@ impl<'a> SharedHost<'a> {
         let share = || SharedFiles::start(database, &member, tokens, &directory, &runtime.sandbox);
         let files = block_in_place(share)?;
         let plugins = runtime.plugins.insert(files.plugins()).clone();
-        front.await_files_with(move || plugins.wait_until_sent());
+        front.await_files_with(move |plugin| plugins.check_sent(plugin));
         let host = Self {
             config,
             home,

@@ -22,6 +22,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use oncue_core::code::Code;
 use oncue_core::names::PluginName;
 use oncue_manager::contract::plugin::IgnoredFile;
 use parking_lot::{Condvar, Mutex};
@@ -97,9 +98,42 @@ impl SharedPlugins {
 
     /// Waits, for a few seconds at most, until the database has what was dropped on this host.
     pub fn wait_until_sent(&self) {
+        self.settled_view();
+    }
+
+    /// The same, and says whether the files of one plugin, or of all, have arrived.
+    ///
+    /// # Errors
+    /// `plugin-loading` while one may be on its way, `plugin-refused` when one cannot be shared.
+    pub fn check_sent(&self, plugin: Option<&str>) -> Result<(), (Code, String)> {
+        let is_meant = |name: &str| plugin.is_none_or(|plugin| plugin == name);
+        let is_whole = |view: &Arc<View>| !view.writing.iter().any(|it| is_meant(it.as_str()));
+        let Some(view) = self.settled_view().filter(is_whole) else {
+            let text = "this host's plugin files are still being written, or have not reached \
+                        the database; nothing was changed, try again or see this host's log";
+            return Err((Code::PluginLoading, text.to_owned()));
+        };
+        for IgnoredFile { file, reason } in &view.ignored {
+            if listing::plugin_file(file).is_some_and(|(stem, _)| is_meant(stem)) {
+                let text = format!("\"{file}\" of this host is not shared: {reason}");
+                return Err((Code::PluginRefused, text));
+            }
+        }
+        Ok(())
+    }
+
+    /// The view once no file is being written, or patience is over. `None` without the database.
+    fn settled_view(&self) -> Option<Arc<View>> {
         let end = Instant::now() + PATIENCE;
-        self.catch_up(PATIENCE);
-        while !self.view.lock().writing.is_empty() && Instant::now() < end && self.pause() {}
+        if !self.catch_up(PATIENCE) {
+            return None;
+        }
+        loop {
+            let view = self.view.lock().clone();
+            if view.writing.is_empty() || Instant::now() >= end || !self.pause() {
+                return Some(view);
+            }
+        }
     }
 
     /// Waits for a whole round with the database; false when none has succeeded in time.
