@@ -3,13 +3,15 @@
 use std::fs::{self, File, Permissions};
 use std::io::Write as _;
 use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
 
 use super::database::Database;
-use super::hosts::{join, owner, start};
+use super::hosts::{join, owner, start, wait_for_followers};
 use crate::host::{Dirs, Host, oncue};
 use crate::plugins::guarded::{pair, sign};
 use crate::plugins::{MANIFEST, digest, handles, plugin_view, quarantined, serves, version};
 use crate::wait::until;
+use crate::work::sample;
 
 /// Long enough for the owner to stay on a busy machine.
 pub const STEADY: [&str; 2] = ["--store-lease", "30s"];
@@ -156,4 +158,29 @@ fn a_wait_and_a_redrive_do_not_pass_over_a_drop_that_has_not_arrived() {
         let answer = hosts[1].request(method, path, &[], &[]).unwrap();
         assert_eq!(answer.json()["code"], "plugin-loading");
     }
+}
+
+#[test]
+fn logs_are_followed_through_a_handover() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (homes, [a, b]) = start(&database.url(), &STEADY);
+    homes[0].drop_sample(sample("traps"));
+    run(&a, "plugin wait traps");
+    let printed = tempfile::NamedTempFile::new().unwrap();
+    let mut logs = Command::new(env!("CARGO_BIN_EXE_oncue"))
+        .args(["logs", "-f", "--url", &b.url])
+        .stdout(printed.reopen().unwrap())
+        .spawn()
+        .unwrap();
+    let is_printed = |text: &str| fs::read_to_string(printed.path()).unwrap().contains(text);
+    run(&a, "put traps one");
+    until("the first owner's log", || is_printed("of 3 bytes"));
+    wait_for_followers(&a, 1);
+    run(&a, "handover --to b");
+    run(&a, "put traps three");
+    until("the next owner's log", || is_printed("of 5 bytes"));
+    logs.kill().unwrap();
+    logs.wait().unwrap();
 }

@@ -1,6 +1,7 @@
 //! `logs`: what tasks wrote, the end of each task's log; with `-f` as tasks end.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use oncue_core::cause::words_first;
 use oncue_terminal::exit::{Exit, Failure};
@@ -20,6 +21,9 @@ const LOOKED_AT: u32 = 1_000;
 /// Longest detail of a task's line, in characters.
 const DETAIL_LENGTH: usize = 100;
 
+/// Time between the end of a stream of events and the next one.
+const RECONNECT: Duration = Duration::from_millis(500);
+
 /// Shows logs of tasks that have ended, and follows those that end.
 pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
     // Before the look at what was: nothing falls between the two.
@@ -35,14 +39,30 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
         }
         return Ok(());
     };
-    let mut known: HashSet<u64> = items(&records)
-        .iter()
-        .filter(|record| at(record, "outcome").is_string())
-        .filter_map(|record| at(record, "id").as_u64())
-        .collect();
+    let mut known = ids_of_ended(&records);
+    let mut newest = known.iter().max().copied();
     loop {
         context.screen.flush()?;
-        let event = events.next()?;
+        let event = match events.next() {
+            Ok(event) => event,
+            // A shared store may have another owner, whose tasks have higher ids.
+            Err(end) => {
+                std::thread::sleep(RECONNECT);
+                *events = context.client.events().or(Err(end))?;
+                context
+                    .screen
+                    .say("connected again; some tasks may be missing");
+                let records = ended(context, args)?;
+                for record in items(&records).iter().rev() {
+                    if at(record, "id").as_u64() > newest && is_meant(record, args) {
+                        show(&context.screen, record)?;
+                    }
+                }
+                known = ids_of_ended(&records);
+                newest = newest.max(known.iter().max().copied());
+                continue;
+            }
+        };
         match at(&event, "kind").as_str() {
             Some("task-ended") => {}
             Some("lagged") => {
@@ -55,6 +75,7 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
             _ => continue,
         }
         let id = at(&event, "task");
+        newest = newest.max(id.as_u64());
         if !might_be_meant(&event, args) || id.as_u64().is_some_and(|id| known.remove(&id)) {
             continue;
         }
@@ -67,6 +88,14 @@ pub(super) fn run(context: &Context, args: &LogsArgs) -> Result<(), Failure> {
             show(&context.screen, &record)?;
         }
     }
+}
+
+fn ids_of_ended(records: &Value) -> HashSet<u64> {
+    items(records)
+        .iter()
+        .filter(|record| at(record, "outcome").is_string())
+        .filter_map(|record| at(record, "id").as_u64())
+        .collect()
 }
 
 fn nothing(args: &LogsArgs) -> &'static str {
