@@ -10,12 +10,13 @@ use oncue_core::unit_of_work::{StateWrite, Unit};
 use oncue_postgres::Postgres;
 use oncue_store::Store as _;
 use oncue_store::clock::SystemClock;
-use oncue_store::cluster::{Beat, Database as _, Entry, Identity, Member};
+use oncue_store::cluster::{Beat, Database as _, Entry, Identity, Member, Role};
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, Follower, OpenError, Step};
 use oncue_store::log::Position;
 use oncue_store::random::Random;
 
 use super::database::Database;
+use crate::wait::until;
 
 /// It never runs out: owners release it.
 const LEASE: Duration = Duration::from_secs(600);
@@ -80,6 +81,22 @@ fn churn(store: &EmbeddedStore, commits: u8) {
         commit.wait().unwrap();
         store.step_base();
     }
+}
+
+/// Sets a key to 4 kB that cannot be compressed, or deletes it.
+fn set(store: &EmbeddedStore, key: u32, is_kept: bool) {
+    let value: Vec<u8> = (0..4000).map(|_| fastrand::u8(..)).collect();
+    let commit = store.commit(Unit {
+        writes: vec![StateWrite {
+            namespace: "set".to_owned(),
+            key: key.to_string(),
+            value: is_kept.then(|| value.into()),
+        }],
+        ..Unit::default()
+    });
+    store.step_committer();
+    commit.wait().unwrap();
+    store.step_base();
 }
 
 /// Closes the owner, and has the follower take over with exactly its rows.
@@ -249,4 +266,90 @@ fn bases_that_fail_do_not_pile_up() {
     database.psql("ALTER TABLE oncue.base_parts ADD CHECK (part = 0)");
     churn(&owner, 40);
     assert_eq!(database.psql("SELECT count(*) FROM oncue.base_parts"), "1");
+}
+
+#[test]
+fn an_owner_replaces_its_copy_each_time_that_its_disk_damages_it() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
+    let copy = folder.path().join("a");
+    let member = member(&url, &copy);
+    let open = || own(Follower::open(&copy, member.clone(), options()).unwrap());
+    for key in 0..2 {
+        let owner = open();
+        set(&owner, key, true);
+        owner.fold_all().unwrap();
+        for table in std::fs::read_dir(copy.join("tables/state/tables")).unwrap() {
+            let path = table.unwrap().path();
+            let mut bytes = std::fs::read(&path).unwrap();
+            bytes[100] ^= 1;
+            std::fs::write(path, bytes).unwrap();
+        }
+        assert!(owner.digest().is_err());
+        owner.step_disk_guard();
+        assert_ne!(*member.role().borrow(), Role::Owning);
+        owner.close();
+    }
+    assert_eq!(open().state_keys("set", None, 9).unwrap().len(), 2);
+}
+
+#[test]
+fn a_copy_that_is_deleted_while_it_is_filled_is_filled_again() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
+    let [a, b] = ["a", "b"].map(|name| folder.path().join(name));
+    let owner = own(follow(&url, &a));
+    churn(&owner, 12);
+    let rows = owner.state_keys("churn", None, 99).unwrap();
+    owner.close();
+    let mut follower = follow(&url, &b);
+    assert_eq!(follower.step().unwrap(), Step::Busy);
+    std::fs::remove_dir_all(&b).unwrap();
+    let following = std::thread::spawn(move || own(follower));
+    until("the take-over", || following.is_finished());
+    let owner = following.join().unwrap();
+    assert_eq!(owner.state_keys("churn", None, 99).unwrap(), rows);
+}
+
+#[test]
+fn tables_that_fail_in_a_fill_are_not_taken_for_a_damaged_base() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
+    let [a, b] = ["a", "b"].map(|name| folder.path().join(name));
+    let owner = own(follow(&url, &a));
+    churn(&owner, 12);
+    let mut follower = follow(&url, &b);
+    assert_eq!(follower.step().unwrap(), Step::Busy);
+    std::fs::remove_dir_all(b.join("tables")).unwrap();
+    hand_over(owner, follower).close();
+}
+
+#[test]
+fn a_follower_on_a_full_disk_gives_its_copy_up_once_the_store_has_shrunk() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
+    let [a, b] = ["a", "b"].map(|name| folder.path().join(name));
+    let owner = own(follow(&url, &a));
+    let mut follower = follow(&url, &b);
+    let mut write = |key, is_kept| {
+        set(&owner, key, is_kept);
+        while follower.step().unwrap() == Step::Busy {}
+    };
+    (0..80).for_each(|key| write(key, true));
+    let mark = b.join("high-water");
+    std::fs::remove_file(&mark).unwrap();
+    std::os::unix::fs::symlink("/dev/full", &mark).unwrap();
+    (0..80).for_each(|key| write(key, false));
+    (0..100).for_each(|_| write(0, true));
+    assert!(follower.digest().is_err(), "the large copy is kept");
+    std::fs::remove_file(&mark).unwrap();
+    hand_over(owner, follower).close();
 }

@@ -54,7 +54,7 @@ pub(crate) struct Memory {
     pub(crate) report: HostReport,
     /// By the stopwatch.
     pub(crate) caught_up: Duration,
-    /// It has made its copy anew because of damage.
+    /// It has made its copy anew because of a bad row.
     pub(crate) has_replaced_copy: bool,
     /// Its copy must be made anew.
     pub(crate) distrusts_copy: bool,

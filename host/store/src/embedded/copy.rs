@@ -17,7 +17,7 @@ use super::options::{EmbeddedOptions, OpenError};
 use super::reclaim::GAIN_MIN;
 use super::{opening, recovery};
 use crate::cluster::{Base, SharedLog, State};
-use crate::disk::unless_missing;
+use crate::disk::{is_shortage, unless_missing};
 use crate::log::Log as _;
 use crate::tables::{LsmTables, Tables};
 
@@ -176,6 +176,19 @@ impl LocalCopy {
 
     /// Folds what is due, and gives space back once the store has shrunk.
     pub(super) fn tidy(&mut self, state: &State) -> io::Result<()> {
+        let tidied = self.fold_and_merge(state);
+        // A copy that cannot be folded would never come to the entries that shrink it.
+        if tidied.as_ref().is_err_and(is_shortage)
+            && let (Some(engine), Some(base)) = (self.engine(), state.base)
+            && engine.end().number < base.position.number
+            && base.bytes < engine.disk_used()
+        {
+            self.discard("its disk is full, and the store has shrunk");
+        }
+        tidied
+    }
+
+    fn fold_and_merge(&mut self, state: &State) -> io::Result<()> {
         let Stage::Whole(engine) = &self.stage else {
             return Ok(());
         };
@@ -198,15 +211,13 @@ impl LocalCopy {
 }
 
 impl Filling {
-    /// It may be given the same part again after an error.
-    pub(super) fn add(&mut self, part: &[u8]) -> io::Result<()> {
+    /// False when the part is damaged. An error is the tables', and it may be given the part again.
+    pub(super) fn add(&mut self, part: &[u8]) -> io::Result<bool> {
         let mut rows = Vec::new();
-        changes::decode(part, &mut rows)?;
-        if !rows.is_sorted_by(|(before, _), (after, _)| before < after) {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                "the base is out of order",
-            ));
+        if changes::decode(part, &mut rows).is_err()
+            || !rows.is_sorted_by(|(before, _), (after, _)| before < after)
+        {
+            return Ok(false);
         }
         for rows in rows.chunk_by(|((one, _), _), ((other, _), _)| one == other) {
             let items = rows
@@ -218,7 +229,7 @@ impl Filling {
         while self.tables.compact()? {}
         self.checksum = crc32c::crc32c_append(self.checksum, part);
         self.next_part += 1;
-        Ok(())
+        Ok(true)
     }
 }
 

@@ -155,6 +155,11 @@ impl DataDir {
         self.disk.sync_directory()
     }
 
+    /// Whether it was deleted under this process, lock and all.
+    pub(super) fn was_deleted(&self) -> bool {
+        self.is_real && matches!(self.path.join(LOCK_FILE).try_exists(), Ok(false))
+    }
+
     /// Another process may have the directory.
     pub(super) fn unlock(&self) {
         self.lock.lock().take();

@@ -23,6 +23,9 @@ use crate::disk::{is_damage, is_shortage};
 use crate::log::{Appended, Findings, Frame, Log, Position, WRITE_AGAIN};
 use crate::tables::Tables;
 
+/// How damage in a table's file is told. Unlike a bad row, it cannot have come from the log.
+pub(super) const BAD_BLOCK: &str = "a block of";
+
 /// Room for so many rows is kept from one batch to the next.
 const STAGED_ROWS_KEPT: usize = 16 * 1024;
 
@@ -83,7 +86,7 @@ impl Damage {
         if !is_damage(error) {
             return StoreError::Unavailable(error.to_string());
         }
-        let what = format!("a block of \"{}\" is unreadable ({error})", space.name());
+        let what = format!("{BAD_BLOCK} \"{}\" is unreadable ({error})", space.name());
         self.note(StoreError::Corrupt(what))
     }
 }

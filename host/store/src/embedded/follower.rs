@@ -103,6 +103,10 @@ impl Follower {
             match self.step()? {
                 Step::Busy => {}
                 Step::Idle if self.trouble.is_none() => self.log.line.lock().pause(LOOK_INTERVAL),
+                Step::Idle if self.copy.dir.was_deleted() => {
+                    drop(self);
+                    self = Self::open(&path, member.clone(), options.clone())?;
+                }
                 Step::Idle => self.log.line.lock().pause(LOOK_INTERVAL * 3),
                 Step::Claimed => {
                     if let Some(store) = self.promote()? {
@@ -256,9 +260,8 @@ impl Follower {
                 .map(|part| filling.add(&part))
             {
                 // Or the base was just replaced, which the next look shows.
-                None => {}
-                Some(Err(error)) if is_damage(&error) => {}
-                Some(added) => return added.map_err(Fault::Disk),
+                None | Some(Ok(false)) => {}
+                Some(added) => return added.map(drop).map_err(Fault::Disk),
             }
         } else if filling.checksum == base.checksum {
             return self.copy.end_fill(state.origin).map_err(Fault::Disk);

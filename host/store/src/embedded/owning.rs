@@ -2,7 +2,7 @@
 
 use super::copy::{LocalCopy, Stage};
 use super::data_dir::{DataDir, Marker};
-use super::engine::{Engine, WriteFault};
+use super::engine::{BAD_BLOCK, Engine, WriteFault};
 use super::layout::OPENING_KEY;
 use super::options::OpenError;
 use super::plan::Progress;
@@ -30,7 +30,7 @@ impl EmbeddedStore {
         };
         let started = match open(*engine, &log, reason, &options) {
             Ok(opened) => Self::run(dir, opened, options, Some(log.clone()), merge).map(Some),
-            Err(StoreError::Corrupt(what)) if !is_first_damage(&log) => {
+            Err(StoreError::Corrupt(what)) if !new_copy_may_help(&log, &what) => {
                 Err(dir.beyond_repair(what))
             }
             Err(error) => {
@@ -90,9 +90,10 @@ fn open(
     })
 }
 
-/// Damage that a new copy has too is in the log, and every other host would meet it.
-fn is_first_damage(log: &SharedLog) -> bool {
-    !std::mem::replace(&mut log.member.memory.lock().has_replaced_copy, true)
+/// A bad row that a new copy has too is in the log, and every other host would meet it.
+fn new_copy_may_help(log: &SharedLog, damage: &str) -> bool {
+    damage.starts_with(BAD_BLOCK)
+        || !std::mem::replace(&mut log.member.memory.lock().has_replaced_copy, true)
 }
 
 /// Has the copy made anew when it is opened next.
@@ -121,7 +122,7 @@ impl StoreState {
     /// The guard's part, as the committer may be waiting for the database.
     pub(super) fn watch_lease(&self, engine: &Engine) {
         let Some(log) = &self.shared_log else { return };
-        if let Some(what) = engine.damage().filter(|_| is_first_damage(log)) {
+        if let Some(what) = engine.damage().filter(|what| new_copy_may_help(log, what)) {
             self.resign(log, &what);
         } else if !log.member.is_confirmed() {
             self.stop(StopReason::Unconfirmed);

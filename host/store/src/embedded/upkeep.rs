@@ -224,7 +224,7 @@ impl StoreState {
                 tracing::warn!(%error, "{failure} until there is room")
             }
             Err(WriteFault::Sync(error)) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(WriteFault::Sync(error)) if is_damage(&error) => {
+            Err(WriteFault::Sync(error)) if is_damage(&error) && self.shared_log.is_none() => {
                 engine.note(WriteFault::Sync(error).into());
             }
             Err(fault) => self.stop_for_good(&fault),
