@@ -94,7 +94,7 @@ pub enum CommitError {
         bytes_max: u64,
     },
     /// The disk is full. Nothing was written.
-    #[error("the store is full; free disk space [store-full]")]
+    #[error("the store is full; free disk space, if shared also the database's [store-full]")]
     Full,
     /// The store does not write any more. Nothing was written.
     #[error("the store has stopped writing: {0} [store-stopped]")]

@@ -7,6 +7,7 @@ mod copies;
 mod cycles;
 mod database;
 mod forwarding;
+mod full_database;
 mod handover;
 mod hosts;
 mod joining;

@@ -10,7 +10,7 @@ use oncue_server::Turn;
 use oncue_store::Store;
 use oncue_store::cluster::{Member, Role};
 use oncue_store::embedded::{EmbeddedStore, Follower};
-use oncue_terminal::exit::Failure;
+use oncue_terminal::exit::{Exit, Failure};
 use tokio::task::{block_in_place, spawn_blocking};
 
 use super::SharedHost;
@@ -77,12 +77,14 @@ impl SharedHost<'_> {
             Ok(host) => return Ok(Some(host)),
             Err(failure) => failure,
         };
-        let is_own_fault = self.member.is_confirmed();
+        // A database that refuses the first commit would end one host after the other.
+        let is_own_fault = self.member.is_confirmed() && failure.exit != Exit::Refused;
         store.close();
         if is_own_fault {
             return Err(failure);
         }
         tracing::warn!("the store was lost while the queue manager started: {failure}");
+        std::thread::sleep(self.member.beat());
         Ok(None)
     }
 
