@@ -40,12 +40,15 @@ const REWRITE_OVERHEAD: u64 = 32 * 1024;
 pub(super) struct Reclaim {
     /// Bytes of messages, and of their tables, when it was last asked for.
     asked_at: Option<(u64, u64)>,
+    /// Bytes of messages when a full disk last had a fold in place of a rewrite.
+    folded_at: Option<u64>,
 }
 
 impl Reclaim {
     /// Asks for it when half is to be gained, on a full disk an eighth, and there is room to
     /// rewrite what stays.
     pub(super) fn consider(&mut self, shared: &StoreState, engine: &Engine, load: Load) {
+        self.folded_at = self.folded_at.filter(|_| load == Load::Full);
         match shared.upkeep.reclaiming() {
             Reclaiming::AfterFold | Reclaiming::Now => return,
             Reclaiming::No => self.asked_at = None,
@@ -78,15 +81,24 @@ impl Reclaim {
         let has_changed = self.asked_at.is_none_or(|(before, total)| {
             live < before - before / share || size.total > total + total / share
         });
-        if has_changed
-            && size.total.saturating_sub(live) >= GAIN_MIN.max(size.total / share)
-            && shared
-                .dir
-                .free_bytes()
-                .is_ok_and(|free| free / 2 > rewritten + REWRITE_OVERHEAD)
+        if !has_changed || size.total.saturating_sub(live) < GAIN_MIN.max(size.total / share) {
+            return;
+        }
+        if shared
+            .dir
+            .free_bytes()
+            .is_ok_and(|free| free / 2 > rewritten + REWRITE_OVERHEAD)
         {
             self.asked_at = Some((live, size.total));
             shared.upkeep.ask_to_reclaim();
+        } else if load == Load::Full
+            && self
+                .folded_at
+                .is_none_or(|before| live + GAIN_MIN.max(before / share) <= before)
+        {
+            // Tables are dropped after a fold, and removing large bodies logs too little for one.
+            self.folded_at = Some(live);
+            shared.upkeep.ask_to_fold_all();
         }
     }
 }

@@ -16,8 +16,8 @@ mod busy;
 mod crash;
 mod damage;
 mod disk;
-#[cfg(target_os = "linux")]
 mod dropped_tables;
+#[cfg(target_os = "linux")]
 mod failed_syncs;
 #[cfg(target_os = "linux")]
 mod failing_disk;

@@ -145,6 +145,29 @@ fn a_full_disk_of_small_bodies_gets_space_back_while_most_of_them_stay() {
     assert_eq!((verdict.faults, verdict.messages), (Vec::new(), 61));
 }
 
+#[test]
+fn a_full_disk_gets_space_back_from_a_few_removals_of_large_bodies() {
+    let home = new_home();
+    let store = Arc::new(open(home.path()));
+    let mut rig = Rig::new(Opened(store.clone()));
+    let (q, other) = (rig.define("q"), rig.define("other"));
+    for queue in [&q, &other] {
+        rig.draft(queue).body(vec![b'x'; 2 << 20]).send();
+        store.fold_all().unwrap();
+    }
+    store.close();
+    let before = blob_bytes(home.path());
+    let full = EmbeddedOptions {
+        reserve_bytes: 8 << 20,
+        free_bytes: Some(Arc::new((512_u64 << 10).into())),
+        ..options()
+    };
+    let store = drained(home.path(), full);
+    store.step_disk_guard();
+    assert!(store.step_fold());
+    assert!(blob_bytes(home.path()) < before - (1 << 20));
+}
+
 fn one_row() -> [(Slice, Option<Slice>); 1] {
     [(vec![1_u8].into(), Some(vec![b'x'; SMALL].into()))]
 }
