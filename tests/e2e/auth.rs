@@ -21,6 +21,7 @@ pub(crate) fn run(
 ) -> (i32, String, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_oncue"))
         .args(arguments)
+        .env("XDG_CACHE_HOME", home.path().join("user-cache"))
         .envs(environment.iter().copied())
         .env_remove("ONCUE_TOKEN_FILE")
         .current_dir(home.path())

@@ -337,9 +337,11 @@ fn a_follower_lets_nobody_in_whom_it_or_the_owner_would_refuse() {
     guarded.stop();
     hosts::owner([&open]);
     let guarded = join(&homes[0], &url, "a", &[]);
+    guarded.get("/v1/queues").expect(503);
     assert!(
         guarded
-            .get("/v1/queues")
+            .request("GET", "/v1/queues", &admin, b"")
+            .unwrap()
             .expect(503)
             .json()
             .to_string()
