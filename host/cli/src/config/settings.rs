@@ -165,15 +165,15 @@ pub(crate) const SETTINGS: &[Setting] = &[
     ),
     setting(
         "host-name",
-        "",
+        AUTO,
         SettingKind::OptionalText,
-        "This host's name among those of a shared store. None: MACHINE:PORT.",
+        "This host's name among those of a shared store. auto: MACHINE:PORT.",
     ),
     setting(
         "advertise",
-        "",
+        AUTO,
         SettingKind::OptionalText,
-        "The URL at which the other hosts reach this one. None: where it listens.",
+        "The URL at which the other hosts reach this one. auto: where it listens.",
     ),
     setting(
         "store-reserve",

@@ -54,6 +54,7 @@ pub(super) fn identity(config: &Config, bound: SocketAddr) -> Result<Identity, F
     Ok(Identity {
         name: config
             .optional("host-name")
+            .filter(|name| *name != "auto")
             .map_or_else(usual, str::to_owned),
         url: url(config, bound)?,
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -69,7 +70,7 @@ pub(super) fn machine() -> String {
 
 fn url(config: &Config, bound: SocketAddr) -> Result<String, Failure> {
     let scheme = scheme(config);
-    let Some(text) = config.optional("advertise") else {
+    let Some(text) = config.optional("advertise").filter(|url| *url != "auto") else {
         if bound.ip().is_unspecified() {
             return Err(invalid(format!(
                 "other hosts cannot connect to {bound}; say where they reach this one with \
