@@ -83,7 +83,8 @@ impl Sweep {
     }
 
     /// The next queue, drawn from those that have not had their turn.
-    fn draw(&mut self, random: &mut fastrand::Rng) -> Option<Arc<QueueState>> {
+    #[inline]
+    fn draw(&mut self, random: &mut fastrand::Rng) -> Option<&Arc<QueueState>> {
         while self.at < self.queue_states.len() {
             let drawn = random.usize(self.at..self.queue_states.len());
             if self
@@ -96,7 +97,7 @@ impl Sweep {
             }
             self.queue_states.swap(self.at, drawn);
             self.at += 1;
-            return self.queue_states.get(self.at - 1).cloned();
+            return self.queue_states.get(self.at - 1);
         }
         None
     }
@@ -114,6 +115,7 @@ impl Manager {
                 break;
             };
             if !queue_state.is_idle() {
+                let queue_state = Arc::clone(queue_state);
                 self.sweep_one(&queue_state, now);
             }
         }
