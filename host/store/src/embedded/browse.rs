@@ -9,7 +9,7 @@ use oncue_core::cursor;
 use oncue_core::message::MAX_PRIORITY;
 use oncue_core::names::QueueName;
 
-use super::codec::{IndexRow, Location, PlaceRow, Record};
+use super::codec::{IndexRow, Location, PlaceRow, Record, corrupt};
 use super::engine::Engine;
 use super::index::Index;
 use super::layout::{self, Key, QueueNo, Space};
@@ -295,6 +295,10 @@ impl Index {
             let Some((_, priority, sequence)) = kind.split(&key) else {
                 continue;
             };
+            if sequence == u64::MAX {
+                // No scan could begin behind it.
+                return Err(corrupt(kind.space(), &key, "has an impossible sequence"));
+            }
             if self.held.contains_key(&sequence) {
                 continue;
             }
