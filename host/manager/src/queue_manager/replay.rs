@@ -44,6 +44,8 @@ pub fn replay(recording: Recording, host: Arc<dyn TaskHost>) -> Result<Replayed,
     };
     let session = TaskSession::new(Arc::clone(&manager.shared), queue_state, spec);
     let result = session.play(recording);
-    host.start(session)?;
-    pollster::block_on(result).map_err(|_lost| StartError("the sandbox lost the task".to_owned()))
+    let ended = host.start(session).map(|()| pollster::block_on(result));
+    // Until then, store and manager keep each other alive.
+    manager.shared.store.close();
+    ended?.map_err(|_lost| StartError("the sandbox lost the task".to_owned()))
 }

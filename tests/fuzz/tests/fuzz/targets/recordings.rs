@@ -8,7 +8,7 @@ use oncue_manager::queue_manager::replay;
 
 use super::guest::TASKS;
 use super::guest_script::assemble;
-use crate::harness::{Format, Fuzzer};
+use crate::harness::{Format, Fuzzer, alone, peak_of};
 
 /// A recorded call that was never answered waits until the deadline, in milliseconds.
 const DEADLINE_MAX: u64 = 200;
@@ -33,4 +33,14 @@ fn a_recording_that_is_read_can_be_saved_again_and_replayed() {
             .map(drop)
             .map_err(|error| error.0)
     });
+}
+
+#[test]
+fn a_replay_gives_its_memory_back() {
+    let _turn = alone();
+    let recording = parse(include_str!("../../../seeds/recordings/calls.json")).expect("a seed");
+    let once = || drop(replay(recording.clone(), TASKS.clone()).expect("it is replayed"));
+    once();
+    let ((), peak) = peak_of(|| (0..100).for_each(|_| once()));
+    assert!(peak < 8 << 20, "{peak} bytes");
 }
