@@ -39,6 +39,7 @@ mod bulk;
 mod connections;
 mod console;
 mod content;
+mod dial;
 mod doctor;
 mod error;
 mod exposition;

@@ -4,7 +4,6 @@
 //! where the right process has answered a moment ago; on any other connection a hello goes first.
 //! That is why this is not a general client's pool.
 
-use std::error::Error;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,21 +11,15 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{Request, Uri, header};
-use hyper::client::conn::http1::{Builder, SendRequest};
-use hyper_util::rt::TokioIo;
+use hyper::client::conn::http1::SendRequest;
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tokio::time::error::Elapsed;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::crypto::ring;
-use tokio_rustls::rustls::pki_types::ServerName;
-use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+use tokio_rustls::rustls::RootCertStore;
 
 use super::Process;
 use super::proof::{self, Greeting, HELLO, Secret};
+use crate::dial::{Dialer, Driver, Failed};
 
 /// How long an answer vouches for its connection: less than a crowded host leaves one open.
 pub(super) const FRESH: Duration = Duration::from_millis(250);
@@ -37,29 +30,18 @@ const UNUSED: Duration = Duration::from_secs(10);
 /// For connecting, TLS and the hello together.
 const GREETING_TIME: Duration = Duration::from_secs(3);
 
-/// Headers of an answer; a message's properties are among them.
-const MAX_HEADERS: usize = 512;
-
-type Failed = Box<dyn Error + Send + Sync>;
-
 /// One connection. Dropping it closes it.
 pub(super) struct Link {
     pub(super) sender: SendRequest<Body>,
     pub(super) greeting: Greeting,
     pub(super) answered: Instant,
     nonce: u64,
-    driver: AbortHandle,
-}
-
-impl Drop for Link {
-    fn drop(&mut self) {
-        self.driver.abort();
-    }
+    _driver: Driver,
 }
 
 pub(super) struct Links {
     secret: Secret,
-    tls: TlsConnector,
+    dialer: Dialer,
     /// The one used last stands last.
     idle: Mutex<Vec<Link>>,
     max_idle: usize,
@@ -68,14 +50,9 @@ pub(super) struct Links {
 
 impl Links {
     pub(super) fn new(secret: Secret, roots: RootCertStore, max_idle: usize) -> io::Result<Self> {
-        let tls = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(io::Error::other)?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
         Ok(Self {
             secret,
-            tls: Arc::new(tls).into(),
+            dialer: Dialer::new(Arc::new(roots))?,
             idle: Mutex::default(),
             max_idle,
             has_met_tokens: AtomicBool::new(false),
@@ -147,19 +124,14 @@ impl Links {
 
     async fn connect(&self, to: &Process) -> Result<Link, Failed> {
         let url: Uri = to.identity.url.parse()?;
-        let is_secure = url.scheme_str() == Some("https");
-        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-        let port = url.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
-        let stream = TcpStream::connect((host, port)).await?;
-        stream.set_nodelay(true)?;
-        if !is_secure {
-            return speak_http(stream, to.nonce).await;
-        }
-        let name = ServerName::try_from(host.to_owned())?;
-        let stream = self.tls.connect(name, stream).await.map_err(|error| {
-            format!("{error}; its certificate must name {host}, and ca-file must vouch for it")
-        })?;
-        speak_http(stream, to.nonce).await
+        let (sender, driver) = self.dialer.dial(&url).await?;
+        Ok(Link {
+            sender,
+            greeting: Greeting::default(),
+            answered: Instant::now(),
+            nonce: to.nonce,
+            _driver: driver,
+        })
     }
 
     async fn hello(&self, link: &mut Link) -> Result<(), Failed> {
@@ -185,22 +157,4 @@ fn in_words(to: &Process, opened: Result<Result<Link, Failed>, Elapsed>) -> Resu
     let opened = opened.unwrap_or_else(|_late| Err("it does not answer".into()));
     let (name, url) = (&to.identity.name, &to.identity.url);
     opened.map_err(|error| format!("host \"{name}\" cannot be reached at {url}: {error}"))
-}
-
-async fn speak_http(
-    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    nonce: u64,
-) -> Result<Link, Failed> {
-    let mut builder = Builder::new();
-    let begun = builder
-        .max_headers(MAX_HEADERS)
-        .handshake(TokioIo::new(stream));
-    let (sender, connection) = begun.await?;
-    Ok(Link {
-        sender,
-        greeting: Greeting::default(),
-        answered: Instant::now(),
-        nonce,
-        driver: tokio::spawn(connection).abort_handle(),
-    })
 }
