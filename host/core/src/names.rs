@@ -210,6 +210,16 @@ name_type!(
     TargetName,
     "target"
 );
+name_type!(
+    /// The name of a machine that runs tasks for a host.
+    WorkerName,
+    "worker"
+);
+name_type!(
+    /// The name of a queue manager, and of the channel that reaches it.
+    ManagerName,
+    "manager"
+);
 
 impl From<&QueueName> for TargetName {
     fn from(queue: &QueueName) -> Self {

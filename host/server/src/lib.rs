@@ -14,6 +14,7 @@
 //! | `json_answer` | messages with their bodies as JSON |
 //! | `guard`, `request_span` | request ids, who asks, bounds, panics |
 //! | `front` | on a shared store: holds requests, and forwards them to its owner |
+//! | [`peer`], `dial` | requests to other hosts |
 //! | `origin` | the host's own pages told from foreign ones, behind proxies too |
 //! | `pool` | what requests hold, and each token's share of it |
 //! | `asked` | a request as the audit log has it |
@@ -55,6 +56,7 @@ mod openapi;
 mod origin;
 mod owner;
 mod parsing;
+pub mod peer;
 mod pool;
 mod request_span;
 mod routes;

@@ -41,6 +41,7 @@ use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, RecordKind, Revision,
 
 use backup::Snapshot;
 pub use commit::{Commit, CommitAnswer};
+pub use crc32c::crc32c as checksum;
 pub use error::{CommitError, StoreError};
 use histogram::Distribution;
 

@@ -8,6 +8,7 @@ pub mod error;
 pub mod failures;
 pub mod hosts;
 pub mod idempotency;
+pub mod link;
 pub mod numbers;
 pub mod plugin;
 pub mod port;

@@ -1,0 +1,106 @@
+//! What goes between machines, for workers and channels alike: MessagePack with named fields, then
+//! its CRC-32C. Unknown fields are skipped, so two versions can talk if new fields have defaults.
+
+use std::pin::Pin;
+
+use bytes::Bytes;
+use oncue_store::checksum;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// The media type of what [`encode`] makes.
+pub const MEDIA_TYPE: &str = "application/vnd.oncue.link";
+
+/// Levels of nesting that are read; each takes stack.
+const MAX_DEPTH: usize = 32;
+
+/// The answer of another machine. Whoever waits for it bounds the time.
+pub type Reply<'a> = Pin<Box<dyn Future<Output = Result<Bytes, LinkError>> + Send + 'a>>;
+
+/// Why another machine gave no good answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LinkError {
+    /// The request surely did not arrive.
+    #[error("{0}")]
+    NotSent(String),
+    /// It may have arrived and been carried out, or may still be.
+    #[error("{0}")]
+    Unanswered(String),
+    /// A host answered with an error. Its code tells whether anything may have been done.
+    #[error("{message}")]
+    Refused { code: String, message: String },
+}
+
+/// Bytes that are not what they should be.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct WireError(pub String);
+
+/// Encodes a request or an answer.
+///
+/// # Errors
+/// The value refuses to be serialised.
+pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, WireError> {
+    let mut bytes = rmp_serde::to_vec_named(value).map_err(|error| WireError(error.to_string()))?;
+    bytes.extend(checksum(&bytes).to_le_bytes());
+    Ok(bytes.into())
+}
+
+/// Decodes one.
+///
+/// # Errors
+/// The bytes are damaged, or of another type.
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, WireError> {
+    let whole = bytes
+        .split_last_chunk()
+        .filter(|(content, sum)| checksum(content) == u32::from_le_bytes(**sum));
+    let Some((content, _)) = whole else {
+        return Err(WireError(
+            "the checksum is wrong; check the URL and any proxy on the way".to_owned(),
+        ));
+    };
+    let mut reader = rmp_serde::Deserializer::from_read_ref(content);
+    reader.set_max_depth(MAX_DEPTH);
+    T::deserialize(&mut reader).map_err(|error| {
+        WireError(format!(
+            "{:.200}; run the same version of oncue on both machines",
+            error.to_string()
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[derive(Debug, PartialEq, serde::Deserialize)]
+    struct Older {
+        number: u64,
+    }
+
+    #[test]
+    fn a_field_of_a_later_version_is_skipped() {
+        let bytes = encode(&json!({"later": [1, 2], "number": 7})).expect("encodes");
+        assert_eq!(decode(&bytes), Ok(Older { number: 7 }));
+    }
+
+    #[test]
+    fn every_cut_and_every_changed_byte_is_noticed() {
+        let bytes = encode(&json!({"number": 7})).expect("encodes");
+        for at in 0..bytes.len() {
+            let mut changed = bytes.to_vec();
+            changed[at] ^= 1;
+            assert!(decode::<Older>(&changed).is_err(), "byte {at}");
+            assert!(decode::<Older>(&bytes[..at]).is_err(), "cut at {at}");
+        }
+    }
+
+    #[test]
+    fn deep_nesting_is_refused_even_in_a_skipped_field() {
+        let deep = (0..MAX_DEPTH).fold(Value::Null, |inner, _| json!([inner]));
+        let bytes = encode(&json!({"later": deep, "number": 7})).expect("encodes");
+        assert!(decode::<Older>(&bytes).is_err());
+    }
+}

@@ -1,0 +1,265 @@
+//! The client with which workers and managers call a host.
+//!
+//! It never repeats a request that may have left, follows no redirect and uses no proxy: its
+//! callers must know what may have been done, and where their token goes.
+
+use std::fmt::Display;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use axum::http::{HeaderValue, Method, Request, Response, Uri, header};
+use bytes::Bytes;
+use hyper::body::{Body as _, Frame, Incoming, SizeHint};
+use hyper::client::conn::http1::SendRequest;
+use oncue_core::printable::{is_active, mask_url};
+use oncue_manager::contract::link::{LinkError, MEDIA_TYPE};
+use parking_lot::Mutex;
+use serde::Deserialize;
+use tokio::time::{Instant, timeout};
+use tokio_rustls::rustls::RootCertStore;
+
+use crate::dial::{Dialer, Driver, host_of};
+
+/// For connecting and TLS together.
+const CONNECT_TIME: Duration = Duration::from_secs(5);
+
+/// A connection is used again within this time. An older one may be closing, or forgotten by a
+/// firewall, which would put the next request in doubt.
+const REUSE_TIME: Duration = Duration::from_secs(2);
+
+/// Unused connections that are kept.
+const MAX_IDLE: usize = 64;
+
+/// Bytes of an error's body that are read.
+const MAX_PROBLEM_BYTES: usize = 64 << 10;
+
+/// Characters of it that are passed on.
+const MAX_PROBLEM_CHARACTERS: usize = 1_000;
+
+/// One host. Clones share their connections.
+#[derive(Clone)]
+pub struct Peer(Arc<Inner>);
+
+struct Inner {
+    url: Uri,
+    shown: String,
+    dialer: Dialer,
+    /// With the time of their last answer; the newest stands last.
+    idle: Mutex<Vec<(Instant, Connection)>>,
+}
+
+type Connection = (SendRequest<Body>, Driver);
+
+#[derive(Deserialize)]
+struct Refusal {
+    code: String,
+    detail: String,
+}
+
+impl std::fmt::Debug for Peer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.url())
+    }
+}
+
+impl Peer {
+    /// A client for the host at that URL, which may end in a path that a proxy needs.
+    ///
+    /// # Errors
+    /// What is wrong with the URL.
+    pub fn new(url: &str, roots: Arc<RootCertStore>) -> Result<Self, String> {
+        let shown = url.trim().trim_end_matches('/').to_owned();
+        let parsed = shown.parse::<Uri>().ok().filter(|url| {
+            let authority = url.authority().map(|authority| authority.as_str());
+            matches!(url.scheme_str(), Some("http" | "https"))
+                && !host_of(url).is_empty()
+                && (url.port().is_some() || authority == url.host())
+                && !shown.contains(['@', '?', '#'])
+        });
+        let Some(url) = parsed else {
+            let masked = mask_url(&shown);
+            return Err(format!(
+                "{masked:?} is not the URL of a host; write https://NAME:PORT"
+            ));
+        };
+        Ok(Self(Arc::new(Inner {
+            url,
+            shown,
+            dialer: Dialer::new(roots).map_err(|error| error.to_string())?,
+            idle: Mutex::default(),
+        })))
+    }
+
+    /// Its URL, which holds no secret.
+    #[must_use]
+    pub fn url(&self) -> &str {
+        &self.0.shown
+    }
+
+    /// Whether nobody on the network can read along: TLS, or this machine.
+    #[must_use]
+    pub fn is_private(&self) -> bool {
+        let host = host_of(&self.0.url);
+        self.0.url.scheme_str() == Some("https")
+            || host.eq_ignore_ascii_case("localhost")
+            || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    }
+
+    /// Sends a body of [`MEDIA_TYPE`], or none, and reads the whole answer.
+    ///
+    /// # Errors
+    /// See [`LinkError`].
+    pub async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        token: Option<&str>,
+        body: Bytes,
+        max_answer_bytes: usize,
+    ) -> Result<Bytes, LinkError> {
+        let mut request = Request::builder().method(method).uri(path);
+        if !body.is_empty() {
+            request = request.header(header::CONTENT_TYPE, MEDIA_TYPE);
+        }
+        if let Some(token) = token {
+            let value = HeaderValue::try_from(format!("Bearer {}", token.trim()))
+                .map_err(|_| self.not_sent("the token is not one line of text; copy it again"))?;
+            request = request.header(header::AUTHORIZATION, value);
+        }
+        let request = request.body(Body::from(body));
+        let request = request.map_err(|error| self.not_sent(error))?;
+        let (head, body) = self.send(request).await?.into_parts();
+        if head.status.is_success() {
+            let answer = to_bytes(body, max_answer_bytes).await;
+            return answer.map_err(|error| self.unanswered(error));
+        }
+        let problem = to_bytes(body, MAX_PROBLEM_BYTES).await.unwrap_or_default();
+        Err(match serde_json::from_slice::<Refusal>(&problem) {
+            Ok(refusal) => LinkError::Refused {
+                code: fit_to_show(&refusal.code),
+                message: fit_to_show(&refusal.detail),
+            },
+            Err(_) => self.unanswered(format!(
+                "something else than oncue said {}; check the URL and any proxy on the way",
+                head.status
+            )),
+        })
+    }
+
+    /// Sends a request, of whose URI only path and query count. Any status is an answer.
+    ///
+    /// # Errors
+    /// [`LinkError::NotSent`] or [`LinkError::Unanswered`].
+    pub async fn send(&self, mut request: Request<Body>) -> Result<Response<Body>, LinkError> {
+        self.address(&mut request)
+            .map_err(|error| self.not_sent(error))?;
+        let mut connection = self.connection().await?;
+        let sent = connection.0.try_send_request(request).await;
+        let answer = sent.map_err(|mut error| match error.take_message() {
+            Some(_unsent) => self.not_sent(error.into_error()),
+            None => self.unanswered(error.into_error()),
+        })?;
+        Ok(answer.map(|body| {
+            Body::new(Answer {
+                body,
+                has_ended: false,
+                connection: Some(connection),
+                peer: self.clone(),
+            })
+        }))
+    }
+
+    fn address(&self, request: &mut Request<Body>) -> Result<(), axum::http::Error> {
+        let prefix = self.0.url.path().trim_end_matches('/');
+        let path = request.uri().path_and_query();
+        let path = path.map_or("/", |path| path.as_str());
+        *request.uri_mut() = format!("{prefix}{path}").parse()?;
+        if let Some(authority) = self.0.url.authority() {
+            let host = authority.as_str().parse()?;
+            request.headers_mut().insert(header::HOST, host);
+        }
+        Ok(())
+    }
+
+    async fn connection(&self) -> Result<Connection, LinkError> {
+        let opened = async {
+            while let Some(mut kept) = self.take_idle() {
+                if kept.0.ready().await.is_ok() {
+                    return Ok(kept);
+                }
+            }
+            // Boxed: TLS would enlarge the future of every request.
+            Box::pin(self.0.dialer.dial(&self.0.url)).await
+        };
+        let opened = timeout(CONNECT_TIME, opened).await;
+        opened
+            .unwrap_or_else(|_late| Err("it does not answer".into()))
+            .map_err(|error| self.not_sent(error))
+    }
+
+    fn take_idle(&self) -> Option<Connection> {
+        let mut idle = self.0.idle.lock();
+        idle.retain(|(answered, _)| answered.elapsed() < REUSE_TIME);
+        idle.pop().map(|(_, connection)| connection)
+    }
+
+    fn not_sent(&self, why: impl Display) -> LinkError {
+        LinkError::NotSent(format!("{} cannot be reached: {why}", self.url()))
+    }
+
+    fn unanswered(&self, why: impl Display) -> LinkError {
+        LinkError::Unanswered(format!("{} did not answer: {why}", self.url()))
+    }
+}
+
+/// Another machine's text goes into logs and onto terminals.
+fn fit_to_show(text: &str) -> String {
+    let passive = text.chars().filter(|character| !is_active(*character));
+    passive.take(MAX_PROBLEM_CHARACTERS).collect()
+}
+
+/// The body of an answer. Its connection is kept if it was read to the end, and else closed.
+struct Answer {
+    body: Incoming,
+    has_ended: bool,
+    connection: Option<Connection>,
+    peer: Peer,
+}
+
+impl hyper::body::Body for Answer {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+        self.has_ended = frame.is_none();
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.has_ended || self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for Answer {
+    fn drop(&mut self) {
+        let mut idle = self.peer.0.idle.lock();
+        if self.is_end_stream() && idle.len() < MAX_IDLE {
+            idle.extend(self.connection.take().map(|kept| (Instant::now(), kept)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
