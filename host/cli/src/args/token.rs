@@ -11,6 +11,7 @@ pub(crate) const EXAMPLES: &str = "\
 Examples:
   oncue token create ops --role admin
   oncue token create shop --role application --put orders --get 'invoices.*' --expires 90d
+  oncue token create farm --role application --work 'images.*' --secrets s3-key
   oncue token list
   oncue token revoke shop
 
@@ -74,6 +75,16 @@ pub(crate) struct CreateArgs {
     /// Queues it may bind a process to; * for process definitions too
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) bind: Vec<Pattern>,
+    /// Queues whose tasks it may run as a worker
+    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    pub(crate) work: Vec<Pattern>,
+    /// Queues that another manager may deliver to with it, over a channel
+    #[arg(long, value_name = "PATTERN", value_parser = pattern)]
+    pub(crate) transfer: Vec<Pattern>,
+    /// Secrets that it is sent as a worker; no role gives any
+    #[arg(long, alias = "secret", value_name = "PATTERN", value_parser = pattern)]
+    #[arg(requires = "work")]
+    pub(crate) secrets: Vec<Pattern>,
     /// How long it is good for, such as 90d [default: until it is revoked]
     #[arg(long, value_name = "TIME", value_parser = millis)]
     pub(crate) expires: Option<u64>,

@@ -62,6 +62,9 @@ fn create(context: &Context, args: &CreateArgs, path: &Path) -> Result<(), Failu
             define: args.define.clone(),
             operate: args.operate.clone(),
             bind: args.bind.clone(),
+            work: args.work.clone(),
+            transfer: args.transfer.clone(),
+            secrets: args.secrets.clone(),
         },
     };
     let new = NewToken {
@@ -159,18 +162,8 @@ fn list(context: &Context, path: &Path) -> Result<(), Failure> {
 
 /// The grants that are given, by right.
 fn granted(grants: &Grants) -> Vec<(&'static str, Vec<&str>)> {
-    let lists = [
-        ("put", &grants.put),
-        ("get", &grants.get),
-        ("browse", &grants.browse),
-        ("define", &grants.define),
-        ("operate", &grants.operate),
-        ("bind", &grants.bind),
-    ];
-    let given = lists
-        .into_iter()
-        .filter(|(_, patterns)| !patterns.is_empty());
-    given
+    grants
+        .lists()
         .map(|(right, patterns)| (right, patterns.iter().map(|it| it.as_str()).collect()))
         .collect()
 }

@@ -34,6 +34,10 @@ pub enum Right {
     Operate,
     /// Say which process serves a queue, and define processes: what runs, and what it may reach.
     Bind,
+    /// Run the queue's tasks as a worker: it is sent the messages, the plugin and its state.
+    Work,
+    /// Deliver messages to the queue over a channel, as another manager.
+    Transfer,
     /// See the host: status, ledger, definitions, plugins, tasks, metrics; no message.
     Observe,
     /// Everything else: the audit log, tokens.
@@ -42,13 +46,15 @@ pub enum Right {
 
 impl Right {
     /// Every right.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 10] = [
         Self::Put,
         Self::Get,
         Self::Browse,
         Self::Define,
         Self::Operate,
         Self::Bind,
+        Self::Work,
+        Self::Transfer,
         Self::Observe,
         Self::Admin,
     ];
@@ -63,6 +69,8 @@ impl Right {
             Self::Define => "define",
             Self::Operate => "operate",
             Self::Bind => "bind",
+            Self::Work => "work",
+            Self::Transfer => "transfer",
             Self::Observe => "observe",
             Self::Admin => "admin",
         }
@@ -79,7 +87,7 @@ impl fmt::Display for Right {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
-    /// Everything.
+    /// Every right. No role gives a secret.
     Admin,
     /// Observe, browse, define, operate.
     Operator,
@@ -160,6 +168,12 @@ pub struct Grants {
     pub operate: Vec<Pattern>,
     /// Queues it may bind a process to.
     pub bind: Vec<Pattern>,
+    /// Queues whose tasks it may run as a worker.
+    pub work: Vec<Pattern>,
+    /// Queues it may deliver to over a channel.
+    pub transfer: Vec<Pattern>,
+    /// Secrets whose values it may be sent as a worker.
+    pub secrets: Vec<Pattern>,
 }
 
 impl Grants {
@@ -171,14 +185,23 @@ impl Grants {
             Right::Define => &self.define,
             Right::Operate => &self.operate,
             Right::Bind => &self.bind,
+            Right::Work => &self.work,
+            Right::Transfer => &self.transfer,
             Right::Observe | Right::Admin => &[],
         }
+    }
+
+    /// The lists that are not empty, each with its key in the tokens file.
+    pub fn lists(&self) -> impl Iterator<Item = (&'static str, &[Pattern])> {
+        let rights = Right::ALL.map(|right| (right.as_str(), self.of(right)));
+        let lists = rights.into_iter().chain([("secrets", &*self.secrets)]);
+        lists.filter(|(_, patterns)| !patterns.is_empty())
     }
 
     /// Whether nothing is granted.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        Right::ALL.iter().all(|right| self.of(*right).is_empty())
+        self.lists().next().is_none()
     }
 }
 
@@ -222,6 +245,16 @@ impl Identity {
     #[must_use]
     pub fn may_somewhere(&self, right: Right) -> bool {
         self.role.gives(right) || !self.grants.of(right).is_empty()
+    }
+
+    /// Patterns that match the queues on which it has the right, for the manager to check.
+    #[must_use]
+    pub fn queues(&self, right: Right) -> Vec<Pattern> {
+        if !self.role.gives(right) {
+            return self.grants.of(right).to_vec();
+        }
+        let all = ["*", "oncue.*"].map(Pattern::new);
+        all.into_iter().flatten().collect()
     }
 
     /// Whether it may know that the queue is there, and how it is: with any right on it.

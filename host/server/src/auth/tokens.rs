@@ -137,19 +137,17 @@ struct WrittenGrants {
     operate: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     bind: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    work: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    transfer: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    secrets: Vec<String>,
 }
 
 impl WrittenGrants {
     fn is_empty(&self) -> bool {
-        let lists = [
-            &self.put,
-            &self.get,
-            &self.browse,
-            &self.define,
-            &self.operate,
-            &self.bind,
-        ];
-        lists.into_iter().all(Vec::is_empty)
+        *self == Self::default()
     }
 
     fn read(&self) -> Result<Grants, String> {
@@ -160,6 +158,9 @@ impl WrittenGrants {
             define: patterns("define", &self.define)?,
             operate: patterns("operate", &self.operate)?,
             bind: patterns("bind", &self.bind)?,
+            work: patterns("work", &self.work)?,
+            transfer: patterns("transfer", &self.transfer)?,
+            secrets: patterns("secrets", &self.secrets)?,
         })
     }
 }
@@ -177,6 +178,9 @@ impl From<&Grants> for WrittenGrants {
             define: texts(&grants.define),
             operate: texts(&grants.operate),
             bind: texts(&grants.bind),
+            work: texts(&grants.work),
+            transfer: texts(&grants.transfer),
+            secrets: texts(&grants.secrets),
         }
     }
 }

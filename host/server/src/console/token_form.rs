@@ -12,20 +12,22 @@ use super::form::{Form, back};
 use super::frame::Frame;
 use super::page::{PageError, PageResult, page};
 use super::params::Params;
-use super::tokens::{PATH, audited, check_role, end_of, find, granted, listed, write};
+use super::tokens::{PATH, audited, check_role, end_of, find, joined, listed, write};
 use super::viewer::Viewer;
 use crate::app::App;
 use crate::auth::identity::{Grants, Identity, Right, Role};
 use crate::auth::tokens::{self, NewToken, Token};
 use crate::error::Problem;
 
-const GRANTS: [(Right, &str); 6] = [
+const GRANTS: [(Right, &str); 8] = [
     (Right::Put, "Queues it may put to."),
     (Right::Get, "Queues it may get from."),
     (Right::Browse, "Queues whose messages it may read."),
     (Right::Define, "Queues it may define, alter and delete."),
     (Right::Operate, "Queues it may pause, clear and redrive."),
     (Right::Bind, "Queues it may bind a process to."),
+    (Right::Work, "Queues whose tasks it may run as a worker."),
+    (Right::Transfer, "Queues it may deliver to over a channel."),
 ];
 
 const ROLES: &str = "An application has only its grants. An observer sees the host, but no \
@@ -59,7 +61,7 @@ fn fields(known: Option<&Token>, form: &Params) -> Vec<Field> {
     ];
     fields.extend(GRANTS.map(|(right, hint)| {
         field(right.as_str(), hint, &|it| {
-            granted(&it.identity.grants, right)
+            joined(it.identity.grants.of(right))
         })
     }));
     fields
@@ -80,7 +82,8 @@ impl Draft {
             title,
             "/tokens/define",
         );
-        editor.intro = "Grants are names or patterns between commas, such as: orders, audit.*";
+        editor.intro = "Grants are names or patterns between commas, such as: orders, audit.* \
+                        (secrets are granted only with \"oncue token create\").";
         editor
             .hidden
             .extend(is_new.then(|| ("new", "1".to_owned())));
@@ -112,7 +115,7 @@ impl Draft {
                 .map(|life| life.map(|life| created.saturating_add(life).min(i64::MAX as u64))),
         };
         let expires = expires.map_err(|error| faults.push(format!("\"expires\" {}", error.fact())));
-        let [put, get, browse, define, operate, bind] = GRANTS.map(|(right, _)| {
+        let [put, get, browse, define, operate, bind, work, transfer] = GRANTS.map(|(right, _)| {
             let texts = self.editor.text(right.as_str()).split([',', ' ']);
             let texts: Vec<_> = texts
                 .filter(|it| !it.is_empty())
@@ -121,6 +124,8 @@ impl Draft {
             let read = tokens::patterns(right.as_str(), &texts);
             read.map_err(|fault| faults.push(fault)).unwrap_or_default()
         });
+        // Only `oncue token` grants secrets, or an administrator's token would be a key to all.
+        let secrets = self.known.as_ref().map(|it| &it.identity.grants.secrets);
         let grants = Grants {
             put,
             get,
@@ -128,6 +133,9 @@ impl Draft {
             define,
             operate,
             bind,
+            work,
+            transfer,
+            secrets: secrets.cloned().unwrap_or_default(),
         };
         match (role, expires) {
             (Ok(role), Ok(expires)) if faults.is_empty() => Ok(NewToken {

@@ -7,6 +7,7 @@ use askama::Template;
 use axum::extract::State;
 use axum::response::Response;
 use oncue_core::code::Code;
+use oncue_core::definition::Pattern;
 use oncue_core::time::Timestamp;
 use oncue_manager::{Clock as _, SystemClock};
 
@@ -18,7 +19,7 @@ use super::params::Params;
 use super::viewer::Viewer;
 use crate::app::App;
 use crate::audit::AuditDetail;
-use crate::auth::identity::{Grants, Right, Role};
+use crate::auth::identity::Role;
 use crate::auth::tokens::{self, Token, TokensError};
 use crate::content::off_the_loop;
 use crate::error::Problem;
@@ -28,7 +29,7 @@ pub(super) const PATH: &str = "/tokens";
 struct TokenRow {
     name: String,
     role: &'static str,
-    grants: Vec<(Right, String)>,
+    grants: Vec<(&'static str, String)>,
     created: String,
     expires: String,
     is_over: bool,
@@ -44,9 +45,9 @@ struct TokensPage {
     secret: Option<String>,
 }
 
-/// The patterns of one right, between commas.
-pub(super) fn granted(grants: &Grants, right: Right) -> String {
-    let patterns: Vec<_> = grants.of(right).iter().map(|it| it.as_str()).collect();
+/// Patterns between commas.
+pub(super) fn joined(patterns: &[Pattern]) -> String {
+    let patterns: Vec<_> = patterns.iter().map(Pattern::as_str).collect();
     patterns.join(", ")
 }
 
@@ -58,14 +59,11 @@ pub(super) fn end_of(token: &Token) -> String {
 }
 
 fn row(token: &Token) -> TokenRow {
-    let grants = Right::ALL.map(|right| (right, granted(&token.identity.grants, right)));
+    let grants = token.identity.grants.lists();
     TokenRow {
         name: token.identity.name.clone(),
         role: token.identity.role.as_str(),
-        grants: grants
-            .into_iter()
-            .filter(|(_, text)| !text.is_empty())
-            .collect(),
+        grants: grants.map(|(key, list)| (key, joined(list))).collect(),
         created: format::moment(Timestamp(token.created)),
         expires: end_of(token),
         is_over: token.expires.is_some_and(|end| end <= SystemClock.now().0),

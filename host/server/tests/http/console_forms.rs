@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use oncue_server::auth::identity::{Grants, Role};
+use oncue_server::auth::tokens::Tokens;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
@@ -228,4 +229,26 @@ async fn a_form_keeps_what_others_changed_while_it_was_open() {
     host.apply(&admin, "/define", &form).await.is(303);
     assert_eq!(host.attribute(&admin, "max-tasks").await, 2);
     assert_eq!(host.attribute(&admin, "put").await, "disabled");
+}
+
+#[tokio::test]
+async fn the_console_grants_work_and_transfer_but_neither_adds_nor_drops_a_secret() {
+    let mut grants = Grants {
+        secrets: patterns(&["db-*"]),
+        ..Grants::default()
+    };
+    let (host, admin, _) = Guarded::with(&[("farm", Role::Application, grants.clone())]).await;
+    for (name, status) in [("farm", 303), ("new", 200)] {
+        let form = format!("name={name}&role=application&work=a&transfer=b&secrets=*");
+        host.apply(&admin, "/tokens/define", &form).await.is(status);
+    }
+    host.page(&admin, "/tokens")
+        .await
+        .has("secrets</span> db-*");
+    let tokens = Tokens::read(&Tokens::path(host.folder.path()));
+    let tokens = tokens.expect("readable").expect("a file");
+    (grants.work, grants.transfer) = (patterns(&["a"]), patterns(&["b"]));
+    assert_eq!(tokens.all()[1].identity.grants, grants);
+    grants.secrets.clear();
+    assert_eq!(tokens.all()[2].identity.grants, grants);
 }
