@@ -255,6 +255,39 @@ impl Ledger {
         }
     }
 
+    /// What a reservation would be refused for now; `is_first` as in [`Self::reserve_first`].
+    #[must_use]
+    pub fn lacks(
+        &self,
+        queue: &QueueName,
+        demand: Demand,
+        is_first: bool,
+        now: Timestamp,
+    ) -> Option<Shortage> {
+        self.lacking(
+            queue,
+            Resources::of(demand),
+            Resources::default(),
+            is_first,
+            now,
+        )
+    }
+
+    /// A queue that another machine's ledger has refused waits here too. No refusal is counted.
+    pub fn line_up(&mut self, queue: &QueueName, demand: Demand, is_first: bool, now: Timestamp) {
+        match self.lacks(queue, demand, is_first, now) {
+            None | Some(Shortage::Headroom { .. }) => self.forget(queue),
+            Some(refusal) => self.wait(queue, demand, refusal, now),
+        }
+    }
+
+    /// Whether the queue is among those that [wait](Self::waiting).
+    #[must_use]
+    pub fn is_awaited_by(&self, queue: &QueueName) -> bool {
+        self.waiting.contains_key(queue)
+    }
+
+    #[inline]
     fn lacking(
         &self,
         queue: &QueueName,

@@ -22,6 +22,9 @@ pub use list::Alarm;
 /// what comes and goes while plugins are replaced is none.
 pub const ERROR_GRACE: Millis = 10_000;
 
+/// How long a queue may wait for a worker without an alarm, milliseconds: one may be restarting.
+const WORKER_GRACE: Millis = 30_000;
+
 /// The percent of max-depth to which a queue that was full must fall when nothing says another.
 const FULL_AGAIN: u64 = 80;
 
@@ -190,6 +193,7 @@ impl Watch {
             (Alarm::DepthHigh, depth_high(seen, was_high)),
             (Alarm::QueueFull, queue_full(seen, refused, was_full)),
             (Alarm::HeldByError, self.held_by_error(seen, now)),
+            (Alarm::NoWorker, self.no_worker(seen, now)),
             (Alarm::ParkedMessage, parked(seen)),
             (Alarm::DeadLetter, dead_letter(seen)),
         ];
@@ -251,6 +255,20 @@ impl Watch {
                 seen.queue,
                 waiting(counted),
                 reason.as_str()
+            )
+        })
+    }
+
+    fn no_worker(&self, seen: &AlarmInput<'_>, now: Now) -> Option<String> {
+        let (held, counted) = (seen.facts.held?, seen.facts.counted());
+        let lasts =
+            self.raised & Alarm::NoWorker.bit() != 0 || now.time.since(held.since) >= WORKER_GRACE;
+        (matches!(held.reason, HoldReason::NoWorker(_)) && lasts && counted > 0).then(|| {
+            format!(
+                "queue \"{}\": {} and {}",
+                seen.queue,
+                waiting(counted),
+                held.reason
             )
         })
     }

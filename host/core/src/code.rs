@@ -141,6 +141,15 @@ codes! {
     TriggerRefused = "trigger-refused", Refused;
     /// A demand is larger than the whole capacity of the host, so it could never be met.
     OverCapacity = "over-capacity", Refused;
+    // Workers.
+    /// What the worker says of itself is past a bound, or uses a built-in label.
+    InvalidWorker = "invalid-worker", Invalid;
+    /// Another worker of that name is connected.
+    WorkerNameTaken = "worker-name-taken", Conflict;
+    /// So many workers are connected, or drained, that no other is accepted.
+    TooManyWorkers = "too-many-workers", Refused;
+    /// No worker or host has that name.
+    UnknownMachine = "unknown-machine", Absent;
     // Plugins.
     /// No plugin of that name is in the plugins directory.
     UnknownPlugin = "unknown-plugin", Absent;

@@ -21,6 +21,7 @@ pub mod lineage;
 pub mod message;
 pub mod names;
 pub mod outcome;
+pub mod placement;
 pub mod printable;
 pub mod process_table;
 pub mod quantity;

@@ -206,6 +206,11 @@ name_type!(
     "plugin"
 );
 name_type!(
+    /// What a machine has, and `runs-on` asks for.
+    Label,
+    "label"
+);
+name_type!(
     /// The name of what the handlers of some queues call.
     TargetName,
     "target"

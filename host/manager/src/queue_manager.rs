@@ -6,6 +6,7 @@
 //! and the store is closed. What was owed is owed again at the next start, because owed is
 //! computed.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -14,7 +15,7 @@ use std::time::Duration;
 use oncue_core::admission::{Demand, Ledger, Resources};
 use oncue_core::fairness::Fairness;
 use oncue_core::message::MessageId;
-use oncue_core::names::QueueName;
+use oncue_core::names::{Label, QueueName};
 use oncue_core::process_table::ProcessTable;
 use oncue_core::queue_table::QueueTable;
 use oncue_core::time::Millis;
@@ -37,6 +38,7 @@ use crate::queues::in_flight::{InFlight, Mark};
 use crate::queues::{ManagerState, Phase, StateParts};
 use crate::scheduler::checkpoint::Checkpoint;
 use crate::scheduler::inheritance::Inheritance;
+use crate::scheduler::machines::Machines;
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::retention::Retention;
 use crate::scheduler::rollouts::Rollouts;
@@ -62,6 +64,10 @@ pub struct ManagerConfig {
     pub build: BuildView,
     /// All there is to run tasks with.
     pub capacity: Resources,
+    /// What `runs-on` may ask of this host, beside `host` and its name.
+    pub labels: BTreeSet<Label>,
+    /// Runs every process here, whatever its `runs-on`: for an author's machine.
+    pub ignores_runs_on: bool,
     /// What step 50 reserves for a queue to which nothing is bound.
     pub default_demand: Demand,
     /// Milliseconds between two sweeps.
@@ -104,6 +110,8 @@ impl Default for ManagerConfig {
                 memory: 8 << 30,
                 fuel: 1_000_000_000_000,
             },
+            labels: BTreeSet::new(),
+            ignores_runs_on: false,
             default_demand,
             sweep_period: 1000,
             retention: Retention::default(),
@@ -192,7 +200,14 @@ impl Manager {
         let (plugins, plugin_commands) = mpsc::channel(PLUGIN_COMMANDS);
         let rollouts = Rollouts::new(plugins.clone());
         let handle = Handle::new(Arc::clone(&shared), plugins, config.awaits_plugins);
-        let mut manager = Self::new(config, shared, task_host, checkpoint.alarms, rollouts);
+        let mut manager = Self::new(
+            config,
+            shared,
+            task_host,
+            checkpoint.alarms,
+            rollouts,
+            &handle,
+        );
         manager.take_over(&recovered, &suspects).await?;
         Ok((manager, handle, plugin_commands))
     }
@@ -219,6 +234,7 @@ impl Manager {
         task_host: Arc<dyn TaskHost>,
         alarms: crate::scheduler::alarms::RaisedTimes,
         rollouts: Rollouts,
+        handle: &Handle,
     ) -> Self {
         let (now, random) = (shared.now(), shared.random.fork());
         let ledger = Ledger::new(config.capacity.at_least(config.default_demand))
@@ -233,11 +249,12 @@ impl Manager {
             plugins_awaited: config.awaits_plugins,
             is_upgraded: false,
             ledger,
+            machines: Machines::new(handle.seats.clone(), config.labels, config.ignores_runs_on),
             host: host_state(config.name, config.default_demand),
             running: std::collections::BTreeMap::new(),
             waits: std::collections::BTreeMap::new(),
             resuming: std::collections::VecDeque::new(),
-            behind_suspect: std::collections::BTreeSet::new(),
+            behind_suspect: BTreeSet::new(),
             suspect_turn: SuspectTurn::Free,
             ready: Fairness::default(),
             notes: std::collections::HashMap::new(),

@@ -123,6 +123,7 @@ impl<'a> ActiveRun<'a> {
                 memory: bench.plugin.attributes.memory.saturating_mul(SLOTS.into()),
                 fuel: bench.plugin.attributes.fuel.saturating_mul(SLOTS.into()),
             },
+            ignores_runs_on: true,
             seed: Some(0),
             probe: Some(watch.clone()),
             ..ManagerConfig::default()

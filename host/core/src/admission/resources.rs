@@ -1,5 +1,7 @@
 //! What the ledger counts, and what can be short.
 
+use serde::{Deserialize, Serialize};
+
 use crate::trigger::hold::HoldReason;
 
 /// What a task needs besides its slot.
@@ -12,7 +14,7 @@ pub struct Demand {
 }
 
 /// An amount of all that the ledger counts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resources {
     /// Task slots.
     pub slots: u32,
@@ -51,7 +53,8 @@ impl Resources {
         }
     }
 
-    pub(super) fn plus(self, other: Self) -> Self {
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
         Self {
             slots: self.slots.saturating_add(other.slots),
             memory: self.memory.saturating_add(other.memory),
@@ -117,6 +120,16 @@ pub struct RefusalCounts {
 }
 
 impl RefusalCounts {
+    #[must_use]
+    pub fn plus(self, other: Self) -> Self {
+        Self {
+            slots: self.slots + other.slots,
+            memory: self.memory + other.memory,
+            fuel: self.fuel + other.fuel,
+            headroom: self.headroom + other.headroom,
+        }
+    }
+
     pub(super) fn count(&mut self, refusal: Shortage) {
         match refusal {
             Shortage::Slots { .. } => self.slots += 1,

@@ -82,6 +82,13 @@ alarms! {
     CircuitOpen = "circuit-open",
         "see why (oncue tasks --failed); it ends when a probe succeeds, and oncue target probe \
          {name} tries now";
+    /// Messages wait, and no machine fits their process.
+    NoWorker = "no-worker",
+        "start a worker that fits, undo a drain, or change runs-on; oncue explain {name} says what \
+         each machine lacks";
+    /// A worker has gone without stopping in order.
+    WorkerLost = "worker-lost",
+        "start it again, or mend its line to the host; over after an hour, or when it is drained";
     /// The owner of a shared store cannot reach its database.
     DatabaseUnreachable = "database-unreachable",
         "check the database and the network; hosts go on by themselves when it answers";
@@ -144,6 +151,7 @@ impl Alarm {
             | Self::TokensUnusable
             | Self::ClockStepped
             | Self::CircuitOpen
+            | Self::WorkerLost
             | Self::DatabaseUnreachable
             | Self::NoFollower
             | Self::HostLagging
@@ -162,6 +170,7 @@ impl Alarm {
             Self::DeadLetter => 1 << 7,
             Self::ScheduleRefused => 1 << 8,
             Self::ScheduleUnserved => 1 << 9,
+            Self::NoWorker => 1 << 10,
         }
     }
 }

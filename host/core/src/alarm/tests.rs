@@ -92,6 +92,8 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "clock-stepped",
             "schedule-unserved",
             "circuit-open",
+            "no-worker",
+            "worker-lost",
             "database-unreachable",
             "no-follower",
             "host-lagging",

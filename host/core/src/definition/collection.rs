@@ -8,7 +8,8 @@ use super::limits::{MAX_ENTRIES, MAX_KEY, MAX_VALUE};
 use super::origin::WebOrigin;
 use super::pattern::Pattern;
 use super::raw::Raw;
-use crate::names::PluginName;
+use crate::names::{Label, PluginName};
+use crate::placement::MAX_LABELS;
 
 /// Reads a list item by item, each with its position in the path.
 fn read_list<T>(
@@ -129,6 +130,34 @@ impl ValueKind<Vec<String>> for SecretNames {
 
     fn write(&self, value: &Vec<String>) -> Raw {
         Raw::List(value.iter().map(Raw::text).collect())
+    }
+
+    fn read_flag(&self, text: &str) -> Raw {
+        list_from_flag(text)
+    }
+}
+
+/// A list of labels of machines.
+pub(super) struct Labels;
+
+impl ValueKind<Vec<Label>> for Labels {
+    fn accepts(&self) -> String {
+        "a list of labels".to_owned()
+    }
+
+    fn read(&self, raw: &Raw, reader: &mut Reader) -> Option<Vec<Label>> {
+        let label = |text: &str| Label::new(text).map_err(|error| error.fact());
+        let labels = read_list(raw, &self.accepts(), reader, label)?;
+        if labels.len() > MAX_LABELS {
+            let count = labels.len();
+            reader.fault(format!("has {count} entries; use at most {MAX_LABELS}"));
+            return None;
+        }
+        Some(labels)
+    }
+
+    fn write(&self, value: &Vec<Label>) -> Raw {
+        Raw::List(value.iter().map(Label::as_str).map(Raw::text).collect())
     }
 
     fn read_flag(&self, text: &str) -> Raw {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::attributes::{AttributeInfo, Change, Patch, attributes, flatten, nest};
-use super::collection::{Origins, Patterns, SecretNames, TextTable};
+use super::collection::{Labels, Origins, Patterns, SecretNames, TextTable};
 use super::fault::{Fault, Reader, list_faults};
 use super::kind::{
     FileName, Integer, Millis, MillisOrNever, OptionalName, Size, Text, Unit, ValueKind, Word,
@@ -16,7 +16,8 @@ use super::origin::WebOrigin;
 use super::pattern::Pattern;
 use super::raw::Raw;
 use super::words::{Recordings, Style};
-use crate::names::QueueName;
+use crate::names::{Label, QueueName};
+use crate::placement::WORKER;
 use crate::quantity::{format_bytes, format_count, format_millis};
 use crate::rollout::Policy;
 
@@ -105,6 +106,8 @@ pub struct ProcessAttributes {
     pub environment_data: String,
     /// Free text for the trigger message.
     pub user_data: String,
+    /// Labels that a machine must have to run its tasks.
+    pub runs_on: Vec<Label>,
     /// How a new version takes over.
     pub rollout: Policy,
     /// What the handler may reach.
@@ -134,6 +137,7 @@ impl Default for ProcessAttributes {
             output: None,
             environment_data: String::new(),
             user_data: String::new(),
+            runs_on: Vec::new(),
             rollout: Policy::default(),
             grants: Grants::default(),
             config: BTreeMap::new(),
@@ -155,6 +159,11 @@ impl ProcessAttributes {
                 "is {deadline}, past task-deadline {task}; lower it or raise task-deadline"
             );
             faults.push(Fault::new("deadline", message));
+        }
+        if self.is_host_only() && self.runs_on.iter().any(|label| label.as_str() == WORKER) {
+            let message =
+                "has both host and worker, and no machine is both; leave it empty for any";
+            faults.push(Fault::new("runs-on", message));
         }
         faults
     }
@@ -247,6 +256,9 @@ attributes! {
         "Free text that the handler finds in the trigger message.";
     user_data = user_data: String, "user-data", TEXT, "",
         "More free text that the handler finds in the trigger message.";
+    runs_on = runs_on: Vec<Label>, "runs-on", Labels, "[]",
+        "Labels that a machine must all have to run the tasks. Built in are host, worker and each \
+         machine's name. If empty, any machine.";
     rollout_share = rollout.share: u8, "rollout.share", Integer { min: 0, max: 100 }, "0",
         "The percentage of messages that a new version of the plugin gets until it is promoted. \
          With 0 a new version takes over at once, and a rollout that has begun is paused.";

@@ -161,6 +161,7 @@ pub(crate) fn condition_of(reason: &HoldReason, trigger: TriggerType) -> &'stati
         HoldReason::InsufficientMemory { .. }
         | HoldReason::InsufficientHostMemory { .. }
         | HoldReason::InsufficientFuel { .. }
+        | HoldReason::NoWorker(_)
         | HoldReason::NoTaskSlot { .. } => "resources",
     }
 }

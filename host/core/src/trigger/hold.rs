@@ -104,6 +104,8 @@ pub enum HoldReason {
         /// How many there are.
         slots: u32,
     },
+    /// No machine could run the task, however idle; the text says why of each.
+    NoWorker(String),
     /// The queue names no process definition, or one that is not defined.
     NoProcess(Option<ProcessName>),
     /// The process definition's component is not in the plugins directory.
@@ -181,6 +183,7 @@ names! {
     Self::InsufficientMemory { .. } | Self::InsufficientHostMemory { .. } => "insufficient-memory",
     Self::InsufficientFuel { .. } => "insufficient-fuel",
     Self::NoTaskSlot { .. } => "no-task-slot",
+    Self::NoWorker(_) => "no-worker",
     Self::NoProcess(_) => "no-process",
     Self::ComponentMissing(_) => "component-missing",
     Self::ComponentCompiling(_) => "component-compiling",
@@ -221,6 +224,7 @@ impl HoldReason {
                 | Self::InsufficientHostMemory { .. }
                 | Self::InsufficientFuel { .. }
                 | Self::NoTaskSlot { .. }
+                | Self::NoWorker(_)
         )
     }
 }

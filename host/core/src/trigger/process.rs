@@ -42,6 +42,8 @@ pub struct Ask<'a> {
     pub now: Timestamp,
     /// Identity of the task, should one be started. Used up only when step 58 is passed.
     pub task: TaskId,
+    /// Why no machine fits, if none does: step 50 then asks no ledger.
+    pub unplaced: Option<&'a HoldReason>,
 }
 
 /// What the caller's closure starts (step 64).
@@ -70,7 +72,7 @@ pub enum End {
     InsufficientResources(Shortage),
     /// A second trigger process is running for the queue (56).
     AlreadyInProcess,
-    /// The start was held at 60 or 62, or failed at 64.
+    /// The start was held at 52 for want of a machine, at 60 or 62, or failed at 64.
     Held {
         step: Step,
         reason: HoldReason,
@@ -208,6 +210,9 @@ impl Process<'_> {
             ..
         } = *self.ask;
         self.trace.pass(Step::CheckResources);
+        if let Some(reason) = self.ask.unplaced {
+            return self.wait_for_machine(&mut pending, reason);
+        }
         let bound = self
             .attributes
             .process
@@ -261,6 +266,7 @@ impl Process<'_> {
             processes,
             now,
             task,
+            ..
         } = *self.ask;
         self.trace.pass(Step::FindProcess);
         let bound = self.attributes.process.as_ref();
@@ -336,6 +342,18 @@ impl Process<'_> {
                 retry_at: held.retry_at,
             },
             (None, None) => unreachable!("a stop without a refusal is a hold"),
+        }
+    }
+
+    #[cold]
+    fn wait_for_machine(&mut self, pending: &mut Pending<'_>, reason: &HoldReason) -> End {
+        let (step, refire) = (Step::NoResources, self.attributes.refire_interval);
+        self.trace.pass(step);
+        pending.hold(step, reason.clone(), refire, self.ask.now);
+        End::Held {
+            step,
+            reason: reason.clone(),
+            retry_at: self.ask.now.after(refire),
         }
     }
 

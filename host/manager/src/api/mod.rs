@@ -25,6 +25,7 @@ use crate::contract::status::{
 use crate::observe::alarm_counts::AlarmCount;
 use crate::queues::event::InboxRefused;
 use crate::queues::{ManagerState, Phase, QueueState};
+use crate::tasks::seats::Seats;
 
 mod backups;
 mod bulk;
@@ -48,6 +49,7 @@ mod search;
 mod targets;
 mod tasks;
 mod versions;
+mod workers;
 
 pub use dead_letters::{DeadLetterFilter, DeadLettersDone, MAX_DEAD_LETTERS, MAX_REDRIVE};
 pub use failures::Failure;
@@ -69,6 +71,7 @@ pub use tasks::{MAX_TASKS, TaskFilter};
 pub struct Handle {
     pub(crate) shared: Arc<ManagerState>,
     plugins: mpsc::Sender<PluginCommand>,
+    pub(crate) seats: Arc<Seats>,
     /// Whether a plugins directory answers those commands.
     has_directory: bool,
     ignored_files: Arc<parking_lot::Mutex<Vec<IgnoredFile>>>,
@@ -100,6 +103,7 @@ impl Handle {
         Self {
             shared,
             plugins,
+            seats: Arc::default(),
             has_directory,
             ignored_files: Arc::default(),
             lease_locks: Arc::default(),

@@ -16,7 +16,9 @@ use super::status::{
     StatusView, VisibleQueues,
 };
 use super::target::{CircuitAction, TargetView, TargetsView};
+use super::task::ComponentVersion;
 use super::task_record::TaskRecord;
+use super::worker::{WorkerRights, WorkersView};
 
 /// Where an answer goes. Dropped unanswered when the manager has ended.
 pub type Answer<T> = oneshot::Sender<T>;
@@ -87,6 +89,14 @@ pub enum Command {
     /// The host in numbers.
     Status(Answer<StatusView>),
     Ledger(Answer<LedgerView>),
+    /// The machines that run tasks.
+    Workers(Answer<WorkersView>),
+    /// Take a machine out, or back in.
+    Drain(String, bool, Answer<Result<WorkersView, ApiError>>),
+    /// The version of a digest, if such a worker may fetch it.
+    WorkerComponent(WorkerRights, String, Answer<Option<ComponentVersion>>),
+    /// Whether such a worker may fetch a secret.
+    WorkerSecret(WorkerRights, String, Answer<bool>),
     /// What a monitoring system wants to know of all together.
     Metrics(Answer<LoopView>),
     /// What it wants to know of some queues.
@@ -118,6 +128,7 @@ impl Command {
                 | Self::DeleteProcess(..)
                 | Self::Apply(..)
                 | Self::Pause(..)
+                | Self::Drain(..)
                 | Self::Trigger(..)
                 | Self::Circuit(..)
                 | Self::Plugin(..)

@@ -23,5 +23,6 @@ pub mod task;
 pub mod task_record;
 pub mod time;
 pub(crate) mod trace_headers;
+pub mod worker;
 
 pub use oncue_store::{clock, cluster, random};

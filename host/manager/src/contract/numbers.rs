@@ -12,6 +12,7 @@ use oncue_core::time::Millis;
 use super::rollout::RolloutView;
 use super::status::{LedgerView, StatusView};
 use super::target::TargetView;
+use super::worker::WorkerView;
 
 /// What tasks of one process definition did.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,6 +42,8 @@ pub struct LoopView {
     pub status: StatusView,
     /// What may run, and what runs.
     pub ledger: LedgerView,
+    /// The machines that run tasks.
+    pub workers: Vec<WorkerView>,
     /// What handlers call.
     pub targets: Vec<TargetView>,
     /// Starts refused, by what they wanted.

@@ -1,7 +1,7 @@
 //! What a task did, as it is kept and shown.
 
 use oncue_core::message::MessageId;
-use oncue_core::names::{ProcessName, QueueName};
+use oncue_core::names::{ProcessName, QueueName, WorkerName};
 use oncue_core::outcome::Outcome;
 use oncue_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -41,6 +41,9 @@ pub struct TaskRecord {
     pub plugin: String,
     /// Digest of the component that ran.
     pub digest: String,
+    /// Where it ran; `None` on the host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub worker: Option<WorkerName>,
     /// How it ended; `None` while it runs.
     pub outcome: Option<Outcome>,
     /// Why, in a sentence, when there is more to say than the outcome.

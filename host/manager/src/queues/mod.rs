@@ -94,10 +94,10 @@ pub struct ManagerState {
     pub alarm_counts: AlarmCounts,
     /// What happens, for whoever watches.
     pub events: broadcast::Sender<HostEvent>,
-    /// True while some queue is held at step 52 for want of slots, memory or fuel: ends quanta.
+    /// True while some queue is held at step 52 for want of room on the host: ends quanta.
     pub starved: AtomicBool,
-    /// Tasks that are on a processor at the same time, at most.
-    pub(crate) workers: usize,
+    /// Tasks that are on a processor at the same time, at most, on all machines together.
+    pub(crate) workers: AtomicUsize,
     /// How soon a task that is started calls its handler.
     pub(crate) begins_in: Duration,
     /// Tasks in process, of all queues.
@@ -207,7 +207,7 @@ impl ManagerState {
             alarm_counts: AlarmCounts::default(),
             events: broadcast::channel(EVENT_BACKLOG).0,
             starved: AtomicBool::new(false),
-            workers,
+            workers: AtomicUsize::new(workers),
             begins_in,
             running: AtomicUsize::new(0),
             about_to_poll: AtomicUsize::new(0),

@@ -8,6 +8,7 @@ use oncue_core::quantity::{format_bytes, format_count, number_of};
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::HoldReason;
 
+use super::machines::Place;
 use super::main_loop::{ActiveTask, Manager};
 use crate::contract::status::VisibleQueues;
 
@@ -76,11 +77,18 @@ impl Manager {
             _ => return String::new(),
         };
         let mut text = String::new();
-        let holders = self.largest_holders(resource, seen);
+        let mut places: Vec<_> = self.places().collect();
+        places.retain(|place| self.ledger_at(*place).is_awaited_by(queue));
+        if places.is_empty() {
+            places.push(Place::Host);
+        }
+        let holders = self.largest_holders(resource, &places, seen);
         if !holders.is_empty() {
             text.push_str(&format!("; held by {}", holders.join(", ")));
         }
-        if let Some((longest, _)) = self.ledger.starved(now)
+        if let Some((longest, _)) = places
+            .iter()
+            .find_map(|it| self.ledger_at(*it).starved(now))
             && longest != queue
             && seen.has(longest)
         {
@@ -88,16 +96,27 @@ impl Manager {
                 "; queue \"{longest}\" has waited longer and comes first"
             ));
         }
-        text.extend(setting.map(|name| format!("; the host's setting \"{name}\" gives more")));
+        let whose = if places == [Place::Host] {
+            "the host's"
+        } else {
+            "a machine's"
+        };
+        text.extend(setting.map(|name| format!("; {whose} setting \"{name}\" gives more")));
         text
     }
 
-    fn largest_holders(&self, resource: Resource, seen: &VisibleQueues) -> Vec<String> {
+    fn largest_holders(
+        &self,
+        resource: Resource,
+        places: &[Place],
+        seen: &VisibleQueues,
+    ) -> Vec<String> {
         let amount = |task: &ActiveTask| match resource {
+            _ if !places.contains(&task.place) => 0,
             // Also of a task that has lent its slot: it keeps its instance.
             Resource::Slots => 1,
-            Resource::Memory => self.ledger.holding(&task.grant).memory,
-            Resource::Fuel => self.ledger.holding(&task.grant).fuel,
+            Resource::Memory => self.ledger_at(task.place).holding(&task.grant).memory,
+            Resource::Fuel => self.ledger_at(task.place).holding(&task.grant).fuel,
         };
         let mut processes: BTreeMap<&ProcessName, Holding<'_>> = BTreeMap::new();
         let mut others = Holding::default();

@@ -6,7 +6,7 @@
 //! its own.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
@@ -21,6 +21,7 @@ use oncue_core::trigger::process::HostState;
 use oncue_core::trigger::{TaskId, Trace};
 
 use super::alarms::Alarms;
+use super::machines::{Machines, Place};
 use super::orders::Orders;
 use super::retention::Retention;
 use super::schedules::Schedules;
@@ -41,6 +42,8 @@ pub const MAX_SLEEP: Millis = 1000;
 pub(crate) struct ActiveTask {
     pub(crate) queue: QueueName,
     pub(crate) process: ProcessName,
+    /// The machine that runs it, and of whose ledger its grant is.
+    pub(crate) place: Place,
     pub(crate) grant: Grant,
     /// Not the owner: a session that its host has lost must be seen to end.
     pub(crate) session: Weak<TaskSession>,
@@ -84,13 +87,14 @@ pub struct Manager {
     pub(crate) plugins_awaited: bool,
     /// The run before this one was of version 0.1.0.
     pub(crate) is_upgraded: bool,
+    /// The host's own; each worker has another.
     pub(crate) ledger: Ledger,
+    pub(crate) machines: Machines,
     pub(crate) host: HostState,
     pub(crate) running: BTreeMap<TaskId, ActiveTask>,
     /// Tasks that wait for a reply, and the queue that it must come from.
     pub(crate) waits: BTreeMap<TaskId, QueueName>,
-    /// Tasks whose reply is there and that want their slot back, in order.
-    pub(crate) resuming: VecDeque<(TaskId, Option<Answer<()>>)>,
+    pub(crate) resuming: super::requesters::Resuming,
     /// Queues whose next message is a suspect while another suspect is in flight.
     pub(crate) behind_suspect: BTreeSet<QueueName>,
     pub(crate) suspect_turn: super::suspects::SuspectTurn,
@@ -131,7 +135,8 @@ impl Drop for Manager {
     /// What still runs has outlived its manager: its grants end with the ledger.
     fn drop(&mut self) {
         while let Some((_, running)) = self.running.pop_first() {
-            self.ledger.give_back(running.grant);
+            let ledger = self.machines.ledger(running.place, &mut self.ledger);
+            ledger.give_back(running.grant);
         }
     }
 }
@@ -150,6 +155,7 @@ impl Manager {
         for queue_state in &dirty {
             self.absorb(queue_state, now);
         }
+        self.follow_workers(now);
         let mut begun = Vec::new();
         for event in events.drain(..) {
             self.handle(event, now, &mut begun);
@@ -181,7 +187,9 @@ impl Manager {
             self.forget_past_alarms(now);
             self.checkpoint_if_due(now);
             self.lend_fuel_of_waiting();
+            self.sweep_machines(now);
         }
+        self.follow_workers(now);
         while let Some(queue) = self.ready.next() {
             self.ask(&queue, now);
         }

@@ -14,6 +14,7 @@ mod failure_views;
 pub(crate) mod holders;
 pub(crate) mod host_alarms;
 pub mod inheritance;
+pub(crate) mod machines;
 pub mod main_loop;
 pub mod numbers;
 pub(crate) mod orders;

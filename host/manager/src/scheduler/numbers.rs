@@ -20,8 +20,9 @@ impl Manager {
         let mut view = LoopView {
             status,
             ledger: self.ledger_view(),
+            workers: self.workers_view(self.now()).workers,
             targets: self.targets_view(self.now()).targets,
-            refused: self.ledger.refused(),
+            refused: self.refusals(),
             counts: Counts::NOTHING,
             counted: 0,
             owed: 0,

@@ -90,7 +90,7 @@ impl Manager {
     }
 
     /// Whether a task runs another version than its process would start now.
-    fn is_outdated(&self, running: &ActiveTask) -> bool {
+    pub(super) fn is_outdated(&self, running: &ActiveTask) -> bool {
         let entry = self.processes.get(&running.process);
         let current = entry.and_then(|entry| entry.version(&running.process).ok());
         running.session.upgrade().is_some_and(|session| {

@@ -35,6 +35,7 @@ impl Manager {
         in_flight: &[Mark],
     ) -> Result<(), ApiError> {
         self.recover(recovered)?;
+        self.recover_drained(recovered)?;
         self.notice_upgrade(recovered);
         self.refresh_components();
         attach(self);

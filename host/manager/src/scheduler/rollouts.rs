@@ -106,6 +106,12 @@ impl Rollouts {
         entry.obstacle.is_none().then_some(&entry.rollout)
     }
 
+    /// The version that gets a share of the plugin's messages.
+    pub(crate) fn next_of(&self, plugin: &PluginName) -> Option<&ComponentVersion> {
+        let entry = self.all.get(plugin)?;
+        entry.obstacle.is_none().then_some(&entry.rollout.next)
+    }
+
     /// Has a task that is about to start take part in its plugin's rollout.
     pub(crate) fn enrol(&self, session: &TaskSession) {
         if let Some(rollout) = self.of(session) {

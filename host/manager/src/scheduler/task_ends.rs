@@ -58,22 +58,19 @@ impl Manager {
         if self.leave_target(record.id, &running.queue, now) {
             gate_end.found_nothing |= outcome == Outcome::NoProgress;
         }
+        if self.machines.is_in_use {
+            self.leave_machine(record.id, &running, &mut gate_end, now);
+        }
+        let ledger = self.machines.ledger(running.place, &mut self.ledger);
         match self.queues.get_mut(&running.queue) {
             Some(entry) => {
-                trigger::finish(
-                    entry,
-                    &mut self.ledger,
-                    record.id,
-                    running.grant,
-                    &gate_end,
-                    now,
-                );
+                trigger::finish(entry, ledger, record.id, running.grant, &gate_end, now);
             }
-            None => self.ledger.give_back(running.grant),
+            None => ledger.give_back(running.grant),
         }
         self.write_control(&running.queue);
         self.ready.charge(&running.queue, record.cost.fuel);
-        self.capacity_freed();
+        self.capacity_freed(running.place);
         if !canary("task-end-asks-no-rule") {
             self.ready.push(&running.queue);
         }
@@ -136,7 +133,7 @@ impl Manager {
                 manager = self.shared.name, queue = %record.queue, process = %record.process,
                 version = record.digest, task = %record.id,
                 message = record.messages.last().map(|last| tracing::field::display(last.id)),
-                trace = record.trace,
+                trace = record.trace, worker = record.worker.as_ref().map(|it| it.as_str()),
                 outcome = outcome.as_str(), detail = record.detail.as_deref().unwrap_or(""),
                 "a task failed"
             );

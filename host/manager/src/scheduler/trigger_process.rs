@@ -10,18 +10,24 @@ use oncue_core::definition::TriggerType;
 use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
-use oncue_core::trigger::process::{Ask, End};
+use oncue_core::trigger::process::{Ask, End, Report};
 use oncue_core::trigger::{Step, TaskId, Trace};
 use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_store::Store;
 
+use super::machines::Place;
+use super::machines::placing::Choice;
 use super::main_loop::{ActiveTask, Manager};
 use crate::contract::status::HostEvent;
 use crate::contract::task::TaskSpec;
+use crate::queues::QueueState;
 use crate::tasks::TaskSession;
 
 /// Reasons to hold that are kept of one queue between two triggers, for traces.
 const MAX_HELD: usize = 16;
+
+/// The session of a task that reached step 64, and its machine.
+type Begun = Option<(Place, Arc<TaskSession>)>;
 
 impl Manager {
     /// Asks the rule for one queue and performs the trigger process if it fires.
@@ -29,37 +35,68 @@ impl Manager {
         let Some(queue_state) = self.shared.queue_state(queue) else {
             return;
         };
-        let Some(entry) = self.queues.get_mut(queue) else {
-            return;
-        };
         if self.orders.is_frozen(queue) {
             return;
         }
-        self.asked += 1;
-        look_at_times(entry, self.shared.store.as_ref());
         if let Some(headroom) = &self.headroom {
             self.ledger.set_headroom(headroom());
         }
-        let Self {
-            shared,
-            task_host,
-            processes,
-            ledger,
-            host,
-            notes,
-            next_task,
-            ..
-        } = self;
+        let mut choice = None;
+        if self.machines.is_in_use
+            && let Some(entry) = self.queues.get_mut(queue)
+        {
+            look_at_times(entry, self.shared.store.as_ref());
+            choice = self.choose(queue, now);
+        }
+        let mut begun = None;
+        let Some(report) = self.run_steps(&queue_state, choice.as_mut(), &mut begun, now) else {
+            return;
+        };
+        if self.machines.is_in_use {
+            self.after_placing(queue, choice, &report.end, now);
+        }
+        let trace = report.trace;
+        if trace.has(Step::SetIndicator) {
+            // Used up, whether or not a task came of it: an id never means two starts.
+            self.next_task = TaskId(self.next_task.0 + 1);
+        }
+        if let (End::Held { .. }, Some((_, session))) = (&report.end, &begun) {
+            session.abandon();
+        }
+        tracing::debug!(%queue, %trace, "asked");
+        self.write_control(queue);
+        self.after_asking(queue, report.end, trace, begun, now);
+    }
+
+    /// The trigger process on the chosen machine, or on the host.
+    #[inline]
+    fn run_steps(
+        &mut self,
+        queue_state: &Arc<QueueState>,
+        choice: Option<&mut Choice>,
+        begun: &mut Begun,
+        now: Timestamp,
+    ) -> Option<Report> {
+        let (queue, shared, notes) = (&queue_state.name, &self.shared, &self.notes);
+        let entry = self.queues.get_mut(queue)?;
+        self.asked += 1;
+        // Never twice: the rule must see what the choice has seen.
+        if !self.machines.is_in_use {
+            look_at_times(entry, shared.store.as_ref());
+        }
+        let site = self
+            .machines
+            .site(choice, &mut self.ledger, self.task_host.as_ref());
         let ask = Ask {
-            host,
-            processes,
+            host: &self.host,
+            processes: &self.processes,
             now,
-            task: *next_task,
+            task: self.next_task,
+            unplaced: site.unplaced,
         };
         let queue_attributes = Arc::clone(&entry.attributes);
-        let mut begun: Option<Arc<TaskSession>> = None;
         let (targets, ready) = (&mut self.targets, &mut self.ready);
-        let report = targets.run(entry, ledger, ready, &ask, |start, target| {
+        let report = targets.run(entry, site.ledger, ready, &ask, |start, target| {
             let spec = TaskSpec {
                 id: start.task,
                 queue: queue.clone(),
@@ -69,30 +106,20 @@ impl Manager {
                 component: start.version.clone(),
                 trigger: start.message.clone(),
             };
-            let session = TaskSession::new(Arc::clone(shared), Arc::clone(&queue_state), spec);
-            self.rollouts.enrol(&session);
+            let session = TaskSession::new(Arc::clone(shared), Arc::clone(queue_state), spec);
             if let Some(event) = notes.get(queue).and_then(|note| note.changed) {
                 session.begun_by(event);
             }
             if let Some(target) = target {
                 session.target.get_or_init(|| Arc::clone(target));
             }
-            begun = Some(Arc::clone(&session));
-            task_host.start(session).map_err(|error| error.to_string())
+            *begun = Some((site.place, Arc::clone(&session)));
+            let started = site.starter.start(session, &self.rollouts);
+            started.map_err(|error| error.to_string())
         });
-        let trace = report.trace;
-        if trace.has(Step::SetIndicator) {
-            // Used up, whether or not a task came of it: an id never means two starts.
-            self.next_task = TaskId(self.next_task.0 + 1);
-        }
-        if let (End::Held { .. }, Some(session)) = (&report.end, &begun) {
-            session.abandon();
-        }
         let wakes = wakes_on_messages(&report.end, entry.attributes.trigger);
-        tracing::debug!(%queue, %trace, "asked");
-        self.shared.set_wakes_on_messages(&queue_state, wakes);
-        self.write_control(queue);
-        self.after_asking(queue, report.end, trace, begun, now);
+        shared.set_wakes_on_messages(queue_state, wakes);
+        Some(report)
     }
 
     fn after_asking(
@@ -100,7 +127,7 @@ impl Manager {
         queue: &QueueName,
         end: End,
         trace: Trace,
-        begun: Option<Arc<TaskSession>>,
+        begun: Begun,
         now: Timestamp,
     ) {
         let acted = trace.has(Step::CompleteTrigger);
@@ -168,10 +195,10 @@ impl Manager {
         task: TaskId,
         grant: oncue_core::admission::Grant,
         trace: Trace,
-        begun: Option<Arc<TaskSession>>,
+        begun: Begun,
         now: Timestamp,
     ) {
-        let Some(session) = begun else {
+        let Some((place, session)) = begun else {
             self.ledger.give_back(grant);
             return;
         };
@@ -193,6 +220,7 @@ impl Manager {
         let running = ActiveTask {
             queue: queue.clone(),
             process: process.clone(),
+            place,
             grant,
             session: Arc::downgrade(&session),
             trace,
@@ -252,6 +280,8 @@ fn wakes_on_messages(end: &End, trigger: TriggerType) -> bool {
     match end {
         // A start of type first waits for the one under way, however many messages there are.
         End::NextQueue { reason, .. } => reason.wakes_on_messages(trigger == TriggerType::First),
+        // No message brings a worker.
+        End::Held { step, .. } => *step != Step::NoResources,
         _ => true,
     }
 }

@@ -18,8 +18,8 @@ use super::main_loop::Manager;
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
 use crate::contract::status::{
-    ConditionView, Explanation, LedgerView, ProcessView, QueueFilter, QueuePage, QueuePlace,
-    QueueSort, QueueView, RefusalsView, ResourcesView, StatusView, VisibleQueues,
+    ConditionView, Explanation, ProcessView, QueueFilter, QueuePage, QueuePlace, QueueSort,
+    QueueView, StatusView, VisibleQueues,
 };
 use crate::contract::task_record::TaskRecord;
 use crate::queues::Phase;
@@ -72,25 +72,24 @@ impl Manager {
             Command::Handlers(queues, answer) => {
                 let _ = answer.send(self.handlers(queues.as_ref()));
             }
-            Command::Running(answer) => {
-                let _ = answer.send(self.running_records());
-            }
-            Command::Status(answer) => {
-                let _ = answer.send(self.status_view(now));
-            }
-            Command::Ledger(answer) => {
-                let _ = answer.send(self.ledger_view());
-            }
+            Command::Running(answer) => drop(answer.send(self.running_records())),
+            Command::Status(answer) => drop(answer.send(self.status_view(now))),
+            Command::Ledger(answer) => drop(answer.send(self.ledger_view())),
             Command::Metrics(answer) => {
                 let _ = answer.send(self.loop_view(self.status_view(now)));
             }
             Command::QueueMetrics(wanted, answer) => {
                 let _ = answer.send(self.queues_view(&wanted));
             }
-            Command::Alarms(answer) => {
-                let _ = answer.send(self.alarms_view());
-            }
+            Command::Alarms(answer) => drop(answer.send(self.alarms_view())),
             Command::Targets(answer) => drop(answer.send(self.targets_view(now))),
+            Command::Workers(answer) => drop(answer.send(self.workers_view(now))),
+            Command::WorkerComponent(rights, digest, answer) => {
+                let _ = answer.send(self.worker_component(&rights, &digest));
+            }
+            Command::WorkerSecret(rights, secret, answer) => {
+                let _ = answer.send(self.worker_secret(&rights, &secret));
+            }
             Command::UntilIdle(answer) => self.idle_waiters.push(answer),
             // Orders are done in `definitions`.
             _ => {}
@@ -283,6 +282,7 @@ impl Manager {
             sentence: self.sentence(name, &explained.verdict, seen, now),
             conditions: conditions
                 .chain(self.served_condition(entry))
+                .chain(self.machine_condition(entry, now))
                 .chain(self.owner_condition())
                 .collect(),
             last_trace: note.trace.numbers(),
@@ -309,6 +309,7 @@ impl Manager {
             Verdict::Hold { reason, until } => (reason, until),
         };
         let mut sentence = format!("queue \"{name}\" is held: {}", self.reason_text(reason));
+        sentence.extend(self.machines_of(name, reason, now));
         sentence.push_str(&self.holders(name, reason, seen, now));
         if self.behind_suspect.contains(name) {
             sentence.push_str(
@@ -401,31 +402,6 @@ impl Manager {
             syncs: store.syncs,
         }
     }
-
-    pub(crate) fn ledger_view(&self) -> LedgerView {
-        let mut by_process: BTreeMap<String, ResourcesView> = BTreeMap::new();
-        for running in self.running.values() {
-            let held = self.ledger.holding(&running.grant);
-            let sum = by_process.entry(running.process.to_string()).or_default();
-            sum.slots += 1;
-            sum.memory += held.memory;
-            sum.fuel = sum.fuel.saturating_add(held.fuel);
-        }
-        let refused = self.ledger.refused();
-        LedgerView {
-            capacity: resources(self.ledger.capacity()),
-            reserved: resources(self.ledger.in_use()),
-            refused: refused.slots + refused.memory + refused.fuel + refused.headroom,
-            refusals: RefusalsView {
-                slots: refused.slots,
-                memory: refused.memory,
-                fuel: refused.fuel,
-                headroom: refused.headroom,
-            },
-            by_process,
-            waiting: self.ledger.waiting().cloned().collect(),
-        }
-    }
 }
 
 /// Whether a queue stands behind a place in the order of a list.
@@ -439,14 +415,6 @@ fn comes_after(filter: &QueueFilter, after: &QueuePlace, key: u64, name: &QueueN
         (_, true) => after.key.cmp(&key).then(by_name),
     };
     order.is_gt()
-}
-
-fn resources(resources: oncue_core::admission::Resources) -> ResourcesView {
-    ResourcesView {
-        slots: u64::from(resources.slots),
-        memory: resources.memory,
-        fuel: resources.fuel,
-    }
 }
 
 fn word(verdict: &Verdict) -> &'static str {

@@ -174,7 +174,7 @@ impl TaskSession {
             (ready + before) * u128::from(self.about_to_poll.call_nanos.load(Ordering::Relaxed));
         about_to_poll > 0
             && (nanos <= self.shared.begins_in.as_nanos() * u128::from(about_to_poll)
-                || usize::try_from(about_to_poll).is_ok_and(|tasks| tasks >= self.shared.workers))
+                || about_to_poll as usize >= self.shared.workers.load(Ordering::Relaxed))
     }
 }
 

@@ -64,7 +64,7 @@ impl TaskSession {
         let extra = || {
             self.queue_state
                 .wakeups()
-                .begin_extra_wait(self.shared.workers)
+                .begin_extra_wait(self.shared.workers.load(Ordering::Relaxed))
         };
         let extra_waiter = first.is_none().then(extra).flatten();
         if first.is_none() && extra_waiter.is_none() {
@@ -98,7 +98,7 @@ impl TaskSession {
             && attributes.trigger_priority == 0
             && attributes.get
             && self.served.load(Ordering::Relaxed) > 0
-            && !self.shared.starved.load(Ordering::Relaxed)
+            && !self.is_room_wanted()
             && self.queue_state.waiting_inputs.load(Ordering::SeqCst) == 0
             && self.queue_state.last_input_closed.load(Ordering::SeqCst) == 0
             && !self.should_end()

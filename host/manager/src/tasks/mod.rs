@@ -29,6 +29,7 @@ pub mod puts;
 pub mod replay;
 pub mod requests;
 pub(crate) mod rollout;
+pub(crate) mod seats;
 pub mod seen;
 pub mod session;
 pub mod settle;
@@ -37,6 +38,7 @@ pub(crate) mod target;
 mod traced;
 pub mod trigger_style;
 
+pub use seats::WorkerSeat;
 pub use session::TaskSession;
 
 /// Starts tasks. Never blocks: a task runs on the host's own workers.
@@ -62,6 +64,10 @@ pub trait TaskHost: Send + Sync + 'static {
     fn begins_in(&self) -> Duration {
         Duration::from_micros(200)
     }
+
+    /// Ends a task now, undone and uncharged: the token of the worker that it runs on does not
+    /// cover it any more. May be said twice, and is never said to the host's own sandbox.
+    fn cut_off(&self, _task: TaskId) {}
 
     /// Step 64: initiates the task that `session` describes. The task lives until `session` is
     /// finished; a host that drops it unfinished has lost the task, which is reported as such.

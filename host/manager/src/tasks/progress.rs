@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 
 use oncue_core::message::{MessageId, Sequence};
-use oncue_core::names::QueueName;
+use oncue_core::names::{QueueName, WorkerName};
 use oncue_core::outcome::Outcome;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Put;
@@ -44,6 +44,7 @@ pub struct Progress {
     pub log_tail: String,
     /// Recordings that are stored with the record.
     pub(crate) recordings: StoredRecordings,
+    pub(super) worker: Option<WorkerName>,
     pub(super) detail: Option<String>,
     backtrace: Option<String>,
     messages: Vec<MessageOutcome>,
@@ -128,6 +129,7 @@ impl Progress {
             process: spec.process.clone(),
             plugin: spec.component.plugin.to_string(),
             digest: spec.component.digest.clone(),
+            worker: self.worker.clone(),
             outcome: self.outcome,
             detail: self.detail.clone(),
             backtrace: self.backtrace.clone(),

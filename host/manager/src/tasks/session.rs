@@ -25,6 +25,7 @@ use super::pipeline::{Pipeline, may_pipeline};
 use super::progress::Progress;
 use super::replay::{Player, Recorder};
 use super::rollout::Rollout;
+use super::seats::Seat;
 use super::target::SharedTarget;
 use crate::contract::port::{GetOptions, Got, MAX_WAIT, PortError};
 use crate::contract::probe::SessionCall;
@@ -80,6 +81,8 @@ pub struct TaskSession {
     pub(super) hidden: OnceLock<Vec<(String, String)>>,
     /// Its queue's target, if that has one; set before the task starts.
     pub(crate) target: OnceLock<SharedTarget>,
+    /// The worker that it runs on; set before it starts.
+    pub(super) seat: OnceLock<Arc<Seat>>,
     /// The rollout that it takes part in; set before it starts.
     pub(crate) rollout: OnceLock<Arc<Rollout>>,
     finished: AtomicBool,
@@ -148,6 +151,7 @@ impl TaskSession {
             refusals: Mutex::new(BTreeMap::new()),
             hidden: OnceLock::new(),
             target: OnceLock::new(),
+            seat: OnceLock::new(),
             rollout: OnceLock::new(),
             finished: AtomicBool::new(false),
             about_to_poll: AboutToPoll::default(),
@@ -228,7 +232,7 @@ impl TaskSession {
         // its worker than its quantum lasts, and would else end with nothing done, again and again.
         let tried = self.tried.load(Ordering::Relaxed);
         let spent = served >= QUANTUM_MESSAGES || (tried && ran >= QUANTUM_MILLIS);
-        spent && self.shared.starved.load(Ordering::Relaxed)
+        spent && self.is_room_wanted()
     }
 
     /// True when the host cuts running tasks off now.

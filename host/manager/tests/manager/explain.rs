@@ -356,6 +356,7 @@ fn situations() -> Vec<(&'static str, &'static str, Rig)> {
             "start-not-held",
             component(quarantined),
         ),
+        ("no-worker", "resources", crate::placement::unplaced()),
         ("start-failed", "start-not-held", failed_start()),
         ("backing-off", "not-backing-off", idle()),
         (

@@ -31,6 +31,7 @@ mod memory;
 mod one_thread;
 mod orders;
 mod pipelines;
+mod placement;
 mod plugins;
 mod properties;
 mod recovery;

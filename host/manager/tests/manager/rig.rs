@@ -39,7 +39,8 @@ pub(crate) struct ScriptedHost {
     pub(crate) started: Mutex<VecDeque<Arc<TaskSession>>>,
     /// The tasks that it says need no processor.
     pub(crate) asleep: Mutex<BTreeSet<TaskId>>,
-    refusal: Mutex<Option<String>>,
+    pub(crate) cut_off: Mutex<BTreeSet<TaskId>>,
+    pub(crate) refusal: Mutex<Option<String>>,
     refused_once: Mutex<Option<String>>,
 }
 
@@ -72,6 +73,10 @@ impl TaskHost for ScriptedHost {
 
     fn waiting(&self) -> BTreeSet<TaskId> {
         self.asleep.lock().clone()
+    }
+
+    fn cut_off(&self, task: TaskId) {
+        self.cut_off.lock().insert(task);
     }
 
     fn start(&self, session: Arc<TaskSession>) -> Result<(), StartError> {

@@ -48,7 +48,7 @@ impl<F: FnMut(Side, &str) -> CallEnd + Send> Handler for Versions<F> {
 }
 
 /// Begins a rollout on a queue where one charged failure makes a dead letter.
-fn roll_out(rig: &mut Rig, attributes: Pairs<'_>) {
+pub(crate) fn roll_out(rig: &mut Rig, attributes: Pairs<'_>) {
     let current = ready("p", "1").serving().cloned().expect("a version");
     let next = NextVersion {
         digest: "p-2".to_owned(),

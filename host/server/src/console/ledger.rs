@@ -191,6 +191,7 @@ mod tests {
             process: ProcessName::new(process).expect("a name"),
             plugin: process.to_owned(),
             digest: String::new(),
+            worker: None,
             outcome: ended.then_some(Outcome::Committed),
             detail: None,
             backtrace: None,

@@ -110,6 +110,7 @@ fn process(count: u32) {
             processes: &processes,
             now: NOW,
             task: TaskId(task),
+            unplaced: None,
         };
         let report = run(&mut entry, &mut ledger, &ask, |start| {
             black_box(start);

@@ -176,6 +176,7 @@ fn process_attributes() -> impl Strategy<Value = ProcessAttributes> {
             output: None,
             environment_data: texts.1,
             user_data: texts.2,
+            runs_on: crate::names::Label::new("gpu").into_iter().collect(),
             rollout: crate::rollout::Policy {
                 messages: counts.1,
                 failures: counts.2,

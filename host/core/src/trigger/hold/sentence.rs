@@ -191,6 +191,7 @@ impl fmt::Display for HoldReason {
             | Self::RateLimited(_)
             | Self::CircuitOpen(_)
             | Self::StartFailed(_) => self.fmt_start(f),
+            Self::NoWorker(why) => write!(f, "no machine can run it: {why}; see \"oncue workers\""),
             Self::TriggerPending => f.write_str("a trigger of the queue is already pending"),
             Self::TriggerOffByOperator => f.write_str("the trigger is off by operator; turn it on"),
             Self::TriggerOffByDepth => f.write_str(

@@ -43,6 +43,7 @@ pub(crate) fn samples() -> Vec<HoldReason> {
             free: 1,
         },
         HoldReason::NoTaskSlot { slots: 4 },
+        HoldReason::NoWorker("the host is drained".to_owned()),
         HoldReason::NoProcess(None),
         HoldReason::ComponentMissing(text()),
         HoldReason::ComponentCompiling(text()),

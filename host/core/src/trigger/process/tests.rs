@@ -58,6 +58,7 @@ fn a49_step_10_stops_at_a_pending_trigger() {
         processes: &world.processes,
         now: NOW,
         task: TaskId(1),
+        unplaced: None,
     };
     let Report { trace, end } = run(&mut world.entry, &mut world.ledger, &ask, |_| Ok(()));
     assert_eq!(trace.numbers(), [10, 16]);
@@ -282,6 +283,7 @@ fn a40_the_trigger_message_is_of_the_definition_at_the_start() {
             processes: &world.processes,
             now: NOW,
             task,
+            unplaced: None,
         };
         let report = run(&mut world.entry, &mut world.ledger, &ask, |start| {
             seen.push((

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use oncue_core::definition::TriggerType;
+use oncue_core::definition::{ProcessAttributes, Raw, TriggerType};
 use oncue_core::message::{Attempts, Body, Header, Message, MessageId};
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::time::{Skew, Timestamp};
@@ -151,4 +151,17 @@ enum TriggerTypeJson {
     Every,
     Depth,
     None,
+}
+
+/// Leaves out the attributes of workers: no replay depends on them, and versions without workers
+/// would refuse the recording.
+pub(super) fn without_placement<S: serde::Serializer>(
+    process: &ProcessAttributes,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    let mut raw = process.to_raw();
+    if let Raw::Table(entries) = &mut raw {
+        entries.retain(|(name, _)| !matches!(name.as_str(), "runs-on" | "prefetch"));
+    }
+    raw.serialize(serializer)
 }

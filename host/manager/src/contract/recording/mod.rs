@@ -47,6 +47,7 @@ pub struct Recording {
     /// Why a replay may differ, a sentence each.
     pub notes: Vec<String>,
     /// Limits, grants and configuration.
+    #[serde(serialize_with = "json::without_placement")]
     pub process: ProcessAttributes,
     #[serde(with = "json::TriggerJson")]
     pub trigger: TriggerMessage,

@@ -68,11 +68,14 @@ impl Manager {
             memory: attributes.memory,
             fuel: attributes.fuel,
         };
-        if let Err(refusal) = self.ledger.could_ever(demand) {
+        if let Err(refusal) = self.ledger.could_ever(demand)
+            && (attributes.must_fit_host() || self.machines.ignores_runs_on)
+        {
             return Err(ApiError::new(
                 Code::OverCapacity,
                 format!(
-                    "process \"{name}\" can never start here: {}",
+                    "process \"{name}\" can never start here: {}; lower it, or send it to larger \
+                     workers with runs-on",
                     oncue_core::trigger::HoldReason::from(refusal)
                 ),
             ));
@@ -132,6 +135,7 @@ impl Manager {
         };
         Staged::write(vec![record]).then(move |manager, _| {
             manager.processes.remove(&name);
+            manager.processes_changed();
             manager.stop_tasks(|running| running.process == name);
             manager.clear_holds_of(&name);
             Ok(())
@@ -181,6 +185,7 @@ impl Manager {
                 changed.insert(name);
             }
         }
+        self.processes_changed();
         self.clear_holds_where(|process| changed.contains(process));
     }
 }

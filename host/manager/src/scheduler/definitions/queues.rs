@@ -237,6 +237,7 @@ impl Manager {
 
     /// The queue table has changed: the queue joins or leaves a target and the receivers of alarms.
     pub(crate) fn update_memberships(&mut self, queue: &QueueName, now: Timestamp) {
+        self.bindings_changed();
         self.update_target_of(queue, now);
         self.update_alarm_queue(queue, now);
     }
@@ -313,6 +314,7 @@ impl Manager {
         self.shared.remove_queue_state(name);
         self.ready.forget(name);
         self.ledger.forget(name);
+        self.machines.forget(name);
         self.notes.remove(name);
         self.defined("queue", name.as_str(), now);
     }

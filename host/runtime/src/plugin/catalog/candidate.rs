@@ -266,13 +266,13 @@ impl Capacity {
             table_elements,
         } = self;
         let mut faults = Vec::new();
-        if attributes.memory > total.memory {
+        if attributes.memory > total.memory && attributes.must_fit_host() {
             let (asked, all) = (format_bytes(attributes.memory), format_bytes(total.memory));
             faults.push(format!(
                 "memory is {asked} and the host has {all} for all tasks"
             ));
         }
-        if attributes.fuel > total.fuel {
+        if attributes.fuel > total.fuel && attributes.must_fit_host() {
             let (asked, all) = (format_count(attributes.fuel), format_count(total.fuel));
             faults.push(format!(
                 "fuel is {asked} and the host has {all} for all tasks"

@@ -50,6 +50,8 @@ pub(crate) struct TaskSchema {
     steps: Vec<u8>,
     /// Milliseconds from the event that fired the trigger to the start.
     start_latency: u64,
+    /// The worker that ran it; absent for a task on the host.
+    worker: Option<String>,
     /// The trace of its first recorded message; absent when it is in none.
     #[schema(required = false)]
     trace: Option<String>,

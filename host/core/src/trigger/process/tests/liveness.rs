@@ -167,6 +167,7 @@ impl Simulation {
             processes: &self.processes,
             now: self.now,
             task,
+            unplaced: None,
         };
         let entry = self.queues.get_mut(name).expect("defined");
         let report = run(entry, &mut self.ledger, &ask, |_| Ok(()));

@@ -87,6 +87,7 @@ impl World {
             processes,
             now: *now,
             task,
+            unplaced: None,
         };
         let report = run(&mut self.entry, &mut self.ledger, &ask, |start| {
             assert_eq!(start.task, task);

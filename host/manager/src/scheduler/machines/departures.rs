@@ -1,0 +1,81 @@
+//! Workers that went within the last hour, and the alarm for those that were lost.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use oncue_core::alarm::Alarm;
+use oncue_core::time::{Millis, Timestamp};
+
+use super::Worker;
+use super::explain::listed;
+use crate::contract::worker::MAX_WORKERS;
+use crate::scheduler::alarms::Subject;
+use crate::scheduler::main_loop::Manager;
+use crate::tasks::seats::Seat;
+
+/// How long a departure is remembered, milliseconds.
+const REMEMBERED: Millis = 3_600_000;
+
+pub(super) struct Departure {
+    pub(super) seat: Arc<Seat>,
+    at: Timestamp,
+    /// Why it went, if nobody meant it to.
+    pub(super) lost: Option<String>,
+}
+
+impl Departure {
+    pub(super) fn sentence(&self) -> String {
+        let name = &self.seat.name;
+        match &self.lost {
+            Some(why) => format!("worker \"{name}\" was lost ({why})"),
+            None => format!("worker \"{name}\" has left"),
+        }
+    }
+}
+
+/// The newest first; one for each name, and [`MAX_WORKERS`] in all.
+#[derive(Default)]
+pub(super) struct Departures(VecDeque<Departure>);
+
+impl Departures {
+    pub(super) fn add(&mut self, worker: &Worker, is_expected: bool, at: Timestamp) {
+        let seat = Arc::clone(&worker.seat);
+        let is_lost = !is_expected && !worker.terms.offer.is_leaving;
+        let lost = seat.closed.get().filter(|_| is_lost).cloned();
+        match &lost {
+            Some(why) => tracing::warn!(worker = %seat.name, why, "a worker was lost"),
+            None => tracing::info!(worker = %seat.name, "a worker left"),
+        }
+        self.remove(seat.name.as_str());
+        self.0.push_front(Departure { seat, at, lost });
+        self.0.truncate(MAX_WORKERS);
+    }
+
+    pub(super) fn remove(&mut self, name: &str) {
+        self.0.retain(|it| it.seat.name.as_str() != name);
+    }
+
+    /// True when one was forgotten.
+    pub(super) fn forget_old(&mut self, now: Timestamp) -> bool {
+        let before = self.0.len();
+        self.0.retain(|it| now.since(it.at) < REMEMBERED);
+        self.0.len() < before
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Departure> {
+        self.0.iter()
+    }
+}
+
+impl Manager {
+    pub(super) fn check_worker_alarm(&mut self, now: Timestamp) {
+        let lost = self
+            .machines
+            .departures
+            .iter()
+            .filter(|it| it.lost.is_some());
+        let detail = listed(lost.collect(), Departure::sentence);
+        let raised = (!detail.is_empty()).then_some(detail);
+        self.turn_listed(Subject::Host, Alarm::WorkerLost, raised, now);
+    }
+}

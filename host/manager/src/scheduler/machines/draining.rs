@@ -1,0 +1,84 @@
+//! Machines that an operator has taken out. They are kept by name, so that a drain outlives the
+//! restart of a worker and of the manager.
+
+use oncue_core::code::Code;
+use oncue_core::definition::nearest;
+use oncue_core::placement::HOST;
+use oncue_core::unit_of_work::RecordKind;
+use oncue_store::Recovered;
+
+use crate::contract::error::ApiError;
+use crate::contract::worker::WorkersView;
+use crate::scheduler::main_loop::Manager;
+use crate::scheduler::recovery::{find, read};
+use crate::scheduler::rows::row;
+use crate::scheduler::staged::Staged;
+
+/// Name of the row that lists them.
+const ROW: &str = "drained";
+
+/// Most machines that are drained at a time.
+const MAX_DRAINED: usize = 1_000;
+
+impl Manager {
+    pub(in crate::scheduler) fn recover_drained(
+        &mut self,
+        recovered: &Recovered,
+    ) -> Result<(), ApiError> {
+        if let Some(bytes) = find(recovered, RecordKind::Host, ROW) {
+            self.machines.drained = read(RecordKind::Host, ROW, bytes)?;
+        }
+        Ok(())
+    }
+
+    /// Names of the hosts of a shared store; none if the store is this host's own.
+    pub(super) fn sharing_hosts(&self) -> Vec<String> {
+        let view = self.shared.hosts();
+        let hosts = view.hosts.into_iter().filter(|_| view.shared);
+        hosts.map(|host| host.name).collect()
+    }
+
+    pub(in crate::scheduler) fn drain_machine(
+        &self,
+        name: String,
+        on: bool,
+    ) -> Result<Staged<WorkersView>, ApiError> {
+        let mut known = self.sharing_hosts();
+        let workers = self.workers_view(self.now()).workers;
+        known.extend(workers.into_iter().map(|worker| worker.name));
+        if !known.contains(&name) {
+            return Err(unknown_machine(&name, &known));
+        }
+        let mut drained = self.machines.drained.clone();
+        match on {
+            true => drained.insert(name.clone()),
+            false => drained.remove(&name),
+        };
+        if on && drained.len() > MAX_DRAINED {
+            let fact = format!(
+                "{MAX_DRAINED} machines are drained; forget those that are gone with \"oncue drain \
+                 NAME --undo\""
+            );
+            return Err(ApiError::new(Code::TooManyWorkers, fact));
+        }
+        let staged = Staged::write(vec![row(RecordKind::Host, ROW, &drained)]);
+        Ok(staged.then(move |manager, now| {
+            tracing::info!(machine = name, drained = on, "drain changed");
+            manager.machines.drained = drained;
+            if on {
+                manager.machines.departures.remove(&name);
+            }
+            manager.machines_changed(now);
+            Ok(manager.workers_view(now))
+        }))
+    }
+}
+
+fn unknown_machine(name: &str, known: &[String]) -> ApiError {
+    let cure = match nearest(name, known.iter().map(String::as_str)) {
+        Some(meant) => format!("did you mean \"{meant}\"?"),
+        None => format!("\"oncue workers\" lists them, and \"{HOST}\" is the host itself"),
+    };
+    let fact = format!("no machine is named {name:?}; {cure}");
+    ApiError::new(Code::UnknownMachine, fact)
+}

@@ -1,0 +1,138 @@
+//! Tasks that are on the wrong machine. None is moved: it ends at its next boundary, and the rule
+//! starts another.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oncue_core::definition::{TriggerType, Usage};
+use oncue_core::placement::Load;
+use oncue_core::time::Timestamp;
+use oncue_core::trigger::TaskId;
+
+use super::Place;
+use crate::scheduler::main_loop::{ActiveTask, Manager};
+
+/// Tasks for which one sweep looks for a better machine.
+const MAX_LOOKS: usize = 1_000;
+
+impl Manager {
+    /// The tasks that run handlers.
+    pub(super) fn placed_tasks(&self) -> impl Iterator<Item = (TaskId, &ActiveTask)> {
+        let tasks = self.running.iter().map(|(task, running)| (*task, running));
+        tasks.filter(|(_, running)| {
+            let entry = self.queues.get(&running.queue);
+            entry.is_none_or(|entry| entry.attributes.usage == Usage::Normal)
+        })
+    }
+
+    fn send_away(&mut self, tasks: Vec<(TaskId, Option<Place>)>) {
+        for (task, to) in tasks {
+            if let Some(session) = self.running.get(&task).and_then(|it| it.session.upgrade()) {
+                session.stop_at_boundary();
+            }
+            self.machines.sent_away.insert(task, to);
+        }
+    }
+
+    /// Ends the tasks that would not be started where they are, or not as they are.
+    pub(super) fn end_misplaced_tasks(&mut self) {
+        let mut misplaced = Vec::new();
+        for (task, running) in self.placed_tasks() {
+            let Some(session) = running.session.upgrade() else {
+                continue;
+            };
+            let (machine, spec) = (self.machine(running.place), &session.spec);
+            let worker = self.machines.workers.get(&running.place);
+            let forbidden = machine.forbidden(&spec.queue, &spec.attributes.grants.secrets);
+            if let (Some(worker), Some(_)) = (worker, forbidden) {
+                worker.task_host.cut_off(task);
+            }
+            let next = self.rollouts.next_of(&spec.component.plugin);
+            let can_join_rollout = session.next_version().is_none()
+                && next
+                    .zip(worker)
+                    .is_some_and(|(next, it)| it.terms.offer.has(&next.digest));
+            if forbidden.is_some()
+                || can_join_rollout
+                || machine.withdrawn().is_some()
+                || machine
+                    .lacks(self.machines.runs_on(&spec.attributes))
+                    .is_some()
+            {
+                misplaced.push((task, None));
+            }
+        }
+        self.send_away(misplaced);
+    }
+
+    /// Under a backlog tasks live until their deadline and fill max-tasks, so a machine that came
+    /// later would stay idle. As many are ended as would be started elsewhere.
+    pub(super) fn spread_tasks(&mut self, now: Timestamp) {
+        let places = self.places();
+        let mut loads: Loads = places.map(|it| (it, self.machine(it).load())).collect();
+        for (task, to) in &self.machines.sent_away {
+            if let Some(running) = self.running.get(task) {
+                shift(&mut loads, running.place, *to);
+            }
+        }
+        let (mut moves, mut settled) = (Vec::new(), BTreeSet::new());
+        for (task, running) in self.placed_tasks() {
+            let key = (&running.queue, running.place);
+            if moves.len() + settled.len() >= MAX_LOOKS {
+                break;
+            }
+            if settled.contains(&key) || !self.is_movable(task, running) {
+                continue;
+            }
+            if let Some(to) = self.better_place(running, &loads, now) {
+                shift(&mut loads, running.place, Some(to));
+                moves.push((task, Some(to)));
+            } else {
+                settled.insert(key);
+            }
+        }
+        self.send_away(moves);
+    }
+
+    /// Whether it is a load now, and will not end soon by itself.
+    fn is_movable(&self, task: TaskId, running: &ActiveTask) -> bool {
+        let has_backlog = self.queues.get(&running.queue).is_some_and(|entry| {
+            let left =
+                entry.counts.counted(entry.attributes.trigger_priority) + entry.counts.in_unit;
+            entry.attributes.trigger != TriggerType::Every && left > i64::from(entry.gate.running())
+        });
+        has_backlog
+            && !self.waits.contains_key(&task)
+            && !self.machines.sent_away.contains_key(&task)
+    }
+
+    fn better_place(&self, running: &ActiveTask, loads: &Loads, now: Timestamp) -> Option<Place> {
+        let own = loads.get(&running.place)?;
+        let (process, need) = self.need(self.queues.get(&running.queue)?)?;
+        let takes_it = |place: Place| {
+            let machine = self.machine(place);
+            machine.unfit(&need).is_none()
+                && self.machines.penalty(place, process, now).is_none()
+                && machine
+                    .ledger
+                    .lacks(need.queue, need.demand, false, now)
+                    .is_none()
+        };
+        let better = loads
+            .iter()
+            .filter(|(place, load)| own.gives_to(**load) && takes_it(**place));
+        let (place, _) = better.min_by(|(_, load), (_, other)| load.compare(**other))?;
+        Some(*place)
+    }
+}
+
+/// What each machine's load will be when the tasks that were sent away have ended.
+type Loads = BTreeMap<Place, Load>;
+
+fn shift(loads: &mut Loads, from: Place, to: Option<Place>) {
+    if let Some(load) = loads.get_mut(&from) {
+        load.tasks = load.tasks.saturating_sub(1);
+    }
+    if let Some(load) = to.and_then(|to| loads.get_mut(&to)) {
+        load.tasks += 1;
+    }
+}

@@ -1,0 +1,278 @@
+//! The choice of a machine for a queue's next task, and what follows from its start and its end.
+
+use std::sync::Arc;
+
+use oncue_core::admission::{Demand, Ledger, Resources, Shortage};
+use oncue_core::definition::Usage;
+use oncue_core::names::{ProcessName, QueueName};
+use oncue_core::placement::{Need, Penalty};
+use oncue_core::process_table::ProcessEntry;
+use oncue_core::queue_table::QueueEntry;
+use oncue_core::time::Timestamp;
+use oncue_core::trigger::{self, End, HoldReason, TaskId, Verdict, evaluate};
+
+use super::{Machines, Place, Worker};
+use crate::scheduler::main_loop::{ActiveTask, Manager};
+use crate::scheduler::rollouts::Rollouts;
+use crate::tasks::seats::{Seat, Terms};
+use crate::tasks::{StartError, TaskHost, TaskSession};
+
+/// Which ledger step 50 asks.
+pub(crate) enum Choice {
+    /// That of `place`. If it has no room, neither have the others that fit.
+    At {
+        place: Place,
+        fitting: Vec<Place>,
+        demand: Demand,
+    },
+    /// None: no machine fits.
+    Nowhere(HoldReason),
+    /// One that just suffices: step 62 will hold the start, and no shortage is to hide why.
+    Unready(Box<Ledger>),
+}
+
+/// What the trigger process works with.
+pub(crate) struct Site<'a> {
+    pub(crate) place: Place,
+    pub(crate) ledger: &'a mut Ledger,
+    pub(crate) unplaced: Option<&'a HoldReason>,
+    pub(crate) starter: Starter<'a>,
+}
+
+/// Starts a task on one machine.
+pub(crate) struct Starter<'a> {
+    task_host: &'a dyn TaskHost,
+    worker: Option<(&'a Arc<Seat>, &'a Terms)>,
+}
+
+impl Starter<'_> {
+    /// A worker that lacks the next version of a rollout serves with the current one alone.
+    #[inline]
+    pub(crate) fn start(
+        &self,
+        session: Arc<TaskSession>,
+        rollouts: &Rollouts,
+    ) -> Result<(), StartError> {
+        let Some((seat, terms)) = self.worker else {
+            rollouts.enrol(&session);
+            return self.task_host.start(session);
+        };
+        session.place_on(seat);
+        let next = rollouts.next_of(&session.spec.component.plugin);
+        if next.is_some_and(|next| terms.offer.has(&next.digest)) {
+            rollouts.enrol(&session);
+        }
+        self.task_host.start(session)
+    }
+}
+
+impl Machines {
+    /// The site of a choice, given the host's own ledger and sandbox.
+    #[inline]
+    pub(crate) fn site<'a>(
+        &'a mut self,
+        choice: Option<&'a mut Choice>,
+        ledger: &'a mut Ledger,
+        task_host: &'a dyn TaskHost,
+    ) -> Site<'a> {
+        let mut site = Site {
+            place: Place::Host,
+            ledger,
+            unplaced: None,
+            starter: Starter {
+                task_host,
+                worker: None,
+            },
+        };
+        match choice {
+            None => {}
+            Some(Choice::Nowhere(reason)) => site.unplaced = Some(reason),
+            Some(Choice::Unready(ledger)) => site.ledger = ledger,
+            Some(Choice::At { place, .. }) => {
+                if let Some(worker) = self.workers.get_mut(place) {
+                    (site.place, site.ledger) = (*place, &mut worker.ledger);
+                    site.starter = Starter {
+                        task_host: worker.task_host.as_ref(),
+                        worker: Some((&worker.seat, &worker.terms)),
+                    };
+                }
+            }
+        }
+        site
+    }
+
+    pub(super) fn penalty(
+        &self,
+        place: Place,
+        process: &ProcessName,
+        now: Timestamp,
+    ) -> Option<&Penalty> {
+        let penalty = self.penalties.get(&(place, process.clone()));
+        penalty.filter(|penalty| now < penalty.until)
+    }
+}
+
+impl Manager {
+    /// The process of a queue whose tasks are placed. A channel is the host's own work.
+    pub(super) fn placed_process<'a>(
+        &'a self,
+        entry: &'a QueueEntry,
+    ) -> Option<(&'a ProcessName, &'a ProcessEntry)> {
+        let bound = self.processes.bound(entry.attributes.process.as_ref());
+        bound
+            .ok()
+            .filter(|_| entry.attributes.usage == Usage::Normal)
+    }
+
+    /// What the queue's next task would need, if it has a version to run.
+    pub(super) fn need<'a>(&'a self, entry: &'a QueueEntry) -> Option<(&'a ProcessName, Need<'a>)> {
+        let (name, process) = self.placed_process(entry)?;
+        let (version, demand) = process.version(name).ok()?;
+        let need = Need {
+            queue: &entry.name,
+            labels: self.machines.runs_on(&process.attributes),
+            secrets: &process.attributes.grants.secrets,
+            digest: &version.digest,
+            demand,
+        };
+        Some((name, need))
+    }
+
+    /// The machines that fit and have no penalty; else the one whose penalty ends first.
+    fn fitting(&self, process: &ProcessName, need: &Need<'_>, now: Timestamp) -> Vec<Place> {
+        let penalty_end = |place: &Place| Some(self.machines.penalty(*place, process, now)?.until);
+        let (mut sound, failing): (Vec<_>, Vec<_>) = self
+            .places()
+            .filter(|place| self.machine(*place).unfit(need).is_none())
+            .partition(|place| penalty_end(place).is_none());
+        if sound.is_empty() {
+            sound.extend(failing.into_iter().min_by_key(penalty_end));
+        }
+        sound
+    }
+
+    /// Where the queue's next task goes; `None` when there is none to place.
+    pub(in crate::scheduler) fn choose(&self, queue: &QueueName, now: Timestamp) -> Option<Choice> {
+        let entry = self.queues.get(queue)?;
+        let facts = entry.facts(&self.host, &self.processes);
+        let fires = matches!(evaluate(&facts, now), Verdict::Fire(_));
+        if !fires || facts.running >= entry.attributes.max_tasks {
+            return None;
+        }
+        let demand = self.placed_process(entry)?.1.demand();
+        let Some((process, need)) = self.need(entry) else {
+            return Some(Choice::Unready(Box::new(Ledger::new(Resources::of(
+                demand,
+            )))));
+        };
+        let fitting = self.fitting(process, &need, now);
+        let ranked = fitting.iter().map(|place| {
+            let machine = self.machine(*place);
+            let shortage = machine
+                .ledger
+                .lacks(queue, need.demand, facts.running == 0, now);
+            // Room first, then a shortage that tasks cure by ending.
+            let rank = shortage.map(|it| matches!(it, Shortage::Headroom { .. }));
+            (*place, rank, machine.load())
+        });
+        let best = ranked.min_by(|(_, rank, load), (_, other_rank, other_load)| {
+            rank.cmp(other_rank).then(load.compare(*other_load))
+        });
+        Some(match best {
+            Some((place, ..)) => Choice::At {
+                place,
+                fitting,
+                demand: need.demand,
+            },
+            None => Choice::Nowhere(HoldReason::NoWorker(self.why_nowhere(process, &need, now))),
+        })
+    }
+
+    /// After the trigger process: a queue without room waits at every machine that fits, and at no
+    /// other. One whose start failed is asked again at once if another machine can serve it.
+    pub(in crate::scheduler) fn after_placing(
+        &mut self,
+        queue: &QueueName,
+        choice: Option<Choice>,
+        end: &End,
+        now: Timestamp,
+    ) {
+        let Some(Choice::At {
+            place,
+            fitting,
+            demand,
+        }) = choice
+        else {
+            if choice.is_some() {
+                self.ledger.forget(queue);
+            }
+            return self.machines.forget(queue);
+        };
+        let is_first = self
+            .queues
+            .get(queue)
+            .is_some_and(|it| it.gate.running() == 0);
+        let workers = self.machines.workers.iter_mut();
+        let ledgers = workers.map(|(place, worker)| (*place, &mut worker.ledger));
+        for (place, ledger) in ledgers.chain([(Place::Host, &mut self.ledger)]) {
+            if matches!(end, End::InsufficientResources(_)) && fitting.contains(&place) {
+                ledger.line_up(queue, demand, is_first, now);
+            } else {
+                ledger.forget(queue);
+            }
+        }
+        if let End::Held {
+            reason: HoldReason::StartFailed(why),
+            ..
+        } = end
+            && self.penalise(queue, place, why, now)
+            && let Some(entry) = self.queues.get_mut(queue)
+        {
+            entry.gate.clear_hold();
+            self.ready.push(queue);
+        }
+    }
+
+    /// A start failed there. True when a machine without a penalty fits.
+    fn penalise(&mut self, queue: &QueueName, place: Place, why: &str, now: Timestamp) -> bool {
+        let Some((process, need)) = self.queues.get(queue).and_then(|it| self.need(it)) else {
+            return false;
+        };
+        let is_sound = |at: &Place| self.machines.penalty(*at, process, now).is_none();
+        let fitting = self.fitting(process, &need, now);
+        let has_other = fitting.iter().any(|at| *at != place && is_sound(at));
+        let penalty = self.machines.penalties.entry((place, process.clone()));
+        penalty.or_default().add(why, now);
+        has_other
+    }
+
+    /// Before step 68: a queue is not paced for what was its machine's doing.
+    pub(in crate::scheduler) fn leave_machine(
+        &mut self,
+        task: TaskId,
+        running: &ActiveTask,
+        end: &mut trigger::TaskEnd,
+        now: Timestamp,
+    ) {
+        let was_sent_away = self.machines.sent_away.remove(&task).is_some();
+        let worker = self.machines.workers.get(&running.place);
+        let is_lost = worker.is_some_and(|Worker { seat, .. }| !seat.is_open());
+        let is_excused = match &end.start_failed {
+            _ if is_lost || was_sent_away => true,
+            Some(why) => self.penalise(&running.queue, running.place, why, now),
+            None => {
+                if end.progress {
+                    let key = (running.place, running.process.clone());
+                    self.machines.penalties.remove(&key);
+                }
+                false
+            }
+        };
+        if is_excused {
+            (end.start_failed, end.found_nothing) = (None, true);
+            if let Some(entry) = self.queues.get_mut(&running.queue) {
+                entry.gate.keep_owed(task);
+            }
+        }
+    }
+}
