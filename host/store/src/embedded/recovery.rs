@@ -51,7 +51,7 @@ pub(super) fn open(
     }
     let seen: u32 = engine.meta(OPENING_KEY).map_err(damaged)?;
     let opening = match rebuilds {
-        true => accept_loss(dir, &engine, seen, &findings.losses)?,
+        true => accept_loss(dir, &engine, seen, &findings.losses, draw(options))?,
         false => claim(dir, &engine, seen)?,
     };
     let origin = match stored(dir, engine.tables.as_ref(), FORMAT_KEY)? {
@@ -195,12 +195,14 @@ pub(super) fn opening_row(opening: u32) -> Change {
     ((Space::Meta, OPENING_KEY.into()), Some(row))
 }
 
-/// Claims the log, makes the store agree with what is left, and says what that has cost.
+/// Claims the log, makes the store agree with what is left, and says what that has cost. The
+/// store gets a new origin: what it has sent to other managers or had from them is in doubt.
 fn accept_loss(
     dir: &DataDir,
     engine: &Engine,
     seen: u32,
     losses: &[String],
+    origin: u32,
 ) -> Result<u32, OpenError> {
     let disk = |error| dir.disk_error(error);
     tracing::warn!("a loss is accepted; indexes and counts are made anew");
@@ -229,6 +231,20 @@ fn accept_loss(
     if dir.archive.lines().is_empty() {
         tracing::warn!("every message that was counted is there; leave --accept-loss out again");
     }
+    let format = FormatRow {
+        version: FORMAT,
+        origin,
+    };
+    engine
+        .tables
+        .ingest(
+            Space::Meta,
+            &[(
+                FORMAT_KEY.into(),
+                Some(encode(Space::Meta, FORMAT_KEY, &format)),
+            )],
+        )
+        .map_err(disk)?;
     dir.clear(Marker::Rebuilding).map_err(disk)?;
     Ok(opening)
 }
