@@ -203,6 +203,14 @@ codes! {
     CommitUnknown = "commit-unknown", Unavailable;
     /// The task was overtaken by another owner, so its commit is not accepted.
     Fenced = "fenced", Conflict;
+    // Channels.
+    /// No channel leads to, or comes from, a queue manager of that name.
+    UnknownChannel = "unknown-channel", Absent;
+    /// Only a stopped channel can be reset.
+    ChannelNotStopped = "channel-not-stopped", Conflict;
+    /// The other queue manager does not answer, or refuses this one.
+    ChannelFailed = "channel-failed", Refused;
+
     // Backups.
     /// The host holds no backup of that id.
     UnknownBackup = "unknown-backup", Absent;

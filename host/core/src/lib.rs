@@ -11,6 +11,7 @@ pub mod alarm;
 pub mod backout;
 pub mod canary;
 pub mod cause;
+pub mod channel;
 pub mod code;
 pub mod cursor;
 pub mod definition;

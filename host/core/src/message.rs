@@ -170,6 +170,30 @@ pub struct DeadLetter {
     pub time: Timestamp,
 }
 
+impl DeadLetter {
+    /// The record of a message for `queue` on which no handler has failed.
+    #[must_use]
+    pub fn of_channel(
+        reason: DeadLetterReason,
+        queue: QueueName,
+        detail: String,
+        time: Timestamp,
+    ) -> Box<Self> {
+        Box::new(Self {
+            reason,
+            queue,
+            process: None,
+            digest: None,
+            attempts: 0,
+            detail,
+            backtrace: None,
+            log_tail: None,
+            task: None,
+            time,
+        })
+    }
+}
+
 /// Why a message was moved to a backout or dead-letter queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -184,6 +208,10 @@ pub enum DeadLetterReason {
     Deferred,
     /// It was put past the hop limit.
     HopLimit,
+    /// A channel brought it, and its target did not take it.
+    Undeliverable,
+    /// The reset of a channel set it aside: it may have been delivered.
+    InDoubt,
 }
 
 impl DeadLetterReason {
@@ -196,6 +224,8 @@ impl DeadLetterReason {
             Self::Consumer => ("consumer", None),
             Self::Deferred => (Outcome::Deferred.as_str(), None),
             Self::HopLimit => ("hop-limit", None),
+            Self::Undeliverable => ("undeliverable", None),
+            Self::InDoubt => ("in-doubt", None),
         }
     }
 
@@ -207,6 +237,8 @@ impl DeadLetterReason {
             Self::Consumer,
             Self::Deferred,
             Self::HopLimit,
+            Self::Undeliverable,
+            Self::InDoubt,
         ];
         let failures = Outcome::ALL
             .into_iter()

@@ -69,7 +69,18 @@ fn check_name(kind: &'static str, text: &str) -> Result<(), NameError> {
     if is_short && text != "." && text != ".." && text.bytes().all(is_name_byte) {
         return Ok(());
     }
-    Err(name_error(kind, text))
+    check_remote_name(kind, text)
+}
+
+/// Only a queue's name may be two names with an `@` between them.
+#[cold]
+fn check_remote_name(kind: &'static str, text: &str) -> Result<(), NameError> {
+    match text.split_once('@') {
+        Some((queue, manager)) if kind == "queue" && !queue.is_empty() && !manager.is_empty() => {
+            check_name(kind, queue).and_then(|()| check_name("queue manager", manager))
+        }
+        _ => Err(name_error(kind, text)),
+    }
 }
 
 /// What is wrong with a text that is not a name.
@@ -191,7 +202,7 @@ macro_rules! name_type {
 }
 
 name_type!(
-    /// The name of a queue.
+    /// The name of a queue; `orders@berlin` is one of the queue manager `berlin`.
     QueueName,
     "queue"
 );
@@ -256,6 +267,32 @@ impl QueueName {
     #[must_use]
     pub fn apart(&self) -> Self {
         Self(SmolStr::new(self.as_str()))
+    }
+
+    /// Whether it names a manager, be it this one.
+    #[must_use]
+    pub fn is_remote(&self) -> bool {
+        self.0.contains('@')
+    }
+
+    /// The manager that it names.
+    #[must_use]
+    pub fn manager(&self) -> Option<ManagerName> {
+        Some(ManagerName(SmolStr::new(self.0.split_once('@')?.1)))
+    }
+
+    /// The name without a manager.
+    #[must_use]
+    pub fn local(&self) -> Self {
+        self.0
+            .split_once('@')
+            .map_or_else(|| self.clone(), |(queue, _)| Self(SmolStr::new(queue)))
+    }
+
+    /// The queue of this name at that manager.
+    #[must_use]
+    pub fn at(&self, manager: &ManagerName) -> Self {
+        Self(SmolStr::new(format!("{}@{manager}", self.local())))
     }
 
     /// Whether this is the dead-letter queue.

@@ -25,6 +25,7 @@ use oncue_store::Store;
 use tokio::sync::mpsc;
 
 use crate::api::Handle;
+use crate::contract::channel::ChannelLink;
 use crate::contract::clock::Clock;
 use crate::contract::cluster::Member;
 use crate::contract::error::ApiError;
@@ -34,6 +35,7 @@ use crate::contract::random::Random;
 use crate::contract::status::BuildView;
 use crate::contract::time::DatabaseClock;
 use crate::observe::traces::{TraceConfig, Tracer};
+use crate::queues::channel::Channels;
 use crate::queues::in_flight::{InFlight, Mark};
 use crate::queues::{ManagerState, Phase, StateParts};
 use crate::scheduler::checkpoint::Checkpoint;
@@ -80,6 +82,8 @@ pub struct ManagerConfig {
     pub left_in_flight: Option<Vec<(QueueName, MessageId)>>,
     /// This host among those of a shared store, which it must own.
     pub member: Option<Arc<Member>>,
+    /// The way to other managers. Without it, channels retry for ever.
+    pub channel_link: Option<Arc<dyn ChannelLink>>,
     /// For so many milliseconds after a start or a lapse, no consumer's lease is taken back: acks
     /// that other hosts have held meanwhile go first.
     pub lease_grace: Millis,
@@ -118,6 +122,7 @@ impl Default for ManagerConfig {
             in_flight: None,
             left_in_flight: None,
             member: None,
+            channel_link: None,
             seed: None,
             headroom: None,
             traces: None,
@@ -190,6 +195,7 @@ impl Manager {
             random: random.clone(),
             name: config.name.clone(),
             in_flight,
+            channels: Channels::over(config.channel_link.take()),
             record_bytes: config.retention.memory(),
             tracer: config.traces.take().map(|to| Tracer::new(to, random)),
             probe: config.probe.take(),
@@ -268,6 +274,7 @@ impl Manager {
             alarm_queues: crate::scheduler::alarm_queues::AlarmQueues::default(),
             targets: crate::scheduler::targets::Targets::default(),
             schedules: crate::scheduler::schedules::Schedules::default(),
+            transmissions: crate::scheduler::channels::Transmissions::default(),
             grace: crate::scheduler::due::Grace::new(config.lease_grace),
             next_checkpoint: now,
             retention: config.retention,

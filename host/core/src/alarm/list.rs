@@ -89,6 +89,13 @@ alarms! {
     /// A worker has gone without stopping in order.
     WorkerLost = "worker-lost",
         "start it again, or mend its line to the host; over after an hour, or when it is drained";
+    /// A channel has stopped by itself.
+    ChannelStopped = "channel-stopped",
+        "oncue explain {name} says what is at risk; mend the cause and start the channel, or \
+         reset it";
+    /// A channel's tries have failed for a minute.
+    ChannelRetrying = "channel-retrying",
+        "oncue explain {name} says why; its messages wait, and it goes on by itself";
     /// The owner of a shared store cannot reach its database.
     DatabaseUnreachable = "database-unreachable",
         "check the database and the network; hosts go on by themselves when it answers";
@@ -133,6 +140,7 @@ impl Alarm {
             self,
             Self::HeldByError
                 | Self::ParkedMessage
+                | Self::ChannelStopped
                 | Self::Quarantined
                 | Self::StoreStopped
                 | Self::StoreDamaged
@@ -171,6 +179,8 @@ impl Alarm {
             Self::ScheduleRefused => 1 << 8,
             Self::ScheduleUnserved => 1 << 9,
             Self::NoWorker => 1 << 10,
+            Self::ChannelStopped => 1 << 11,
+            Self::ChannelRetrying => 1 << 12,
         }
     }
 }

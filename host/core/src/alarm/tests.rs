@@ -94,6 +94,8 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "circuit-open",
             "no-worker",
             "worker-lost",
+            "channel-stopped",
+            "channel-retrying",
             "database-unreachable",
             "no-follower",
             "host-lagging",

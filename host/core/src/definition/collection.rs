@@ -12,7 +12,7 @@ use crate::names::{Label, PluginName};
 use crate::placement::MAX_LABELS;
 
 /// Reads a list item by item, each with its position in the path.
-fn read_list<T>(
+pub(super) fn read_list<T>(
     raw: &Raw,
     accepts: &str,
     reader: &mut Reader,
@@ -44,7 +44,7 @@ fn read_list<T>(
 }
 
 /// A list as a text of the command line: parts between commas.
-fn list_from_flag(text: &str) -> Raw {
+pub(super) fn list_from_flag(text: &str) -> Raw {
     let parts = text
         .split(',')
         .map(str::trim)

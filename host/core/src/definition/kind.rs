@@ -263,26 +263,14 @@ pub(super) struct Word;
 
 impl<T: Words> ValueKind<T> for Word {
     fn accepts(&self) -> String {
-        alternatives(
-            T::WORDS
-                .iter()
-                .filter(|(_, value)| value.is_supported())
-                .map(|(word, _)| *word),
-        )
+        alternatives(T::WORDS.iter().map(|(word, _)| *word))
     }
 
     fn read(&self, raw: &Raw, reader: &mut Reader) -> Option<T> {
         if let Raw::Text(text) = raw
-            && let Some((word, value)) = T::WORDS.iter().find(|(word, _)| word == text)
+            && let Some((_, value)) = T::WORDS.iter().find(|(word, _)| word == text)
         {
-            if value.is_supported() {
-                return Some(*value);
-            }
-            let accepts = <Self as ValueKind<T>>::accepts(self);
-            reader.fault(format!(
-                "is \"{word}\", which is not supported yet; use {accepts}"
-            ));
-            return None;
+            return Some(*value);
         }
         let words: Vec<&'static str> = T::WORDS.iter().map(|(word, _)| *word).collect();
         refuse_word(raw, &<Self as ValueKind<T>>::accepts(self), &words, reader);

@@ -12,6 +12,7 @@ use super::attributes::Patch;
 use super::fault::Fault;
 use super::process::{ProcessAttributes, ProcessPatch};
 use super::queue::{QueueAttributes, QueuePatch};
+use super::words::Usage;
 use crate::names::QueueName;
 
 /// Where the value of an attribute comes from.
@@ -134,6 +135,31 @@ impl QueueDefinition {
         if attributes.backout_queue.as_ref() == Some(queue) {
             let message = format!("is \"{queue}\", the queue itself; name another, or \"\"");
             faults.push(Fault::new("backout-queue", message));
+        }
+        if queue.is_remote() {
+            let message = "names another queue manager; define the queue there".to_owned();
+            faults.push(Fault {
+                path: Vec::new(),
+                message,
+            });
+        }
+        if attributes
+            .backout_queue
+            .is_some_and(|queue| queue.is_remote())
+        {
+            faults.push(Fault::new(
+                "backout-queue",
+                "names another queue manager; use a local queue",
+            ));
+        }
+        let has_other_use = queue.is_reserved()
+            || attributes.process.is_some()
+            || attributes.schedule.is_some()
+            || attributes.receives_alarms;
+        if attributes.usage == Usage::Transmission && has_other_use {
+            let message = "is \"transmission\", which only a channel serves; use a queue of your \
+                           own without process, schedule or alarms";
+            faults.push(Fault::new("usage", message));
         }
         faults
     }

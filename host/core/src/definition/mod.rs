@@ -11,6 +11,7 @@
 //! `quantity` read single values; `trigger` lives by the resolved attributes.
 
 mod attributes;
+mod channel;
 mod collection;
 mod fault;
 mod kind;
@@ -29,6 +30,7 @@ mod tests;
 mod words;
 
 pub use attributes::{AttributeInfo, Change, Patch};
+pub use channel::{CHANNEL_ATTRIBUTES, ChannelAttributes, ChannelDefinition, ChannelPatch};
 pub use fault::{Fault, list_faults, nearest};
 pub use layered::{Layered, Origin, ProcessDefinition, QueueDefinition};
 pub use origin::WebOrigin;

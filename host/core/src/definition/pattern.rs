@@ -8,7 +8,8 @@ use crate::names::{MAX_NAME_LENGTH, QueueName, RESERVED_PREFIX, is_name_characte
 /// A queue name in which each `*` stands for any run of characters, also an empty one.
 ///
 /// A pattern reaches the manager's own queues (`oncue.*`) only when it names them so itself: `*`
-/// alone never grants the dead-letter queue.
+/// alone never grants the dead-letter queue. A lone `*` covers other managers' queues too; any
+/// other does not cross an `@`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Pattern(String);
 
@@ -19,7 +20,9 @@ impl Pattern {
     /// What is wrong and what to do, without the object.
     pub fn new(text: &str) -> Result<Self, String> {
         let known = |character| is_name_character(character) || character == '*';
-        if text.is_empty() || text.len() > MAX_NAME_LENGTH || !text.chars().all(known) {
+        let fits =
+            |part: &str| (1..=MAX_NAME_LENGTH).contains(&part.len()) && part.chars().all(known);
+        if !text.splitn(2, '@').all(fits) {
             return Err(format!(
                 "is {}; use 1 to {MAX_NAME_LENGTH} of A-Z a-z 0-9 . _ - and *",
                 shown_text(text)
@@ -40,7 +43,11 @@ impl Pattern {
         if queue.is_reserved() && !self.0.starts_with(RESERVED_PREFIX) {
             return false;
         }
-        matches_wildcards(self.0.as_bytes(), queue.as_str().as_bytes())
+        let (pattern, name) = (self.0.as_bytes(), queue.as_str().as_bytes());
+        // Each has one `@` at most, so if the pattern has it, no `*` can have stood for it.
+        pattern == name
+            || pattern == b"*"
+            || (matches_wildcards(pattern, name) && (!queue.is_remote() || pattern.contains(&b'@')))
     }
 }
 

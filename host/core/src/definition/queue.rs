@@ -349,7 +349,7 @@ attributes! {
     put = put: bool, "put", ENABLED, "enabled",
         "Whether messages can be put. Disabled, tasks still drain the queue.";
     usage = usage: Usage, "usage", Word, "normal",
-        "What the queue is for: normal, or transmission to another manager (not supported yet).";
+        "What the queue is for: normal, or transmission to another manager by a channel.";
     default_priority = default_priority: u8, "default-priority", PRIORITY, "0",
         "The priority of a message that is put without one.";
     default_persistent = default_persistent: bool, "default-persistence",

@@ -119,11 +119,27 @@ fn every_style_is_a_word_of_the_definition_and_of_the_wire() {
 }
 
 #[test]
-fn what_cannot_be_honoured_is_refused() {
-    check_queue(
-        r#"{"usage": "transmission"}"#,
-        &["\"usage\" is \"transmission\", which is not supported yet; use \"normal\""],
-    );
+fn a_pattern_reaches_other_managers_only_if_it_names_them_or_everything() {
+    for (pattern, queue, covers) in [
+        ("*", "a@b", true),
+        ("a*", "a@b", false),
+        ("*b", "a@b", false),
+        ("*@b", "a@b", true),
+        ("a@*", "a@b", true),
+        ("*@b", "a@c", false),
+        ("*@*", "a", false),
+        ("*@b", "oncue.replies@b", false),
+    ] {
+        let pattern = super::Pattern::new(pattern).expect("a pattern");
+        assert_eq!(
+            pattern.matches(&queue.parse().expect("a name")),
+            covers,
+            "{pattern} {queue}"
+        );
+    }
+    for text in ["a@", "@b", "a@b@c"] {
+        assert!(super::Pattern::new(text).is_err() && crate::names::QueueName::new(text).is_err());
+    }
 }
 
 #[test]

@@ -10,9 +10,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 pub(super) trait Words: Copy + PartialEq + 'static {
     /// Every value and its word.
     const WORDS: &'static [(&'static str, Self)];
-
-    /// Whether this version can honour the value. A known one that it cannot honour is refused.
-    fn is_supported(self) -> bool;
 }
 
 macro_rules! words {
@@ -20,7 +17,6 @@ macro_rules! words {
         $(#[$doc:meta])* $name:ident {
             $($(#[$value_doc:meta])* $value:ident = $word:literal,)+
         }
-        $(not yet: $($refused:ident),+)?
     ) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -49,10 +45,6 @@ macro_rules! words {
 
         impl Words for $name {
             const WORDS: &'static [(&'static str, Self)] = &[$(($word, Self::$value),)+];
-
-            fn is_supported(self) -> bool {
-                true $(&& !matches!(self, $(Self::$refused)|+))?
-            }
         }
     };
 }
@@ -111,7 +103,6 @@ words! {
         /// Messages wait to be sent to another manager.
         Transmission = "transmission",
     }
-    not yet: Transmission
 }
 
 words! {

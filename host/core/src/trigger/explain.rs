@@ -37,6 +37,8 @@ pub enum ConditionSource {
     Host,
     /// The target that the queue may share with others.
     Target,
+    /// The channel of a transmission queue.
+    Channel,
 }
 
 /// One condition of a start.
@@ -156,6 +158,9 @@ pub(crate) fn condition_of(reason: &HoldReason, trigger: TriggerType) -> &'stati
         HoldReason::WaitingForDepth { .. } => "depth-reached",
         HoldReason::AtMaxTasks { .. } => "below-max-tasks",
         HoldReason::CircuitOpen(_) => "circuit-closed",
+        HoldReason::NoChannel | HoldReason::ChannelStopped(_) | HoldReason::ChannelRetrying(_) => {
+            "channel-sends"
+        }
         HoldReason::TargetBusy(_) => "target-has-room",
         HoldReason::RateLimited(_) => "within-rate",
         HoldReason::InsufficientMemory { .. }

@@ -134,6 +134,12 @@ pub enum HoldReason {
     RetryDelay(u64),
     /// Messages are set aside, because nothing could take them.
     ParkedMessage(u64),
+    /// No channel has this transmission queue.
+    NoChannel,
+    /// Its channel is stopped; the text names it and says why.
+    ChannelStopped(String),
+    /// Its channel's last try failed; the text names it and says why.
+    ChannelRetrying(String),
     /// The store stopped writing.
     StoreStopped,
     /// The host is stopping.
@@ -194,6 +200,9 @@ names! {
     Self::GroupBusy(_) => "group-busy",
     Self::RetryDelay(_) => "retry-delay",
     Self::ParkedMessage(_) => "parked-message",
+    Self::NoChannel => "no-channel",
+    Self::ChannelStopped(_) => "channel-stopped",
+    Self::ChannelRetrying(_) => "channel-retrying",
     Self::StoreStopped => "store-stopped",
     Self::Draining => "draining",
     Self::TargetBusy(_) => "target-busy",

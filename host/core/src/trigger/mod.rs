@@ -13,6 +13,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub mod channel;
 pub mod explain;
 pub mod gate;
 pub mod hold;

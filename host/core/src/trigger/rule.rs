@@ -150,7 +150,7 @@ pub(crate) fn unsigned(count: i64) -> u64 {
 }
 
 /// What someone decided: nothing starts, whatever the queue holds.
-fn forbidden(facts: &Facts<'_>) -> Option<HoldReason> {
+pub(super) fn forbidden(facts: &Facts<'_>) -> Option<HoldReason> {
     if facts.store_stopped {
         return Some(HoldReason::StoreStopped);
     }

@@ -9,11 +9,12 @@ use oncue_core::message::{DeadLetter, Message, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::quantity::number_of;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{Disposition, Settle, Unit};
+use oncue_core::unit_of_work::{Disposition, Put, Settle, Unit};
 use oncue_store::{Browsed, MessageState, Select, StoreError, Take};
 
 use super::Handle;
 use super::messages::ClaimedMessages;
+use crate::contract::channel::BATCH_BYTES;
 use crate::contract::error::ApiError;
 use crate::queues::{Phase, QueueState, Settler};
 
@@ -64,13 +65,14 @@ impl Handle {
         }
     }
 
-    /// Settles those of a page's messages that nobody holds, in one unit; answers how many.
+    /// Settles those of a page's messages that nobody holds; answers how many.
     pub(super) async fn settle_page<'a>(
         &self,
         queue: &QueueName,
         page: impl Iterator<Item = (&'a Browsed, Disposition)>,
     ) -> Result<u64, ApiError> {
         let mut unit = BulkUnit::new(self, queue);
+        let mut done = 0;
         for (browsed, mut disposition) in page {
             let id = browsed.message.header.id;
             let in_flight = matches!(
@@ -84,9 +86,15 @@ impl Handle {
                     *attempts = message.attempts;
                 }
                 unit.settle(message, disposition);
+                unit.route_last()?;
+            }
+            if unit.put_bytes >= BATCH_BYTES {
+                done += std::mem::replace(&mut unit, BulkUnit::new(self, queue))
+                    .commit()
+                    .await?;
             }
         }
-        unit.commit().await
+        Ok(done + unit.commit().await?)
     }
 }
 
@@ -229,6 +237,9 @@ struct BulkUnit<'a> {
     queue: &'a QueueName,
     held: ClaimedMessages<'a>,
     settles: Vec<(Message, Disposition)>,
+    /// What replaces messages that go to another manager.
+    puts: Vec<Put>,
+    put_bytes: u64,
 }
 
 impl<'a> BulkUnit<'a> {
@@ -242,6 +253,8 @@ impl<'a> BulkUnit<'a> {
             queue,
             held,
             settles: Vec::new(),
+            puts: Vec::new(),
+            put_bytes: 0,
         }
     }
 
@@ -252,11 +265,30 @@ impl<'a> BulkUnit<'a> {
         self.settles.push((message, disposition));
     }
 
+    /// Turns the last settle into a put, if it is a move to another manager's queue.
+    fn route_last(&mut self) -> Result<(), ApiError> {
+        let shared = &self.held.handle.shared;
+        if let Some((message, disposition)) = self.settles.last_mut()
+            && let Disposition::Move { to, .. } = disposition
+            && let Ok(route) = shared.route(to)
+            && route.remote().is_some()
+        {
+            let mut put = shared.replacement(message, to.clone())?;
+            route.address(&mut put);
+            self.put_bytes += put.header.size;
+            self.puts.push(put);
+            *disposition = Disposition::Remove;
+        }
+        Ok(())
+    }
+
     async fn commit(self) -> Result<u64, ApiError> {
         let Self {
             queue,
             held,
             settles,
+            puts,
+            ..
         } = self;
         let count = settles.len() as u64;
         if count > 0 {
@@ -269,6 +301,7 @@ impl<'a> BulkUnit<'a> {
             let unit = Unit {
                 owner: Some(held.owner),
                 settles: settles.iter().map(settle).collect(),
+                puts,
                 ..Unit::default()
             };
             shared.store.commit(unit).await?;

@@ -149,7 +149,14 @@ impl Handle {
         self.handlers_current(self.origins(queue, filter)).await?;
         let mut origins = BTreeSet::new();
         let settled = self.settle_dead_letters(queue, filter, |record| {
-            let origin = self.shared.look_up(&record.queue, std::sync::Arc::clone)?;
+            let local = self.shared.look_up(&record.queue, std::sync::Arc::clone);
+            let routed = || {
+                self.shared
+                    .route(&record.queue)
+                    .ok()
+                    .map(|route| route.queue)
+            };
+            let origin = local.or_else(|| record.queue.is_remote().then(routed)?)?;
             if is_being_cleared(&origin) {
                 return None;
             }
@@ -157,7 +164,7 @@ impl Handle {
                 origins.insert(record.queue.clone());
             }
             Some(Disposition::Move {
-                to: record.queue.clone(),
+                to: self.shared.localized(&record.queue),
                 record: None,
                 attempts: Attempts::default(),
             })

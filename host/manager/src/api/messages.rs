@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use oncue_core::channel::envelope;
 use oncue_core::code::Code;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{Body, MessageId};
@@ -15,6 +16,7 @@ use crate::contract::error::ApiError;
 use crate::contract::port::PutRequest;
 use crate::contract::put;
 use crate::observe::traces::{Sending, Span, What};
+use crate::queues::route::Route;
 use crate::queues::{Phase, QueueState, Settler};
 
 /// Messages of one browse page.
@@ -89,10 +91,11 @@ impl Handle {
         let mut traced = Vec::new();
         let mut queue_states = QueueStates::default();
         for mut request in puts {
-            let queue = self.queue_state(&request.queue)?;
-            let attributes = self.attributes_for(&request, &queue)?;
+            let route = self.route(&request.queue)?;
+            let of_repeat = self.attributes_of_repeat(&request, &route)?;
+            let attributes = of_repeat.as_deref().unwrap_or(&route.attributes);
             let size = request.body.len() as u64;
-            check_takes(&queue, &attributes, size)?;
+            check_takes(&route.queue, attributes, size)?;
             if let Some(tracer) = &self.shared.tracer {
                 // Before the context is followed it must be one.
                 crate::contract::trace_headers::clean(&mut request.options.properties);
@@ -100,11 +103,12 @@ impl Handle {
                 traced.push((request.queue.clone(), size, sending));
             }
             let id = self.shared.store.next_id();
-            let mut put = put::build(request, &attributes, now, id, putter.clone())?;
+            let mut put = put::build(request, attributes, now, id, putter.clone())?;
             put.max_depth = Some(attributes.max_depth);
             amend(&mut put);
+            route.address(&mut put);
             unit.puts.push(put);
-            queue_states.push(queue);
+            queue_states.push(route.queue);
         }
         let began = self.shared.trace_time();
         let commit = self.shared.store.commit(unit);
@@ -121,27 +125,28 @@ impl Handle {
         answer
     }
 
-    /// The attributes that a put is held to. A repeat that the queue's would refuse is let through
-    /// to the store, which has the first answer, with no room to become a message.
-    fn attributes_for(
+    /// A repeat that the queue's attributes would refuse is let through to the store, which has the
+    /// first answer, with no room to become a message.
+    fn attributes_of_repeat(
         &self,
         request: &PutRequest,
-        queue: &QueueState,
-    ) -> Result<Arc<QueueAttributes>, ApiError> {
-        let attributes = queue.attributes.load_full();
+        route: &Route,
+    ) -> Result<Option<Box<QueueAttributes>>, ApiError> {
         let store = &self.shared.store;
         if let Some(key) = &request.options.idempotency_key
             && key.len() <= put::MAX_TEXT
-            && put::is_refused_by(request, &attributes)
-            && store.key(&queue.name, key, self.shared.now())?.is_some()
+            && put::is_refused_by(request, &route.attributes)
+            && store
+                .key(&route.queue.name, &route.key(key), self.shared.now())?
+                .is_some()
         {
-            return Ok(Arc::new(QueueAttributes {
+            return Ok(Some(Box::new(QueueAttributes {
                 max_message_length: u64::MAX,
                 max_depth: 0,
                 ..QueueAttributes::default()
-            }));
+            })));
         }
-        Ok(attributes)
+        Ok(None)
     }
 
     /// Reports puts in their traces, those that are recorded.
@@ -209,6 +214,17 @@ impl Handle {
     /// # Errors
     /// `unknown-queue` or `unknown-message`.
     pub fn message(&self, queue: &QueueName, id: MessageId) -> Result<Browsed, ApiError> {
+        if queue.is_remote() {
+            // It can be seen here until it has been sent.
+            let route = self.route(queue)?;
+            let found = self.shared.store.find(&route.queue.name, id)?;
+            let is_meant =
+                |it: &Browsed| envelope::target(&it.message.header).as_ref() == route.remote();
+            return self
+                .shared
+                .to_wall(found.filter(is_meant))
+                .ok_or_else(|| unknown_message(queue, id));
+        }
         self.queue_state(queue)?;
         self.shared
             .store
@@ -262,6 +278,7 @@ impl Handle {
         id: MessageId,
         decide: impl FnOnce(&Browsed) -> Result<Disposition, ApiError>,
     ) -> Result<(), ApiError> {
+        self.queue_state(queue)?;
         let browsed = self.message(queue, id)?;
         if matches!(
             browsed.state,
@@ -355,7 +372,7 @@ impl Drop for ClaimedMessages<'_> {
 
 /// Whether a queue takes a body of that size.
 #[inline]
-fn check_takes(
+pub(super) fn check_takes(
     queue: &QueueState,
     attributes: &QueueAttributes,
     size: u64,

@@ -24,11 +24,14 @@ use crate::contract::status::{
 };
 use crate::observe::alarm_counts::AlarmCount;
 use crate::queues::event::InboxRefused;
+use crate::queues::route::Route;
 use crate::queues::{ManagerState, Phase, QueueState};
 use crate::tasks::seats::Seats;
 
+mod arrivals;
 mod backups;
 mod bulk;
+mod channels;
 mod dead_letter_counts;
 mod dead_letters;
 mod definitions;
@@ -41,6 +44,7 @@ mod lineage;
 mod loading;
 mod messages;
 mod metrics;
+mod receive;
 mod recordings;
 mod repeatable;
 mod resend;
@@ -150,6 +154,18 @@ impl Handle {
         self.shared
             .look_up(queue, Arc::clone)
             .ok_or_else(|| self.refusal(self.shared.unknown_queue(queue)))
+    }
+
+    /// The way of a put to that name.
+    #[inline]
+    fn route(&self, queue: &QueueName) -> Result<Route, ApiError> {
+        self.check_owner()?;
+        self.shared.route(queue).map_err(|error| match error.code {
+            Code::UnknownQueue if !queue.is_remote() => {
+                self.refusal(self.shared.unknown_queue(queue))
+            }
+            _ => self.refusal(*error),
+        })
     }
 
     /// All queues, by name.

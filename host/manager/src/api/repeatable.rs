@@ -37,11 +37,7 @@ impl Handle {
     ) -> Result<Vec<PutAnswer>, ApiError> {
         let mut added = Vec::with_capacity(puts.len());
         for (index, put) in puts.iter_mut().enumerate() {
-            let of_queue = self
-                .queue_state(&put.queue)?
-                .attributes
-                .load()
-                .idempotency_window;
+            let of_queue = self.route(&put.queue)?.attributes.idempotency_window;
             let hidden = self.hidden_key(put, index, of_queue, request)?;
             let window = if hidden.is_some() {
                 request.window
@@ -94,8 +90,12 @@ impl Handle {
         }
         let digest = Sha256::digest(own.as_bytes());
         let hidden = named(digest.iter().map(|byte| format!("{byte:02x}")).collect());
+        let route = self.route(&put.queue)?;
         let is_known = |key: &str| {
-            let found = self.shared.store.key(&put.queue, key, self.shared.now());
+            let found =
+                self.shared
+                    .store
+                    .key(&route.queue.name, &route.key(key), self.shared.now());
             found.map(|known| known.is_some())
         };
         // The window may have been turned on or off since the earlier try.

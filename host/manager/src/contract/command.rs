@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 
 use oncue_core::definition::{ProcessPatch, QueuePatch};
-use oncue_core::names::{PluginName, ProcessName, QueueName, TargetName};
+use oncue_core::names::{ManagerName, PluginName, ProcessName, QueueName, TargetName};
 use tokio::sync::oneshot;
 
+use super::channel::ChannelOrder;
 use super::definition_set::{DefinitionChange, DefinitionSet};
 use super::error::ApiError;
 use super::numbers::{LoopView, QueuesView, QueuesWanted};
@@ -56,6 +57,8 @@ pub enum Command {
         Option<Vec<DefinitionChange>>,
         Answer<Result<Vec<DefinitionChange>, ApiError>>,
     ),
+    /// Define, delete or operate a channel.
+    Channel(ManagerName, ChannelOrder),
     /// Pause or resume.
     Pause(PauseTarget, bool, Answer<Result<(), ApiError>>),
     /// Turn a queue's trigger on or off.
@@ -127,6 +130,7 @@ impl Command {
                 | Self::AlterProcess(..)
                 | Self::DeleteProcess(..)
                 | Self::Apply(..)
+                | Self::Channel(..)
                 | Self::Pause(..)
                 | Self::Drain(..)
                 | Self::Trigger(..)

@@ -1,7 +1,7 @@
 //! Many definitions in one order, and the changes that it comes to.
 
-use oncue_core::definition::{ProcessPatch, QueuePatch, Raw};
-use oncue_core::names::{ProcessName, QueueName};
+use oncue_core::definition::{ChannelPatch, ProcessPatch, QueuePatch, Raw};
+use oncue_core::names::{ManagerName, ProcessName, QueueName};
 use serde::Serialize;
 
 /// Definitions of one order.
@@ -14,6 +14,8 @@ pub struct DefinitionSet {
     pub processes: Vec<(ProcessName, ProcessPatch)>,
     /// Queues; each name once.
     pub queues: Vec<(QueueName, QueuePatch)>,
+    /// Channels; each name once.
+    pub channels: Vec<(ManagerName, ChannelPatch)>,
 }
 
 /// A kind of definition.
@@ -23,6 +25,7 @@ pub enum Defined {
     /// A process definition.
     Process,
     Queue,
+    Channel,
 }
 
 impl Defined {
@@ -32,6 +35,7 @@ impl Defined {
         match self {
             Self::Process => "process",
             Self::Queue => "queue",
+            Self::Channel => "channel",
         }
     }
 }

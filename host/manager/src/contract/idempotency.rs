@@ -12,7 +12,7 @@ use super::port::PutRequest;
 pub fn body_digest(request: &PutRequest) -> [u8; 32] {
     let mut digest = Sha256::new();
     for part in [
-        request.queue.as_str().as_bytes(),
+        request.queue.local().as_str().as_bytes(),
         request
             .options
             .content_type

@@ -2,6 +2,7 @@
 //!
 //! The lowest folder: it imports no other.
 
+pub mod channel;
 pub mod command;
 pub mod definition_set;
 pub mod error;
@@ -23,6 +24,7 @@ pub mod task;
 pub mod task_record;
 pub mod time;
 pub(crate) mod trace_headers;
+pub mod transfer;
 pub mod worker;
 
 pub use oncue_store::{clock, cluster, random};

@@ -3,6 +3,7 @@
 //!
 //! Used alike by applications and by handlers; who may put where is checked before.
 
+use oncue_core::channel::envelope::TARGET;
 use oncue_core::code::Code;
 use oncue_core::definition::{Fault, QueueAttributes};
 use oncue_core::message::{Header, MAX_PRIORITY, MessageId};
@@ -177,11 +178,14 @@ pub fn faults(options: &PutOptions) -> Vec<Fault> {
             format!("take {bytes} bytes; at most {MAX_PROPERTY_BYTES} are allowed"),
         );
     }
-    if options.properties.iter().any(|(name, _)| name.is_empty()) {
-        fault(
+    let mut names = options.properties.iter().map(|(name, _)| name.as_str());
+    match names.find(|name| ["", TARGET].contains(name)) {
+        Some("") => fault(
             "properties",
             "one has an empty name; give it one".to_owned(),
-        );
+        ),
+        Some(_) => fault("properties", format!("{TARGET} is reserved; remove it")),
+        None => {}
     }
     faults
 }

@@ -56,8 +56,15 @@ pub struct Messages {
 
 /// Why messages were moved to a backout or dead-letter queue, in the order of
 /// [`Metrics::dead_lettered`].
-pub const DEAD_LETTER_REASONS: [&str; 5] =
-    ["backout", "rejected", "consumer", "deferred", "hop-limit"];
+pub const DEAD_LETTER_REASONS: [&str; 7] = [
+    "backout",
+    "rejected",
+    "consumer",
+    "deferred",
+    "hop-limit",
+    "undeliverable",
+    "in-doubt",
+];
 
 /// All of it.
 #[derive(Debug, Default)]
@@ -138,6 +145,8 @@ impl Metrics {
             DeadLetterReason::Consumer => 2,
             DeadLetterReason::Deferred => 3,
             DeadLetterReason::HopLimit => 4,
+            DeadLetterReason::Undeliverable => 5,
+            DeadLetterReason::InDoubt => 6,
         };
         if let Some(count) = self.dead_lettered.get(place) {
             count.add(messages);

@@ -43,6 +43,8 @@ pub enum Event {
     CircuitChanged(TargetName),
     /// A task has ended, in any way.
     TaskEnded(Box<TaskEnd>),
+    /// The task of that transmission queue has ended; true if a batch was confirmed.
+    ChannelEnded(TaskId, QueueName, bool),
     /// Units of a task that its host has lost, not yet answered.
     Orphaned(Vec<Pending>),
     /// An operator, an application or the plugins directory asks for something.

@@ -5,6 +5,7 @@
 //! ([`crate::scheduler::main_loop`]); a queue state only carries changes towards it.
 
 pub(crate) mod backups;
+pub(crate) mod channel;
 pub mod consumer_trace;
 pub mod dead_letters;
 pub mod event;
@@ -14,6 +15,7 @@ pub mod in_flight;
 pub(crate) mod lease_end;
 pub mod pending;
 mod recent;
+pub(crate) mod route;
 mod state;
 mod tenure;
 pub(crate) mod wake;
@@ -110,6 +112,7 @@ pub struct ManagerState {
     pub stop: Notify,
     stopping: AtomicU8,
     pub(crate) backups: backups::Backups,
+    pub(crate) channels: channel::Channels,
     /// Tells it from others in this process.
     number: u64,
     queues: RwLock<QuickMap<QueueName, Arc<QueueState>>>,
@@ -160,6 +163,7 @@ pub(crate) struct StateParts {
     pub(crate) random: Random,
     pub(crate) name: String,
     pub(crate) in_flight: InFlight,
+    pub(crate) channels: channel::Channels,
     pub(crate) record_bytes: usize,
     pub(crate) tracer: Option<Tracer>,
     pub(crate) probe: Option<Arc<dyn Probe>>,
@@ -185,6 +189,7 @@ impl ManagerState {
             random,
             name,
             in_flight,
+            channels,
             record_bytes,
             tracer,
             probe,
@@ -215,6 +220,7 @@ impl ManagerState {
             stop: Notify::new(),
             stopping: AtomicU8::new(0),
             backups: backups::Backups::default(),
+            channels,
             number: recent::number(),
             queues: RwLock::default(),
             // Two managers over one store must never name the same owner.
@@ -274,6 +280,10 @@ impl ManagerState {
     /// The error for a queue that is not defined, with the name that was meant, if one is near.
     #[must_use]
     pub fn unknown_queue(&self, queue: &QueueName) -> ApiError {
+        if queue.is_remote() {
+            let text = format!("queue \"{queue}\" only takes puts here; ask its own queue manager");
+            return ApiError::new(Code::UnknownQueue, text);
+        }
         let queues = self.queues.read();
         let names = queues
             .keys()

@@ -109,6 +109,9 @@ impl Manager {
             refused: queue_state.is_some_and(|queue_state| queue_state.take_refused()),
             unserved: unserved.as_ref(),
         };
+        if self.is_channel_retrying(queue) {
+            seen.facts.running = 0;
+        }
         if watch.wants_oldest(&seen, both) {
             seen.oldest = self
                 .shared

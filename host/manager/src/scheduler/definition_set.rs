@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 
 use oncue_core::code::Code;
 use oncue_core::definition::{
-    AttributeInfo, Fault, Layered, PROCESS_ATTRIBUTES, Patch, ProcessDefinition, QUEUE_ATTRIBUTES,
-    QueueDefinition, Raw,
+    AttributeInfo, CHANNEL_ATTRIBUTES, Fault, Layered, PROCESS_ATTRIBUTES, Patch,
+    ProcessDefinition, QUEUE_ATTRIBUTES, QueueDefinition, Raw,
 };
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::time::Timestamp;
 
-use super::definitions::circle;
+use super::definitions::{PlannedChannel, circle, with_channels};
 use super::main_loop::Manager;
 use super::staged::Staged;
 use crate::contract::definition_set::{Defined, DefinitionChange, DefinitionSet};
@@ -23,6 +23,7 @@ use crate::contract::error::ApiError;
 struct Plan {
     processes: Vec<(ProcessName, ProcessDefinition)>,
     queues: Vec<(QueueName, QueueDefinition)>,
+    channels: Vec<PlannedChannel>,
     changes: Vec<DefinitionChange>,
 }
 
@@ -51,6 +52,7 @@ impl Manager {
         let mut plan = Plan {
             processes: Vec::new(),
             queues: Vec::new(),
+            channels: Vec::new(),
             changes: Vec::new(),
         };
         for (name, layer) in set.processes {
@@ -81,6 +83,23 @@ impl Manager {
                 plan.queues.push((name, wanted));
             }
         }
+        for (name, layer) in set.channels {
+            let (known, wanted) = (
+                self.channel_definition(&name),
+                Layered::from_operator(&layer),
+            );
+            if known.as_ref() != Some(&wanted) {
+                let layers = Layers {
+                    what: Defined::Channel,
+                    attributes: CHANNEL_ATTRIBUTES,
+                    before: known.map(|known| known.overlay.to_raw()),
+                    after: wanted.overlay.to_raw(),
+                };
+                layers.compare(name.as_str(), &mut plan.changes);
+                plan.channels.push((name, wanted));
+            }
+        }
+        self.add_transmission_queues(&plan.channels, &mut plan.queues);
         plan
     }
 
@@ -118,8 +137,12 @@ impl Manager {
                 });
             }
             found.extend(circle(name, next));
+            found.extend(self.usage_fault(name, definition));
             let found = found.into_iter();
             faults.extend(found.map(|fault| under(Defined::Queue, name.as_str(), fault)));
+        }
+        for (name, fault) in self.check_channels(&plan.channels, &plan.queues) {
+            faults.push(under(Defined::Channel, name.as_str(), fault));
         }
         if faults.is_empty() {
             return Ok(());
@@ -139,7 +162,7 @@ impl Manager {
             .collect();
         let queues: Vec<_> = plan.queues.iter().map(|(name, _)| name.clone()).collect();
         let staged = self.stage_definitions(plan.processes, plan.queues, now);
-        staged.then(|manager, now| {
+        with_channels(staged, plan.channels).then(|manager, now| {
             for name in processes {
                 manager.defined(Defined::Process.as_str(), name.as_str(), now);
             }

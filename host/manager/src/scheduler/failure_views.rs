@@ -23,6 +23,7 @@ pub(super) enum Urgency {
 fn is_stuck(entry: &QueueEntry) -> bool {
     entry.counts.depth() > 0
         && match entry.reason {
+            Some("no-channel" | "channel-stopped" | "channel-retrying") => true,
             Some("no-process") => entry.attributes.process.is_some(),
             Some(
                 "component-missing" | "component-quarantined" | "start-failed" | "circuit-open",

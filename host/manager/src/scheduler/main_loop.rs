@@ -110,6 +110,7 @@ pub struct Manager {
     pub(crate) alarm_queues: super::alarm_queues::AlarmQueues,
     pub(crate) targets: super::targets::Targets,
     pub(crate) schedules: Schedules,
+    pub(crate) transmissions: super::channels::Transmissions,
     pub(crate) grace: super::due::Grace,
     pub(crate) next_checkpoint: Timestamp,
     pub(crate) retention: Retention,
@@ -182,6 +183,7 @@ impl Manager {
             self.check_clock_alarm(now);
             self.check_damage_alarm(now);
             self.check_host_alarms(now);
+            self.sweep_channels();
             self.check_schedule_alarms(now);
             self.sweep_targets(now);
             self.forget_past_alarms(now);
@@ -193,6 +195,7 @@ impl Manager {
         while let Some(queue) = self.ready.next() {
             self.ask(&queue, now);
         }
+        self.poll_channel_actions();
         self.put_alarms(now);
         self.end_quanta(swept);
         if self.host.draining {
@@ -275,6 +278,7 @@ impl Manager {
             Event::CircuitChanged(target) => self.target_changed(&target, now),
             Event::TaskEnded(_) if canary("forget-step-68") => {}
             Event::TaskEnded(end) => self.task_ended(*end, now),
+            Event::ChannelEnded(task, queue, sent) => self.channel_ended(task, &queue, sent, now),
             Event::Command(command) => self.command(*command, now),
             Event::StoreStopped(why) => self.store_told(why, now),
         }

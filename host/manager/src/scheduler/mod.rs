@@ -4,6 +4,7 @@
 
 pub(crate) mod alarm_queues;
 pub mod alarms;
+pub(crate) mod channels;
 pub(crate) mod checkpoint;
 pub(crate) mod clock_steps;
 pub mod commits;

@@ -104,6 +104,7 @@ impl Manager {
             }
             Command::DeleteProcess(name, answer) => answering(self.delete_process(name), answer),
             Command::Apply(set, agreed, answer) => answering(self.apply(set, agreed, now), answer),
+            Command::Channel(name, order) => self.channel_order(name, order, now),
             Command::Pause(target, paused, answer) => answering(self.pause(target, paused), answer),
             Command::Drain(name, on, answer) => answering(self.drain_machine(name, on), answer),
             Command::Trigger(name, on, answer) => answering(self.set_trigger(name, on), answer),

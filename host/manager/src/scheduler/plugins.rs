@@ -251,6 +251,7 @@ impl Manager {
             };
             let mut faults = definition.check_for(queue);
             faults.extend(self.backout_circle(queue, &definition));
+            faults.extend(self.usage_fault(queue, &definition));
             if !faults.is_empty() {
                 let listed: Vec<String> = faults.iter().map(ToString::to_string).collect();
                 return Err(PluginRefusal(format!(

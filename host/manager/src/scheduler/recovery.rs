@@ -39,6 +39,7 @@ impl Manager {
         self.notice_upgrade(recovered);
         self.refresh_components();
         attach(self);
+        self.recover_channels(recovered)?;
         self.suspect(in_flight).await?;
         self.follow_wall_clock();
         Inheritance::pass_on(&self.shared);

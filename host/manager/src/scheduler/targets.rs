@@ -141,6 +141,9 @@ impl Manager {
 
     /// Every condition of a queue's start, its target's included.
     pub(crate) fn explanation(&self, entry: &QueueEntry, now: Timestamp) -> Explanation {
+        if let Some(explanation) = self.explain_channel(entry, now) {
+            return explanation;
+        }
         let mut explanation = trigger::explain(&entry.facts(&self.host, &self.processes), now);
         if let Some(target) = self.targets.by_queue.get(&entry.name) {
             target.lock().explain(entry, &mut explanation, now);

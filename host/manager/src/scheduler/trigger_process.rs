@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use oncue_core::admission::Shortage;
 use oncue_core::canary::canary;
-use oncue_core::definition::TriggerType;
+use oncue_core::definition::{TriggerType, Usage};
 use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
@@ -68,7 +68,7 @@ impl Manager {
         self.after_asking(queue, report.end, trace, begun, now);
     }
 
-    /// The trigger process on the chosen machine, or on the host.
+    /// The trigger process on the chosen machine, or on the host. A channel's leaves no report.
     #[inline]
     fn run_steps(
         &mut self,
@@ -83,6 +83,10 @@ impl Manager {
         // Never twice: the rule must see what the choice has seen.
         if !self.machines.is_in_use {
             look_at_times(entry, shared.store.as_ref());
+        }
+        if entry.attributes.usage == Usage::Transmission {
+            self.ask_channel(queue, now);
+            return None;
         }
         let site = self
             .machines
@@ -122,7 +126,7 @@ impl Manager {
         Some(report)
     }
 
-    fn after_asking(
+    pub(super) fn after_asking(
         &mut self,
         queue: &QueueName,
         end: End,
@@ -234,7 +238,7 @@ impl Manager {
         self.ready.push(queue);
     }
 
-    fn count_fired(&mut self, queue: &QueueName) {
+    pub(super) fn count_fired(&mut self, queue: &QueueName) {
         let entry = self.queues.get(queue);
         let place = match entry.map(|entry| entry.attributes.trigger) {
             Some(TriggerType::Every) => 1,

@@ -2,7 +2,7 @@
 //! the definition, a line in `explain`, and an alarm where a schedule will put.
 
 use oncue_core::alarm::Alarm;
-use oncue_core::definition::{Origin, TriggerType};
+use oncue_core::definition::{Origin, TriggerType, Usage};
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::HoldReason;
@@ -13,7 +13,9 @@ use crate::contract::status::ConditionView;
 impl Manager {
     /// Why steps 60 and 62 would hold a start of the queue, if it has a trigger.
     pub(crate) fn unserved(&self, entry: &QueueEntry) -> Option<HoldReason> {
-        if entry.attributes.trigger == TriggerType::None {
+        if entry.attributes.trigger == TriggerType::None
+            || entry.attributes.usage == Usage::Transmission
+        {
             return None;
         }
         let bound = self.processes.bound(entry.attributes.process.as_ref());

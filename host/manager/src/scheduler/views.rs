@@ -445,6 +445,7 @@ fn source(entry: &QueueEntry, source: ConditionSource) -> String {
             };
             format!("{name} ({layer})")
         }
+        ConditionSource::Channel => "channel".to_owned(),
         ConditionSource::Operator => "operator".to_owned(),
         ConditionSource::Messages => "messages".to_owned(),
         ConditionSource::Consumers => "consumers".to_owned(),

@@ -45,6 +45,17 @@ impl TaskSession {
         }
     }
 
+    /// Records a refusal.
+    #[cold]
+    pub(super) fn not_granted(&self, verb: &str, queue: &QueueName) -> PortError {
+        self.refused(&format!("{verb} {queue}"));
+        PortError::NotGranted(format!(
+            "process \"{}\" has no grant to {verb} queue \"{queue}\"; add it to grants.{verb} \
+             [not-granted]",
+            self.spec.process
+        ))
+    }
+
     /// The state of a queue that the task may use so; a refusal is recorded.
     pub(crate) fn granted(
         &self,
@@ -53,12 +64,7 @@ impl TaskSession {
         queue: &QueueName,
     ) -> Result<Arc<QueueState>, PortError> {
         if !granted {
-            self.refused(&format!("{verb} {queue}"));
-            return Err(PortError::NotGranted(format!(
-                "process \"{}\" has no grant to {verb} queue \"{queue}\"; add it to grants.{verb} \
-                 [not-granted]",
-                self.spec.process
-            )));
+            return Err(self.not_granted(verb, queue));
         }
         let queue_state = self.shared.look_up(queue, Arc::clone);
         let queue_state = queue_state.or_else(|| self.replay_queue(queue));

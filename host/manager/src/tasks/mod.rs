@@ -15,6 +15,7 @@ use crate::contract::task::{CallReport, Delivered};
 
 pub(crate) mod about_to_poll;
 mod browse;
+pub(crate) mod channel;
 pub mod drain;
 pub mod failures;
 mod grants;

@@ -4,8 +4,6 @@
 //! What a putter may say of a message is checked in [`crate::contract::put`], for handlers and
 //! applications alike.
 
-use std::sync::Arc;
-
 use oncue_core::canary::canary;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{DeadLetter, DeadLetterReason, Header, MessageId};
@@ -15,6 +13,7 @@ use oncue_core::unit_of_work::{IdempotencyKey, Put};
 
 use super::open_unit::OpenUnit;
 use super::session::TaskSession;
+use crate::contract::error::ApiError;
 use crate::contract::idempotency::key_for;
 use crate::contract::port::{PortError, PutRequest};
 use crate::contract::probe::SessionCall;
@@ -22,6 +21,7 @@ use crate::contract::put::{MAX_TEXT, is_refused_by, property_bytes};
 use crate::contract::task::Delivered;
 use crate::observe::traces::Sending;
 use crate::queues::QueueState;
+use crate::queues::route::Route;
 
 /// Where an output goes, and how much of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,24 +33,38 @@ pub struct OutputRoom {
 
 impl TaskSession {
     /// Puts need a grant, to the task's own queue too. Only the definition's `output` needs none,
-    /// and the manager's own reply queue while a message that wants its answer there is in flight.
-    pub(crate) fn may_put(&self, queue: &QueueName) -> Result<Arc<QueueState>, PortError> {
+    /// and a manager's own reply queue while a message that wants its answer there is in flight.
+    pub(crate) fn may_put(&self, queue: &QueueName) -> Result<Route, PortError> {
         let answers = || {
             let unit = self.unit.lock();
             let mut headers = unit.taken.iter().map(|t| &t.delivered.message.header);
-            *queue == QueueName::replies()
+            queue.local() == QueueName::replies()
                 && headers.any(|header| header.reply_to.as_ref() == Some(queue))
         };
         let attributes = &self.spec.attributes;
         let is_output = attributes.output.as_ref() == Some(queue);
         let granted = is_output || attributes.grants.may_put(queue) || answers();
-        self.granted("put", granted, queue)
+        if !granted {
+            return Err(self.not_granted("put", queue));
+        }
+        self.shared
+            .route(queue)
+            .or_else(|error| self.without_route(queue, *error))
+    }
+
+    /// A replay has every queue.
+    #[cold]
+    fn without_route(&self, queue: &QueueName, error: ApiError) -> Result<Route, PortError> {
+        self.replay_queue(queue)
+            .map(Route::onto)
+            .ok_or(PortError::UnknownQueue(error.message))
     }
 
     /// Checks a put and adds it to the open unit; answers its id.
     pub(super) fn add_put(&self, request: PutRequest) -> Result<MessageId, PortError> {
         self.probe(SessionCall::Put(&request.queue))?;
-        let queue_state = self.may_put(&request.queue)?;
+        let route = self.may_put(&request.queue)?;
+        let (queue_state, attributes) = (&route.queue, &route.attributes);
         if self.stop_requested() {
             return Err(PortError::Stopping);
         }
@@ -62,7 +76,6 @@ impl TaskSession {
                  earlier [output-limit]"
             )));
         }
-        let attributes = queue_state.attributes.load();
         let own = unit
             .puts
             .iter()
@@ -71,13 +84,13 @@ impl TaskSession {
         let depth = queue_state.depth() + own;
         // A repeat needs no room, and the queue may have been altered since the first put.
         if (request.options.idempotency_key.as_ref()).is_some_and(|key| key.len() <= MAX_TEXT)
-            && (depth >= attributes.max_depth || is_refused_by(&request, &attributes))
+            && (depth >= attributes.max_depth || is_refused_by(&request, attributes))
             && let Some(key) = key_for(&request, attributes.idempotency_window, self.shared.now())
-            && let Some(known) = self.known_key(&unit, &request.queue, &key)?
+            && let Some(known) = self.known_key(&unit, &queue_state.name, &route.scoped(key))?
         {
             return Ok(known);
         }
-        takes(&queue_state, &attributes, size)?;
+        takes(queue_state, attributes, size)?;
         self.admit_output(&unit, size + property_bytes(&request.options.properties))?;
         if depth >= attributes.max_depth {
             self.shared.refused_for_room(&queue_state.name);
@@ -87,7 +100,7 @@ impl TaskSession {
                 queue_state.name, attributes.max_depth
             )));
         }
-        let (mut put, sending) = self.build_put(&unit, &queue_state, &attributes, request)?;
+        let (mut put, sending) = self.build_put(&unit, &route, request)?;
         if put.queue == queue_state.name {
             // The depth above is without what other tasks and this one have under way: the store
             // has the last word. A dead letter past the hop limit is always taken.
@@ -110,10 +123,10 @@ impl TaskSession {
     pub(crate) fn build_put(
         &self,
         unit: &OpenUnit,
-        queue_state: &QueueState,
-        attributes: &QueueAttributes,
+        route: &Route,
         mut request: PutRequest,
     ) -> Result<(Put, Option<Sending>), PortError> {
+        let attributes = &route.attributes;
         let trace = unit.trace.as_ref();
         let sending = trace.and_then(|trace| trace.mark(&mut request.options.properties));
         let (kind, name) = ("process/", self.spec.process.as_str());
@@ -126,28 +139,21 @@ impl TaskSession {
         put.header.hop_count = hop;
         self.shared.history.put(&put.queue, &put.header, unit.input);
         if hop > attributes.hop_limit && !canary("hop-limit-ignored") {
-            put.dead_letter = Some(Box::new(self.hop_limit_record(
-                queue_state,
-                &put.header,
-                now,
-            )));
+            put.dead_letter = Some(Box::new(self.hop_limit_record(route, &put.header, now)));
             put.queue = QueueName::dead_letter();
             put.key = None;
             put.due = None;
+        } else {
+            route.address(&mut put);
         }
         Ok((put, sending))
     }
 
-    fn hop_limit_record(
-        &self,
-        queue_state: &QueueState,
-        header: &Header,
-        now: Timestamp,
-    ) -> DeadLetter {
-        let limit = queue_state.attributes.load().hop_limit;
+    fn hop_limit_record(&self, route: &Route, header: &Header, now: Timestamp) -> DeadLetter {
+        let limit = route.attributes.hop_limit;
         DeadLetter {
             reason: DeadLetterReason::HopLimit,
-            queue: queue_state.name.clone(),
+            queue: route.target().clone(),
             process: Some(self.spec.process.to_string()),
             digest: Some(self.spec.component.digest.clone()),
             attempts: 0,
@@ -236,9 +242,9 @@ impl TaskSession {
     pub fn output_room(&self, message: &Delivered) -> Option<OutputRoom> {
         let queue = self.output_queue(message)?;
         // One that is not defined refuses the put, with its reason.
-        let most = match self.shared.queue_state(&queue) {
-            Some(queue_state) => queue_state.attributes.load().max_message_length,
-            None => {
+        let most = match self.shared.route(&queue) {
+            Ok(route) => route.attributes.max_message_length,
+            Err(_) => {
                 let recorded = self.player().and_then(|player| player.max_output());
                 recorded.unwrap_or(QueueAttributes::default().max_message_length)
             }

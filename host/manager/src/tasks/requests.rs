@@ -21,6 +21,7 @@ use crate::contract::task::Delivered;
 use crate::observe::traces::Sending;
 use crate::queues::QueueState;
 use crate::queues::event::Event;
+use crate::queues::route::Route;
 
 /// How long a request's key is remembered: far beyond any retry of its input, in milliseconds (7
 /// days).
@@ -76,8 +77,10 @@ impl TaskSession {
         wait: Millis,
     ) -> Result<Arc<Delivered>, PortError> {
         self.probe(SessionCall::Request(&request.queue))?;
-        let queue_state = self.may_put(&request.queue)?;
+        self.may_put(&request.queue)?;
         self.guest_catches_up().await?;
+        // After the wait, in which the queue may have been altered.
+        let (route, target) = (self.may_put(&request.queue)?, request.queue.clone());
         let replies = QueueName::replies();
         let reply_state = self.shared.queue_state(&replies).ok_or_else(|| {
             PortError::UnknownQueue(format!(
@@ -85,7 +88,7 @@ impl TaskSession {
             ))
         })?;
         let asked = request.options.correlation_id.clone();
-        let (put, sending) = self.build_request(&queue_state, request)?;
+        let (put, sending) = self.build_request(&route, request)?;
         let span = sending.map(|sending| self.asking(sending, &put));
         let unit = Unit {
             puts: vec![put],
@@ -113,14 +116,14 @@ impl TaskSession {
         self.emit_request_span(span, id);
         let asked = asked.unwrap_or_else(|| id.to_string());
         // A request that was made before may have its answer already.
-        if let Some(found) = self.take_reply(&reply_state, &queue_state.name, &asked)? {
+        if let Some(found) = self.take_reply(&reply_state, &target, &asked)? {
             return Ok(found);
         }
         // Others may have to commit before the answer can come.
         *self.alone.lock() = None;
-        let lent = LentSlot::new(self, &queue_state.name);
+        let lent = LentSlot::new(self, route.target());
         let limit = std::time::Duration::from_millis(wait.min(MAX_WAIT));
-        let reply = self.wait_for_reply(&reply_state, &queue_state.name, &asked);
+        let reply = self.wait_for_reply(&reply_state, &target, &asked);
         match self.shared.clock.timeout(limit, reply).await {
             Some(Err(fatal)) => Err(fatal),
             Some(Ok(found)) => {
@@ -141,10 +144,10 @@ impl TaskSession {
     /// the unit.
     fn build_request(
         &self,
-        queue_state: &QueueState,
+        route: &Route,
         mut request: PutRequest,
     ) -> Result<(Put, Option<Sending>), PortError> {
-        let attributes = queue_state.attributes.load_full();
+        let (queue_state, attributes) = (&route.queue, &route.attributes);
         request.options.reply_to = Some(QueueName::replies());
         request.options.idempotency_key = None;
         let mut unit = self.unit.lock();
@@ -156,7 +159,7 @@ impl TaskSession {
                 unit.input_bytes
             )));
         }
-        let (mut put, sending) = self.build_put(&unit, queue_state, &attributes, request)?;
+        let (mut put, sending) = self.build_put(&unit, route, request)?;
         let key = match unit.input {
             Some(input) => {
                 unit.requests += 1;
@@ -167,7 +170,8 @@ impl TaskSession {
                 format!("request/task/{}/{ordinal}", self.spec.id)
             }
         };
-        if let Err(refusal) = takes(queue_state, &attributes, put.header.size) {
+        let key = route.key(&key).into_owned();
+        if let Err(refusal) = takes(queue_state, attributes, put.header.size) {
             // An earlier attempt may have made it before the queue was altered.
             let known = self.shared.store.key(&put.queue, &key, self.shared.now());
             known.ok().flatten().ok_or(refusal)?;

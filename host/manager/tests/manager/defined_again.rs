@@ -44,6 +44,7 @@ fn what_is_applied_again_gets_what_its_manifest_says() {
     let set = DefinitionSet {
         processes: vec![(process_name("billing"), process_patch(&[]))],
         queues: vec![(name("bills"), queue_patch(&[("hop-limit", "3")]))],
+        ..DefinitionSet::default()
     };
     let handle = rig.handle.clone();
     let changes = rig.ask(handle.look_at_definitions(set.clone())).unwrap();

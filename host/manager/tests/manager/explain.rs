@@ -360,6 +360,21 @@ fn situations() -> Vec<(&'static str, &'static str, Rig)> {
         ("start-failed", "start-not-held", failed_start()),
         ("backing-off", "not-backing-off", idle()),
         (
+            "no-channel",
+            "channel-sends",
+            crate::channels::held("no-channel"),
+        ),
+        (
+            "channel-stopped",
+            "channel-sends",
+            crate::channels::held("channel-stopped"),
+        ),
+        (
+            "channel-retrying",
+            "channel-sends",
+            crate::channels::held("channel-retrying"),
+        ),
+        (
             "target-busy",
             "target-has-room",
             behind_another(("target.max-tasks", "1")),

@@ -13,6 +13,7 @@ mod alarms;
 mod backups;
 mod batches;
 mod change;
+mod channels;
 mod circuits;
 mod clearing;
 mod clock_steps;

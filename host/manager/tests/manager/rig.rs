@@ -157,7 +157,7 @@ impl Rig {
         let tasks = Arc::new(host);
         let config = ManagerConfig {
             // Another manager of the same store must not draw the same owners and tokens.
-            seed: Some(7 + store.status().commits),
+            seed: config.seed.or(Some(7 + store.status().commits)),
             ..config
         };
         let (manager, handle, _) =

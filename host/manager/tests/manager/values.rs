@@ -63,7 +63,7 @@ pub(crate) fn name(queue: &str) -> QueueName {
     QueueName::new(queue).expect("a queue's name")
 }
 
-fn owned(attributes: Pairs<'_>) -> Vec<(String, String)> {
+pub(crate) fn owned(attributes: Pairs<'_>) -> Vec<(String, String)> {
     let pairs = attributes.iter();
     pairs
         .map(|(n, v)| ((*n).to_owned(), (*v).to_owned()))

@@ -230,6 +230,8 @@ fn record(mut fields: Reader<'_, '_>) -> Option<DeadLetter> {
         Consumer,
         Deferred,
         HopLimit,
+        DeadLetterReason::Undeliverable,
+        DeadLetterReason::InDoubt,
     ];
     let reason = match fields.required("reason", |raw| word(raw, reasons, |it| it.words().0)) {
         Some(Backout(_)) => fields

@@ -192,6 +192,8 @@ impl fmt::Display for HoldReason {
             | Self::CircuitOpen(_)
             | Self::StartFailed(_) => self.fmt_start(f),
             Self::NoWorker(why) => write!(f, "no machine can run it: {why}; see \"oncue workers\""),
+            Self::NoChannel => f.write_str("no channel has this transmission queue; define one"),
+            Self::ChannelStopped(text) | Self::ChannelRetrying(text) => f.write_str(text),
             Self::TriggerPending => f.write_str("a trigger of the queue is already pending"),
             Self::TriggerOffByOperator => f.write_str("the trigger is off by operator; turn it on"),
             Self::TriggerOffByDepth => f.write_str(

@@ -18,9 +18,11 @@ use crate::contract::command::PauseTarget;
 use crate::contract::error::ApiError;
 use crate::contract::status::{HostEvent, QueueView};
 
+mod channels;
 mod processes;
 mod queues;
 
+pub(crate) use channels::{PlannedChannel, with_channels};
 pub(crate) use queues::circle;
 
 impl Manager {

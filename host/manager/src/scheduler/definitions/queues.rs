@@ -245,6 +245,7 @@ impl Manager {
     fn check_queue(&self, name: &QueueName, definition: &QueueDefinition) -> Result<(), ApiError> {
         let mut faults = definition.check_for(name);
         faults.extend(self.backout_circle(name, definition));
+        faults.extend(self.usage_fault(name, definition));
         if faults.is_empty() {
             return Ok(());
         }
@@ -279,6 +280,11 @@ impl Manager {
         if name.is_reserved() {
             return Err(reserved(name));
         }
+        if let Some(channel) = self.transmissions.by_queue.get(name) {
+            let channel = &channel.name;
+            let text = format!("queue \"{name}\" belongs to channel \"{channel}\"; delete that");
+            return Err(ApiError::new(Code::QueueInUse, text));
+        }
         if entry.gate.running() > 0 {
             return Err(ApiError::new(
                 Code::QueueInUse,
@@ -288,6 +294,11 @@ impl Manager {
                 ),
             ));
         }
+        Ok(self.stage_deletion(queue, now))
+    }
+
+    pub(super) fn stage_deletion(&self, queue: QueueName, now: Timestamp) -> Staged<()> {
+        let name = &queue;
         let delete = |kind| RecordChange {
             kind,
             name: name.to_string(),
@@ -295,12 +306,12 @@ impl Manager {
         };
         let mut rows = vec![delete(RecordKind::Queue), delete(RecordKind::Control)];
         rows.extend(self.schedules.change(name, None, now));
-        Ok(Staged::write(rows)
+        Staged::write(rows)
             .freezing(name)
             .then(move |manager, now| {
                 manager.forget_queue(&queue, now);
                 Ok(())
-            }))
+            })
     }
 
     fn forget_queue(&mut self, name: &QueueName, now: Timestamp) {

@@ -136,7 +136,10 @@ impl TaskSession {
                 .recorded(call, self.request_live(request, wait), answer)
                 .await;
         }
-        match self.replayed(&call, self.may_put(&request.queue)).await? {
+        match self
+            .replayed(&call, self.may_put(&request.queue).map(|route| route.queue))
+            .await?
+        {
             Some(Answer::Message(reply)) => Ok(reply.0),
             _ => Err(self.unanswered(&call)),
         }

@@ -26,7 +26,7 @@ pub(crate) struct DeadLettersSchema {
 #[serde(rename_all = "kebab-case")]
 #[schema(as = DeadLetterGroup)]
 pub(crate) struct DeadLetterGroupSchema {
-    /// `backout`, `rejected`, `consumer`, `deferred` or `hop-limit`.
+    /// `backout`, `rejected`, `consumer`, `deferred`, `hop-limit`, `undeliverable` or `in-doubt`.
     reason: String,
     /// How the last attempt ended, for `backout`.
     outcome: Option<String>,

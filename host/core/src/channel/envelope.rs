@@ -1,0 +1,75 @@
+//! How a message waits on a transmission queue: its target, group and delay are its last
+//! properties. So neither a group nor a delay holds it back here; both take effect at the target.
+
+use crate::message::Header;
+use crate::names::QueueName;
+use crate::time::Timestamp;
+use crate::unit_of_work::Put;
+
+/// The first property of an envelope. No putter may set it, so none can forge what follows it.
+pub const TARGET: &str = "oncue-transmit-to";
+const GROUP: &str = "oncue-transmit-group";
+/// Milliseconds from the put time.
+const DELAY: &str = "oncue-transmit-delay";
+
+/// What an envelope says beside the header.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Envelope {
+    /// With its manager.
+    pub to: QueueName,
+    pub due: Option<Timestamp>,
+}
+
+/// Addresses a put to a queue of another manager.
+pub fn seal(put: &mut Put, to: &QueueName) {
+    let header = &mut put.header;
+    let delay = put
+        .due
+        .take()
+        .map(|due| due.since(header.put_time).to_string());
+    let parts = [
+        (TARGET, Some(to.to_string())),
+        (GROUP, header.group.take()),
+        (DELAY, delay),
+    ];
+    for (name, value) in parts {
+        header
+            .properties
+            .extend(value.map(|value| (name.to_owned(), value)));
+    }
+}
+
+/// Where a message on a transmission queue goes, if it has an envelope.
+#[must_use]
+pub fn target(header: &Header) -> Option<QueueName> {
+    let (_, to) = header.properties.iter().rfind(|(name, _)| name == TARGET)?;
+    to.parse().ok()
+}
+
+/// Takes the envelope off a header, if it has one.
+pub fn open(header: &mut Header) -> Option<Envelope> {
+    let start = header
+        .properties
+        .iter()
+        .rposition(|(name, _)| name == TARGET)?;
+    let mut parts = header.properties.split_off(start).into_iter();
+    let mut envelope = Envelope {
+        to: parts.next()?.1.parse().ok()?,
+        due: None,
+    };
+    for (name, value) in parts {
+        match name.as_str() {
+            GROUP => header.group = Some(value),
+            DELAY => envelope.due = value.parse().ok().map(|delay| header.put_time.after(delay)),
+            _ => {}
+        }
+    }
+    Some(envelope)
+}
+
+/// Before a message gets another id: its reply must still name the id that its putter was told.
+pub fn keep_correlation(header: &mut Header) {
+    if header.reply_to.is_some() && header.correlation_id.is_none() {
+        header.correlation_id = Some(header.id.to_string());
+    }
+}

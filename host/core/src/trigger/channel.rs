@@ -1,0 +1,104 @@
+//! Steps 10 to 66 for a transmission queue, whose application is its channel.
+//!
+//! A channel runs no guest, so step 50 reserves nothing and no handler can keep it from starting.
+
+use super::explain::{Condition, Explanation, condition_of, conditions};
+
+use super::rule::{Cause, Facts, evaluate, forbidden};
+use super::{ConditionSource, HoldReason, Step, TaskId, Trace, Verdict};
+use crate::queue_table::QueueEntry;
+use crate::time::Timestamp;
+
+/// What the rule must know of a queue's channel.
+#[derive(Clone, Debug)]
+pub struct ChannelFacts {
+    /// It is missing, stopped or retrying.
+    pub hold: Option<HoldReason>,
+    /// When that hold ends by itself.
+    pub until: Option<Timestamp>,
+    /// It has something to settle with the receiver, even if no message counts.
+    pub is_owed: bool,
+}
+
+/// Whether the host and the queue's operator let a channel send.
+#[must_use]
+pub fn may_send(facts: &Facts<'_>) -> bool {
+    forbidden(facts).is_none_or(|reason| reason == HoldReason::TriggerOffByDepth)
+}
+
+/// The rule for a transmission queue. One task is its most.
+#[must_use]
+pub fn verdict(facts: &Facts<'_>, channel: &ChannelFacts, now: Timestamp) -> Verdict {
+    let until = channel.until.filter(|until| *until > now);
+    let is_held = channel.until.is_none() || until.is_some() || facts.running > 0;
+    match channel.hold.clone() {
+        _ if !may_send(facts) => evaluate(facts, now),
+        Some(reason) if is_held => Verdict::Hold { reason, until },
+        _ if facts.running > 0 => Verdict::hold(HoldReason::AtMaxTasks { running: 1, max: 1 }),
+        _ if channel.is_owed && facts.backoff.is_none_or(|it| it.until <= now) => {
+            Verdict::Fire(Cause::StartOwed)
+        }
+        _ => evaluate(facts, now),
+    }
+}
+
+/// Has the channel started as `task`, if the verdict is to fire.
+pub fn run(
+    entry: &mut QueueEntry,
+    verdict: &Verdict,
+    task: TaskId,
+    now: Timestamp,
+    start: impl FnOnce(),
+) -> Trace {
+    entry.lapse_if_empty();
+    let counted = entry.counted();
+    let Ok(mut pending) = entry.gate.fire(verdict, counted, now) else {
+        return Trace::from_iter([Step::CheckRule, Step::NextQueue]);
+    };
+    pending.raise(task);
+    start();
+    pending.started();
+    pending.first_get_answered(task);
+    pending.settle();
+    let steps = [
+        Step::CheckRule,
+        Step::CheckMaxTasks,
+        Step::CompleteTrigger,
+        Step::CheckResources,
+        Step::CheckIndicator,
+        Step::SetIndicator,
+        Step::FindProcess,
+        Step::FindVersion,
+        Step::StartTask,
+        Step::DecrementPending,
+    ];
+    Trace::from_iter(steps)
+}
+
+/// Explains a transmission queue. `state` is its channel in words.
+#[must_use]
+pub fn explain(
+    facts: &Facts<'_>,
+    channel: &ChannelFacts,
+    state: String,
+    now: Timestamp,
+) -> Explanation {
+    let (verdict, trigger) = (verdict(facts, channel, now), facts.attributes.trigger);
+    let mut conditions = conditions(facts, now);
+    conditions.push(Condition {
+        name: condition_of(&HoldReason::NoChannel, trigger),
+        holds: channel.hold.is_none(),
+        value: state,
+        source: ConditionSource::Channel,
+        decides: false,
+    });
+    let deciding = verdict.reason().map(|reason| condition_of(reason, trigger));
+    for condition in &mut conditions {
+        condition.decides = Some(condition.name) == deciding;
+        condition.holds &= !condition.decides;
+    }
+    Explanation {
+        conditions,
+        verdict,
+    }
+}

@@ -1,0 +1,166 @@
+//! From the messages of a batch to puts: each to its target, or to the dead-letter queue.
+
+use std::collections::BTreeMap;
+
+use oncue_core::definition::QueueAttributes;
+use oncue_core::message::{DeadLetter, DeadLetterReason, MessageId};
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::Put;
+use oncue_store::CommitError;
+
+use super::messages::check_takes;
+use crate::contract::channel::SenderRights;
+use crate::contract::error::ApiError;
+use crate::contract::port::PutRequest;
+use crate::contract::put;
+use crate::contract::transfer::{Batch, Carried};
+use crate::queues::ManagerState;
+
+/// Why a message does not reach its target.
+enum Obstacle {
+    Full(String),
+    Lasting(DeadLetterReason, String),
+}
+
+impl From<ApiError> for Obstacle {
+    fn from(error: ApiError) -> Self {
+        Self::Lasting(DeadLetterReason::Undeliverable, error.message)
+    }
+}
+
+/// The puts of one batch.
+pub(super) struct Arrivals<'a> {
+    shared: &'a ManagerState,
+    rights: &'a SenderRights,
+    from: &'a ManagerName,
+    pub(super) puts: Vec<Put>,
+    pub(super) dead_letters: Vec<DeadLetterReason>,
+    /// Puts so far, by queue.
+    added: BTreeMap<QueueName, u64>,
+    expired: u64,
+}
+
+impl<'a> Arrivals<'a> {
+    pub(super) fn new(
+        shared: &'a ManagerState,
+        rights: &'a SenderRights,
+        from: &'a ManagerName,
+    ) -> Self {
+        Self {
+            shared,
+            rights,
+            from,
+            puts: Vec::new(),
+            dead_letters: Vec::new(),
+            added: BTreeMap::new(),
+            expired: 0,
+        }
+    }
+
+    /// Adds messages until one must wait for room, and answers that one.
+    pub(super) fn add_all(&mut self, batch: &Batch) -> Result<Option<MessageId>, ApiError> {
+        for carried in &batch.messages {
+            if carried.expiry == Some(0) {
+                self.expired += 1;
+                continue;
+            }
+            let mut put = self.put_of(carried)?;
+            match self.direct(&mut put) {
+                Ok(()) => {}
+                // A target that has taken some is being drained: it gets its retries again.
+                Err(Obstacle::Full(why))
+                    if batch.overflow.as_ref() == Some(&carried.to)
+                        && !self.added.contains_key(&put.queue) =>
+                {
+                    self.turn_away(&mut put, DeadLetterReason::Undeliverable, why);
+                }
+                Err(Obstacle::Full(_)) => return Ok(Some(carried.id)),
+                Err(Obstacle::Lasting(reason, why)) => self.turn_away(&mut put, reason, why),
+            }
+            self.puts.push(put);
+        }
+        Ok(None)
+    }
+
+    /// The message as it is here. The sender's transmission queue has given it its defaults.
+    fn put_of(&self, carried: &Carried) -> Result<Put, ApiError> {
+        let (shared, now) = (self.shared, self.shared.now());
+        let mut options = carried.options();
+        options.reply_to = options.reply_to.map(|queue| match queue.is_remote() {
+            true => shared.localized(&queue),
+            false => queue.at(self.from),
+        });
+        let request = PutRequest {
+            queue: shared.localized(&carried.to),
+            body: carried.body.clone(),
+            options,
+        };
+        let (id, by) = (shared.store.next_id(), format!("channel/{}", self.from));
+        let mut put = put::build(request, &QueueAttributes::default(), now, id, Some(by))?;
+        put.header.put_time = Timestamp(now.0.saturating_sub(carried.age));
+        put.header.expires = carried.expiry.map(|left| now.after(left));
+        put.header.hop_count = carried.hop_count;
+        let delay = carried.delay.filter(|left| *left > 0);
+        put.due = delay.map(|left| now.after(left.min(put::MAX_DELAY)));
+        Ok(put)
+    }
+
+    /// Routes a put, if nothing stands in its way.
+    fn direct(&mut self, put: &mut Put) -> Result<(), Obstacle> {
+        let target = &put.queue;
+        if !self.rights.queues.has(target) {
+            let why = format!(
+                "the token of \"{}\" may not transfer to queue \"{target}\"; give it that right \
+                 [not-permitted]",
+                self.from
+            );
+            return Err(Obstacle::Lasting(DeadLetterReason::Undeliverable, why));
+        }
+        let route = self.shared.route(target).map_err(|error| *error)?;
+        check_takes(&route.queue, &route.attributes, put.header.size)?;
+        let is_relayed = route.remote().is_some();
+        if is_relayed && put.header.hop_count >= route.attributes.hop_limit {
+            let why = format!("queue managers have passed it on too often, towards \"{target}\"");
+            return Err(Obstacle::Lasting(DeadLetterReason::HopLimit, why));
+        }
+        let (queue, max) = (route.queue.name.clone(), route.attributes.max_depth);
+        let depth = route.queue.depth() + self.added.get(&queue).unwrap_or(&0);
+        if depth >= max {
+            self.shared.refused_for_room(&queue);
+            return Err(Obstacle::Full(
+                CommitError::QueueFull { queue, depth, max }.to_string(),
+            ));
+        }
+        *self.added.entry(queue).or_default() += 1;
+        put.header.hop_count += u8::from(is_relayed);
+        put.max_depth = Some(max);
+        route.address(put);
+        Ok(())
+    }
+
+    fn turn_away(&mut self, put: &mut Put, reason: DeadLetterReason, why: String) {
+        let target = std::mem::replace(&mut put.queue, QueueName::dead_letter());
+        put.dead_letter = Some(DeadLetter::of_channel(
+            reason,
+            target,
+            why,
+            self.shared.now(),
+        ));
+        put.due = None;
+        self.dead_letters.push(reason);
+    }
+
+    /// The puts are durable.
+    pub(super) fn count(self) {
+        let metrics = &self.shared.metrics;
+        for (queue, count) in self.added {
+            self.shared.look_up(&queue, |state| state.came(count));
+            metrics.applications.put.add(count);
+        }
+        for reason in self.dead_letters {
+            metrics.dead_letters(reason, 1);
+        }
+        metrics.expired.add(self.expired);
+    }
+}

@@ -1,0 +1,148 @@
+//! Channels for operators. The receiving end is [`super::receive`].
+
+use oncue_core::channel::Finding;
+use oncue_core::code::Code;
+use oncue_core::definition::ChannelPatch;
+use oncue_core::names::ManagerName;
+
+use super::Handle;
+use crate::contract::channel::{
+    ChannelAction, ChannelOrder, ChannelView, ChannelsView, PingView, ResetChoice, ResetView,
+};
+use crate::contract::command::Command;
+use crate::contract::error::ApiError;
+use crate::contract::transfer::TransferAnswer;
+use crate::tasks::channel::Sender;
+
+impl Handle {
+    /// Every channel, and every manager that has sent to this one. The loop is not asked.
+    ///
+    /// # Errors
+    /// A failed read.
+    pub fn channels(&self) -> Result<ChannelsView, ApiError> {
+        let all = self.shared.channels.all();
+        Ok(ChannelsView {
+            channels: all
+                .iter()
+                .map(|channel| channel.view(&self.shared))
+                .collect(),
+            senders: self.senders()?,
+        })
+    }
+
+    /// One channel.
+    ///
+    /// # Errors
+    /// `unknown-channel`.
+    pub fn channel(&self, name: &ManagerName) -> Result<ChannelView, ApiError> {
+        Ok(self.shared.channels.named(name)?.view(&self.shared))
+    }
+
+    /// Makes a channel with its transmission queue, or alters one; true when it was made.
+    ///
+    /// # Errors
+    /// `invalid-definition` with all faults, or a store that does not write.
+    pub async fn define_channel(
+        &self,
+        name: ManagerName,
+        patch: ChannelPatch,
+    ) -> Result<(ChannelView, bool), ApiError> {
+        let order = |answer| ChannelOrder::Define(Box::new(patch), answer);
+        let is_new = self
+            .try_ask(|answer| Command::Channel(name.clone(), order(answer)))
+            .await?;
+        Ok((self.channel(&name)?, is_new))
+    }
+
+    /// Alters a channel.
+    ///
+    /// # Errors
+    /// As [`Handle::define_channel`], and `unknown-channel`.
+    pub async fn alter_channel(
+        &self,
+        name: ManagerName,
+        patch: ChannelPatch,
+    ) -> Result<ChannelView, ApiError> {
+        self.shared.channels.named(&name)?;
+        Ok(self.define_channel(name, patch).await?.0)
+    }
+
+    /// Deletes a channel and its empty transmission queue. Its numbers stay, as the receiver's do.
+    ///
+    /// # Errors
+    /// `unknown-channel`, `queue-not-empty`, `queue-in-use`.
+    pub async fn delete_channel(&self, name: ManagerName) -> Result<(), ApiError> {
+        self.try_ask(|answer| Command::Channel(name, ChannelOrder::Delete(answer)))
+            .await
+    }
+
+    /// Stops a channel, over restarts too. A batch that is on its way may still arrive.
+    ///
+    /// # Errors
+    /// `unknown-channel`, or a store that does not write.
+    pub async fn stop_channel(&self, name: ManagerName) -> Result<ChannelView, ApiError> {
+        self.operate(&name, ChannelAction::Stop).await?;
+        self.channel(&name)
+    }
+
+    /// Has a stopped or retrying channel try now. It stops again if the two ends still disagree.
+    ///
+    /// # Errors
+    /// As [`Handle::stop_channel`].
+    pub async fn start_channel(&self, name: ManagerName) -> Result<ChannelView, ApiError> {
+        self.operate(&name, ChannelAction::Start).await?;
+        self.channel(&name)
+    }
+
+    /// Has a stopped channel go on from where the receiver stood. It needs no link.
+    ///
+    /// # Errors
+    /// As [`Handle::stop_channel`], and `channel-not-stopped`.
+    pub async fn reset_channel(
+        &self,
+        name: ManagerName,
+        choice: ResetChoice,
+    ) -> Result<ResetView, ApiError> {
+        let set_aside = self.operate(&name, ChannelAction::Reset(choice)).await?;
+        Ok(ResetView {
+            set_aside,
+            channel: self.channel(&name)?,
+        })
+    }
+
+    async fn operate(&self, name: &ManagerName, action: ChannelAction) -> Result<u64, ApiError> {
+        let order = |answer| ChannelOrder::Operate(action, answer);
+        self.try_ask(|answer| Command::Channel(name.clone(), order(answer)))
+            .await
+    }
+
+    /// Tries link, token, name and numbers, and changes nothing.
+    ///
+    /// # Errors
+    /// `unknown-channel`, or `channel-failed` with the reason.
+    pub async fn ping_channel(&self, name: ManagerName) -> Result<PingView, ApiError> {
+        let channel = self.shared.channels.named(&name)?;
+        let sender = Sender::new(&self.shared, &channel);
+        let failed = |why| ApiError::new(Code::ChannelFailed, format!("channel \"{name}\": {why}"));
+        let (began, before) = (self.shared.now(), channel.progress());
+        let theirs = match sender.exchange(None).await.map_err(failed)? {
+            TransferAnswer::Stands(theirs) => theirs,
+            refusal => return Err(failed(sender.describe(&refusal))),
+        };
+        let mismatch = match before.judge(channel.origin(), &theirs) {
+            // If batches went meanwhile, there is nothing to compare the answer with.
+            Finding::Mismatch(cause) if before == channel.progress() => Some(format!(
+                "it cannot send {}",
+                before.describe(cause, &name, &theirs)
+            )),
+            _ => None,
+        };
+        let round_trip = self.shared.now().since(began);
+        Ok(PingView {
+            name,
+            round_trip,
+            last_batch: theirs.last.number,
+            mismatch,
+        })
+    }
+}

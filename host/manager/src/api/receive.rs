@@ -1,0 +1,226 @@
+//! The receiving end of channels: a batch and its number are one unit of work.
+//!
+//! The unit has read the sender's row, so of two copies of a batch the store commits one. No lock
+//! is held, and the request may be dropped at any moment.
+
+use bytes::Bytes;
+use oncue_core::canary::canary;
+use oncue_core::channel::{Position, Standing};
+use oncue_core::code::Code;
+use oncue_core::message::MessageId;
+use oncue_core::names::ManagerName;
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{Revision, StateRead, Unit};
+use oncue_store::CommitError;
+use serde::{Deserialize, Serialize};
+
+use super::arrivals::Arrivals;
+use super::{Handle, MAX_UNIT_PUTS};
+use crate::contract::channel::{MAX_CHANNELS, SenderRights, SenderView};
+use crate::contract::error::ApiError;
+use crate::contract::link::{decode, encode};
+use crate::contract::transfer::{Batch, Transfer, TransferAnswer};
+use crate::queues::channel::{read_row, write_row};
+
+/// The namespace of state that has a [`Received`] for each sender.
+const RECEIVED: &str = "oncue/received";
+
+/// The namespace of one row that is written only to prove that this host can.
+const ASKED: &str = "oncue/asked";
+
+/// Senders' names that one identity may bind, so that it cannot shut others out.
+const NAMES_OF_ONE: usize = 100;
+
+/// Plans of one request, each after the store has changed under the one before.
+const PLANS: usize = 8;
+
+/// All that is kept of a sender.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+struct Received {
+    identity: Option<String>,
+    last: Position,
+    cut_at: Option<MessageId>,
+    at: Timestamp,
+    messages: u64,
+    dead_letters: u64,
+}
+
+/// A unit that commits only while the sender's row is as it was read.
+fn unit_after(sender: &ManagerName, revision: Option<Revision>) -> Unit {
+    let read = StateRead {
+        namespace: RECEIVED.to_owned(),
+        key: sender.to_string(),
+        revision,
+    };
+    Unit {
+        reads: Vec::from_iter((!canary("channel-copies-race")).then_some(read)),
+        refuse_when_busy: true,
+        ..Unit::default()
+    }
+}
+
+impl Handle {
+    /// This queue manager's name.
+    #[must_use]
+    pub fn manager_name(&self) -> &str {
+        &self.shared.name
+    }
+
+    /// Answers a request of another manager's channel. Repeating it is harmless.
+    ///
+    /// # Errors
+    /// `invalid-message` for what no channel sends, or a store that does not write.
+    pub async fn receive_batch(
+        &self,
+        rights: SenderRights,
+        request: Bytes,
+    ) -> Result<Bytes, ApiError> {
+        let invalid = |why| ApiError::new(Code::InvalidMessage, format!("the batch {why}"));
+        let transfer: Transfer =
+            decode(&request).map_err(|error| invalid(format!("cannot be read: {error}")))?;
+        drop(request);
+        if transfer
+            .batch
+            .as_ref()
+            .is_some_and(|batch| batch.messages.len() > MAX_UNIT_PUTS)
+        {
+            return Err(invalid(format!(
+                "has more than {MAX_UNIT_PUTS} messages; split it"
+            )));
+        }
+        for _ in 0..PLANS {
+            self.check_owner()?;
+            let answer = self.try_receive(&rights, &transfer).await;
+            if let Some(answer) = answer.map_err(|error| self.refusal(error))? {
+                return encode(&answer).map_err(|error| ApiError::new(Code::Internal, error));
+            }
+        }
+        Err(ApiError::new(
+            Code::StoreBusy,
+            "the batch's queues keep changing; send it again",
+        ))
+    }
+
+    /// `None` when the store has changed under it.
+    async fn try_receive(
+        &self,
+        rights: &SenderRights,
+        Transfer { from, to, batch }: &Transfer,
+    ) -> Result<Option<TransferAnswer>, ApiError> {
+        let (shared, store) = (&self.shared, self.shared.store.as_ref());
+        if to.as_str() != shared.name {
+            return Ok(Some(TransferAnswer::WrongManager(shared.name.clone())));
+        }
+        let (mut row, revision) = self.received_from(from, rights)?;
+        let both = row.identity.as_ref().zip(rights.identity.as_ref());
+        if from == to || both.is_some_and(|(bound, given)| bound != given) {
+            return Ok(Some(TransferAnswer::NameTaken));
+        }
+        let origin = store.next_id().origin;
+        let is_next = |batch: &&Batch| {
+            (batch.receiver == origin && batch.after == row.last)
+                || (batch.position == row.last && canary("channel-repeat-committed"))
+        };
+        let mut unit = unit_after(from, revision);
+        let mut arrivals = Arrivals::new(shared, rights, from);
+        if let Some(batch) = batch.as_ref().filter(is_next) {
+            row.cut_at = arrivals.add_all(batch)?;
+            if let Some(first) = batch
+                .messages
+                .first()
+                .filter(|it| Some(it.id) == row.cut_at)
+            {
+                return Ok(Some(TransferAnswer::Full(first.to.clone())));
+            }
+            unit.puts = std::mem::take(&mut arrivals.puts);
+            row.identity = row.identity.or_else(|| rights.identity.clone());
+            (row.last, row.at) = (batch.position, shared.now());
+            row.messages += unit.puts.len() as u64;
+            row.dead_letters += arrivals.dead_letters.len() as u64;
+            unit.writes.push(write_row(RECEIVED, from.as_str(), &row));
+        } else {
+            // A host that has lost a shared store would tell of the past, and stop the channel.
+            unit.writes.push(write_row(ASKED, "last", &shared.now()));
+        }
+        match store.commit(unit).await {
+            Ok(_) => arrivals.count(),
+            Err(
+                CommitError::Conflict(_)
+                | CommitError::QueueFull { .. }
+                | CommitError::UnknownQueue(_),
+            ) => return Ok(None),
+            Err(error) => return Err(error.into()),
+        }
+        Ok(Some(TransferAnswer::Stands(Standing {
+            origin,
+            last: row.last,
+            cut_at: row.cut_at,
+        })))
+    }
+
+    /// A sender's row, or an empty one if there is room for another.
+    fn received_from(
+        &self,
+        sender: &ManagerName,
+        rights: &SenderRights,
+    ) -> Result<(Received, Option<Revision>), ApiError> {
+        let store = self.shared.store.as_ref();
+        if let Some((row, revision)) = read_row(store, RECEIVED, sender)? {
+            return Ok((row, Some(revision)));
+        }
+        let senders = self.senders()?;
+        let bound = senders
+            .iter()
+            .filter(|it| it.identity == rights.identity)
+            .count();
+        if rights.identity.is_some() && bound >= NAMES_OF_ONE {
+            let text = format!("{bound} queue managers send with this token; make another");
+            return Err(ApiError::new(Code::TooManyDefinitions, text));
+        }
+        if senders.len() >= MAX_CHANNELS {
+            let text = format!("{MAX_CHANNELS} queue managers have sent here; reuse a name");
+            return Err(ApiError::new(Code::TooManyDefinitions, text));
+        }
+        Ok((Received::default(), None))
+    }
+
+    /// Lets another identity send under a manager's name. Its numbers stay.
+    ///
+    /// # Errors
+    /// `unknown-channel`, or a store that does not write.
+    pub async fn release_sender(&self, name: &ManagerName) -> Result<SenderView, ApiError> {
+        let store = self.shared.store.as_ref();
+        let (mut row, revision) =
+            read_row::<Received>(store, RECEIVED, name)?.ok_or_else(|| {
+                let text = format!("\"{name}\" has sent nothing here; see \"oncue channel list\"");
+                ApiError::new(Code::UnknownChannel, text)
+            })?;
+        row.identity = None;
+        let mut unit = unit_after(name, Some(revision));
+        unit.writes.push(write_row(RECEIVED, name.as_str(), &row));
+        store.commit(unit).await?;
+        Ok(self.sender_view(name.clone(), row))
+    }
+
+    pub(super) fn senders(&self) -> Result<Vec<SenderView>, ApiError> {
+        let (store, mut views) = (self.shared.store.as_ref(), Vec::new());
+        let names = store.state_keys(RECEIVED, None, MAX_CHANNELS)?;
+        for name in names.iter().filter_map(|name| ManagerName::new(name).ok()) {
+            let row = read_row(store, RECEIVED, &name)?;
+            views.extend(row.map(|(row, _)| self.sender_view(name, row)));
+        }
+        Ok(views)
+    }
+
+    fn sender_view(&self, name: ManagerName, row: Received) -> SenderView {
+        SenderView {
+            name,
+            identity: row.identity,
+            last_batch: row.last.number,
+            last_received: self.shared.to_wall(row.at),
+            messages: row.messages,
+            dead_letters: row.dead_letters,
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! What a channel sends and is answered. Names are permanent, and a new field needs a default.
+
+use bytes::Bytes;
+use oncue_core::channel::envelope::Envelope;
+use oncue_core::channel::{Position, Standing};
+use oncue_core::message::{Header, MessageId};
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::time::{Millis, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use super::port::PutOptions;
+
+/// A request. Without a batch it only asks where the receiver stands.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Transfer {
+    pub from: ManagerName,
+    pub to: ManagerName,
+    pub batch: Option<Batch>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Batch {
+    /// The origin of the store that it is for.
+    pub receiver: u32,
+    /// Where that store must stand.
+    pub after: Position,
+    pub position: Position,
+    /// A target whose retries are used up: what does not fit there becomes a dead letter.
+    pub overflow: Option<QueueName>,
+    pub messages: Vec<Carried>,
+}
+
+/// A message on its way. Its times are lengths, since two machines' clocks differ.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Carried {
+    /// With its manager.
+    pub to: QueueName,
+    /// At the sender.
+    pub id: MessageId,
+    pub correlation_id: Option<String>,
+    pub reply_to: Option<QueueName>,
+    pub group: Option<String>,
+    pub group_sequence: Option<u32>,
+    pub priority: u8,
+    pub persistent: bool,
+    pub content_type: Option<String>,
+    pub properties: Vec<(String, String)>,
+    pub hop_count: u8,
+    pub age: Millis,
+    /// What is left of it.
+    pub delay: Option<Millis>,
+    /// What is left of its life.
+    pub expiry: Option<Millis>,
+    pub body: Bytes,
+}
+
+impl Carried {
+    pub(crate) fn new(header: Header, envelope: &Envelope, body: Bytes, now: Timestamp) -> Self {
+        Self {
+            to: envelope.to.clone(),
+            id: header.id,
+            correlation_id: header.correlation_id,
+            reply_to: header.reply_to,
+            group: header.group,
+            group_sequence: header.group_sequence,
+            priority: header.priority,
+            persistent: header.persistent,
+            content_type: header.content_type,
+            properties: header.properties,
+            hop_count: header.hop_count,
+            age: now.since(header.put_time),
+            delay: envelope.due.map(|due| due.since(now)),
+            expiry: header.expires.map(|end| end.since(now)),
+            body,
+        }
+    }
+
+    /// What a putter would have said of it, but for its times.
+    pub(crate) fn options(&self) -> PutOptions {
+        PutOptions {
+            correlation_id: self.correlation_id.clone(),
+            reply_to: self.reply_to.clone(),
+            group: self.group.clone(),
+            group_sequence: self.group_sequence,
+            priority: Some(self.priority),
+            persistent: Some(self.persistent),
+            content_type: self.content_type.clone(),
+            properties: self.properties.clone(),
+            ..PutOptions::default()
+        }
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum TransferAnswer {
+    /// Where the receiver stands, durably, after this request.
+    Stands(Standing),
+    /// Nothing was done: the target of the first message is full.
+    Full(QueueName),
+    /// The receiver has this other name.
+    WrongManager(String),
+    /// The sender's name is the receiver's own, or bound to another identity.
+    NameTaken,
+}

@@ -1,0 +1,270 @@
+//! The sending end of each channel, as the loop, its task and operators share it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use oncue_core::canary::canary;
+use oncue_core::channel::Progress;
+use oncue_core::code::Code;
+use oncue_core::definition::{CHANNEL_ATTRIBUTES, ChannelAttributes, ChannelDefinition, Origin};
+use oncue_core::message::{Message, MessageId};
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::time::Timestamp;
+use oncue_core::trigger::HoldReason;
+use oncue_core::trigger::channel::ChannelFacts;
+use oncue_core::unit_of_work::{OwnerId, Revision, StateWrite};
+use oncue_store::{Store, StoreError};
+use parking_lot::{Mutex, RwLock};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::ManagerState;
+use crate::contract::channel::{ChannelLink, ChannelView, InDoubtView};
+use crate::contract::error::ApiError;
+
+/// The namespace of state that has each channel's [`Progress`]. No plugin can have this name.
+pub(crate) const SENT: &str = "oncue/sent";
+
+/// Reads what this manager remembers of another.
+pub(crate) fn read_row<T: DeserializeOwned>(
+    store: &dyn Store,
+    namespace: &str,
+    name: &ManagerName,
+) -> Result<Option<(T, Revision)>, StoreError> {
+    let Some((bytes, revision)) = store.state(namespace, name.as_str())? else {
+        return Ok(None);
+    };
+    let unreadable = |error| StoreError::Corrupt(format!("\"{namespace}/{name}\": {error}"));
+    Ok(Some((
+        serde_json::from_slice(&bytes).map_err(unreadable)?,
+        revision,
+    )))
+}
+
+pub(crate) fn write_row(namespace: &str, key: &str, row: &impl Serialize) -> StateWrite {
+    StateWrite {
+        namespace: namespace.to_owned(),
+        key: key.to_owned(),
+        value: Some(serde_json::to_vec(row).expect("rows are plain data").into()),
+    }
+}
+
+/// Every channel. Only the loop adds and removes them.
+pub(crate) struct Channels {
+    pub(crate) link: Option<Arc<dyn ChannelLink>>,
+    pub(crate) by_name: RwLock<BTreeMap<ManagerName, Arc<Channel>>>,
+}
+
+impl Channels {
+    pub(crate) fn over(link: Option<Arc<dyn ChannelLink>>) -> Self {
+        Self {
+            link,
+            by_name: RwLock::default(),
+        }
+    }
+
+    pub(crate) fn get(&self, name: &ManagerName) -> Option<Arc<Channel>> {
+        self.by_name.read().get(name).cloned()
+    }
+
+    pub(crate) fn named(&self, name: &ManagerName) -> Result<Arc<Channel>, ApiError> {
+        self.get(name).ok_or_else(|| {
+            let text = format!("channel \"{name}\" is not defined; see \"oncue channel list\"");
+            ApiError::new(Code::UnknownChannel, text)
+        })
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<Channel>> {
+        self.by_name.read().values().cloned().collect()
+    }
+}
+
+/// Tries that have failed in a row.
+#[derive(Clone, Debug)]
+pub(crate) struct Outage {
+    pub(crate) why: String,
+    pub(crate) since: Timestamp,
+    pub(crate) tries: u32,
+    pub(crate) next_try: Timestamp,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Status {
+    pub(crate) definition: ChannelDefinition,
+    /// Changed only under [`Channel::held`], once it is durable.
+    pub(crate) progress: Progress,
+    /// How many messages are held, and when the first was put.
+    held: (usize, Option<Timestamp>),
+    pub(crate) outage: Option<Outage>,
+    /// The target that holds the next message back, and how often it was found full.
+    pub(crate) full: Option<(QueueName, u32)>,
+    /// The last answer fitted. Until one does, no batch is made or sent.
+    pub(crate) is_in_step: bool,
+    /// The two ends are to be compared even if nothing waits.
+    pub(crate) wants_check: bool,
+    /// The queue's trigger is on, and nothing is paused.
+    pub(crate) may_send: bool,
+    pub(crate) is_running: bool,
+    pub(crate) sent_batches: u64,
+    pub(crate) sent_messages: u64,
+    pub(crate) failed_tries: u64,
+}
+
+impl Status {
+    pub(crate) fn set_progress(&mut self, progress: Progress, held: &[Message]) {
+        self.progress = progress;
+        self.held = (held.len(), held.first().map(|first| first.header.put_time));
+    }
+
+    /// Whatever kept the channel back may be cured.
+    pub(crate) fn try_again(&mut self, now: Timestamp) {
+        self.is_in_step = false;
+        if let Some(outage) = &mut self.outage {
+            (outage.tries, outage.next_try) = (0, now);
+        }
+    }
+
+    pub(crate) fn word(&self) -> &'static str {
+        match (&self.progress.stop, &self.outage) {
+            (Some(_), _) => "stopped",
+            (None, Some(_)) => "retrying",
+            (None, None) if self.is_running => "running",
+            (None, None) => "idle",
+        }
+    }
+}
+
+pub(crate) struct Channel {
+    pub(crate) name: ManagerName,
+    /// Its transmission queue.
+    pub(crate) queue: QueueName,
+    /// Below every id that has been given since the channel was opened.
+    pub(crate) first_id: MessageId,
+    pub(crate) owner: OwnerId,
+    /// The members of the batch in doubt. They stay taken, so that no get, clear or expiry reaches
+    /// them. Locked over commits, never over the network.
+    pub(crate) held: tokio::sync::Mutex<Vec<Message>>,
+    pub(crate) status: Mutex<Status>,
+}
+
+impl Channel {
+    /// Goes on from what the store remembers under this name.
+    pub(crate) fn open(
+        shared: &ManagerState,
+        name: ManagerName,
+        queue: QueueName,
+    ) -> Result<Self, StoreError> {
+        let row = read_row::<Progress>(shared.store.as_ref(), SENT, &name)?;
+        let progress = row.map(|(progress, _)| progress).unwrap_or_default();
+        let (owner, first_id) = (shared.new_owner(), shared.store.next_id());
+        let mut held = Vec::new();
+        let batch = progress
+            .in_doubt
+            .iter()
+            .filter(|_| !canary("channel-forgets-in-doubt"));
+        for id in batch.flat_map(|batch| &batch.members) {
+            // A non-persistent one has ended with the last run, and the batch goes without it.
+            held.extend(shared.store.take_any(owner, &queue, *id)?);
+        }
+        let mut status = Status {
+            wants_check: progress
+                .origins
+                .is_some_and(|known| known.sender != first_id.origin),
+            ..Status::default()
+        };
+        status.set_progress(progress, &held);
+        Ok(Self {
+            name,
+            queue,
+            first_id,
+            owner,
+            held: held.into(),
+            status: status.into(),
+        })
+    }
+
+    /// This store's.
+    pub(crate) fn origin(&self) -> u32 {
+        self.first_id.origin
+    }
+
+    pub(crate) fn attributes(&self) -> ChannelAttributes {
+        self.status.lock().definition.resolve()
+    }
+
+    pub(crate) fn progress(&self) -> Progress {
+        self.status.lock().progress.clone()
+    }
+
+    pub(crate) fn facts(&self) -> ChannelFacts {
+        self.facts_of(&self.status.lock())
+    }
+
+    fn facts_of(&self, status: &Status) -> ChannelFacts {
+        let name = &self.name;
+        let (hold, until) = match (&status.progress.stop, &status.outage) {
+            (Some(stop), _) => {
+                let text = format!("channel \"{name}\" is stopped {}", stop.detail);
+                (Some(HoldReason::ChannelStopped(text)), None)
+            }
+            (None, Some(outage)) => {
+                let text = format!("channel \"{name}\" is retrying: {}", outage.why);
+                (
+                    Some(HoldReason::ChannelRetrying(text)),
+                    Some(outage.next_try),
+                )
+            }
+            (None, None) => (None, None),
+        };
+        let is_owed = status.wants_check || until.is_some() || status.progress.in_doubt.is_some();
+        ChannelFacts {
+            hold,
+            until,
+            is_owed,
+        }
+    }
+
+    pub(crate) fn view(&self, shared: &ManagerState) -> ChannelView {
+        let oldest = shared.store.oldest(&self.queue, 0);
+        let depth = shared
+            .queue_state(&self.queue)
+            .map_or(0, |queue| queue.depth());
+        let status = self.status.lock();
+        let (facts, stop) = (self.facts_of(&status), status.progress.stop.as_ref());
+        let since = stop
+            .map(|stop| stop.since)
+            .or(status.outage.as_ref().map(|it| it.since));
+        let unused = (self.name.as_str() == shared.name).then(|| {
+            format!(
+                "it is not used: this queue manager is \"{}\" itself",
+                self.name
+            )
+        });
+        let names = CHANNEL_ATTRIBUTES.iter().map(|attribute| attribute.name);
+        ChannelView {
+            name: self.name.clone(),
+            state: status.word(),
+            cause: stop.map(|stop| stop.cause),
+            detail: facts.hold.map(|hold| hold.to_string()).or(unused),
+            since: shared.to_wall(since),
+            next_try: shared.to_wall(facts.until),
+            transmission_queue: self.queue.clone(),
+            depth,
+            lag: status.held.1.or(oldest).map(|put| shared.now().since(put)),
+            last_batch: status.progress.confirmed.number,
+            in_doubt: status.progress.in_doubt.as_ref().map(|batch| InDoubtView {
+                number: batch.position.number,
+                messages: status.held.0 as u64,
+                since: shared.to_wall(batch.since),
+            }),
+            sent_batches: status.sent_batches,
+            sent_messages: status.sent_messages,
+            failed_tries: status.failed_tries,
+            attributes: status.definition.resolve(),
+            origins: names
+                .map(|name| (name.to_owned(), status.definition.origin(name)))
+                .filter(|(_, origin)| *origin != Origin::Default)
+                .collect(),
+        }
+    }
+}

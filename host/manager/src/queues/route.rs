@@ -1,0 +1,147 @@
+//! Where a put goes: onto the queue that it names, or onto a transmission queue.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use arc_swap::Guard;
+use oncue_core::channel::envelope;
+use oncue_core::code::Code;
+use oncue_core::definition::{QueueAttributes, Usage};
+use oncue_core::message::Message;
+use oncue_core::names::QueueName;
+use oncue_core::unit_of_work::{IdempotencyKey, Put};
+
+use super::{ManagerState, QueueState};
+use crate::contract::error::ApiError;
+
+/// The way of a put.
+pub(crate) struct Route {
+    /// The local queue that takes it.
+    pub(crate) queue: Arc<QueueState>,
+    /// That queue's defaults and limits hold.
+    pub(crate) attributes: Guard<Arc<QueueAttributes>>,
+    /// The target, if the put does not name `queue`. Boxed: most do.
+    to: Option<Box<QueueName>>,
+}
+
+impl Route {
+    #[inline]
+    pub(crate) fn onto(queue: Arc<QueueState>) -> Self {
+        Self {
+            attributes: queue.attributes.load(),
+            queue,
+            to: None,
+        }
+    }
+
+    /// The queue where the message ends up.
+    pub(crate) fn target(&self) -> &QueueName {
+        self.to.as_deref().unwrap_or(&self.queue.name)
+    }
+
+    /// The target, if it is another manager's.
+    pub(crate) fn remote(&self) -> Option<&QueueName> {
+        self.to.as_deref().filter(|to| to.is_remote())
+    }
+
+    /// An idempotency key as `queue` keeps it: targets share a transmission queue, but no keys.
+    pub(crate) fn key<'a>(&self, key: &'a str) -> Cow<'a, str> {
+        self.remote()
+            .map_or(key.into(), |to| format!("{to}/{key}").into())
+    }
+
+    /// The same for a whole key.
+    pub(crate) fn scoped(&self, key: IdempotencyKey) -> IdempotencyKey {
+        IdempotencyKey {
+            key: self.key(&key.key).into_owned(),
+            ..key
+        }
+    }
+
+    /// Sends a finished put this way.
+    #[inline]
+    pub(crate) fn address(&self, put: &mut Put) {
+        if self.to.is_some() {
+            self.redirect(put);
+        }
+    }
+
+    #[cold]
+    fn redirect(&self, put: &mut Put) {
+        put.queue = self.queue.name.clone();
+        if let Some(to) = self.remote() {
+            envelope::seal(put, to);
+            put.key = put.key.take().map(|key| self.scoped(key));
+        }
+    }
+}
+
+impl ManagerState {
+    /// Finds the way for a put to `name`.
+    ///
+    /// # Errors
+    /// `unknown-queue`; `put-disabled` for a transmission queue itself.
+    #[inline]
+    pub(crate) fn route(&self, name: &QueueName) -> Result<Route, Box<ApiError>> {
+        match self.look_up(name, Arc::clone).map(Route::onto) {
+            Some(route) if route.attributes.usage == Usage::Normal => Ok(route),
+            Some(_) => Err(no_target(name)),
+            None => self.route_by_manager(name),
+        }
+    }
+
+    #[cold]
+    fn route_by_manager(&self, name: &QueueName) -> Result<Route, Box<ApiError>> {
+        let manager = name
+            .manager()
+            .ok_or_else(|| ApiError::unknown_queue(name))?;
+        if manager.as_str() == self.name {
+            let mut route = self.route(&name.local())?;
+            route.to.get_or_insert_with(|| Box::new(name.local()));
+            return Ok(route);
+        }
+        let channel = self.channels.get(&manager);
+        let queue = channel.and_then(|channel| self.queue_state(&channel.queue));
+        let queue = queue.ok_or_else(|| {
+            let text = format!(
+                "queue \"{name}\" cannot be reached: no channel leads to \"{manager}\"; define \
+                 one with \"oncue channel define {manager}\""
+            );
+            ApiError::new(Code::UnknownQueue, text)
+        })?;
+        Ok(Route {
+            to: Some(Box::new(name.clone())),
+            ..Route::onto(queue)
+        })
+    }
+
+    /// A name without its manager, if that is this one.
+    pub(crate) fn localized(&self, name: &QueueName) -> QueueName {
+        match name.manager() {
+            Some(manager) if manager.as_str() == self.name => name.local(),
+            _ => name.clone(),
+        }
+    }
+
+    /// The put that replaces a taken message whose header must change, which no move can do.
+    pub(crate) fn replacement(&self, message: &Message, queue: QueueName) -> Result<Put, ApiError> {
+        let mut header = message.header.clone();
+        envelope::keep_correlation(&mut header);
+        header.id = self.store.next_id();
+        Ok(Put {
+            queue,
+            body: self.store.read_body(&message.body, 0, header.size)?,
+            header,
+            due: None,
+            dead_letter: None,
+            key: None,
+            max_depth: None,
+        })
+    }
+}
+
+#[cold]
+fn no_target(queue: &QueueName) -> Box<ApiError> {
+    let text = format!("queue \"{queue}\" is a transmission queue; put to QUEUE@MANAGER instead");
+    Box::new(ApiError::new(Code::PutDisabled, text))
+}

@@ -1,0 +1,251 @@
+//! A channel's task: it sends batches until its queue is empty, a try fails, or it is stopped.
+//!
+//! `batches` has its commits, `operator` what an operator does to it. The rules are
+//! [`oncue_core::channel`].
+
+mod batches;
+mod operator;
+
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::time::Duration;
+
+use oncue_core::backout::retry_delay;
+use oncue_core::canary::canary;
+use oncue_core::channel::{Finding, Origins, Standing, Stop, StopCause};
+use oncue_core::definition::Retry;
+use oncue_core::message::Message;
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::quantity::format_millis;
+
+use crate::contract::error::ApiError;
+use crate::contract::link::{decode, encode};
+use crate::contract::transfer::{Batch, Transfer, TransferAnswer};
+use crate::queues::channel::{Channel, Outage};
+use crate::queues::{ManagerState, Phase};
+
+/// The slowest line that carries any batch in time, bytes a second.
+const SLOWEST_LINE: u64 = 256 << 10;
+
+/// Characters that are kept of why a try failed: another machine may have written it.
+const MAX_REASON: usize = 500;
+
+/// Why a try has failed. No message is charged for it.
+enum Failed {
+    Fault(String),
+    Full(QueueName, String),
+}
+
+impl From<ApiError> for Failed {
+    fn from(error: ApiError) -> Self {
+        Self::Fault(error.message)
+    }
+}
+
+/// The sending end at work.
+pub(crate) struct Sender<'a> {
+    shared: &'a ManagerState,
+    channel: &'a Channel,
+}
+
+impl<'a> Sender<'a> {
+    pub(crate) fn new(shared: &'a ManagerState, channel: &'a Channel) -> Self {
+        Self { shared, channel }
+    }
+
+    /// One task. At most one runs for a channel.
+    pub(crate) async fn run(&self) {
+        loop {
+            match self.round().await {
+                Ok(Continue(())) => {}
+                Ok(Break(())) => return,
+                Err(failed) => return self.back_off(failed),
+            }
+        }
+    }
+
+    fn may_send(&self) -> bool {
+        let status = self.channel.status.lock();
+        status.may_send && status.progress.stop.is_none() && self.shared.phase() == Phase::Running
+    }
+
+    /// One request and what follows from its answer, or the making of a batch.
+    async fn round(&self) -> Result<ControlFlow<()>, Failed> {
+        let mut held = self.channel.held.lock().await;
+        if !self.may_send() {
+            return Ok(Break(()));
+        }
+        let is_in_step = self.channel.status.lock().is_in_step;
+        let batch = if is_in_step { self.batch(&held)? } else { None };
+        if is_in_step && batch.is_none() {
+            if self.advance(&mut held, None).await? {
+                return Ok(Continue(()));
+            }
+            self.recovered();
+            return Ok(Break(()));
+        }
+        drop(held);
+        let sent = batch.as_ref().map(|batch| Standing {
+            origin: batch.receiver,
+            last: batch.position,
+            cut_at: None,
+        });
+        let answer = tokio::select! {
+            biased;
+            answer = self.exchange(batch) => answer,
+            () = self.shared.reached(Phase::Draining) => return Ok(Break(())),
+        };
+        let assumed = sent.filter(|_| canary("channel-unanswered-is-delivered"));
+        let answer = answer.or_else(|why| assumed.map(TransferAnswer::Stands).ok_or(why));
+        self.heed(answer.map_err(Failed::Fault)?, sent.is_some())
+            .await?;
+        Ok(Continue(()))
+    }
+
+    /// Sends one request and waits for its answer, within the channel's timeout.
+    pub(crate) async fn exchange(&self, batch: Option<Batch>) -> Result<TransferAnswer, String> {
+        let (shared, to) = (self.shared, &self.channel.name);
+        let link = shared
+            .channels
+            .link
+            .as_ref()
+            .ok_or("this host has no network")?;
+        let from = ManagerName::new(&shared.name).map_err(|error| error.to_string())?;
+        let request = encode(&Transfer {
+            from,
+            to: to.clone(),
+            batch,
+        })
+        .map_err(|error| error.0)?;
+        let attributes = self.channel.attributes();
+        let limit = attributes.timeout + request.len() as u64 / SLOWEST_LINE * 1_000;
+        let reply = link.send(to, &attributes, request);
+        let answer = shared
+            .clock
+            .timeout(Duration::from_millis(limit), reply)
+            .await;
+        let answer = answer.ok_or_else(|| format!("no answer within {}", format_millis(limit)))?;
+        let answer = answer.map_err(|error| format!("{:.MAX_REASON$}", error.to_string()))?;
+        decode(&answer).map_err(|error| format!("the answer cannot be read: {error}"))
+    }
+
+    /// An answer for people.
+    pub(crate) fn describe(&self, answer: &TransferAnswer) -> String {
+        let (own, peer) = (&self.shared.name, &self.channel.name);
+        match answer {
+            TransferAnswer::Stands(_) => format!("\"{peer}\" has not taken the batch"),
+            TransferAnswer::Full(queue) => format!("queue \"{queue}\" is full"),
+            TransferAnswer::WrongManager(name) => format!(
+                "the queue manager at its URL is named \"{:.128}\", and has taken nothing; \
+                 correct the URL or that name, then start the channel",
+                name.escape_debug().to_string()
+            ),
+            TransferAnswer::NameTaken => format!(
+                "\"{peer}\" knows the name \"{own}\" by another token, or has it itself; give each \
+                 queue manager its own name, or run \"oncue channel release {own}\" there, then \
+                 start the channel"
+            ),
+        }
+    }
+
+    async fn heed(&self, answer: TransferAnswer, had_batch: bool) -> Result<(), Failed> {
+        let mut held = self.channel.held.lock().await;
+        let why = self.describe(&answer);
+        let cause = match answer {
+            TransferAnswer::Stands(theirs) => {
+                return match self.compare(&mut held, &theirs).await? {
+                    Finding::InStep if had_batch => Err(Failed::Fault(why)),
+                    _ => Ok(()),
+                };
+            }
+            TransferAnswer::Full(queue) => return Err(Failed::Full(queue, why)),
+            TransferAnswer::WrongManager(_) => StopCause::WrongManager,
+            TransferAnswer::NameTaken => StopCause::NameTaken,
+        };
+        let stop = Stop::new(cause, format!("because {why}"), self.shared.now());
+        Ok(self.stop(&held, stop).await?)
+    }
+
+    /// Acts on where the receiver stands.
+    async fn compare(
+        &self,
+        held: &mut Vec<Message>,
+        theirs: &Standing,
+    ) -> Result<Finding, ApiError> {
+        let (channel, mut progress) = (self.channel, self.channel.progress());
+        let finding = progress.judge(channel.origin(), theirs);
+        match finding {
+            Finding::InStep => {
+                // Durable with the first batch.
+                progress.origins = Some(Origins {
+                    sender: channel.origin(),
+                    receiver: theirs.origin,
+                });
+                channel.status.lock().set_progress(progress, held);
+            }
+            Finding::Delivered => {
+                self.advance(held, Some(theirs)).await?;
+                self.recovered();
+            }
+            Finding::Mismatch(_) if canary("channel-ignores-mismatch") => {
+                progress.accept(channel.origin(), theirs);
+                self.resume(held, progress).await?;
+            }
+            Finding::Mismatch(cause) => {
+                let detail = progress.describe(cause, &channel.name, theirs);
+                let mut stop = Stop::new(cause, detail, self.shared.now());
+                stop.seen = Some(*theirs);
+                if cause.doubts_backlog() {
+                    stop.doubtful_below = channel.first_id.sequence;
+                }
+                self.stop(held, stop).await?;
+            }
+        }
+        let mut status = channel.status.lock();
+        status.is_in_step = !matches!(finding, Finding::Mismatch(_));
+        status.wants_check = false;
+        Ok(finding)
+    }
+
+    fn recovered(&self) {
+        let mut status = self.channel.status.lock();
+        status.full = None;
+        if status.outage.take().is_some() {
+            tracing::info!(channel = %self.channel.name, "the channel works again");
+        }
+    }
+
+    fn back_off(&self, failed: Failed) {
+        let (attributes, now) = (self.channel.attributes(), self.shared.now());
+        let mut status = self.channel.status.lock();
+        let before = status.outage.take();
+        let (why, tries) = match failed {
+            Failed::Fault(why) => {
+                status.is_in_step = false;
+                (
+                    why,
+                    before.as_ref().map_or(1, |it| it.tries.saturating_add(1)),
+                )
+            }
+            Failed::Full(queue, why) => {
+                let same = status.full.take().filter(|(known, _)| *known == queue);
+                status.full = Some((queue, same.map_or(1, |(_, times)| times.saturating_add(1))));
+                (why, 1)
+            }
+        };
+        if before.is_none() {
+            tracing::warn!(channel = %self.channel.name, why, "the channel is retrying");
+        }
+        let retry = Retry {
+            initial: attributes.retry_delay,
+            max: attributes.max_retry_delay.max(attributes.retry_delay),
+            jitter: 0,
+        };
+        status.failed_tries += 1;
+        status.outage = Some(Outage {
+            why,
+            since: before.map_or(now, |it| it.since),
+            tries,
+            next_try: now.after(retry_delay(retry, tries, 0)),
+        });
+    }
+}

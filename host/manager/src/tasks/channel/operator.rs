@@ -1,0 +1,140 @@
+//! Stop, start and reset. None needs the link, and none deletes a message.
+
+use oncue_core::channel::{Progress, Stop, StopCause, envelope};
+use oncue_core::code::Code;
+use oncue_core::message::{DeadLetter, DeadLetterReason, Message};
+use oncue_core::names::QueueName;
+use oncue_core::unit_of_work::{Disposition, Unit};
+
+use super::Sender;
+use crate::contract::channel::{ChannelAction, ResetChoice};
+use crate::contract::error::ApiError;
+
+impl Sender<'_> {
+    /// Answers how many messages were set aside. Must be polled to its end.
+    pub(crate) async fn operate(&self, action: ChannelAction) -> Result<u64, ApiError> {
+        let mut held = self.channel.held.lock().await;
+        let (name, mut progress) = (&self.channel.name, self.channel.progress());
+        let mut set_aside = 0;
+        match (action, progress.stop.take()) {
+            (ChannelAction::Stop, Some(_)) => {}
+            (ChannelAction::Stop, None) => {
+                let detail = format!("by operator; start it with \"oncue channel start {name}\"");
+                self.stop(
+                    &held,
+                    Stop::new(StopCause::Operator, detail, self.shared.now()),
+                )
+                .await?;
+            }
+            (ChannelAction::Start, stop) => {
+                self.resume(&mut held, progress).await?;
+                let was_fault = stop.is_some_and(|stop| stop.cause != StopCause::Operator);
+                self.channel.status.lock().wants_check |= was_fault;
+            }
+            (ChannelAction::Reset(_), None) => {
+                let text = format!(
+                    "channel \"{name}\" is not stopped and needs no reset; to take a batch in \
+                     doubt out of it, stop it first"
+                );
+                return Err(ApiError::new(Code::ChannelNotStopped, text));
+            }
+            (ChannelAction::Reset(choice), Some(stop)) => {
+                if choice == ResetChoice::SetAside {
+                    set_aside = self.set_doubtful_aside(&mut held, &stop).await?;
+                }
+                if let Some(theirs) = &stop.seen {
+                    progress.accept(self.channel.origin(), theirs);
+                }
+                self.resume(&mut held, progress).await?;
+                tracing::warn!(channel = %name, ?choice, set_aside, "the channel was reset");
+            }
+        }
+        Ok(set_aside)
+    }
+
+    pub(super) async fn stop(&self, held: &[Message], stop: Stop) -> Result<(), ApiError> {
+        let progress = Progress {
+            stop: Some(stop),
+            ..self.channel.progress()
+        };
+        self.save(progress, Vec::new(), held).await?;
+        self.channel.status.lock().outage = None;
+        Ok(())
+    }
+
+    /// Goes on from `progress`. The members of a batch that it has dropped wait again.
+    pub(super) async fn resume(
+        &self,
+        held: &mut Vec<Message>,
+        progress: Progress,
+    ) -> Result<(), ApiError> {
+        let kept = progress.in_doubt.as_ref().map_or(0, |_| held.len());
+        self.save(progress, Vec::new(), &held[..kept]).await?;
+        self.release(&held.split_off(kept));
+        self.channel.status.lock().try_again(self.shared.now());
+        Ok(())
+    }
+
+    /// In small units while the channel is still stopped, so that a reset can be repeated. The
+    /// batch in doubt keeps its number and goes on empty: a late copy of it then still fits.
+    async fn set_doubtful_aside(
+        &self,
+        held: &mut Vec<Message>,
+        stop: &Stop,
+    ) -> Result<u64, ApiError> {
+        let moved = self.set_aside(held, stop).await;
+        // Looked up, since a commit that failed may have been made.
+        let find = |it: &Message| self.shared.store.find(&self.channel.queue, it.header.id);
+        if moved.is_ok()
+            || held
+                .first()
+                .is_some_and(|first| matches!(find(first), Ok(None)))
+        {
+            held.clear();
+        }
+        let mut count = moved?;
+        loop {
+            let is_doubtful = |it: &Message| it.header.id.sequence < stop.doubtful_below;
+            let (doubtful, newer): (Vec<_>, Vec<_>) =
+                self.take()?.into_iter().partition(is_doubtful);
+            self.release(&newer);
+            if doubtful.is_empty() {
+                return Ok(count);
+            }
+            let moved = self.set_aside(&doubtful, stop).await;
+            count += moved.inspect_err(|_| self.release(&doubtful))?;
+        }
+    }
+
+    async fn set_aside(&self, messages: &[Message], stop: &Stop) -> Result<u64, ApiError> {
+        let (channel, reason) = (self.channel, DeadLetterReason::InDoubt);
+        let mut unit = Unit {
+            owner: Some(channel.owner),
+            ..Unit::default()
+        };
+        for message in messages {
+            let mut put = self.shared.replacement(message, QueueName::dead_letter())?;
+            let to = envelope::open(&mut put.header).map_or(channel.queue.clone(), |it| it.to);
+            let detail = format!(
+                "channel \"{}\" was reset ({}), and message {} may have arrived; redrive it if it \
+                 has not",
+                channel.name,
+                stop.cause.as_str(),
+                message.header.id
+            );
+            put.dead_letter = Some(DeadLetter::of_channel(
+                reason,
+                to,
+                detail,
+                self.shared.now(),
+            ));
+            unit.puts.push(put);
+            unit.settles.push(self.settle(message, Disposition::Remove));
+        }
+        self.shared.store.commit(unit).await?;
+        self.shared
+            .metrics
+            .dead_letters(reason, messages.len() as u64);
+        Ok(messages.len() as u64)
+    }
+}

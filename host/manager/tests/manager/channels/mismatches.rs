@@ -1,0 +1,205 @@
+//! Two ends that disagree: the channel stops and says why, and a reset deletes nothing.
+
+use oncue_core::code::Code;
+use oncue_manager::contract::channel::ResetChoice::{Resend, SetAside};
+use oncue_manager::contract::link::{decode, encode};
+use oncue_manager::contract::transfer::Transfer;
+use oncue_store::backup::Reader;
+use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
+
+use super::{DEAD, Site, URL, define, options, pair};
+
+/// Another manager, from a backup that is taken now.
+fn restored(site: &Site) -> Site {
+    let (handle, mut file) = (&site.rig.handle, Vec::new());
+    let id = handle.begin_backup().unwrap().id;
+    while let piece = handle.read_backup(&id, file.len() as u64).unwrap()
+        && !piece.is_empty()
+    {
+        file.extend(piece);
+    }
+    let (home, mut reader) = (super::new_home(), Reader::open(&file[..]).unwrap());
+    EmbeddedStore::restore(home.path(), &options(), &mut reader, |_| ()).unwrap();
+    Site::open(handle.manager_name(), home, options())
+}
+
+#[track_caller]
+fn assert_stopped(site: &mut Site, cause: &str, says: &str) {
+    assert_eq!(site.channel().cause.map(|it| it.as_str()), Some(cause));
+    let alarm = site.rig.alarm("channel-stopped").unwrap();
+    assert!(alarm.detail.contains(says), "{}", alarm.detail);
+}
+
+#[test]
+fn a_restored_sender_stops_and_a_reset_sets_aside_what_the_backup_held() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("one", &mut berlin);
+    paris.rig.put("orders@berlin", "two");
+    let mut again = restored(&paris);
+    paris.send_to(&mut berlin);
+    again.order("new", &mut berlin);
+    assert_stopped(
+        &mut again,
+        "sender-restored",
+        "last batch 1 here, 2 at \"berlin\"",
+    );
+    again.start();
+    again.send_to(&mut berlin);
+    let mut again = again.restart();
+    assert_stopped(&mut again, "sender-restored", "may arrive twice");
+    assert_eq!(again.reset(SetAside), 1);
+    again.send_to(&mut berlin);
+    assert!(again.rig.alarm("channel-stopped").is_none());
+    assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "new"]);
+    assert_eq!(again.redrive(), 1);
+    again.send_to(&mut berlin);
+    assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "new", "two"]);
+}
+
+#[test]
+fn a_store_that_has_accepted_a_loss_stops_its_channel_unasked() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("one", &mut berlin);
+    let mut paris = paris
+        .restart_with(EmbeddedOptions {
+            accept_loss: true,
+            ..options()
+        })
+        .restart();
+    paris.send_to(&mut berlin);
+    assert_stopped(&mut paris, "sender-restored", "repaired");
+}
+
+#[test]
+fn a_copy_of_the_sender_that_uses_a_number_again_is_not_taken_for_a_repeat() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("one", &mut berlin);
+    let (mut paris, mut copy) = paris.fork();
+    copy.rig.put("orders@berlin", "other");
+    let (question, answer) = copy.request().unwrap();
+    answer.send(berlin.receive(question)).unwrap();
+    paris.order("two", &mut berlin);
+    copy.send_to(&mut berlin);
+    assert_stopped(&mut copy, "sender-behind", "older copy");
+    assert_eq!(copy.reset(Resend), 0);
+    copy.send_to(&mut berlin);
+    paris.order("three", &mut berlin);
+    assert_stopped(&mut paris, "sender-behind", "a copy runs elsewhere");
+    assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "other"]);
+}
+
+#[test]
+fn a_receiver_that_went_back_stops_the_channel_with_the_batches_that_it_lacks() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("one", &mut berlin);
+    let (mut berlin, mut copy) = berlin.fork();
+    paris.order("two", &mut berlin);
+    paris.order("three", &mut copy);
+    assert_stopped(&mut paris, "gap", "batches 2 to 2 may be lost");
+    paris.reset(Resend);
+    paris.send_to(&mut copy);
+    assert_eq!(copy.rig.bodies("orders"), ["one", "three"]);
+}
+
+#[test]
+fn a_restored_receiver_stops_the_channel_and_a_batch_that_it_has_is_not_resent() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("one", &mut berlin);
+    paris.rig.put("orders@berlin", "two");
+    berlin.receive(paris.cut());
+    let mut berlin = restored(&berlin);
+    paris.start();
+    paris.send_to(&mut berlin);
+    assert_stopped(&mut paris, "receiver-restored", "new origin");
+    paris.reset(Resend);
+    paris.order("three", &mut berlin);
+    assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "three"]);
+}
+
+#[test]
+fn a_second_sender_of_a_name_is_stopped_by_its_identity_and_by_its_origin() {
+    let (mut paris, mut berlin) = pair();
+    berlin.rights.identity = Some("first".to_owned());
+    paris.order("one", &mut berlin);
+    let mut twin = Site::new("paris");
+    define(&mut twin.rig, "berlin", &[URL]).unwrap();
+    berlin.rights.identity = Some("second".to_owned());
+    twin.order("two", &mut berlin);
+    assert_stopped(&mut twin, "name-taken", "oncue channel release paris");
+    let handle = berlin.rig.handle.clone();
+    berlin
+        .rig
+        .drive(handle.release_sender(&"paris".parse().unwrap()))
+        .unwrap();
+    twin.start();
+    twin.send_to(&mut berlin);
+    assert_stopped(&mut twin, "other-sender", "share a name");
+    assert_eq!(berlin.rig.bodies("orders"), ["one"]);
+}
+
+#[test]
+fn the_wrong_manager_takes_nothing_and_a_corrected_url_starts_the_channel() {
+    let ((mut paris, mut berlin), mut rome) = (pair(), Site::new("rome"));
+    paris.order("one", &mut rome);
+    assert_stopped(&mut paris, "wrong-manager", "\"rome\"");
+    define(
+        &mut paris.rig,
+        "berlin",
+        &[("url", "https://right.example")],
+    )
+    .unwrap();
+    paris.send_to(&mut berlin);
+    assert_eq!(berlin.rig.bodies("orders"), ["one"]);
+    let pings = [&mut berlin, &mut rome].map(|peer| {
+        let handle = paris.rig.handle.clone();
+        let mut ping = Box::pin(handle.ping_channel(super::berlin()));
+        assert!(paris.rig.poll(&mut ping).is_none());
+        paris.send_to(peer);
+        paris
+            .rig
+            .drive(ping)
+            .map(|it| (it.last_batch, it.mismatch))
+            .map_err(|it| it.code)
+    });
+    assert_eq!(pings, [Ok((1, None)), Err(Code::ChannelFailed)]);
+}
+
+#[test]
+fn a_batch_in_doubt_is_set_aside_without_a_link_and_its_late_copy_still_fits() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("one", &mut berlin);
+    paris.rig.put("orders@berlin", "two");
+    let (late, handle) = (paris.cut(), paris.rig.handle.clone());
+    let refused = paris
+        .rig
+        .ask(handle.reset_channel(super::berlin(), SetAside));
+    assert_eq!(refused.unwrap_err().code, Code::ChannelNotStopped);
+    paris.rig.put("orders@berlin", "three");
+    paris.stop();
+    assert_eq!(paris.reset(SetAside), 1);
+    berlin.receive(late);
+    paris.send_to(&mut berlin);
+    assert_eq!(paris.rig.bodies(DEAD), ["two"]);
+    assert_eq!(berlin.rig.bodies("orders"), ["one", "two", "three"]);
+}
+
+#[test]
+fn one_identity_cannot_use_up_the_names_of_senders() {
+    let (mut paris, mut berlin) = pair();
+    berlin.rights.identity = Some("greedy".to_owned());
+    paris.rig.put("orders@berlin", "one");
+    let (question, answer) = paris.request().unwrap();
+    answer.send(berlin.receive(question)).unwrap();
+    let (mut transfer, handle) = (
+        decode::<Transfer>(&paris.cut()).unwrap(),
+        berlin.rig.handle.clone(),
+    );
+    let refused = (0..200).find(|number| {
+        transfer.from = format!("m{number}").parse().unwrap();
+        berlin
+            .rig
+            .drive(handle.receive_batch(berlin.rights.clone(), encode(&transfer).unwrap()))
+            .is_err()
+    });
+    assert_eq!(refused, Some(100));
+}
