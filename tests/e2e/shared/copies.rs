@@ -353,3 +353,37 @@ fn a_follower_on_a_full_disk_gives_its_copy_up_once_the_store_has_shrunk() {
     std::fs::remove_file(&mark).unwrap();
     hand_over(owner, follower).close();
 }
+
+#[test]
+fn a_new_host_that_reads_ahead_gets_all_rows_of_base_and_log() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
+    let [a, b] = ["a", "b"].map(|name| folder.path().join(name));
+    let owner = own(follow(&url, &a));
+    (0..40).for_each(|key| set(&owner, key, true));
+    assert_eq!(database.psql("SELECT parts > 5 FROM oncue.base"), "t");
+    // More log than one statement reads, and no newer base.
+    for number in 0..24_u8 {
+        let commit = owner.commit(Unit {
+            writes: vec![StateWrite {
+                namespace: "long".to_owned(),
+                key: number.to_string(),
+                value: Some(vec![number; 200_000].into()),
+            }],
+            ..Unit::default()
+        });
+        owner.step_committer();
+        commit.wait().unwrap();
+    }
+    let threaded = EmbeddedOptions {
+        stepped: false,
+        ..options()
+    };
+    let member = member(&url, &b);
+    let mut follower = Follower::open(&b, member.clone(), threaded).unwrap();
+    while follower.step().unwrap() == Step::Busy {}
+    assert_eq!(member.report().trouble, None);
+    hand_over(owner, follower).close();
+}

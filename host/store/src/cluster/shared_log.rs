@@ -45,6 +45,8 @@ pub(crate) struct SharedLog {
     written: Mutex<Option<Mark>>,
     /// Entries up to this number are durable.
     readable: AtomicU64,
+    /// Entries that were read since the last look, and are not yet checked or applied.
+    ahead: Mutex<Vec<Entry<Vec<u8>>>>,
 }
 
 impl SharedLog {
@@ -57,6 +59,7 @@ impl SharedLog {
             disk,
             written: Mutex::default(),
             readable: AtomicU64::new(0),
+            ahead: Mutex::default(),
         })
     }
 
@@ -85,6 +88,7 @@ impl SharedLog {
 
     /// Looks at the database, and learns how far it may be read.
     pub(crate) fn look(&self) -> io::Result<State> {
+        self.ahead.lock().clear();
         let sent = self.member.clock.stopwatch();
         let state = self.line.lock().look()?;
         self.member.read_time(&state, sent);
@@ -110,6 +114,23 @@ impl SharedLog {
             .max(known);
         self.readable.store(readable, Ordering::Relaxed);
         Ok(state)
+    }
+
+    /// Fetches about so many bytes for the next [`Log::read_after`], which must begin at `after`.
+    pub(crate) fn read_ahead(&self, mut after: u64, bytes: u64) -> io::Result<()> {
+        let mut left = bytes;
+        while left > 0 && after < self.readable() {
+            let entries = self.read(after, left.min(READ_BYTES))?;
+            let Some(last) = entries.last() else { break };
+            after = last.position.number;
+            left = left.saturating_sub(entries.iter().map(|it| it.batch.len() as u64).sum());
+            self.ahead.lock().extend(entries);
+        }
+        Ok(())
+    }
+
+    fn read(&self, after: u64, bytes: u64) -> io::Result<Vec<Entry<Vec<u8>>>> {
+        self.line.lock().read(after, self.readable(), bytes)
     }
 
     /// Claims the lease as it was `seen`. If that succeeds, the whole log is readable.
@@ -203,10 +224,10 @@ impl Log for SharedLog {
     fn read_after(&self, position: Position, visit: &mut Visitor<'_>) -> io::Result<Findings> {
         let mut end = position;
         if end.number < self.readable() {
-            let entries = self
-                .line
-                .lock()
-                .read(end.number, self.readable(), READ_BYTES)?;
+            let mut entries = std::mem::take(&mut *self.ahead.lock());
+            if entries.is_empty() {
+                entries = self.read(end.number, READ_BYTES)?;
+            }
             if entries.is_empty() {
                 return Err(Mismatch::Unreadable(end.number + 1).into());
             }

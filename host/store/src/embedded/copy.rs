@@ -37,6 +37,8 @@ pub(super) struct Filling {
     pub(super) base: Base,
     pub(super) next_part: u32,
     pub(super) checksum: u32,
+    /// The next parts, read while the last ones were written.
+    pub(super) ahead: Vec<Vec<u8>>,
 }
 
 pub(super) struct LocalCopy {
@@ -150,6 +152,7 @@ impl LocalCopy {
             base,
             next_part: 0,
             checksum: 0,
+            ahead: Vec::new(),
         });
         Ok(())
     }
@@ -211,10 +214,12 @@ impl LocalCopy {
 }
 
 impl Filling {
-    /// False when the part is damaged. An error is the tables', and it may be given the part again.
-    pub(super) fn add(&mut self, part: &[u8]) -> io::Result<bool> {
+    /// False when a part is damaged. An error is the tables', and it may be given the parts again.
+    pub(super) fn add(&mut self, parts: &[Vec<u8>]) -> io::Result<bool> {
         let mut rows = Vec::new();
-        if changes::decode(part, &mut rows).is_err()
+        if parts
+            .iter()
+            .any(|part| changes::decode(part, &mut rows).is_err())
             || !rows.is_sorted_by(|(before, _), (after, _)| before < after)
         {
             return Ok(false);
@@ -227,8 +232,10 @@ impl Filling {
                 .ingest(rows[0].0.0, &items.collect::<Vec<_>>())?;
         }
         while self.tables.compact()? {}
-        self.checksum = crc32c::crc32c_append(self.checksum, part);
-        self.next_part += 1;
+        for part in parts {
+            self.checksum = crc32c::crc32c_append(self.checksum, part);
+            self.next_part += 1;
+        }
         Ok(true)
     }
 }

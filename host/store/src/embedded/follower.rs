@@ -2,13 +2,15 @@
 //! when it may.
 
 use std::io;
+use std::panic::resume_unwind;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::copy::{LocalCopy, Stage};
+use super::copy::{Filling, LocalCopy, Stage};
 use super::data_dir::DataDir;
+use super::layers::Extent;
 use super::options::{EmbeddedOptions, OpenError};
 use super::{EmbeddedStore, base};
 use crate::StoreError;
@@ -19,6 +21,9 @@ use crate::tables::Tables;
 
 /// The time between two looks at the database. A handover waits for the next one.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Parts of a base that are read ahead, and then written with one round of syncs.
+const PARTS_AHEAD: usize = 4;
 
 /// What a follower's step has come to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -181,7 +186,7 @@ impl Follower {
 
     fn advance(&mut self) -> Result<Step, Fault> {
         let state = self.look().map_err(Fault::Database)?;
-        self.copy.tidy(&state).map_err(Fault::Disk)?;
+        self.tidy(&state)?;
         if self.copy.engine().is_none() {
             return self.fill(&state).map(|()| Step::Busy);
         }
@@ -205,6 +210,17 @@ impl Follower {
             Some(reason) => self.claim(&state, reason),
             None => Ok(Step::Idle),
         }
+    }
+
+    /// Folds what is due. A host that is behind fetches the next layer meanwhile.
+    fn tidy(&mut self, state: &State) -> Result<(), Fault> {
+        let (log, options) = (&self.log, &self.copy.options);
+        let folding = self.copy.engine().filter(|engine| {
+            !options.stepped && engine.layers.lock().boundary(Extent::Old).is_some()
+        });
+        let (end, bytes) = (folding.map(|it| it.end().number), options.layer_bytes);
+        let read = end.map(|end| move || log.read_ahead(end, bytes));
+        write_and_read(|| self.copy.tidy(state), read).map(drop)
     }
 
     fn checkpoint(&self) -> io::Result<()> {
@@ -236,7 +252,7 @@ impl Follower {
         Ok(state)
     }
 
-    /// Brings a copy that is not whole one part further.
+    /// Brings a copy that is not whole some parts further.
     fn fill(&mut self, state: &State) -> Result<(), Fault> {
         let base = state.base.unwrap_or_default();
         if self.damaged_base == Some(base.id) {
@@ -254,14 +270,9 @@ impl Follower {
             }
         };
         if filling.next_part < base.parts {
-            let part = self.log.line.lock().read_part(base.id, filling.next_part);
-            match part
-                .map_err(Fault::Database)?
-                .map(|part| filling.add(&part))
-            {
-                // Or the base was just replaced, which the next look shows.
-                None | Some(Ok(false)) => {}
-                Some(added) => return added.map(drop).map_err(Fault::Disk),
+            // If not, the base may just have been replaced, which the next look shows.
+            if add_parts(filling, &self.log, self.copy.options.stepped)? {
+                return Ok(());
             }
         } else if filling.checksum == base.checksum {
             return self.copy.end_fill(state.origin).map_err(Fault::Disk);
@@ -355,6 +366,57 @@ impl Follower {
         self.log.forget_mark();
         Ok(())
     }
+}
+
+/// False when a part is missing or damaged.
+fn add_parts(filling: &mut Filling, log: &SharedLog, is_stepped: bool) -> Result<bool, Fault> {
+    let base = filling.base;
+    let read = |first: u32, most: usize| -> io::Result<Vec<Vec<u8>>> {
+        (first..base.parts)
+            .take(most)
+            .map_while(|part| log.line.lock().read_part(base.id, part).transpose())
+            .collect()
+    };
+    let mut parts = std::mem::take(&mut filling.ahead);
+    if parts.is_empty() {
+        parts = read(filling.next_part, 1).map_err(Fault::Database)?;
+    }
+    if parts.is_empty() {
+        return Ok(false);
+    }
+    let next = filling.next_part + parts.len() as u32;
+    let read_ahead = (!is_stepped).then_some(|| read(next, PARTS_AHEAD));
+    let (is_added, ahead) = write_and_read(|| filling.add(&parts), read_ahead)?;
+    if is_added {
+        filling.ahead = ahead;
+    }
+    Ok(is_added)
+}
+
+/// Has disk and database work at the same time. Without a thread nothing is read.
+fn write_and_read<W, R: Default + Send>(
+    write: impl FnOnce() -> io::Result<W>,
+    read: Option<impl FnOnce() -> io::Result<R> + Send>,
+) -> Result<(W, R), Fault> {
+    let Some(read) = read else {
+        return Ok((write().map_err(Fault::Disk)?, R::default()));
+    };
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("oncue-reader".to_owned());
+        let reader = thread.spawn_scoped(scope, read);
+        let written = write();
+        let read = reader.map_or_else(
+            |_| Ok(R::default()),
+            |reader| reader.join().unwrap_or_else(|panic| resume_unwind(panic)),
+        );
+        match (written, read) {
+            (Ok(written), Ok(read)) => Ok((written, read)),
+            // A full disk is met again, but a broken line would go unnoticed.
+            (Err(error), Err(broken)) if is_shortage(&error) => Err(Fault::Database(broken)),
+            (Err(error), _) => Err(Fault::Disk(error)),
+            (_, Err(broken)) => Err(Fault::Database(broken)),
+        }
+    })
 }
 
 fn mismatch(error: &io::Error) -> Option<&Mismatch> {
