@@ -14,6 +14,7 @@
 #[path = "../../../host/allocator.rs"]
 mod allocator;
 mod append_log;
+mod bodies;
 mod callers;
 mod chart;
 mod child;

@@ -172,3 +172,29 @@ fn a_read_that_outlasts_the_timeout_gets_more_time_and_other_statements_do_not()
     let rows = (0..20).find_map(|_| session.query("SHOW transaction_timeout", &[]).ok());
     assert_eq!(rows.unwrap()[0].get::<_, &str>(0), "300ms");
 }
+
+#[test]
+fn the_log_is_compressed_from_the_first_start_that_no_dump_is_in_the_way_of() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let postgres = at(&database.url());
+    let stored_as = || {
+        postgres.prepare().unwrap();
+        database.psql(
+            "SELECT attstorage::text || attcompression::text FROM pg_attribute
+             WHERE attrelid = 'oncue.log'::regclass AND attname = 'batch'",
+        )
+    };
+    assert_eq!(stored_as(), "xl");
+    database.psql("ALTER TABLE oncue.log ALTER batch SET STORAGE EXTERNAL");
+    assert_eq!(stored_as(), "el", "an operator has turned it off");
+    database.psql("ALTER TABLE oncue.log ALTER batch SET COMPRESSION default");
+    let patient = Postgres::new(&database.url(), Duration::from_secs(600));
+    let mut dump = patient.unwrap().session();
+    dump.query("BEGIN", &[]).unwrap();
+    dump.query("SELECT FROM log", &[]).unwrap();
+    assert_eq!(stored_as(), "e");
+    dump.query("COMMIT", &[]).unwrap();
+    assert_eq!(stored_as(), "xl");
+}

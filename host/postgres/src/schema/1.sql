@@ -28,7 +28,7 @@ CREATE TABLE lease (
 ) WITH (vacuum_truncate = false);
 INSERT INTO lease DEFAULT VALUES;
 
--- Truncating takes a lock for which appends would wait; compressing is slower than the disk.
+-- Truncating takes a lock for which appends would wait.
 CREATE TABLE log (
     number bigint PRIMARY KEY,
     checksum bigint NOT NULL,

@@ -15,6 +15,7 @@ pub(crate) fn prepare(session: &mut Session, schema: &str) -> io::Result<[u8; 32
     if version(session, schema)? < SCRIPTS.len() {
         migrate(session, schema)?;
     }
+    session.script(include_str!("compress.sql"))?;
     let row = session.one("SELECT secret FROM oncue_store", &[])?;
     let secret: &[u8] = row.try_get(0).map_err(explain)?;
     secret

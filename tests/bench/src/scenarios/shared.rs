@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::Scenario;
 use super::store::{define_queues, measure};
+use crate::bodies::Bodies;
 use crate::callers::{HttpPut, closed};
 use crate::child::{self, Client, Host};
 use crate::host;
@@ -69,11 +70,19 @@ fn run(run: &mut Run) -> anyhow::Result<()> {
         run.ratio(&shared, &local);
         run.verdict(load, &format!("{shared}/{local}"), Bound::AtLeast(0.8));
     }
+    for load in ["256-json", "2048-json", "http-json"] {
+        run.ratio(&format!("shared-{load}"), &format!("local-{load}"));
+    }
     run.ratio("shared-1", "bare-commit");
     for (figure, seconds) in [("cold", 5.0), ("handover", 1.0), ("take-over", 8.0)] {
         run.verdict(figure, figure, Bound::AtMost(seconds));
     }
     Ok(())
+}
+
+/// With the ending of their figures' names. The verdicts go by the worse, random bytes.
+fn kinds_of_bodies() -> [(&'static str, Bodies); 2] {
+    [("", Bodies::random()), ("-json", Bodies::json())]
 }
 
 fn own(copy: &Path, url: &str) -> anyhow::Result<EmbeddedStore> {
@@ -101,7 +110,10 @@ fn stores(run: &mut Run, home: &Path, url: &str) -> anyhow::Result<()> {
         let [first, second] = queues.each_ref().map(Some);
         let life = [(None, first), (first, second), (second, None)];
         for load in LOADS {
-            measure(run, &format!("{name}-{}", load.0), &store, &life, load)?;
+            for (kind, bodies) in kinds_of_bodies() {
+                let name = format!("{name}-{}{kind}", load.0);
+                measure(run, &name, &store, &bodies, &life, load)?;
+            }
         }
         store.close();
     }
@@ -129,6 +141,7 @@ fn cold(run: &mut Run, home: &Path, url: &str) -> anyhow::Result<()> {
         run,
         "fill",
         &store,
+        &Bodies::random(),
         &[(None, Some(&queue))],
         (2048, COLD_MESSAGES),
     )?;
@@ -164,14 +177,17 @@ fn puts(run: &mut Run, home: &Path, url: &str) -> anyhow::Result<()> {
     for (name, flags) in [("local-http", &[][..]), ("shared-http", &["--store", url])] {
         let host = Host::start_with(&home.join(name), flags)?;
         define_queue(&mut host.client()?)?;
-        let load = runtime.block_on(async {
-            let mut callers = Vec::new();
-            for _ in 0..PRODUCERS {
-                callers.push(HttpPut::connect(host.address.parse()?, "kept", &[b'x'; 1024]).await?);
-            }
-            closed(callers, Duration::from_secs(3)).await
-        })?;
-        run.sample(name, load.rate(), "puts/s");
+        for (kind, bodies) in kinds_of_bodies() {
+            let load = runtime.block_on(async {
+                let mut callers = Vec::new();
+                for number in 0..PRODUCERS {
+                    let body = bodies.get(number);
+                    callers.push(HttpPut::connect(host.address.parse()?, "kept", &body).await?);
+                }
+                closed(callers, Duration::from_secs(3)).await
+            })?;
+            run.sample(&format!("{name}{kind}"), load.rate(), "puts/s");
+        }
         host.stop()?;
     }
     Ok(())

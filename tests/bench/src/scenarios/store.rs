@@ -14,6 +14,7 @@ use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore};
 use oncue_store::{Select, Store, Take};
 
 use super::Scenario;
+use crate::bodies::Bodies;
 use crate::callers::{micros, quantile};
 use crate::cpu::Cpu;
 use crate::host;
@@ -25,7 +26,6 @@ pub(super) const SCENARIO: Scenario = Scenario {
     run,
 };
 
-static BODY: Bytes = Bytes::from_static(&[b'x'; 1024]);
 const NOW: Timestamp = Timestamp(1);
 const OWNER: OwnerId = OwnerId(1);
 
@@ -34,6 +34,7 @@ type Step<'a> = (Option<&'a QueueName>, Option<&'a QueueName>);
 
 fn run(run: &mut Run) -> anyhow::Result<()> {
     let units = run.size(2_000_000, 500_000);
+    let bodies = Bodies::constant();
     for _ in 0..run.rounds() {
         for (name, in_flight) in [("life-256", 256), ("life-2048", 2048), ("backlog", 256)] {
             if !run.wants(name) {
@@ -45,10 +46,24 @@ fn run(run: &mut Run) -> anyhow::Result<()> {
             let [first, second] = queues.each_ref().map(Some);
             let life = [(None, first), (first, second), (second, None)];
             if name == "backlog" {
-                measure(run, "fill", &store, &[(None, first)], (in_flight, units))?;
-                measure(run, "drain", &store, &[(first, None)], (in_flight, units))?;
+                measure(
+                    run,
+                    "fill",
+                    &store,
+                    &bodies,
+                    &[(None, first)],
+                    (in_flight, units),
+                )?;
+                measure(
+                    run,
+                    "drain",
+                    &store,
+                    &bodies,
+                    &[(first, None)],
+                    (in_flight, units),
+                )?;
             } else {
-                measure(run, name, &store, &life, (in_flight, units))?;
+                measure(run, name, &store, &bodies, &life, (in_flight, units))?;
             }
             store.close();
         }
@@ -77,6 +92,7 @@ pub(super) fn measure(
     run: &mut Run,
     name: &str,
     store: &dyn Store,
+    bodies: &Bodies,
     steps: &[Step],
     (in_flight, units): (usize, u32),
 ) -> anyhow::Result<()> {
@@ -84,7 +100,7 @@ pub(super) fn measure(
     let (cpu, begun) = (Cpu::now(), Instant::now());
     let submit = |step: usize| {
         anyhow::Ok((
-            store.commit(unit(store, steps[step])?),
+            store.commit(unit(store, bodies, steps[step])?),
             Instant::now(),
             step,
         ))
@@ -108,7 +124,7 @@ pub(super) fn measure(
     Ok(())
 }
 
-fn unit(store: &dyn Store, (from, to): Step) -> anyhow::Result<Unit> {
+fn unit(store: &dyn Store, bodies: &Bodies, (from, to): Step) -> anyhow::Result<Unit> {
     let mut unit = Unit::default();
     if let Some(queue) = from {
         let take = Take {
@@ -147,8 +163,8 @@ fn unit(store: &dyn Store, (from, to): Step) -> anyhow::Result<Unit> {
         };
         unit.puts = vec![Put {
             queue: queue.clone(),
+            body: bodies.get(header.id.sequence.0 as usize),
             header,
-            body: BODY.clone(),
             due: None,
             dead_letter: None,
             key: None,
