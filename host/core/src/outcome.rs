@@ -120,7 +120,7 @@ impl Outcome {
 }
 
 /// What a handler may answer instead of ok (the `failure` variant of the WIT world).
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Failure {
     /// Another attempt, charged; after `after` milliseconds, else after the queue's own delay.
     Retry {
@@ -136,7 +136,7 @@ pub enum Failure {
 }
 
 /// How one call into a handler ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CallEnd {
     /// The handler returned ok.
     Ok,

@@ -46,7 +46,7 @@ impl Default for Policy {
 }
 
 /// One of the two versions.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Side {
     Current,
     Next,

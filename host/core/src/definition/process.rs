@@ -99,6 +99,8 @@ pub struct ProcessAttributes {
     pub reuse: u32,
     /// Messages for one durable write.
     pub batch: u32,
+    /// Most messages that a task on a worker is sent at once.
+    pub prefetch: u32,
     /// Where stdout (command style) or the response (wasi-http style) is put; none: where the
     /// message wants its reply, else to the log.
     pub output: Option<QueueName>,
@@ -134,6 +136,7 @@ impl Default for ProcessAttributes {
             max_unit: 10_000,
             reuse: 1,
             batch: 1,
+            prefetch: 256,
             output: None,
             environment_data: String::new(),
             user_data: String::new(),
@@ -249,6 +252,9 @@ attributes! {
          message to the next.";
     batch = batch: u32, "batch", Integer { min: 1, max: MAX_BATCH }, "1",
         "Message style: how many messages share one durable write.";
+    prefetch = prefetch: u32, "prefetch", Integer { min: 1, max: 256 }, "256",
+        "On a worker: how many messages a task is sent at once, at most. A slow handler gets \
+         fewer, and one with grants.http gets one.";
     output = output: Option<QueueName>, "output", OptionalName, "",
         "Command and wasi-http style: the queue that stdout or the response becomes a message in. \
          If empty, the queue that the message wants its reply in, else the log.";

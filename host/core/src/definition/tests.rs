@@ -248,6 +248,7 @@ const PROMISED_PROCESS: &str = r#"{
     "recordings": "stored",
     "max-puts": 10000, "max-handles": 10000, "max-unit": 10000, "reuse": 1, "batch": 1,
     "output": "", "environment-data": "", "user-data": "", "runs-on": [],
+    "prefetch": 256,
     "rollout": {"share": 0, "messages": 100, "time": "5m", "failures": 3},
     "grants": {"put": [], "get": [], "browse": [], "http": [], "environment": {}, "secrets": []},
     "config": {}}"#;

@@ -173,6 +173,7 @@ fn process_attributes() -> impl Strategy<Value = ProcessAttributes> {
             max_unit: 1_000_001 - counts.1,
             reuse: counts.1,
             batch: counts.2,
+            prefetch: counts.2.min(256),
             output: None,
             environment_data: texts.1,
             user_data: texts.2,
