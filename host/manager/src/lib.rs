@@ -5,6 +5,7 @@
 //!
 //! | Folder | What |
 //! |---|---|
+//! | [`worker`] | runs another machine's tasks |
 //! | [`queue_manager`] | opens, runs and ends it all |
 //! | [`api`] | what front doors call |
 //! | [`scheduler`] | the loop; only it writes gates, tables and the ledger |
@@ -22,6 +23,7 @@ pub mod queue_manager;
 pub mod queues;
 pub mod scheduler;
 pub mod tasks;
+pub mod worker;
 
 pub use api::Handle;
 pub use contract::clock::{Clock, ManualClock, SystemClock};

@@ -87,6 +87,8 @@ pub struct ManagerConfig {
     /// For so many milliseconds after a start or a lapse, no consumer's lease is taken back: acks
     /// that other hosts have held meanwhile go first.
     pub lease_grace: Millis,
+    /// After so many milliseconds of silence a worker's messages go elsewhere.
+    pub worker_timeout: Millis,
     /// Seed of all chance, lease tokens included: for tests. A host has `None`.
     pub seed: Option<u64>,
     /// Real memory headroom in bytes, if it can be measured.
@@ -123,6 +125,7 @@ impl Default for ManagerConfig {
             left_in_flight: None,
             member: None,
             channel_link: None,
+            worker_timeout: 10_000,
             seed: None,
             headroom: None,
             traces: None,
@@ -205,7 +208,8 @@ impl Manager {
         shared.time.resume(checkpoint.time, shared.clock.as_ref());
         let (plugins, plugin_commands) = mpsc::channel(PLUGIN_COMMANDS);
         let rollouts = Rollouts::new(plugins.clone());
-        let handle = Handle::new(Arc::clone(&shared), plugins, config.awaits_plugins);
+        let timeout = config.worker_timeout;
+        let handle = Handle::new(Arc::clone(&shared), plugins, config.awaits_plugins, timeout);
         let mut manager = Self::new(
             config,
             shared,

@@ -116,7 +116,7 @@ fn crates_depend_in_one_direction() {
 }
 
 /// The parts of the manager, from the bottom up.
-const MANAGER_ORDER: [&str; 7] = [
+const MANAGER_ORDER: [&str; 8] = [
     "contract",
     "observe",
     "queues",
@@ -124,6 +124,7 @@ const MANAGER_ORDER: [&str; 7] = [
     "scheduler",
     "api",
     "queue_manager",
+    "worker",
 ];
 
 #[test]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use oncue_core::code::Code;
 use oncue_core::names::{PluginName, ProcessName, QueueName};
-use oncue_core::time::Timestamp;
+use oncue_core::time::{Millis, Timestamp};
 use oncue_core::trace::TraceContext;
 use oncue_store::StoreStatus;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
@@ -35,6 +35,7 @@ mod channels;
 mod dead_letter_counts;
 mod dead_letters;
 mod definitions;
+mod exchange;
 mod failures;
 mod hosts;
 mod import;
@@ -76,6 +77,7 @@ pub struct Handle {
     pub(crate) shared: Arc<ManagerState>,
     plugins: mpsc::Sender<PluginCommand>,
     pub(crate) seats: Arc<Seats>,
+    joined: Arc<exchange::Joined>,
     /// Whether a plugins directory answers those commands.
     has_directory: bool,
     ignored_files: Arc<parking_lot::Mutex<Vec<IgnoredFile>>>,
@@ -103,11 +105,13 @@ impl Handle {
         shared: Arc<ManagerState>,
         plugins: mpsc::Sender<PluginCommand>,
         has_directory: bool,
+        worker_timeout: Millis,
     ) -> Self {
         Self {
             shared,
             plugins,
             seats: Arc::default(),
+            joined: Arc::new(exchange::Joined::new(worker_timeout)),
             has_directory,
             ignored_files: Arc::default(),
             lease_locks: Arc::default(),

@@ -6,6 +6,7 @@ pub mod channel;
 pub mod command;
 pub mod definition_set;
 pub mod error;
+pub mod exchange;
 pub mod failures;
 pub mod hosts;
 pub mod idempotency;
@@ -25,6 +26,7 @@ pub mod task_record;
 pub mod time;
 pub(crate) mod trace_headers;
 pub mod transfer;
+pub(crate) mod waiting;
 pub mod worker;
 
 pub use oncue_store::{clock, cluster, random};

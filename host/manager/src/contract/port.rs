@@ -15,7 +15,7 @@ use super::task::Delivered;
 pub const MAX_WAIT: Millis = 60_000;
 
 /// What to get, and for how long to wait.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct GetOptions {
     /// The triggered queue when `None`.
     pub queue: Option<QueueName>,
@@ -39,7 +39,7 @@ pub enum Got {
 }
 
 /// A message to put.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PutRequest {
     pub queue: QueueName,
     pub body: Bytes,
@@ -48,7 +48,7 @@ pub struct PutRequest {
 }
 
 /// What a putter may say of a message. Absent fields take the queue's defaults.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PutOptions {
     /// Ties a reply to its request.
     pub correlation_id: Option<String>,

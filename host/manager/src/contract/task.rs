@@ -58,7 +58,7 @@ impl Delivered {
 }
 
 /// How one call ended, and what it cost.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CallReport {
     /// How it ended.
     pub end: CallEnd,

@@ -60,6 +60,9 @@ pub async fn drain<H: Handler>(session: &Arc<TaskSession>, handler: &mut H) {
     if session.is_replay() {
         return session.replay_message(handler).await;
     }
+    if let Some(shadow) = session.shadow.get() {
+        return Box::pin(shadow.drain(session, handler)).await;
+    }
     session
         .about_to_poll_in(pin!(work_off(session, handler)))
         .await;
@@ -196,12 +199,15 @@ impl<H: Handler> Drain<'_, H> {
             session.look_at_what_is_left(fetched);
             return Ok(true);
         }
-        let mut most = batch;
+        let (mut most, wanted) = (batch, self.handler.before_fetch());
         if session.pipelines {
             // A task that never waits must let others of its worker run.
             session.stand_by(pin!(give_way())).await;
             if batch == 1 && !one_by_one && !session.queue_state.is_limited() {
-                most = self.pace.fetch(session);
+                most = match wanted {
+                    Some(wanted) => wanted.min(share(session)),
+                    None => self.pace.fetch(session),
+                };
             }
         }
         let taken =
@@ -387,7 +393,7 @@ impl<H: Handler> Drain<'_, H> {
         };
         let took = session.shared.clock.stopwatch().saturating_sub(begun);
         session.call_took(took);
-        session.called(&report, took);
+        session.called(&report, self.handler.last_call_time().unwrap_or(took));
         session.fuel.fetch_add(report.fuel, Ordering::Relaxed);
         if report.end == CallEnd::Ok {
             session.tell_success(&delivered);
@@ -504,7 +510,8 @@ fn failed_call(
 impl TaskSession {
     /// A message as the drain hands it to its call. Message style asks of none whether the task
     /// had it before.
-    fn deliver_first(&self, mut message: Message) -> Arc<Delivered> {
+    #[inline]
+    pub(super) fn deliver_first(&self, mut message: Message) -> Arc<Delivered> {
         let skew = self.shared.shift_to_wall(&mut message);
         let threshold = self.queue_state.attributes.load().backout_threshold;
         let failed = message.attempts.backout_count;

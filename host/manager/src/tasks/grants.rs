@@ -18,6 +18,9 @@ impl TaskSession {
     /// Texts, by their names, that must not stand in the record: secrets of the task.
     pub fn hide(&self, texts: Vec<(String, String)>) {
         if !texts.is_empty() {
+            if let Some(shadow) = self.shadow.get() {
+                shadow.hide(&texts);
+            }
             // A task is given its secrets once, when it starts.
             let _ = self.hidden.set(texts);
         }
@@ -30,6 +33,10 @@ impl TaskSession {
 
     /// Notes that something was asked for without a grant.
     pub fn refused(&self, what: &str) {
+        self.refused_times(what, 1);
+    }
+
+    pub(super) fn refused_times(&self, what: &str, times: u64) {
         let mut plain = std::borrow::Cow::Borrowed(what);
         for (name, text) in self.hidden.get().into_iter().flatten() {
             if text.len() >= MIN_HIDDEN && plain.contains(text.as_str()) {
@@ -41,7 +48,8 @@ impl TaskSession {
         let what = &*plain;
         let mut refusals = self.refusals.lock();
         if refusals.len() < MAX_REFUSALS || refusals.contains_key(what) {
-            *refusals.entry(what.to_owned()).or_default() += 1;
+            let count = refusals.entry(what.to_owned()).or_default();
+            *count = count.saturating_add(times);
         }
     }
 

@@ -1,8 +1,8 @@
 //! The seam to the sandbox: what a task is, and who runs it.
 //!
-//! [`TaskHost`] has two implementations: the wasmtime one in `oncue-runtime`, and the scripted one
-//! of the tests. Both drive a [`TaskSession`], which alone touches queues and state on a task's
-//! behalf.
+//! [`TaskHost`] is implemented with wasmtime in `oncue-runtime`, for a worker in `remote`, and by
+//! scripts in tests. Each drives a [`TaskSession`], which alone touches queues and state on a
+//! task's behalf.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,6 +27,7 @@ pub mod pipeline;
 pub mod probe;
 pub mod progress;
 pub mod puts;
+pub(crate) mod remote;
 pub mod replay;
 pub mod requests;
 pub(crate) mod rollout;
@@ -34,6 +35,7 @@ pub(crate) mod seats;
 pub mod seen;
 pub mod session;
 pub mod settle;
+pub(crate) mod shadow;
 pub mod state;
 pub(crate) mod target;
 mod traced;
@@ -101,4 +103,18 @@ pub trait Handler: Send {
     fn idle_timeout(&mut self) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
+
+    /// The drain holds no message and is about to take some. A handler on another machine says how
+    /// many it wants at once.
+    fn before_fetch(&mut self) -> Option<usize> {
+        None
+    }
+
+    /// How long the last call took, where that differs from how long the drain waited for it.
+    fn last_call_time(&self) -> Option<Duration> {
+        None
+    }
+
+    /// The next call needs a new instance: this one may remember a call that does not count.
+    fn discard_instance(&mut self) {}
 }

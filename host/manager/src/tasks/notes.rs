@@ -26,8 +26,8 @@ const UTC: [&str; 5] = ["", "UTC", "UTC0", "Etc/UTC", "GMT"];
 /// What a task has run into so far.
 #[derive(Debug, Default)]
 pub(super) struct Noticed {
-    unset: BTreeSet<String>,
-    exit_status: Option<i32>,
+    pub(super) unset: BTreeSet<String>,
+    pub(super) exit_status: Option<i32>,
 }
 
 impl TaskSession {

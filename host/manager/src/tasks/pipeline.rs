@@ -387,6 +387,17 @@ impl TaskSession {
         self.pipeline.lock().ahead.len()
     }
 
+    /// Copies of the first of them.
+    pub(super) fn peek_fetched(&self, most: usize) -> Vec<Message> {
+        self.pipeline
+            .lock()
+            .ahead
+            .iter()
+            .take(most)
+            .cloned()
+            .collect()
+    }
+
     /// Keeps what was taken for the open unit's owner until its turn comes.
     pub(crate) fn fetched(&self, messages: Vec<Message>) {
         self.pipeline.lock().ahead.extend(messages);

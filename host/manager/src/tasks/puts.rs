@@ -132,7 +132,7 @@ impl TaskSession {
         let (kind, name) = ("process/", self.spec.process.as_str());
         let putter = String::with_capacity(kind.len() + name.len()) + kind + name;
         let now = self.shared.now();
-        let id = self.shared.store.next_id();
+        let id = self.next_put_id();
         let hop = unit.hop.saturating_add(1);
         let mut put = crate::contract::put::build(request, attributes, now, id, Some(putter))
             .map_err(|error| PortError::Other(error.message))?;
@@ -210,18 +210,25 @@ impl TaskSession {
         &self,
         message: &Delivered,
         body: bytes::Bytes,
-        mut options: crate::contract::port::PutOptions,
+        options: crate::contract::port::PutOptions,
     ) -> Result<Option<MessageId>, PortError> {
-        let Some(queue) = self.output_queue(message) else {
-            return Ok(None);
-        };
+        let request = self.output_request(message, body, options);
+        request.map(|request| self.put(request)).transpose()
+    }
+
+    pub(super) fn output_request(
+        &self,
+        message: &Delivered,
+        body: bytes::Bytes,
+        mut options: crate::contract::port::PutOptions,
+    ) -> Option<PutRequest> {
+        let queue = self.output_queue(message)?;
         options.correlation_id = Some(correlation(&message.message.header));
-        self.put(PutRequest {
+        Some(PutRequest {
             queue,
             body,
             options,
         })
-        .map(Some)
     }
 
     /// Whether [`Self::put_output`] would put to where the message wants its reply.
@@ -246,7 +253,8 @@ impl TaskSession {
             Ok(route) => route.attributes.max_message_length,
             Err(_) => {
                 let recorded = self.player().and_then(|player| player.max_output());
-                recorded.unwrap_or(QueueAttributes::default().max_message_length)
+                let told = recorded.or_else(|| self.shadow.get()?.max_output());
+                told.unwrap_or(QueueAttributes::default().max_message_length)
             }
         };
         Some(OutputRoom { queue, most })
@@ -258,6 +266,14 @@ impl TaskSession {
     /// # Errors
     /// See [`PortError`].
     pub fn forward(&self, message: &Delivered, queue: &QueueName) -> Result<MessageId, PortError> {
+        self.put(self.forward_request(message, queue)?)
+    }
+
+    pub(super) fn forward_request(
+        &self,
+        message: &Delivered,
+        queue: &QueueName,
+    ) -> Result<PutRequest, PortError> {
         let header = &message.message.header;
         let body = self.read_body(message, 0, header.size)?;
         let now = message.skew.to_wall(self.shared.now());
@@ -274,7 +290,7 @@ impl TaskSession {
             expiry: header.expires.map(|at| at.since(now)),
             idempotency_key: None,
         };
-        self.put(PutRequest {
+        Ok(PutRequest {
             queue: queue.clone(),
             body,
             options,

@@ -23,9 +23,11 @@ use super::notes::Noticed;
 use super::open_unit::OpenUnit;
 use super::pipeline::{Pipeline, may_pipeline};
 use super::progress::Progress;
+use super::remote::PromisedId;
 use super::replay::{Player, Recorder};
 use super::rollout::Rollout;
 use super::seats::Seat;
+use super::shadow::Shadow;
 use super::target::SharedTarget;
 use crate::contract::port::{GetOptions, Got, MAX_WAIT, PortError};
 use crate::contract::probe::SessionCall;
@@ -93,6 +95,10 @@ pub struct TaskSession {
     pub(super) recorder: Mutex<Recorder>,
     /// Set in a replay.
     pub(super) player: OnceLock<Box<Mutex<Player>>>,
+    /// Set on a worker.
+    pub(super) shadow: OnceLock<Arc<Shadow>>,
+    /// Set at the owner of a task that runs on a worker.
+    pub(super) promised_id: PromisedId,
 }
 
 impl std::fmt::Debug for TaskSession {
@@ -131,6 +137,8 @@ impl TaskSession {
             noticed: Mutex::default(),
             recorder: Mutex::new(Recorder::new(spec.attributes.recordings)),
             player: OnceLock::new(),
+            shadow: OnceLock::new(),
+            promised_id: OnceLock::new(),
             shared,
             spec,
             queue_state,
@@ -232,7 +240,7 @@ impl TaskSession {
         // its worker than its quantum lasts, and would else end with nothing done, again and again.
         let tried = self.tried.load(Ordering::Relaxed);
         let spent = served >= QUANTUM_MESSAGES || (tried && ran >= QUANTUM_MILLIS);
-        spent && self.is_room_wanted()
+        spent && self.is_room_wanted() && !self.has_sent_ahead()
     }
 
     /// True when the host cuts running tasks off now.
@@ -243,7 +251,10 @@ impl TaskSession {
 
     /// Resolves when the host cuts running tasks off: the guest is ended, nothing is charged.
     pub async fn stopped(&self) {
-        self.shared.reached(Phase::Cancelling).await;
+        match self.shadow.get() {
+            Some(shadow) => Box::pin(shadow.stopped()).await,
+            None => self.shared.reached(Phase::Cancelling).await,
+        }
     }
 
     /// [`Self::get`] on a host.
@@ -448,6 +459,9 @@ impl TaskSession {
     pub fn finish(&self, mut cost: TaskCost) {
         if self.mark_finished() {
             return;
+        }
+        if let Some(shadow) = self.shadow.get() {
+            return shadow.finish(self, cost);
         }
         cost.refused = self
             .refusals

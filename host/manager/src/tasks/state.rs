@@ -31,6 +31,25 @@ pub(crate) fn split_key(stored: &str) -> (String, String) {
     (bucket.to_owned(), key.to_owned())
 }
 
+/// The number that a key holds, plus `delta`.
+pub(super) fn incremented(key: &str, value: Option<Bytes>, delta: i64) -> Result<i64, PortError> {
+    let before = match value {
+        None => 0,
+        Some(value) => std::str::from_utf8(&value)
+            .ok()
+            .and_then(|text| text.trim().parse::<i64>().ok())
+            .ok_or_else(|| {
+                PortError::Other(format!(
+                    "state key \"{key}\" holds no decimal number; set it to one first \
+                     [not-a-number]"
+                ))
+            })?,
+    };
+    before.checked_add(delta).ok_or_else(|| {
+        PortError::Other(format!("state key \"{key}\" would overflow [not-a-number]"))
+    })
+}
+
 impl TaskSession {
     fn state_key(&self, bucket: &str, key: &str) -> Result<String, PortError> {
         if bucket.contains(SEPARATOR) || bucket.len() + key.len() > MAX_KEY || key.is_empty() {
@@ -143,21 +162,7 @@ impl TaskSession {
     /// # Errors
     /// A bad key, or a value that is not a decimal 64-bit number.
     pub fn state_increment(&self, bucket: &str, key: &str, delta: i64) -> Result<i64, PortError> {
-        let before = match self.state_get(bucket, key)? {
-            None => 0,
-            Some(value) => std::str::from_utf8(&value)
-                .ok()
-                .and_then(|text| text.trim().parse::<i64>().ok())
-                .ok_or_else(|| {
-                    PortError::Other(format!(
-                        "state key \"{key}\" holds no decimal number; set it to one first \
-                         [not-a-number]"
-                    ))
-                })?,
-        };
-        let after = before.checked_add(delta).ok_or_else(|| {
-            PortError::Other(format!("state key \"{key}\" would overflow [not-a-number]"))
-        })?;
+        let after = incremented(key, self.state_get(bucket, key)?, delta)?;
         self.state_set(bucket, key, Bytes::from(after.to_string()))?;
         Ok(after)
     }

@@ -58,6 +58,9 @@ pub async fn end(session: &Arc<TaskSession>, report: CallReport) {
     if let Some(mut player) = session.player() {
         return player.ended(&report.end);
     }
+    if let Some(shadow) = session.shadow.get() {
+        return shadow.report(session, report, 0);
+    }
     session.first_get_answered();
     session.fuel.fetch_add(report.fuel, Ordering::Relaxed);
     let time = session.shared.now().since(session.started);

@@ -36,6 +36,7 @@ mod placement;
 mod plugins;
 mod properties;
 mod recovery;
+mod remote;
 mod repeats;
 mod replay;
 mod requests;

@@ -129,7 +129,7 @@ struct HeaderJson {
 
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "TriggerMessage", rename_all = "kebab-case")]
-pub(super) struct TriggerJson {
+pub(crate) struct TriggerJson {
     manager: String,
     queue: QueueName,
     process: ProcessName,

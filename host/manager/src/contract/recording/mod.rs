@@ -20,6 +20,8 @@ use super::task::{ComponentVersion, Delivered, TaskId};
 
 mod json;
 
+pub(crate) use json::TriggerJson;
+
 /// The version of the format.
 pub const FORMAT: u32 = 1;
 

@@ -29,6 +29,9 @@ impl TaskSession {
     /// # Errors
     /// See [`PortError`].
     pub async fn get(&self, options: GetOptions) -> Result<Got, PortError> {
+        if let Some(shadow) = self.shadow.get() {
+            return Box::pin(shadow.get(self, options)).await;
+        }
         let queue = options.queue.as_ref().unwrap_or(&self.spec.queue).clone();
         let id = options.id.map(|id| id.to_string());
         let select = id.or_else(|| options.correlation_id.clone());
@@ -68,6 +71,9 @@ impl TaskSession {
         cursor: Option<String>,
         max: u32,
     ) -> Result<Page, PortError> {
+        if let Some(shadow) = self.shadow.get() {
+            return Box::pin(shadow.browse(self, queue, cursor, max)).await;
+        }
         let call = Call::Browse {
             queue: queue.clone(),
         };
@@ -103,6 +109,9 @@ impl TaskSession {
     /// # Errors
     /// See [`PortError`].
     pub async fn depth(&self, queue: &QueueName) -> Result<u64, PortError> {
+        if let Some(shadow) = self.shadow.get() {
+            return Box::pin(shadow.depth(self, queue)).await;
+        }
         let call = Call::Depth {
             queue: queue.clone(),
         };
@@ -126,6 +135,9 @@ impl TaskSession {
         request: PutRequest,
         wait: Millis,
     ) -> Result<Arc<Delivered>, PortError> {
+        if let Some(shadow) = self.shadow.get() {
+            return Box::pin(shadow.request(self, request, wait)).await;
+        }
         let call = Call::Request {
             queue: request.queue.clone(),
         };
@@ -174,6 +186,9 @@ impl TaskSession {
     /// [`PortError::Conflict`] when a state key changed meanwhile: the unit is undone, uncharged.
     /// Another error when the store does not write; then too the unit is undone.
     pub async fn commit(&self) -> Result<(), PortError> {
+        if let Some(shadow) = self.shadow.get() {
+            return Box::pin(shadow.commit(self)).await;
+        }
         if let Some(mut player) = self.player() {
             let unit = self.take_unit();
             if let Some(Answer::Refused(error)) = player.take(&Call::Commit) {
@@ -191,6 +206,9 @@ impl TaskSession {
 
     /// The handler undoes its unit of work and begins another: a failed unit, with blame.
     pub async fn backout(&self) {
+        if let Some(shadow) = self.shadow.get() {
+            return Box::pin(shadow.backout(self)).await;
+        }
         let end = CallEnd::Stopped {
             outcome: Outcome::BackedOut,
             detail: "the handler backed its unit of work out".to_owned(),

@@ -4,7 +4,10 @@
 use oncue_core::definition::Recordings;
 use oncue_core::message::Body;
 
-use crate::contract::recording::{Answer, Blob, Call, Entry, GuestClock, Readings};
+use crate::contract::exchange::frames::Inputs;
+use crate::contract::recording::{
+    Answer, Blob, BodyEnd, Call, Entry, GuestClock, HttpResponse, Readings,
+};
 
 /// Bytes of calls and answers.
 pub(super) const MAX_BYTES: usize = 1 << 20;
@@ -88,6 +91,66 @@ impl Recorder {
 
     pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.first.iter().chain(&self.rest)
+    }
+
+    /// How many calls it has.
+    pub(crate) fn count(&self) -> usize {
+        usize::from(self.first.is_some()) + self.rest.len()
+    }
+
+    /// Empties a worker's recorder, which has only what the sandbox got by itself.
+    pub(crate) fn take_inputs(&mut self) -> Inputs {
+        let inputs = Inputs {
+            requests: self.entries().cloned().collect(),
+            clocks: std::mem::take(&mut self.clocks),
+            random: std::mem::take(&mut self.random).into(),
+            is_cut: self.is_cut,
+            is_reused: self.is_reused,
+        };
+        self.restart();
+        inputs
+    }
+
+    /// Adds those at the owner. `places` says for each request how many of its calls came before.
+    pub(crate) fn merge(&mut self, mut inputs: Inputs, places: &[usize]) {
+        let mut all: Vec<_> = self
+            .first
+            .take()
+            .into_iter()
+            .chain(self.rest.drain(..))
+            .collect();
+        for (index, entry) in inputs.requests.into_iter().enumerate() {
+            let content = match &entry.answer {
+                Answer::Response(response) => response_bytes(response),
+                Answer::NoResponse { error, .. } => error.len(),
+                Answer::Pending | Answer::LeftOut => 0,
+                _ => break,
+            };
+            if !self.reserve(OVERHEAD + call_bytes(&entry.call) + content) {
+                break;
+            }
+            let place = places
+                .get(index)
+                .map_or(usize::MAX, |before| before + index);
+            all.insert(place.min(all.len()), entry);
+        }
+        let mut all = all.into_iter();
+        self.first = all.next();
+        self.rest.extend(all);
+        for clock in [
+            GuestClock::Wall,
+            GuestClock::Monotonic,
+            GuestClock::TimeLeft,
+        ] {
+            inputs
+                .clocks
+                .of(clock)
+                .iter()
+                .for_each(|reading| self.read(clock, *reading));
+        }
+        self.drew(&inputs.random);
+        self.is_cut |= inputs.is_cut;
+        self.is_reused |= inputs.is_reused;
     }
 
     /// Takes so many bytes of the room, if they are left.
@@ -191,6 +254,19 @@ fn answer_bytes(answer: &Answer) -> usize {
         body.unwrap_or(0) + crate::contract::put::property_bytes(&message.header.properties)
     });
     bytes.map(|bytes| 4 * OVERHEAD + bytes as usize).sum()
+}
+
+fn response_bytes(response: &HttpResponse) -> usize {
+    let pieces = response
+        .body
+        .iter()
+        .map(|(_, piece)| OVERHEAD + piece.0.len());
+    let end = match &response.end {
+        BodyEnd::Trailers(trailers) => header_bytes(trailers),
+        BodyEnd::Error(error) => error.len(),
+        _ => 0,
+    };
+    header_bytes(&response.headers) + pieces.sum::<usize>() + end
 }
 
 pub(super) fn header_bytes(headers: &[(String, Blob)]) -> usize {

@@ -1,0 +1,184 @@
+//! The owner's end of the workers' protocol: joins, and which seat a request belongs to.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use oncue_core::code::Code;
+use oncue_core::names::WorkerName;
+use oncue_core::time::Millis;
+use parking_lot::Mutex;
+
+use super::{Handle, stopping};
+use crate::contract::error::ApiError;
+use crate::contract::exchange::{Join, MAX_EXCHANGE_BYTES, PROTOCOL, Poll, Request, Response};
+use crate::contract::link;
+use crate::contract::waiting::FutureSet;
+use crate::contract::worker::WorkerRights;
+use crate::queues::Phase;
+use crate::tasks::remote::{Line, RemoteHost};
+
+/// The workers that have joined. Those that are lost are forgotten at the next join.
+pub(super) struct Joined {
+    timeout: Millis,
+    by_seat: Mutex<BTreeMap<u64, Member>>,
+    futures: Arc<FutureSet>,
+}
+
+struct Member {
+    identity: String,
+    incarnation: u64,
+    term: u64,
+    line: Arc<Line>,
+}
+
+impl Joined {
+    pub(super) fn new(timeout: Millis) -> Self {
+        Self {
+            timeout,
+            by_seat: Mutex::default(),
+            futures: Arc::default(),
+        }
+    }
+}
+
+impl Handle {
+    /// Runs the owner's side of all tasks on workers, and notices silence. A manager that takes
+    /// exchanges needs one such future polled until it ends, which it does after the cut-off.
+    pub async fn serve_workers(&self) {
+        let (shared, futures) = (Arc::clone(&self.shared), &self.joined.futures);
+        futures.add(async move { shared.reached(Phase::Cancelling).await });
+        futures.run().await;
+    }
+
+    /// Answers a worker's request, after at most a fifth of the worker timeout. A request may come
+    /// twice or late, and the future may be dropped.
+    ///
+    /// # Errors
+    /// `invalid-worker`, `not-permitted`, `draining`, `store-moved`, and as [`Self::seat_worker`].
+    pub async fn exchange(&self, rights: WorkerRights, request: Bytes) -> Result<Bytes, ApiError> {
+        self.exchange_noting(rights, request, |_| {}).await
+    }
+
+    /// The same; `on_join` is told of a worker that gets a new seat.
+    ///
+    /// # Errors
+    /// As [`Self::exchange`].
+    pub async fn exchange_noting(
+        &self,
+        rights: WorkerRights,
+        request: Bytes,
+        on_join: impl FnOnce(&WorkerName),
+    ) -> Result<Bytes, ApiError> {
+        self.check_owner()?;
+        if self.shared.is_lease_lapsed() {
+            // An answer would let the worker run on while another host takes over.
+            let fact = "the host has lost touch with the shared store; try again";
+            return Err(ApiError::new(Code::StoreStopped, fact));
+        }
+        if request.len() > MAX_EXCHANGE_BYTES {
+            return Err(invalid(format!(
+                "it has more than {MAX_EXCHANGE_BYTES} bytes"
+            )));
+        }
+        let response = match link::decode(&request).map_err(invalid)? {
+            Request::Join(join) => self.join_worker(rights, join, on_join)?,
+            Request::Poll(poll) => self.answer_poll(&rights, &poll).await?,
+        };
+        link::encode(&response).map_err(|error| ApiError::new(Code::Internal, error))
+    }
+
+    fn join_worker(
+        &self,
+        rights: WorkerRights,
+        join: Join,
+        on_join: impl FnOnce(&WorkerName),
+    ) -> Result<Response, ApiError> {
+        let Join {
+            protocol,
+            incarnation,
+            term,
+            offer,
+        } = join;
+        if protocol != PROTOCOL {
+            return Err(invalid(format!(
+                "it is of protocol {protocol} and this host speaks {PROTOCOL}; run the same \
+                 version of oncue on both machines"
+            )));
+        }
+        let (identity, timeout) = (rights.identity.clone(), self.joined.timeout);
+        let joined = |seat| Response::Joined {
+            seat,
+            manager: self.shared.name.clone(),
+            timeout,
+        };
+        let mut members = self.joined.by_seat.lock();
+        members.retain(|_, member| !member.line.is_lost());
+        let is_same = |member: &Member| {
+            (member.incarnation, &member.identity, &member.line.name)
+                == (incarnation, &identity, &offer.name)
+        };
+        if let Some((seat, earlier)) = members.iter().find(|(_, member)| is_same(member)) {
+            if term == earlier.term && earlier.line.renew() {
+                return Ok(joined(*seat));
+            }
+            if term <= earlier.term {
+                return Ok(Response::NoSeat("the join came late".to_owned()));
+            }
+            earlier
+                .line
+                .vacate("it lost touch with the host and joined anew");
+        }
+        if self.shared.phase() != Phase::Running {
+            return Err(stopping());
+        }
+        let line = Arc::new(Line::new(
+            offer.name.clone(),
+            timeout,
+            Arc::clone(&self.shared.clock),
+        ));
+        let futures = &self.joined.futures;
+        let host = RemoteHost {
+            line: Arc::clone(&line),
+            futures: Arc::downgrade(futures),
+        };
+        let seat = self.seat_worker(offer, rights, Arc::new(host))?;
+        futures.add(line.take_seat(seat, Arc::clone(&self.shared)));
+        let (seat, name) = (self.shared.random.secret() as u64, line.name.clone());
+        members.insert(
+            seat,
+            Member {
+                identity,
+                incarnation,
+                term,
+                line,
+            },
+        );
+        drop(members);
+        on_join(&name);
+        Ok(joined(seat))
+    }
+
+    async fn answer_poll(&self, rights: &WorkerRights, poll: &Poll) -> Result<Response, ApiError> {
+        let line = match self.joined.by_seat.lock().get(&poll.seat) {
+            Some(member) if member.identity == rights.identity => Arc::clone(&member.line),
+            Some(_) => {
+                let fact = "the worker has joined with the token of another identity; join anew";
+                return Err(ApiError::new(Code::NotPermitted, fact));
+            }
+            None => {
+                let why = "the host has restarted, or has given the worker up";
+                return Ok(Response::NoSeat(why.to_owned()));
+            }
+        };
+        line.receive(poll, rights);
+        Ok(line.respond(poll).await)
+    }
+}
+
+fn invalid(why: impl std::fmt::Display) -> ApiError {
+    ApiError::new(
+        Code::InvalidWorker,
+        format!("the worker's request cannot be used: {why}"),
+    )
+}

@@ -1,0 +1,343 @@
+//! The owner's end of one worker's streams, and the tasks that they serve.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use oncue_core::names::WorkerName;
+use oncue_core::quantity::format_millis;
+use oncue_core::time::Millis;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::mailbox::Mailbox;
+use crate::contract::clock::Clock;
+use crate::contract::exchange::frames::{Down, FRAME_OVERHEAD, Step, Up, WINDOW_BYTES};
+use crate::contract::exchange::stream::{Stream, Violation};
+use crate::contract::exchange::{MAX_EXCHANGE_BYTES, Poll, Response, longest_hold};
+use crate::contract::task::TaskId;
+use crate::contract::waiting::{FutureSet, until};
+use crate::contract::worker::WorkerRights;
+use crate::queues::{ManagerState, Phase};
+use crate::tasks::{StartError, TaskHost, TaskSession, WorkerSeat};
+
+/// Why a worker's tasks are given up.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Loss {
+    /// It may have died of a message.
+    Silent,
+    /// It has stopped them itself.
+    Survived,
+}
+
+/// One seat's streams.
+pub(crate) struct Line {
+    pub(crate) name: WorkerName,
+    timeout: Millis,
+    clock: Arc<dyn Clock>,
+    state: Mutex<State>,
+    /// Bytes were written or acknowledged, a request came, or the line closed.
+    traffic: Notify,
+    /// The offer has changed, the last task has ended, or the line closed.
+    changed: Notify,
+    /// Why nothing is exchanged any more. Set under the lock of `state`.
+    closed: OnceLock<String>,
+    loss: OnceLock<Loss>,
+}
+
+struct State {
+    stream: Stream,
+    /// Until the line is closed.
+    seat: Option<Arc<WorkerSeat>>,
+    is_leaving: bool,
+    /// The highest number of a request, and when it came.
+    number: u64,
+    heard: Millis,
+    tasks: BTreeMap<TaskId, Arc<Mailbox>>,
+    waiting: BTreeSet<TaskId>,
+    /// The longest frame that any of its tasks could need, in bytes.
+    max_frame: u64,
+}
+
+impl Line {
+    pub(crate) fn new(name: WorkerName, timeout: Millis, clock: Arc<dyn Clock>) -> Self {
+        Self {
+            name,
+            timeout,
+            state: Mutex::new(State {
+                stream: Stream::default(),
+                seat: None,
+                is_leaving: false,
+                number: 0,
+                heard: clock.ran(),
+                tasks: BTreeMap::new(),
+                waiting: BTreeSet::new(),
+                max_frame: MAX_EXCHANGE_BYTES as u64,
+            }),
+            clock,
+            traffic: Notify::new(),
+            changed: Notify::new(),
+            closed: OnceLock::new(),
+            loss: OnceLock::new(),
+        }
+    }
+
+    /// Answers the future that looks after the seat until the worker is lost or has left.
+    pub(crate) fn take_seat(
+        self: &Arc<Self>,
+        seat: WorkerSeat,
+        shared: Arc<ManagerState>,
+    ) -> impl Future<Output = ()> + use<> {
+        let (line, seat) = (Arc::clone(self), Arc::new(seat));
+        self.state.lock().seat = Some(Arc::clone(&seat));
+        async move {
+            let pass_orders = async {
+                loop {
+                    seat.changed().await;
+                    line.room().await;
+                    line.send(&Down::Orders(seat.orders()));
+                }
+            };
+            tokio::select! {
+                biased;
+                () = line.watch(&shared) => {}
+                () = pass_orders => {}
+            }
+        }
+    }
+
+    async fn watch(&self, shared: &ManagerState) {
+        loop {
+            let (changed, stop) = (self.changed.notified(), shared.stop.notified());
+            let Some(left) = self.time_left(shared.phase() != Phase::Running) else {
+                return;
+            };
+            tokio::select! {
+                biased;
+                () = changed => {}
+                () = stop => {}
+                () = self.clock.sleep(Duration::from_millis(left)) => {}
+            }
+        }
+    }
+
+    /// Takes what a request brings.
+    pub(crate) fn receive(&self, poll: &Poll, rights: &WorkerRights) {
+        let mut state = self.state.lock();
+        // A later request has brought the same bytes.
+        let Some(seat) = state.seat.clone().filter(|_| poll.number > state.number) else {
+            return;
+        };
+        (state.number, state.heard) = (poll.number, self.clock.ran());
+        seat.count_exchange();
+        seat.set_rights(rights);
+        let taken = state.stream.accept(&poll.segment);
+        let taken = taken.and_then(|()| self.dispatch(&mut state, &seat, rights));
+        drop(state);
+        if let Err(violation) = taken {
+            self.expel(&violation);
+        }
+        self.traffic.notify_waiters();
+    }
+
+    fn dispatch(
+        &self,
+        state: &mut State,
+        seat: &WorkerSeat,
+        rights: &WorkerRights,
+    ) -> Result<(), Violation> {
+        while let Some((frame, bytes)) = state.stream.read(state.max_frame)? {
+            match frame {
+                Up::Offer(offer) => {
+                    state.is_leaving = offer.is_leaving;
+                    // Its next join is told what is wrong.
+                    seat.update(offer, rights.clone())
+                        .or(Err(Violation("its offer is not valid")))?;
+                    self.changed.notify_waiters();
+                }
+                Up::Waiting(mut tasks) => {
+                    tasks.retain(|task| state.tasks.contains_key(task));
+                    state.waiting = tasks;
+                }
+                // A task that has ended, or is another worker's, has no mailbox here.
+                Up::Step { task, call, step } => {
+                    if let Some(mailbox) = state.tasks.get(&task) {
+                        seat.count_messages(matches!(step, Step::Report(..)).into());
+                        mailbox.push(call, step, bytes + FRAME_OVERHEAD)?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Answers a request as soon as there is something to send, or a later request has come.
+    pub(crate) async fn respond(&self, poll: &Poll) -> Response {
+        let is_due = || {
+            let state = self.state.lock();
+            let has_news = state.stream.backlog() > 0 || self.is_closed();
+            (has_news || !poll.may_wait || state.number > poll.number).then_some(())
+        };
+        let hold = Duration::from_millis(longest_hold(self.timeout));
+        self.clock.timeout(hold, until(&self.traffic, is_due)).await;
+        let state = self.state.lock();
+        match self.closed.get() {
+            Some(why) => Response::NoSeat(why.clone()),
+            None if state.number > poll.number => Response::Segment(state.stream.receipt()),
+            None => Response::Segment(state.stream.segment()),
+        }
+    }
+
+    /// Sends a frame. Whoever sends many, or a large one, awaits [`Self::room`] first.
+    pub(crate) fn send(&self, frame: &Down) {
+        if !self.is_closed() {
+            self.state.lock().stream.write(frame);
+            self.traffic.notify_waiters();
+        }
+    }
+
+    /// Resolves when the worker has taken most of what was sent.
+    pub(super) async fn room(&self) {
+        let has_room = || (self.state.lock().stream.backlog() as u64 <= WINDOW_BYTES).then_some(());
+        let patience = Duration::from_millis(self.grace());
+        loop {
+            let before = self.state.lock().stream.acknowledged();
+            if self
+                .clock
+                .timeout(patience, until(&self.traffic, has_room))
+                .await
+                .is_some()
+            {
+                return;
+            }
+            let after = self.state.lock().stream.acknowledged();
+            if after == before {
+                self.expel(&Violation("it does not take what it is sent"));
+            }
+        }
+    }
+
+    /// How much later than expected something may come: the link may stall once each way.
+    pub(super) fn grace(&self) -> Millis {
+        self.timeout.saturating_mul(2)
+    }
+
+    /// Counts a repeated join as a sign of life. False if it comes too late.
+    pub(crate) fn renew(&self) -> bool {
+        let mut state = self.state.lock();
+        if !self.is_closed() {
+            state.heard = self.clock.ran();
+        }
+        !self.is_closed()
+    }
+
+    /// How long the worker may yet be silent; `None` once the line has ended. When either side
+    /// stops it ends with its last task.
+    fn time_left(&self, is_stopping: bool) -> Option<Millis> {
+        let mut state = self.state.lock();
+        let left = state
+            .heard
+            .saturating_add(self.timeout)
+            .saturating_sub(self.clock.ran());
+        if state.tasks.is_empty() && (state.is_leaving || is_stopping || self.is_closed()) {
+            let why = if is_stopping {
+                "the host is stopping"
+            } else {
+                "it has left"
+            };
+            self.close(&mut state, why, Some(Loss::Survived));
+        } else if left == 0 {
+            let why = format!("it was silent for {}", format_millis(self.timeout));
+            self.close(&mut state, &why, Some(Loss::Silent));
+        }
+        (!self.is_lost()).then_some(left)
+    }
+
+    /// Exchanges nothing more. Its tasks are given up only when their calls must have stopped.
+    pub(super) fn expel(&self, violation: &Violation) {
+        self.close(&mut self.state.lock(), violation.0, None);
+    }
+
+    /// The worker runs none of its tasks any more.
+    pub(crate) fn vacate(&self, why: &str) {
+        // What had it expelled may be a message.
+        let loss = if self.is_closed() {
+            Loss::Silent
+        } else {
+            Loss::Survived
+        };
+        self.close(&mut self.state.lock(), why, Some(loss));
+    }
+
+    fn close(&self, state: &mut State, why: &str, loss: Option<Loss>) {
+        let why = self.closed.get_or_init(|| why.to_owned());
+        if let Some(seat) = state.seat.take() {
+            seat.close(why);
+        }
+        state.stream = Stream::default();
+        if let Some(loss) = loss {
+            self.loss.get_or_init(|| loss);
+        }
+        self.traffic.notify_waiters();
+        self.changed.notify_waiters();
+    }
+
+    fn is_closed(&self) -> bool {
+        self.closed.get().is_some()
+    }
+
+    pub(crate) fn is_lost(&self) -> bool {
+        self.loss.get().is_some()
+    }
+
+    /// Resolves when its tasks are to be given up, with the reason.
+    pub(super) async fn lost(&self) -> (Loss, &String) {
+        until(&self.changed, || {
+            self.loss.get().copied().zip(self.closed.get())
+        })
+        .await
+    }
+
+    /// What comes for this task from here on is dropped.
+    pub(super) fn forget(&self, task: TaskId) {
+        let mut state = self.state.lock();
+        state.tasks.remove(&task);
+        if state.tasks.is_empty() {
+            self.changed.notify_waiters();
+        }
+    }
+}
+
+/// A worker as the loop sees it.
+pub(crate) struct RemoteHost {
+    pub(crate) line: Arc<Line>,
+    /// Where its tasks run on the owner's side.
+    pub(crate) futures: Weak<FutureSet>,
+}
+
+impl TaskHost for RemoteHost {
+    fn cut_off(&self, task: TaskId) {
+        if let Some(mailbox) = self.line.state.lock().tasks.get(&task) {
+            mailbox.cut_off.notify_one();
+        }
+    }
+
+    fn waiting(&self) -> BTreeSet<TaskId> {
+        self.line.state.lock().waiting.clone()
+    }
+
+    fn start(&self, session: Arc<TaskSession>) -> Result<(), StartError> {
+        let mut state = self.line.state.lock();
+        let Some(futures) = self.futures.upgrade().filter(|_| !self.line.is_closed()) else {
+            return Err(StartError(format!(
+                "worker \"{}\" has just gone; the start is tried again [start-failed]",
+                self.line.name
+            )));
+        };
+        let mailbox = Arc::new(Mailbox::new(session.byte_limit()));
+        state.max_frame = state.max_frame.max(mailbox.max_bytes);
+        state.tasks.insert(session.spec.id, Arc::clone(&mailbox));
+        futures.add(super::run(session, Arc::clone(&self.line), mailbox));
+        Ok(())
+    }
+}

@@ -1,0 +1,114 @@
+//! A lost worker is a crash for the messages that it had: they go back uncharged, as suspects. A
+//! suspect runs alone, and is charged if a worker that has begun it is lost.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use oncue_core::backout::{self, Case, Culprit, Decision, Trouble};
+use oncue_core::canary::canary;
+use oncue_core::outcome::Outcome;
+use oncue_core::unit_of_work::Disposition;
+
+use super::RemoteTask;
+use super::line::Loss;
+use crate::contract::task::Delivered;
+use crate::queues::{Phase, dead_letters};
+use crate::tasks::open_unit::OpenUnit;
+
+impl RemoteTask<'_> {
+    /// Undoes what is open. What gets no decision here goes back when the session finishes.
+    pub(super) async fn give_up(&mut self, loss: Loss, why: &str) {
+        let session = self.session;
+        self.cost.fuel = session.fuel.load(Ordering::Relaxed);
+        if session.progress.lock().outcome.is_none() {
+            self.fail(Outcome::Released, why);
+        }
+        let is_owners_fault = session.shared.phase() != Phase::Running
+            || session.shared.is_lease_lapsed()
+            || session.met_lapse.load(Ordering::SeqCst);
+        if session.caught_up().await.is_err()
+            || session.in_flight_is_durable().await.is_err()
+            || loss == Loss::Survived
+            || is_owners_fault
+            || canary("lost-worker-suspects-nothing")
+        {
+            return;
+        }
+        let suspects = self.undo_all();
+        if suspects.is_empty() {
+            return;
+        }
+        self.fail(Outcome::Interrupted, why);
+        let attempts: Vec<_> = suspects.iter().map(|one| one.message.attempts).collect();
+        for (suspect, charged) in suspects
+            .iter()
+            .zip(backout::charged_by_interruption(&attempts))
+        {
+            let disposition = self.interrupted(suspect, charged && self.has_asked);
+            session.unit.lock().decide(suspect, disposition);
+        }
+        if let Err(error) = session.commit_unit().await {
+            tracing::warn!(task = %session.spec.id, %error, "a lost worker could not be recorded");
+        }
+    }
+
+    /// Leaves a unit with all messages in hand and nothing else; answers those that the worker had.
+    fn undo_all(&self) -> Vec<Arc<Delivered>> {
+        let session = self.session;
+        let mut unit = session.unit.lock();
+        let taken = std::mem::take(&mut unit.taken);
+        *unit = OpenUnit::new(unit.owner);
+        unit.taken = taken;
+        while let Some(message) = session.next_fetched() {
+            unit.got(session.deliver_first(message), None);
+        }
+        let mut suspects = Vec::new();
+        for taken in &mut unit.taken {
+            (taken.disposition, taken.is_done, taken.trace) = (None, false, None);
+            let id = taken.delivered.message.header.id;
+            let was_sent = self.ahead.current == Some(id) || self.ahead.sent.contains(&id);
+            if was_sent || (session.spec.component.style.works_the_queue() && !taken.is_reply) {
+                suspects.push(Arc::clone(&taken.delivered));
+            }
+        }
+        suspects
+    }
+
+    fn interrupted(&self, suspect: &Delivered, charged: bool) -> Option<Disposition> {
+        let (shared, spec) = (&self.session.shared, &self.session.spec);
+        let attributes = shared.queue_state(&suspect.queue)?.attributes.load_full();
+        let case = Case {
+            queue: &suspect.queue,
+            attributes: &attributes,
+            attempts: suspect.message.attempts,
+            culprit: &Culprit {
+                process: Some(spec.process.clone()),
+                digest: Some(spec.component.digest.clone()),
+                task: Some(spec.id),
+                log_tail: None,
+            },
+            room: dead_letters::room(shared, &attributes),
+            now: shared.now(),
+            random: shared.random.fork().u64(..),
+        };
+        let decision = backout::after_failure(&case, &Trouble::Interrupted { charged });
+        let Decision::Settle(mut disposition) = decision else {
+            return None;
+        };
+        match &mut disposition {
+            Disposition::Park(_) => shared.alarm_parked(&suspect.queue, suspect.message.header.id),
+            Disposition::Move {
+                record: Some(record),
+                ..
+            } => {
+                record.detail = format!(
+                    "worker \"{}\" was lost while it ran this message, which had been \
+                     interrupted before",
+                    self.line.name
+                );
+            }
+            _ => {}
+        }
+        Some(disposition)
+    }
+}

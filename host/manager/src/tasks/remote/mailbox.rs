@@ -1,0 +1,72 @@
+//! Where the exchange leaves what it has for a task, so that it never waits for one.
+
+use std::collections::VecDeque;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::contract::exchange::frames::Step;
+use crate::contract::exchange::stream::Violation;
+use crate::contract::waiting::until;
+
+/// Bytes that a task may send beyond the limit of its unit: guesses, logs, a recording.
+const SPARE_BYTES: u64 = 128 << 20;
+
+/// The steps of one task that are not yet played.
+pub(super) struct Mailbox {
+    /// Told when the worker has lost the right to the task.
+    pub(super) cut_off: Notify,
+    pub(super) max_bytes: u64,
+    steps: Mutex<Steps>,
+    arrived: Notify,
+}
+
+#[derive(Default)]
+struct Steps {
+    /// Each with its call and its bytes.
+    queue: VecDeque<(u64, Step, u64)>,
+    bytes: u64,
+}
+
+impl Mailbox {
+    pub(super) fn new(unit_bytes: u64) -> Self {
+        Self {
+            cut_off: Notify::new(),
+            max_bytes: unit_bytes + SPARE_BYTES,
+            steps: Mutex::default(),
+            arrived: Notify::new(),
+        }
+    }
+
+    pub(super) fn push(&self, call: u64, step: Step, bytes: u64) -> Result<(), Violation> {
+        let mut steps = self.steps.lock();
+        steps.bytes += bytes;
+        if steps.bytes > self.max_bytes {
+            return Err(Violation(
+                "it sent more for one task than a unit of work holds",
+            ));
+        }
+        steps.queue.push_back((call, step, bytes));
+        self.arrived.notify_waiters();
+        Ok(())
+    }
+
+    /// The next step, with the number of its call.
+    pub(super) async fn next(&self) -> (u64, Step) {
+        until(&self.arrived, || {
+            let mut steps = self.steps.lock();
+            let (call, step, bytes) = steps.queue.pop_front()?;
+            steps.bytes -= bytes;
+            Some((call, step))
+        })
+        .await
+    }
+
+    /// Resolves when a step is there.
+    pub(super) async fn filled(&self) {
+        until(&self.arrived, || {
+            self.steps.lock().queue.front().map(|_| ())
+        })
+        .await;
+    }
+}

@@ -1,0 +1,217 @@
+//! The owner's side of a task that runs on a worker. Session and drain are the usual ones; the
+//! handler that they see plays what the guest did over there.
+//!
+//! | Module | What |
+//! |---|---|
+//! | `line` | one worker's streams |
+//! | `mailbox` | what has come for one task |
+//! | `window` | the handler: messages and ids that are sent ahead |
+//! | `play` | a call's steps, made on the session |
+//! | `loss` | what becomes of the messages of a lost worker |
+
+use std::future::pending;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use oncue_core::definition::limits::MAX_FUEL;
+use oncue_core::message::MessageId;
+use oncue_core::outcome::Outcome;
+use oncue_core::time::Millis;
+use tokio::sync::Notify;
+
+use self::mailbox::Mailbox;
+use self::window::Ahead;
+use super::{TaskSession, drain, trigger_style};
+use crate::contract::exchange::frames::{Down, Order, Start, Step};
+use crate::contract::exchange::stream::Violation;
+use crate::contract::task::TaskCost;
+
+mod line;
+mod loss;
+mod mailbox;
+mod play;
+mod window;
+
+pub(crate) use line::{Line, RemoteHost};
+
+/// Bytes of a reason or a backtrace, and of what a log may have beyond its limit.
+const MAX_TEXT: u64 = 64 << 10;
+
+/// A task on a worker.
+struct RemoteTask<'a> {
+    session: &'a Arc<TaskSession>,
+    line: &'a Line,
+    mailbox: &'a Mailbox,
+    /// Told when the worker ends the task in the midst of a call.
+    broken_off: &'a Notify,
+    has_started: bool,
+    /// The number of the call that is played.
+    call: u64,
+    /// When that call is overdue, by `Clock::ran`.
+    due: Millis,
+    /// The worker has asked something during that call, so it got that far.
+    has_asked: bool,
+    /// For each HTTP request of the guest, how many recorded calls came before it.
+    request_places: Vec<usize>,
+    ahead: Ahead,
+    cost: TaskCost,
+}
+
+/// The id that a worker has told its guest for the next put. Set up for remote tasks only.
+pub(super) type PromisedId = OnceLock<Box<parking_lot::Mutex<Option<MessageId>>>>;
+
+/// Runs a task to its end and finishes its session.
+async fn run(session: Arc<TaskSession>, line: Arc<Line>, mailbox: Arc<Mailbox>) {
+    session.promised_id.get_or_init(Box::default);
+    let broken_off = Notify::new();
+    let mut task = RemoteTask {
+        session: &session,
+        line: &line,
+        mailbox: &mailbox,
+        broken_off: &broken_off,
+        has_started: false,
+        call: 0,
+        due: 0,
+        has_asked: false,
+        request_places: Vec::new(),
+        ahead: Ahead::default(),
+        cost: TaskCost::default(),
+    };
+    let cancelled = tokio::select! {
+        biased;
+        () = session.stopped() => Some("the host is stopping"),
+        () = mailbox.cut_off.notified() => Some("its token does not cover the task any more"),
+        () = task.supervise() => None,
+    };
+    if let Some(why) = cancelled {
+        task.fail(Outcome::Cancelled, why);
+        task.send(Order::End);
+    }
+    session.finish(task.cost);
+    line.forget(session.spec.id);
+}
+
+impl RemoteTask<'_> {
+    /// Works until the task is done or the worker fails it.
+    async fn supervise(&mut self) {
+        let (line, broken_off) = (self.line, self.broken_off);
+        tokio::select! {
+            biased;
+            (loss, why) = line.lost() => self.give_up(loss, why).await,
+            () = broken_off.notified() => {
+                self.send(Order::End);
+                while self.session.oldest_answered().await {}
+            }
+            () = self.work() => {}
+        }
+    }
+
+    /// Starts the task on the worker, once. That goes with the first message, so a task that
+    /// finds none costs no exchange.
+    fn start(&mut self) {
+        if std::mem::replace(&mut self.has_started, true) {
+            return;
+        }
+        let (session, spec) = (self.session, &self.session.spec);
+        let start = Box::new(Start {
+            queue: (*spec.queue_attributes).clone(),
+            process: (*spec.attributes).clone(),
+            component: spec.component.clone(),
+            next: session.next_version().cloned(),
+            trigger: spec.trigger.clone(),
+        });
+        self.line.send(&Down::Start(spec.id, start));
+        session.guest_begins();
+    }
+
+    async fn work(&mut self) {
+        let (session, spec) = (self.session, &self.session.spec);
+        if spec.component.style.works_the_queue() {
+            self.start();
+            // It is given no ids, so it has no guess to be wrong about.
+            if let Some((report, _)) = self.play_call().await {
+                trigger_style::end(session, report).await;
+            }
+        } else {
+            drain::drain(session, self).await;
+        }
+        if !self.has_started {
+            return;
+        }
+        self.send(Order::End);
+        self.expect_within(spec.attributes.deadline);
+        loop {
+            if let (_, Step::Finished(cost, failure)) = self.next_step().await {
+                return self.finished(*cost, failure);
+            }
+        }
+    }
+
+    fn send(&self, order: Order) {
+        self.line.send(&Down::Task(self.session.spec.id, order));
+    }
+
+    fn expect_within(&mut self, time: Millis) {
+        self.due = (self.session.shared.clock.ran() + time).saturating_add(self.line.grace());
+    }
+
+    async fn next_step(&self) -> (u64, Step) {
+        let clock = &self.session.shared.clock;
+        let left = Duration::from_millis(self.due.saturating_sub(clock.ran()));
+        match clock.timeout(left, self.mailbox.next()).await {
+            Some(step) => step,
+            None => self.expel("it did not end a call at its deadline").await,
+        }
+    }
+
+    /// Takes the worker's seat. [`Self::supervise`] goes on from there.
+    async fn expel<T>(&self, why: &'static str) -> T {
+        self.line.expel(&Violation(why));
+        pending().await
+    }
+
+    fn finished(&mut self, mut cost: TaskCost, failure: Option<String>) {
+        if let Some(mut why) = failure {
+            shorten(&mut why, MAX_TEXT);
+            self.fail(Outcome::StartFailed, &why);
+        }
+        shorten(&mut cost.log_tail, self.max_log());
+        // They are summed up.
+        for figure in [&mut cost.fuel, &mut cost.guest_micros, &mut cost.log_cut] {
+            *figure = MAX_FUEL.min(*figure);
+        }
+        self.cost = cost;
+    }
+
+    /// Bytes of a log tail: one that is not text takes three in it.
+    fn max_log(&self) -> u64 {
+        3 * self.session.spec.attributes.log_limit + MAX_TEXT
+    }
+
+    fn fail(&self, outcome: Outcome, why: &str) {
+        let detail = format!("on worker \"{}\": {why}", self.line.name);
+        self.session
+            .progress
+            .lock()
+            .fail(None, outcome, detail, None);
+    }
+}
+
+fn shorten(text: &mut String, max_bytes: u64) {
+    text.truncate(text.floor_char_boundary(max_bytes as usize));
+    text.shrink_to_fit();
+}
+
+impl TaskSession {
+    /// The id of the put that is being built.
+    #[inline]
+    pub(super) fn next_put_id(&self) -> MessageId {
+        let promised = self.promised_id.get().and_then(|id| id.lock().take());
+        promised.unwrap_or_else(|| self.shared.store.next_id())
+    }
+
+    /// A worker is busy with messages whose turn has not come. To end now would waste its work.
+    pub(super) fn has_sent_ahead(&self) -> bool {
+        self.promised_id.get().is_some() && self.count_fetched() > 0
+    }
+}

@@ -1,0 +1,217 @@
+//! Makes the steps of a worker's call on the real session, which checks grants and limits.
+
+use std::future::pending;
+use std::sync::Arc;
+
+use oncue_core::canary::canary;
+use oncue_core::definition::limits::{MAX_FUEL, MAX_TASK_DEADLINE};
+use oncue_core::outcome::{CallEnd, Failure, Outcome};
+
+use super::window::GROWTH;
+use super::{MAX_TEXT, RemoteTask, shorten};
+use crate::contract::exchange::frames::{Answer, Observed, Operation, Order, Step, Value};
+use crate::contract::port::{Got, PortError};
+use crate::contract::task::{CallReport, Delivered};
+
+/// HTTP requests whose place in a recording is kept; it has no room for more.
+const MAX_REQUESTS: usize = 8192;
+
+/// Bytes of what a refusal names.
+const MAX_REFUSAL: u64 = 1024;
+
+impl RemoteTask<'_> {
+    /// Plays a call to its report and its microseconds; `None` if it rests on a wrong guess.
+    pub(super) async fn play_call(&mut self) -> Option<(CallReport, u64)> {
+        self.expect_within(self.session.spec.attributes.deadline);
+        self.request_places.clear();
+        self.ahead.call_puts = 0;
+        loop {
+            let (call, step) = self.next_step().await;
+            match step {
+                Step::Finished(cost, failure) => {
+                    self.fail(Outcome::Released, "the task ended before its call did");
+                    self.finished(*cost, failure);
+                    self.broken_off.notify_one();
+                    return pending().await;
+                }
+                Step::Secrets(secrets) => self.session.hide(secrets),
+                _ if call < self.call && !canary("void-result-accepted") => {}
+                _ if call > self.call => return self.expel("it made a call out of turn").await,
+                Step::Ask {
+                    question,
+                    operation,
+                    requests,
+                } => {
+                    let place = self.session.recorder.lock().count();
+                    self.request_places
+                        .resize(requests.min(MAX_REQUESTS), place);
+                    self.answer(question, *operation).await;
+                }
+                Step::Guess(operation, told) => {
+                    if !self.verify(*operation, told).await && !canary("wrong-guess-accepted") {
+                        return None;
+                    }
+                }
+                Step::Observed(observed) => self.note(*observed),
+                Step::Report(report, micros) => {
+                    return Some((self.bounded(report), micros.min(MAX_TASK_DEADLINE * 1000)));
+                }
+            }
+        }
+    }
+
+    async fn answer(&mut self, question: u64, operation: Operation) {
+        self.has_asked = true;
+        self.ahead.is_final |= operation.is_final();
+        if operation.ends_window() {
+            self.ahead.cut();
+        }
+        let result = self.perform(operation).await;
+        self.line.room().await;
+        let ids = self.draw_ids(self.ahead.recent_puts * GROWTH);
+        self.send(Order::Answer(Answer {
+            question,
+            result,
+            ids,
+        }));
+    }
+
+    /// Performs an operation; true if the session answers what the guest was told.
+    async fn verify(&mut self, operation: Operation, told: Value) -> bool {
+        let promised = match (&mut self.ahead.ids, &operation, &told) {
+            (Some(ids), Operation::Put(_), Value::Id(id)) => {
+                if ids.pop() != Some(*id) {
+                    return self
+                        .expel("it used a message id that it was not given")
+                        .await;
+                }
+                Some(*id)
+            }
+            (Some(_), Operation::Read(_) | Operation::Write(..), _) => None,
+            _ => {
+                return self
+                    .expel("it went on where it had to wait for an answer")
+                    .await;
+            }
+        };
+        let promise = self.session.promised_id.get_or_init(Box::default);
+        *promise.lock() = promised;
+        let result = self.perform(operation).await;
+        *promise.lock() = None;
+        match (result, told) {
+            (Ok(Value::Id(real)), Value::Id(told)) => real == told,
+            (Ok(Value::State(real)), Value::State(told)) => real == told,
+            (Ok(Value::Done), Value::Done) => true,
+            _ => false,
+        }
+    }
+
+    async fn perform(&mut self, operation: Operation) -> Result<Value, PortError> {
+        let session = self.session;
+        let done = |()| Value::Done;
+        match operation {
+            Operation::Begin => Ok(Value::Done),
+            Operation::Get(options) => match self.while_awaited(session.get(options)).await? {
+                Got::Message(message) => self.hand_out(message).await,
+                Got::Empty => Ok(Value::Empty),
+                Got::Stop => Ok(Value::Stop),
+            },
+            Operation::Request(request, wait) => {
+                let reply = self.while_awaited(session.request(request, wait)).await?;
+                self.hand_out(reply).await
+            }
+            Operation::Browse(queue, cursor, max) => {
+                let page = session.browse(&queue, cursor, max).await?;
+                let found = page.messages.into_iter().map(|found| found.message);
+                Ok(Value::Page(
+                    found.map(|one| (one.header, one.attempts)).collect(),
+                    page.next,
+                ))
+            }
+            Operation::Depth(queue) => session.depth(&queue).await.map(Value::Depth),
+            Operation::Put(request) => {
+                self.ahead.call_puts += 1;
+                self.ahead.recent_puts += 1;
+                session.put(request).map(Value::Id)
+            }
+            Operation::Read((bucket, key)) => session.state_get(&bucket, &key).map(Value::State),
+            Operation::Write((bucket, key), Some(value)) => {
+                session.state_set(&bucket, &key, value).map(done)
+            }
+            Operation::Write((bucket, key), None) => session.state_delete(&bucket, &key).map(done),
+            Operation::Keys(bucket, cursor) => {
+                let (keys, next) = session.state_keys(&bucket, cursor.as_deref())?;
+                Ok(Value::Keys(keys, next))
+            }
+            Operation::Commit => session.commit().await.map(done),
+            Operation::Backout => {
+                session.backout().await;
+                Ok(Value::Done)
+            }
+        }
+    }
+
+    /// Waits for as long as the guest does: a further step means that its deadline has ended it.
+    async fn while_awaited<T>(
+        &self,
+        wait: impl Future<Output = Result<T, PortError>>,
+    ) -> Result<T, PortError> {
+        tokio::select! {
+            biased;
+            result = wait => result,
+            () = self.mailbox.filled() => Err(PortError::Stopping),
+        }
+    }
+
+    async fn hand_out(&mut self, message: Arc<Delivered>) -> Result<Value, PortError> {
+        let parcel = self.pack(&message).await.map_err(|error| {
+            PortError::Cancelled(format!("the body of a message cannot be read: {error}"))
+        })?;
+        let (session, limits) = (self.session, &self.session.spec.attributes);
+        if message.fresh && session.spec.component.style.works_the_queue() {
+            let ran = session.shared.now().since(session.started);
+            if let Some(left) = limits.task_deadline.checked_sub(ran) {
+                self.expect_within(limits.deadline.min(left));
+            }
+        }
+        Ok(Value::Message(Box::new(parcel)))
+    }
+
+    fn note(&mut self, observed: Observed) {
+        let session = self.session;
+        for (mut what, times) in observed.refusals {
+            shorten(&mut what, MAX_REFUSAL);
+            session.refused_times(&what, times);
+        }
+        for name in &observed.unset {
+            session.config_is_unset(name);
+        }
+        if let Some(status) = observed.exit_status {
+            session.exited(status);
+        }
+        if let Some(inputs) = observed.inputs {
+            session.recorder.lock().merge(inputs, &self.request_places);
+            self.request_places.clear();
+        }
+    }
+
+    /// A report within the bounds that a sandbox keeps: its texts are stored.
+    fn bounded(&self, mut report: CallReport) -> CallReport {
+        report.fuel = report.fuel.min(MAX_FUEL);
+        shorten(&mut report.log_tail, self.max_log());
+        match &mut report.end {
+            CallEnd::Ok | CallEnd::Failed(Failure::Defer(_)) => {}
+            CallEnd::Failed(Failure::Retry { reason, .. } | Failure::Reject(reason))
+            | CallEnd::HostFailed(reason) => shorten(reason, MAX_TEXT),
+            CallEnd::Stopped {
+                detail, backtrace, ..
+            } => {
+                backtrace
+                    .iter_mut()
+                    .chain([detail])
+                    .for_each(|text| shorten(text, MAX_TEXT));
+            }
+        }
+        report
+    }
+}

@@ -1,0 +1,291 @@
+//! The handler that the drain calls for a task on a worker. It sends the fetched messages ahead as
+//! one window, so that most calls find their result waiting.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use oncue_core::canary::canary;
+use oncue_core::message::MessageId;
+use oncue_core::outcome::{CallEnd, Outcome};
+use oncue_core::rollout::Side;
+
+use super::RemoteTask;
+use crate::contract::exchange::frames::{Ids, Order, Parcel, WINDOW_BYTES, Window};
+use crate::contract::exchange::stream::SEGMENT_BYTES;
+use crate::contract::port::PortError;
+use crate::contract::put::property_bytes;
+use crate::contract::task::{CallReport, Delivered};
+use crate::tasks::Handler;
+use crate::tasks::drain::{begin_call, undo_call};
+
+/// How long the calls of a window should take: so long other tasks are kept from its messages.
+const WINDOW_MICROS: u64 = 50_000;
+
+/// After so long the rest of a window goes back.
+const OVERDUE_MICROS: u64 = 10 * WINDOW_MICROS;
+
+/// By this factor a window that went well lets the next one grow, and the supply of ids too.
+pub(super) const GROWTH: usize = 4;
+
+/// Ids that are sent beyond the expected need, and the most that are sent.
+const SPARE_IDS: usize = 8;
+const MAX_IDS: usize = 4096;
+
+/// Calls without guesses after a wrong one.
+const CAREFUL_CALLS: u32 = 64;
+
+/// A body above so many bytes goes in pieces of that size.
+const PIECE_BYTES: u64 = SEGMENT_BYTES as u64;
+
+/// How long a task that has emptied its queue waits for the next message.
+const IDLE_WAIT: Duration = Duration::from_millis(10);
+
+/// What was sent ahead, and how much to send next.
+#[derive(Default)]
+pub(super) struct Ahead {
+    /// The message of the call that is played.
+    pub(super) current: Option<MessageId>,
+    /// Those of the calls after it.
+    pub(super) sent: VecDeque<MessageId>,
+    /// The worker's ids; `None` while it must not guess.
+    pub(super) ids: Option<Ids>,
+    /// Puts of this call, and since the last ids were sent.
+    pub(super) call_puts: usize,
+    pub(super) recent_puts: usize,
+    /// This call has done what cannot be undone.
+    pub(super) is_final: bool,
+    side: Option<Side>,
+    /// The highest number of a call.
+    numbered: u64,
+    /// Messages that the next window may have, as far as waste goes.
+    size: usize,
+    careful_calls: u32,
+    has_void_calls: bool,
+    last_bytes: u64,
+    last_micros: u64,
+    /// Calls that were played since the last fetch, and their time.
+    played: u64,
+    played_micros: u64,
+}
+
+impl Ahead {
+    /// The worker makes no more calls of this window. The next one is half as large.
+    pub(super) fn cut(&mut self) {
+        self.sent.clear();
+        self.size /= 2 * GROWTH;
+    }
+
+    /// Whatever the worker makes of the rest of the window does not count.
+    fn void(&mut self) {
+        if !self.sent.is_empty() {
+            self.has_void_calls = true;
+            self.cut();
+        }
+    }
+}
+
+impl Handler for RemoteTask<'_> {
+    async fn call(&mut self, message: &Arc<Delivered>) -> CallReport {
+        let (session, id) = (self.session, message.message.header.id);
+        let (savepoint, trace) = {
+            let unit = session.unit.lock();
+            (unit.savepoint(), unit.trace.clone())
+        };
+        self.ahead.current = Some(id);
+        let report = loop {
+            (self.has_asked, self.ahead.is_final) = (false, false);
+            let ran_ahead = self.ahead.sent.front() == Some(&id);
+            if ran_ahead {
+                self.ahead.sent.pop_front();
+                self.call += 1;
+            } else if let Err(error) = self.send_window(message).await {
+                break not_made(format!("the body of a message cannot be read: {error}"));
+            }
+            if let Some((report, micros)) = self.play_call().await
+                && !(ran_ahead && self.may_have_waited_for_its_turn(&report))
+            {
+                self.note_call(message, &report, micros);
+                break report;
+            }
+            undo_call(session, &savepoint, &not_made(String::new()));
+            let mut unit = session.unit.lock();
+            begin_call(session, &mut unit, message);
+            unit.trace.clone_from(&trace);
+            self.ahead.cut();
+            (self.ahead.has_void_calls, self.ahead.careful_calls) = (true, CAREFUL_CALLS);
+        };
+        self.ahead.current = None;
+        report
+    }
+
+    fn choose(&mut self, side: Side) -> bool {
+        self.ahead.side = Some(side);
+        true
+    }
+
+    fn idle_timeout(&mut self) -> impl Future<Output = ()> + Send {
+        self.session.shared.clock.sleep(IDLE_WAIT)
+    }
+
+    fn before_fetch(&mut self) -> Option<usize> {
+        let (most, ahead) = (self.max_window(), &mut self.ahead);
+        // Its messages were given back. If they come again, their ids are too old.
+        ahead.void();
+        if ahead.played > 0 {
+            let by_time = WINDOW_MICROS * ahead.played / ahead.played_micros.max(1);
+            let by_bytes = WINDOW_BYTES / ahead.last_bytes.max(1);
+            ahead.size = (ahead.size * GROWTH).min(by_time.min(by_bytes) as usize);
+            (ahead.played, ahead.played_micros) = (0, 0);
+        }
+        ahead.size = ahead.size.clamp(1, most);
+        Some(ahead.size)
+    }
+
+    fn last_call_time(&self) -> Option<Duration> {
+        Some(Duration::from_micros(self.ahead.last_micros))
+    }
+}
+
+fn not_made(why: String) -> CallReport {
+    CallReport {
+        end: CallEnd::HostFailed(why),
+        fuel: 0,
+        log_tail: String::new(),
+    }
+}
+
+impl RemoteTask<'_> {
+    /// During a rollout each call depends on how the last one ended.
+    fn max_window(&self) -> usize {
+        let session = self.session;
+        match session.pipelines && session.rollout.get().is_none() {
+            true => session.spec.attributes.prefetch.max(1) as usize,
+            false => 1,
+        }
+    }
+
+    /// A question is answered only after the calls before it are settled, and the deadline runs.
+    fn may_have_waited_for_its_turn(&self, report: &CallReport) -> bool {
+        let is_late = self.session.outcome(&report.end) == Outcome::PastDeadline;
+        is_late && self.has_asked && !self.ahead.is_final
+    }
+
+    fn note_call(&mut self, message: &Delivered, report: &CallReport, micros: u64) {
+        let ahead = &mut self.ahead;
+        ahead.careful_calls = ahead.careful_calls.saturating_sub(1);
+        (ahead.last_bytes, ahead.last_micros) = (message.message.header.size, micros);
+        ahead.played += 1;
+        ahead.played_micros += micros;
+        if report.end != CallEnd::Ok {
+            ahead.cut();
+        } else if ahead.played_micros > OVERDUE_MICROS {
+            self.session.give_back_fetched();
+        }
+    }
+
+    /// Sends a message, and those that will be called after it.
+    async fn send_window(&mut self, first: &Delivered) -> Result<(), PortError> {
+        self.start();
+        self.ahead.void();
+        let mut messages = VecDeque::from([self.pack(first).await?]);
+        let mut bytes = first.message.header.size;
+        let is_suspect = |one: &Delivered| one.message.attempts.interrupted_count > 0;
+        for next in self.messages_after(first) {
+            let header = &next.message.header;
+            bytes += header.size + property_bytes(&header.properties);
+            let fits = bytes <= WINDOW_BYTES && header.size <= PIECE_BYTES;
+            if !fits || is_suspect(first) || is_suspect(&next) {
+                break;
+            }
+            // One that cannot be read fails when its turn comes.
+            let Ok(parcel) = self.pack(&next).await else {
+                break;
+            };
+            messages.push_back(parcel);
+            self.ahead.sent.push_back(header.id);
+        }
+        self.call = self.ahead.numbered + 1;
+        self.ahead.numbered += messages.len() as u64;
+        let window = Window {
+            first: self.call,
+            side: self.ahead.side,
+            needs_new_instance: std::mem::take(&mut self.ahead.has_void_calls),
+            ids: self.draw_ids(messages.len() * (self.ahead.call_puts + 1)),
+            messages,
+        };
+        self.send(Order::Window(window));
+        Ok(())
+    }
+
+    /// The rest of the batch, and what is fetched.
+    fn messages_after(&self, first: &Delivered) -> Vec<Arc<Delivered>> {
+        let (session, most) = (self.session, self.max_window() - 1);
+        let unit = session.unit.lock();
+        let batch = unit
+            .taken
+            .iter()
+            .filter(|taken| taken.disposition.is_none());
+        let batch = batch.map(|taken| &taken.delivered);
+        let rest = batch.skip_while(|one| one.message.header.id != first.message.header.id);
+        let fetched = session.peek_fetched(most).into_iter();
+        let fetched = fetched.map(|message| session.deliver_first(message));
+        rest.skip(1).cloned().chain(fetched).take(most).collect()
+    }
+
+    /// Makes a message ready to send. A large body is sent from here, piece by piece.
+    pub(super) async fn pack(&self, delivered: &Delivered) -> Result<Parcel, PortError> {
+        let (session, message) = (self.session, &delivered.message);
+        let size = message.body.len();
+        self.line.room().await;
+        let mut body = None;
+        if size <= PIECE_BYTES {
+            body = Some(session.read_body(delivered, 0, size)?);
+        } else {
+            for offset in (0..size).step_by(PIECE_BYTES as usize) {
+                let bytes = session.read_body(delivered, offset, PIECE_BYTES)?;
+                self.send(Order::Piece { offset, bytes });
+                self.line.room().await;
+            }
+        }
+        Ok(Parcel {
+            queue: delivered.queue.clone(),
+            header: message.header.clone(),
+            attempts: message.attempts,
+            dead_letter: message.dead_letter.clone(),
+            body,
+            attempts_left: delivered.attempts_left,
+            fresh: delivered.fresh,
+            max_output: session.output_room(delivered).map(|room| room.most),
+            sent: delivered.skew.to_wall(session.shared.now()),
+            arrived: Default::default(),
+        })
+    }
+
+    /// New ids, if the worker may guess. An id is also a place in a queue, so it must be drawn
+    /// after all that its put can follow from: the window's messages, and the last answer.
+    pub(super) fn draw_ids(&mut self, expected: usize) -> Option<Ids> {
+        let (spec, ahead) = (&self.session.spec, &mut self.ahead);
+        let left = ahead
+            .ids
+            .take()
+            .filter(|_| canary("worker-ids-drawn-early"));
+        ahead.recent_puts = 0;
+        let reaches_out =
+            !spec.attributes.grants.http.is_empty() || spec.queue_attributes.target.is_set();
+        if (reaches_out && !canary("network-call-guessed"))
+            || spec.component.style.works_the_queue()
+            || ahead.is_final
+            || ahead.careful_calls > 0
+        {
+            return None;
+        }
+        let mut ids = left.unwrap_or_default();
+        while ids.sequences.len() < MAX_IDS.min(expected + SPARE_IDS) {
+            let id = self.session.shared.store.next_id();
+            ids.origin = id.origin;
+            ids.sequences.push_back(id.sequence);
+        }
+        Some(ahead.ids.insert(ids).clone())
+    }
+}

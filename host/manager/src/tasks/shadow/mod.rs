@@ -1,0 +1,175 @@
+//! The worker's side of a task: a session that has no store, and passes its guest's calls to the
+//! real one at the owner.
+//!
+//! | Module | What |
+//! |---|---|
+//! | `uplink` | the streams and the lease |
+//! | `run` | calls the handler for each message of a window, and reports |
+//! | `questions` | asks the owner, or guesses its answer |
+//! | `calls` | the session's calls, as questions |
+
+use std::sync::Arc;
+
+use oncue_core::message::Message;
+use oncue_core::queue::Counts;
+use oncue_core::time::{Millis, Skew, Timestamp};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use self::questions::Guesses;
+use super::TaskSession;
+use super::rollout::Rollout;
+use crate::contract::exchange::frames::{Answer, Order, Parcel, Start, Step, Up, Value, Window};
+use crate::contract::task::{Delivered, TaskId, TaskSpec};
+use crate::contract::waiting::until;
+use crate::queues::{ManagerState, QueueState};
+
+mod calls;
+mod questions;
+mod run;
+mod uplink;
+
+pub(crate) use calls::AsyncOnly;
+pub(crate) use uplink::Uplink;
+
+/// What a task on a worker shares with the exchange.
+pub(crate) struct Shadow {
+    task: TaskId,
+    uplink: Arc<Uplink>,
+    inbox: Mutex<Inbox>,
+    /// Something is in the inbox.
+    arrived: Notify,
+    running: Mutex<Running>,
+}
+
+/// What has come from the owner.
+#[derive(Default)]
+struct Inbox {
+    pieces: Vec<u8>,
+    window: Option<Window>,
+    answer: Option<Answer>,
+    has_ended: bool,
+}
+
+/// What only the task changes.
+#[derive(Default)]
+struct Running {
+    call: u64,
+    question: u64,
+    /// The calls after this one.
+    window: Window,
+    guesses: Guesses,
+    max_output: Option<u64>,
+    /// The longest that an answer took beyond what the guest chose to wait.
+    longest_delay: Millis,
+}
+
+impl Shadow {
+    /// A task's session on a worker, and the way to it.
+    pub(crate) fn open(
+        shared: &Arc<ManagerState>,
+        uplink: &Arc<Uplink>,
+        task: TaskId,
+        start: Start,
+    ) -> (Arc<TaskSession>, Arc<Self>) {
+        let (queue, attributes) = (start.trigger.queue.clone(), Arc::new(start.queue));
+        let state = QueueState::new(queue.clone(), Arc::clone(&attributes), &Counts::default());
+        let spec = TaskSpec {
+            id: task,
+            queue,
+            queue_attributes: attributes,
+            process: start.trigger.process.clone(),
+            attributes: Arc::new(start.process),
+            component: start.component,
+            trigger: start.trigger,
+        };
+        let session = TaskSession::new(Arc::clone(shared), state, spec);
+        if let Some(next) = start.next {
+            session.rollout.get_or_init(|| {
+                Arc::new(Rollout {
+                    next,
+                    standing: Mutex::default(),
+                })
+            });
+        }
+        let shadow = Arc::new(Self {
+            task,
+            uplink: Arc::clone(uplink),
+            inbox: Mutex::default(),
+            arrived: Notify::new(),
+            running: Mutex::default(),
+        });
+        session.shadow.get_or_init(|| Arc::clone(&shadow));
+        (session, shadow)
+    }
+
+    /// Takes an order that came at `now`.
+    pub(crate) fn receive(&self, order: Order, now: Timestamp) {
+        let mut inbox = self.inbox.lock();
+        let mut complete = |parcel: &mut Parcel| {
+            let pieces = std::mem::take(&mut inbox.pieces);
+            parcel.body.get_or_insert_with(|| pieces.into());
+            parcel.arrived = now;
+        };
+        match order {
+            Order::Piece { offset, bytes } => {
+                // The owner may have broken off an earlier body.
+                inbox.pieces.truncate(offset as usize);
+                inbox.pieces.extend_from_slice(&bytes);
+            }
+            Order::Window(mut window) => {
+                window.messages.iter_mut().for_each(complete);
+                inbox.window = Some(window);
+            }
+            Order::Answer(mut answer) => {
+                if let Ok(Value::Message(parcel)) = &mut answer.result {
+                    complete(parcel);
+                }
+                inbox.answer = Some(answer);
+            }
+            Order::End => inbox.has_ended = true,
+        }
+        drop(inbox);
+        self.arrived.notify_waiters();
+    }
+
+    /// It asks the clock, since a process that was frozen runs on before the exchange has noticed.
+    fn is_stopped(&self) -> bool {
+        self.inbox.lock().has_ended || self.uplink.has_lapsed()
+    }
+
+    /// Resolves when the guest is to be ended.
+    pub(super) async fn stopped(&self) {
+        until(&self.arrived, || self.is_stopped().then_some(())).await;
+    }
+
+    /// The longest output that the queue takes to which this call's goes, in bytes.
+    pub(super) fn max_output(&self) -> Option<u64> {
+        self.running.lock().max_output
+    }
+
+    /// Tells the owner what to mask.
+    pub(super) fn hide(&self, secrets: &[(String, String)]) {
+        self.send(Step::Secrets(secrets.to_vec()), false);
+    }
+
+    fn send(&self, step: Step, is_urgent: bool) {
+        let (task, call) = (self.task, self.running.lock().call);
+        self.uplink.send(&Up::Step { task, call, step }, is_urgent);
+    }
+}
+
+fn unpack(parcel: Parcel) -> Arc<Delivered> {
+    Arc::new(Delivered {
+        queue: parcel.queue,
+        message: Message {
+            header: parcel.header,
+            attempts: parcel.attempts,
+            body: parcel.body.unwrap_or_default().into(),
+            dead_letter: parcel.dead_letter,
+        },
+        skew: Skew::between(parcel.arrived, parcel.sent),
+        attempts_left: parcel.attempts_left,
+        fresh: parcel.fresh,
+    })
+}

@@ -1,0 +1,136 @@
+//! Gets a guest its answer: from the owner, or by a guess that the owner checks afterwards.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use oncue_core::names::QueueName;
+use oncue_core::time::Millis;
+
+use super::Shadow;
+use crate::contract::exchange::frames::{
+    FRAME_OVERHEAD, Ids, Operation, StateKey, Step, Value, WINDOW_BYTES,
+};
+use crate::contract::port::PortError;
+use crate::contract::waiting::until;
+use crate::tasks::TaskSession;
+
+/// State keys that are remembered, and the bytes of each with its value.
+const MAX_KNOWN: usize = 256;
+const MAX_KNOWN_BYTES: usize = 4096;
+
+/// What guesses are made of, during one window.
+#[derive(Default)]
+pub(super) struct Guesses {
+    ids: Option<Ids>,
+    /// What may yet be sent without waiting for the owner.
+    bytes_left: u64,
+    /// State as it was last read or written.
+    known: BTreeMap<StateKey, Option<Bytes>>,
+}
+
+impl Guesses {
+    pub(super) fn allow(&mut self, ids: Option<Ids>) {
+        (self.ids, self.bytes_left) = (ids, WINDOW_BYTES);
+    }
+
+    pub(super) fn remember(&mut self, key: StateKey, value: Option<Bytes>) {
+        self.known.remove(&key);
+        let bytes = key.1.len() + value.as_ref().map_or(0, Bytes::len);
+        if self.known.len() < MAX_KNOWN && bytes <= MAX_KNOWN_BYTES {
+            self.known.insert(key, value);
+        }
+    }
+
+    fn guess(&mut self, session: &TaskSession, operation: &Operation) -> Option<Value> {
+        let (ids, process) = (self.ids.as_mut()?, &session.spec.attributes);
+        let seems_granted = |queue: &QueueName| {
+            process.grants.may_put(queue)
+                || process.output.as_ref() == Some(queue)
+                || queue.local() == QueueName::replies()
+        };
+        let mut bytes = FRAME_OVERHEAD + operation.bytes();
+        let value = match operation {
+            Operation::Put(put) if seems_granted(&put.queue) => Value::Id(ids.pop()?),
+            Operation::Write(..) => Value::Done,
+            Operation::Read(key) => {
+                let known = self.known.get(key)?;
+                bytes += known.as_ref().map_or(0, Bytes::len) as u64;
+                Value::State(known.clone())
+            }
+            _ => return None,
+        };
+        self.bytes_left = self.bytes_left.checked_sub(bytes)?;
+        Some(value)
+    }
+}
+
+/// Notes how late an answer was, also when the deadline ends the wait.
+struct Wait<'a> {
+    shadow: &'a Shadow,
+    due: Millis,
+}
+
+impl Drop for Wait<'_> {
+    fn drop(&mut self) {
+        let delay = self.shadow.uplink.clock.ran().saturating_sub(self.due);
+        let mut running = self.shadow.running.lock();
+        running.longest_delay = running.longest_delay.max(delay);
+    }
+}
+
+impl Shadow {
+    /// What the real session answers, or is thought to.
+    pub(super) async fn ask(
+        &self,
+        session: &TaskSession,
+        operation: Operation,
+    ) -> Result<Value, PortError> {
+        let (bytes, limit) = (operation.bytes(), session.byte_limit());
+        if bytes > limit + WINDOW_BYTES {
+            return Err(PortError::OutputLimit(format!(
+                "one call would add {bytes} bytes to a unit of work that holds {limit}; write \
+                 less, or raise memory [output-limit]"
+            )));
+        }
+        let operation = Box::new(operation);
+        let guess = self.running.lock().guesses.guess(session, &operation);
+        if let Some(value) = guess {
+            self.send(Step::Guess(operation, value.clone()), false);
+            return Ok(value);
+        }
+        let question = {
+            let mut running = self.running.lock();
+            if operation.ends_window() {
+                running.window.messages.clear();
+            }
+            running.guesses.allow(None);
+            running.question += 1;
+            running.question
+        };
+        let _wait = Wait {
+            shadow: self,
+            due: self.uplink.clock.ran() + operation.wait(),
+        };
+        let requests = session.recorder.lock().count();
+        self.send(
+            Step::Ask {
+                question,
+                operation,
+                requests,
+            },
+            true,
+        );
+        let answered = || match self.is_stopped() {
+            true => Some(Err(PortError::Stopping)),
+            false => self
+                .inbox
+                .lock()
+                .answer
+                .take_if(|it| it.question == question)
+                .map(Ok),
+        };
+        let answer = until(&self.arrived, answered).await?;
+        self.running.lock().guesses.allow(answer.ids);
+        answer.result
+    }
+}

@@ -1,0 +1,143 @@
+//! Stands for the drain on a worker: makes the calls that the owner sends, and reports their ends.
+
+use std::sync::Arc;
+
+use oncue_core::outcome::{CallEnd, Outcome};
+use oncue_core::quantity::format_millis;
+use oncue_core::rollout::Side;
+
+use super::questions::Guesses;
+use super::{Shadow, unpack};
+use crate::contract::exchange::frames::{Observed, Operation, Step};
+use crate::contract::task::{CallReport, Delivered, TaskCost};
+use crate::contract::waiting::until;
+use crate::tasks::about_to_poll::give_way;
+use crate::tasks::{Handler, TaskSession};
+
+struct NextCall {
+    message: Arc<Delivered>,
+    side: Option<Side>,
+    needs_new_instance: bool,
+}
+
+impl Shadow {
+    /// Makes calls until the owner ends the task.
+    pub(crate) async fn drain(&self, session: &TaskSession, handler: &mut impl Handler) {
+        let next = || match self.is_stopped() {
+            true => Some(None),
+            false => self.next_call().map(Some),
+        };
+        let is_void = || (self.is_stopped() || self.inbox.lock().window.is_some()).then_some(());
+        while let Some(call) = until(&self.arrived, next).await {
+            if call.needs_new_instance {
+                handler.discard_instance();
+            }
+            if call.side.is_some_and(|side| !handler.choose(side)) {
+                return;
+            }
+            tokio::select! {
+                biased;
+                () = until(&self.arrived, is_void) => drop(observed(session, false)),
+                () = self.call(session, handler, &call.message) => {}
+            }
+            give_way().await;
+        }
+    }
+
+    fn next_call(&self) -> Option<NextCall> {
+        let window = self.inbox.lock().window.take();
+        let mut running = self.running.lock();
+        if let Some(mut window) = window {
+            running.guesses = Guesses::default();
+            running.guesses.allow(window.ids.take());
+            running.window = window;
+        }
+        let parcel = running.window.messages.pop_front()?;
+        running.call = running.window.first;
+        running.window.first += 1;
+        running.max_output = parcel.max_output;
+        Some(NextCall {
+            message: unpack(parcel),
+            side: running.window.side,
+            needs_new_instance: std::mem::take(&mut running.window.needs_new_instance),
+        })
+    }
+
+    async fn call(
+        &self,
+        session: &TaskSession,
+        handler: &mut impl Handler,
+        message: &Arc<Delivered>,
+    ) {
+        session.recorder.lock().restart();
+        // So the owner can tell a worker that dies of a suspect from one that never had it.
+        let is_suspect = message.message.attempts.interrupted_count > 0;
+        if is_suspect && self.ask(session, Operation::Begin).await.is_err() {
+            return;
+        }
+        self.running.lock().longest_delay = 0;
+        let begun = session.shared.micros();
+        let report = handler.call(message).await;
+        self.report(
+            session,
+            report,
+            session.shared.micros().saturating_sub(begun),
+        );
+    }
+
+    /// Reports the end of a call. After a failure the owner takes the rest of the window back.
+    pub(crate) fn report(&self, session: &TaskSession, mut report: CallReport, micros: u64) {
+        let has_failed = report.end != CallEnd::Ok;
+        let mut running = self.running.lock();
+        if has_failed {
+            running.window.messages.clear();
+        }
+        let (is_last, delay) = (running.window.messages.is_empty(), running.longest_delay);
+        drop(running);
+        let is_late = session.outcome(&report.end) == Outcome::PastDeadline;
+        if is_late && delay > session.spec.attributes.deadline / 2 {
+            report.end = CallEnd::HostFailed(format!(
+                "ran past its deadline after a worker waited {} for the host; not charged; check \
+                 the network, or raise deadline",
+                format_millis(delay)
+            ));
+        }
+        self.send_observed(session, has_failed);
+        self.send(Step::Report(report, micros), is_last);
+    }
+
+    pub(super) fn send_observed(&self, session: &TaskSession, with_inputs: bool) {
+        if let Some(observed) = observed(session, with_inputs) {
+            self.send(Step::Observed(Box::new(observed)), false);
+        }
+    }
+
+    /// Reports the end of the task.
+    pub(crate) fn finish(&self, session: &TaskSession, cost: TaskCost) {
+        let failure = session.progress.lock().detail.take();
+        self.send(Step::Finished(Box::new(cost), failure), true);
+    }
+}
+
+/// Takes what the sandbox has told the session, if anything.
+fn observed(session: &TaskSession, with_inputs: bool) -> Option<Observed> {
+    let refusals = std::mem::take(&mut *session.refusals.lock());
+    let noticed = std::mem::take(&mut *session.noticed.lock());
+    let is_empty = refusals.is_empty() && noticed.unset.is_empty() && noticed.exit_status.is_none();
+    (with_inputs || !is_empty).then(|| Observed {
+        refusals,
+        unset: noticed.unset,
+        exit_status: noticed.exit_status,
+        inputs: with_inputs.then(|| session.recorder.lock().take_inputs()),
+    })
+}
+
+impl TaskSession {
+    /// Finishes a task that its host has accepted and cannot begin. No message is charged.
+    pub fn fail_start(&self, why: String) {
+        self.progress
+            .lock()
+            .fail(None, Outcome::StartFailed, why, None);
+        self.finish(TaskCost::default());
+    }
+}

@@ -1,0 +1,196 @@
+//! A worker: runs the tasks of a manager on another machine, its *owner*. It keeps nothing that
+//! would be missed. The protocol is in `host/docs/design/workers.md`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use oncue_core::time::Millis;
+use oncue_store::memory::MemoryStore;
+use tokio::sync::watch;
+
+use self::term::Term;
+use crate::contract::clock::Clock;
+use crate::contract::exchange::{Join, PROTOCOL, Request, Response};
+use crate::contract::link::{self, LinkError, Reply};
+use crate::contract::random::Random;
+use crate::contract::worker::{Offer, Orders};
+use crate::queues::channel::Channels;
+use crate::queues::in_flight::InFlight;
+use crate::queues::{ManagerState, StateParts};
+use crate::tasks::TaskHost;
+use crate::tasks::shadow::AsyncOnly;
+
+mod term;
+
+/// How long a join may take, in milliseconds.
+const JOIN_TIMEOUT: Millis = 5_000;
+
+/// The pause after the first failure, which doubles, and the longest, in milliseconds.
+const FIRST_PAUSE: Millis = 20;
+const LONGEST_PAUSE: Millis = 1_000;
+
+/// Carries a request to `Handle::exchange` of the owner, and its answer back.
+pub trait OwnerLink: Send + Sync + 'static {
+    /// Two may be open at a time. The future is dropped when it takes too long.
+    fn exchange(&self, request: Bytes) -> Reply<'_>;
+}
+
+/// How a worker stands with its owner.
+#[derive(Clone, Debug)]
+pub enum Standing {
+    /// It has no seat and asks for one.
+    Joining,
+    Joined {
+        manager: String,
+    },
+    /// The last join has failed. It tries again.
+    Failed(LinkError),
+    Left,
+}
+
+/// A worker. Cloning shares it.
+#[derive(Clone)]
+pub struct Worker {
+    host: Arc<dyn TaskHost>,
+    link: Arc<dyn OwnerLink>,
+    /// What sessions need around them. Its store stays empty and it has no loop.
+    shared: Arc<ManagerState>,
+    offer: watch::Sender<Offer>,
+    orders: watch::Sender<Orders>,
+    standing: watch::Sender<Standing>,
+}
+
+impl Worker {
+    /// A worker that has not joined yet.
+    #[must_use]
+    pub fn new(
+        mut offer: Offer,
+        host: Arc<dyn TaskHost>,
+        link: Arc<dyn OwnerLink>,
+        clock: Arc<dyn Clock>,
+        random: Random,
+    ) -> Self {
+        offer.instances = offer.instances.or(host.instances());
+        let shared = ManagerState::new(StateParts {
+            store: Arc::new(MemoryStore::new(0, 0)),
+            member: None,
+            clock,
+            random,
+            name: offer.name.to_string(),
+            in_flight: InFlight::none(),
+            channels: Channels::over(None),
+            record_bytes: 0,
+            tracer: None,
+            probe: Some(Arc::new(AsyncOnly)),
+            workers: host.workers(),
+            begins_in: host.begins_in(),
+        });
+        Self {
+            host,
+            link,
+            shared,
+            offer: watch::Sender::new(offer),
+            orders: watch::Sender::default(),
+            standing: watch::Sender::new(Standing::Joining),
+        }
+    }
+
+    /// Tells the owner that a component is loaded, or why it is not.
+    pub fn set_component(&self, digest: String, result: Result<(), String>) {
+        self.offer
+            .send_modify(|offer| drop(offer.components.insert(digest, result)));
+    }
+
+    /// Tells the owner that a component is gone.
+    pub fn remove_component(&self, digest: &str) {
+        self.offer
+            .send_if_modified(|offer| offer.components.remove(digest).is_some());
+    }
+
+    /// What the owner wants: components to load, and whether the worker is drained.
+    #[must_use]
+    pub fn orders(&self) -> watch::Receiver<Orders> {
+        self.orders.subscribe()
+    }
+
+    /// Whether it has joined.
+    #[must_use]
+    pub fn standing(&self) -> watch::Receiver<Standing> {
+        self.standing.subscribe()
+    }
+
+    /// Takes no more tasks; [`Self::run`] returns when those that run have reached a boundary.
+    pub fn leave(&self) {
+        self.offer.send_modify(|offer| offer.is_leaving = true);
+    }
+
+    /// Joins, works, and joins again whenever the seat is lost, until it has left. Dropping the
+    /// future stops the tasks.
+    pub async fn run(&self) {
+        let incarnation = self.shared.random.secret() as u64;
+        let (mut term, mut failures) = (0, 0);
+        while !self.offer.borrow().is_leaving {
+            let offer = self.offer.borrow().clone();
+            let join = Request::Join(Join {
+                protocol: PROTOCOL,
+                incarnation,
+                term,
+                offer,
+            });
+            let sent = self.shared.clock.ran();
+            match self.exchange(join, JOIN_TIMEOUT).await {
+                Ok(Response::Joined {
+                    seat,
+                    manager,
+                    timeout,
+                }) => {
+                    self.standing.send_replace(Standing::Joined { manager });
+                    let why = Term::new(self, seat, timeout, sent).run().await;
+                    if self.offer.borrow().is_leaving {
+                        break;
+                    }
+                    tracing::warn!(%why, "the worker has lost its seat and stopped its tasks");
+                    self.standing.send_replace(Standing::Joining);
+                    term += 1;
+                    if self.shared.clock.ran() > sent + LONGEST_PAUSE {
+                        failures = 0;
+                    }
+                }
+                Ok(_) => term += 1,
+                Err(error) => drop(self.standing.send_replace(Standing::Failed(error))),
+            }
+            self.shared
+                .clock
+                .sleep(Duration::from_millis(self.pause(failures)))
+                .await;
+            failures = failures.saturating_add(1);
+        }
+        self.standing.send_replace(Standing::Left);
+    }
+
+    /// How long to wait after so many earlier failures. Varied, so that workers come apart.
+    fn pause(&self, failures: u32) -> Millis {
+        let most = FIRST_PAUSE
+            .saturating_mul(2_u64.saturating_pow(failures))
+            .min(LONGEST_PAUSE);
+        self.shared.random.fork().u64(most / 2..=most)
+    }
+
+    async fn exchange(&self, request: Request, limit: Millis) -> Result<Response, LinkError> {
+        let bytes =
+            link::encode(&request).map_err(|error| LinkError::NotSent(error.to_string()))?;
+        let reply = self.link.exchange(bytes);
+        let Some(reply) = self
+            .shared
+            .clock
+            .timeout(Duration::from_millis(limit), reply)
+            .await
+        else {
+            return Err(LinkError::Unanswered(format!(
+                "no answer came within {limit} ms"
+            )));
+        };
+        link::decode(&reply?).map_err(|error| LinkError::Unanswered(error.to_string()))
+    }
+}

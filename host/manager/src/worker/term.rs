@@ -1,0 +1,255 @@
+//! A worker's time on one seat: when it sends a request, and what it does with the response.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task;
+use std::time::Duration;
+
+use oncue_core::time::Millis;
+
+use super::Worker;
+use crate::contract::exchange::frames::{Down, Order, Up};
+use crate::contract::exchange::stream::{SEGMENT_BYTES, Violation};
+use crate::contract::exchange::{Poll, Request, Response, Segment, longest_hold};
+use crate::contract::link::LinkError;
+use crate::contract::task::TaskId;
+use crate::tasks::shadow::{Shadow, Uplink};
+
+/// Requests that are open at a time: one that the owner holds, and one that relieves it.
+const MAX_OPEN: usize = 2;
+
+/// A request above so many bytes is not held, and awaited: the next one would repeat its bytes.
+const LARGE_BYTES: usize = 64 << 10;
+
+/// After work has come, so many milliseconds are left for its result to go with the next request.
+const LINGER: Millis = 2;
+
+/// How often the owner is told which tasks wait, at most, in milliseconds.
+const WAITING_PERIOD: Millis = 1_000;
+
+/// The longest frame from the owner, in bytes.
+const MAX_FRAME: u64 = 64 << 20;
+
+type Outcome = Result<Response, LinkError>;
+
+/// A request under way.
+struct Open<'a> {
+    number: u64,
+    sent: Millis,
+    is_large: bool,
+    response: Pin<Box<dyn Future<Output = Outcome> + Send + 'a>>,
+}
+
+/// Times are by `Clock::ran`. Dropping it stops its tasks.
+pub(super) struct Term<'a> {
+    worker: &'a Worker,
+    seat: u64,
+    timeout: Millis,
+    uplink: Arc<Uplink>,
+    tasks: BTreeMap<TaskId, Arc<Shadow>>,
+    open: Vec<Open<'a>>,
+    number: u64,
+    /// When to send even with nothing to say; `None` while the latest request is open.
+    poll_at: Option<Millis>,
+    /// Failed requests in a row.
+    failures: u32,
+    waiting: BTreeSet<TaskId>,
+    waiting_at: Millis,
+}
+
+impl<'a> Term<'a> {
+    /// For a seat that was asked for at `sent`.
+    pub(super) fn new(worker: &'a Worker, seat: u64, timeout: Millis, sent: Millis) -> Self {
+        let uplink = Arc::new(Uplink::new(Arc::clone(&worker.shared.clock)));
+        uplink.renew(sent, timeout);
+        Self {
+            worker,
+            seat,
+            timeout,
+            uplink,
+            tasks: BTreeMap::new(),
+            open: Vec::new(),
+            number: 0,
+            poll_at: Some(0),
+            failures: 0,
+            waiting: BTreeSet::new(),
+            waiting_at: 0,
+        }
+    }
+
+    /// Exchanges until the seat is lost; answers why.
+    pub(super) async fn run(mut self) -> String {
+        let uplink = Arc::clone(&self.uplink);
+        let mut offer = self.worker.offer.subscribe();
+        offer.mark_changed();
+        while !uplink.has_lapsed() {
+            let (now, next) = (uplink.clock.ran(), self.next_request());
+            if next <= now {
+                self.send(now);
+                continue;
+            }
+            let rest = Duration::from_millis(next.min(uplink.lease_end()).saturating_sub(now));
+            tokio::select! {
+                biased;
+                (request, outcome) = first_done(&mut self.open) => {
+                    if let Err(why) = self.done(&request, outcome) {
+                        return why;
+                    }
+                }
+                _ = offer.changed() => {
+                    uplink.send(&Up::Offer(offer.borrow_and_update().clone()), true);
+                }
+                () = uplink.changed.notified() => {}
+                () = uplink.clock.sleep(rest) => {}
+            }
+        }
+        "the host has not answered within worker-timeout".to_owned()
+    }
+
+    fn next_request(&self) -> Millis {
+        if self.open.len() >= MAX_OPEN || self.open.iter().any(|request| request.is_large) {
+            return Millis::MAX;
+        }
+        let send_at = self
+            .uplink
+            .state
+            .lock()
+            .send_at
+            .filter(|_| self.failures == 0);
+        send_at
+            .into_iter()
+            .chain(self.poll_at)
+            .min()
+            .unwrap_or(Millis::MAX)
+    }
+
+    fn send(&mut self, now: Millis) {
+        if now >= self.waiting_at {
+            self.waiting_at = now + WAITING_PERIOD;
+            let waiting = self.worker.host.waiting();
+            if waiting != self.waiting {
+                self.waiting.clone_from(&waiting);
+                self.uplink.send(&Up::Waiting(waiting), false);
+            }
+        }
+        let segment = {
+            let mut outbox = self.uplink.state.lock();
+            outbox.send_at = (outbox.stream.backlog() > SEGMENT_BYTES).then_some(now);
+            outbox.stream.segment()
+        };
+        (self.number, self.poll_at) = (self.number + 1, None);
+        let (number, is_large) = (self.number, segment.bytes.len() > LARGE_BYTES);
+        // After a failure the lease is short, and only an answer renews it.
+        let may_wait = !is_large && self.failures == 0;
+        let request = Request::Poll(Poll {
+            seat: self.seat,
+            number,
+            may_wait,
+            segment,
+        });
+        let response = Box::pin(
+            self.worker
+                .exchange(request, 2 * longest_hold(self.timeout)),
+        );
+        self.open.push(Open {
+            number,
+            sent: now,
+            is_large,
+            response,
+        });
+    }
+
+    /// A request has ended. An error ends the term.
+    fn done(&mut self, request: &Open<'_>, outcome: Outcome) -> Result<(), String> {
+        let is_latest = request.number == self.number;
+        let pause = match outcome {
+            // Tasks may have stopped for the lapse, so it is final.
+            _ if self.uplink.has_lapsed() => return Ok(()),
+            Ok(Response::Segment(segment)) => {
+                self.uplink.renew(request.sent, self.timeout);
+                self.failures = 0;
+                self.receive(&segment)
+                    .map_err(|why| format!("the host is at fault: {why}"))?;
+                if (1..SEGMENT_BYTES).contains(&segment.bytes.len()) {
+                    LINGER
+                } else {
+                    0
+                }
+            }
+            Ok(Response::NoSeat(why)) => return Err(why),
+            Ok(Response::Joined { .. }) => return Err("the host answered out of turn".to_owned()),
+            // The latest one carries its bytes too.
+            Err(_) if !is_latest => return Ok(()),
+            Err(error) => {
+                if self.failures == 0 {
+                    tracing::warn!(%error, "an exchange with the host failed; it is tried again");
+                }
+                self.failures += 1;
+                self.worker
+                    .pause(self.failures - 1)
+                    .min(longest_hold(self.timeout) / 2)
+            }
+        };
+        if is_latest {
+            self.poll_at = Some(self.uplink.clock.ran() + pause);
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self, segment: &Segment) -> Result<(), Violation> {
+        self.uplink.state.lock().stream.accept(segment)?;
+        loop {
+            let frame = self.uplink.state.lock().stream.read(MAX_FRAME)?;
+            match frame {
+                Some((frame, _)) => self.obey(frame),
+                None => return Ok(()),
+            }
+        }
+    }
+
+    fn obey(&mut self, frame: Down) {
+        let worker = self.worker;
+        match frame {
+            Down::Orders(orders) => drop(worker.orders.send_replace(orders)),
+            Down::Start(task, start) => {
+                let (session, shadow) = Shadow::open(&worker.shared, &self.uplink, task, *start);
+                self.tasks.insert(task, shadow);
+                if let Err(error) = worker.host.start(Arc::clone(&session)) {
+                    session.fail_start(error.0);
+                }
+            }
+            Down::Task(task, order) => {
+                let is_last = matches!(order, Order::End);
+                if let Some(shadow) = self.tasks.get(&task) {
+                    shadow.receive(order, worker.shared.now());
+                }
+                if is_last {
+                    self.tasks.remove(&task);
+                }
+            }
+        }
+    }
+}
+
+impl Drop for Term<'_> {
+    fn drop(&mut self) {
+        for shadow in self.tasks.values() {
+            shadow.receive(Order::End, self.worker.shared.now());
+        }
+    }
+}
+
+/// Takes out the first request that ends.
+async fn first_done<'a>(open: &mut Vec<Open<'a>>) -> (Open<'a>, Outcome) {
+    poll_fn(|context| {
+        for (index, request) in open.iter_mut().enumerate() {
+            if let task::Poll::Ready(outcome) = request.response.as_mut().poll(context) {
+                return task::Poll::Ready((open.remove(index), outcome));
+            }
+        }
+        task::Poll::Pending
+    })
+    .await
+}
