@@ -159,8 +159,20 @@ impl Sandbox {
     /// # Errors
     /// [`PluginError::Io`] when the system refuses what even an engine without a pool needs.
     pub fn new(config: SandboxConfig) -> Result<Self, PluginError> {
+        Self::make(config, false)
+    }
+
+    /// The same on a worker, where a put may have to wait for the owner.
+    ///
+    /// # Errors
+    /// As [`Self::new`].
+    pub fn for_worker(config: SandboxConfig) -> Result<Self, PluginError> {
+        Self::make(config, true)
+    }
+
+    fn make(config: SandboxConfig, is_worker: bool) -> Result<Self, PluginError> {
         let wanted = slots(config.slots);
-        let pools = Pools::reserve(wanted, config.pools)?;
+        let pools = Pools::reserve(wanted, config.pools, is_worker)?;
         let ticker = Ticker::start(pools.iter().map(|pool| &pool.engine))
             .map_err(|error| PluginError::Io(format!("the ticker cannot start: {error}")))?;
         let limits = SandboxLimits {

@@ -182,9 +182,9 @@ pub(crate) struct InstancePool {
 }
 
 impl InstancePool {
-    fn new(engine: Engine, slots: u32) -> Result<Self, PluginError> {
+    fn new(engine: Engine, slots: u32, is_worker: bool) -> Result<Self, PluginError> {
         let mut linker = Linker::new(&engine);
-        interfaces::add_to_linker(&mut linker).map_err(host_fault)?;
+        interfaces::add_to_linker(&mut linker, is_worker).map_err(host_fault)?;
         Ok(Self {
             engine,
             linker,
@@ -207,15 +207,15 @@ impl Pools {
     ///
     /// # Errors
     /// [`PluginError::Io`] when the system refuses what even an engine without a pool needs.
-    pub(crate) fn reserve(slots: u32, wanted: usize) -> Result<Self, PluginError> {
+    pub(crate) fn reserve(slots: u32, wanted: usize, is_worker: bool) -> Result<Self, PluginError> {
         let wanted = u32::try_from(wanted.clamp(1, MAX_POOLS)).unwrap_or(1);
         // A pool of few places is one that is full too often.
         let wanted = wanted.min(slots.div_ceil(MIN_SLOTS)).max(1);
         let (engine, each, pooled) = pooled(slots.div_ceil(wanted), wanted)?;
-        let mut all = vec![InstancePool::new(engine, each)?];
+        let mut all = vec![InstancePool::new(engine, each, is_worker)?];
         while pooled && all.len() < wanted as usize {
             match with_pool(each, wanted) {
-                Ok(engine) => all.push(InstancePool::new(engine, each)?),
+                Ok(engine) => all.push(InstancePool::new(engine, each, is_worker)?),
                 Err(error) => {
                     tracing::warn!("workers share {} pools of instances: {error:#}", all.len());
                     break;
@@ -320,7 +320,7 @@ mod tests {
             (16, 4, 1, 16),
             (1, 4, 1, 1),
         ] {
-            let made = Pools::reserve(slots, wanted).expect("made");
+            let made = Pools::reserve(slots, wanted, false).expect("made");
             assert_eq!(
                 (made.all.len(), made.slots()),
                 (pools, all),
@@ -343,7 +343,7 @@ mod tests {
             instances("table", MAX_TABLES),
             instances("plain", plain),
         );
-        let pools = Pools::reserve(16, 1).expect("made");
+        let pools = Pools::reserve(16, 1, false).expect("made");
         let engine = &pools.first().engine;
         let bytes = wat::parse_str(text).expect("a component");
         let component = wasmtime::component::Component::new(engine, bytes).expect("compiled");
@@ -360,7 +360,7 @@ mod tests {
 
     #[test]
     fn a_worker_has_its_own_pool_while_there_is_room_and_then_any() {
-        let pools = Pools::reserve(32, 2).expect("made");
+        let pools = Pools::reserve(32, 2, false).expect("made");
         let number = |places: &[PoolSlot<'_>]| places.iter().map(PoolSlot::number).sum::<usize>();
         for worker in 0..4 {
             let mut places: Vec<_> = (0..16).map(|_| pools.place(worker)).collect();

@@ -18,6 +18,16 @@ wasmtime::component::bindgen!({
     imports: {
         default: trappable,
         "oncue:handler/unit-of-work": async | trappable,
+        // On a worker these may wait for the owner.
+        "wasi:keyvalue/store.[method]bucket.get": async | trappable,
+        "wasi:keyvalue/store.[method]bucket.set": async | trappable,
+        "wasi:keyvalue/store.[method]bucket.delete": async | trappable,
+        "wasi:keyvalue/store.[method]bucket.exists": async | trappable,
+        "wasi:keyvalue/store.[method]bucket.list-keys": async | trappable,
+        "wasi:keyvalue/atomics.[static]cas.new": async | trappable,
+        "wasi:keyvalue/atomics.increment": async | trappable,
+        "wasi:keyvalue/atomics.swap": async | trappable,
+        "wasi:keyvalue/batch": async | trappable,
     },
     exports: { default: async },
     with: {

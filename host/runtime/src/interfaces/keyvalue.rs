@@ -81,51 +81,60 @@ impl store::Host for Guest {
 }
 
 impl HostBucket for Guest {
-    fn get(
+    async fn get(
         &mut self,
         bucket: Resource<Bucket>,
         key: String,
     ) -> wasmtime::Result<Result<Option<Vec<u8>>, Error>> {
         self.table.get(&bucket)?;
-        let value = answer(self.session()?.state_get(BUCKET, &key))?;
+        let value = answer(self.session()?.state_get_async(BUCKET, &key).await)?;
         Ok(value.map(|value| value.map(Vec::from)))
     }
 
-    fn set(
+    async fn set(
         &mut self,
         bucket: Resource<Bucket>,
         key: String,
         value: Vec<u8>,
     ) -> wasmtime::Result<Result<(), Error>> {
         self.table.get(&bucket)?;
-        answer(self.session()?.state_set(BUCKET, &key, Bytes::from(value)))
+        answer(
+            self.session()?
+                .state_set_async(BUCKET, &key, Bytes::from(value))
+                .await,
+        )
     }
 
-    fn delete(
+    async fn delete(
         &mut self,
         bucket: Resource<Bucket>,
         key: String,
     ) -> wasmtime::Result<Result<(), Error>> {
         self.table.get(&bucket)?;
-        answer(self.session()?.state_delete(BUCKET, &key))
+        answer(self.session()?.state_delete_async(BUCKET, &key).await)
     }
 
-    fn exists(
+    async fn exists(
         &mut self,
         bucket: Resource<Bucket>,
         key: String,
     ) -> wasmtime::Result<Result<bool, Error>> {
         self.table.get(&bucket)?;
-        answer(self.session()?.state_exists(BUCKET, &key))
+        let value = self.session()?.state_get_async(BUCKET, &key).await;
+        answer(value.map(|value| value.is_some()))
     }
 
-    fn list_keys(
+    async fn list_keys(
         &mut self,
         bucket: Resource<Bucket>,
         cursor: Option<String>,
     ) -> wasmtime::Result<Result<KeyResponse, Error>> {
         self.table.get(&bucket)?;
-        let page = answer(self.session()?.state_keys(BUCKET, cursor.as_deref()))?;
+        let page = answer(
+            self.session()?
+                .state_keys_async(BUCKET, cursor.as_deref())
+                .await,
+        )?;
         Ok(page.map(|(keys, cursor)| KeyResponse { keys, cursor }))
     }
 
@@ -137,8 +146,8 @@ impl HostBucket for Guest {
 
 impl Guest {
     /// A swap that starts from the value as it is now.
-    fn begin_swap(&mut self, key: String) -> wasmtime::Result<Result<Resource<Swap>, Error>> {
-        match answer(self.session()?.state_get(BUCKET, &key))? {
+    async fn begin_swap(&mut self, key: String) -> wasmtime::Result<Result<Resource<Swap>, Error>> {
+        match answer(self.session()?.state_get_async(BUCKET, &key).await)? {
             Ok(seen) => Ok(Ok(self.table.push(Swap { key, seen })?)),
             Err(error) => Ok(Err(error)),
         }
@@ -146,47 +155,55 @@ impl Guest {
 }
 
 impl atomics::Host for Guest {
-    fn increment(
+    async fn increment(
         &mut self,
         bucket: Resource<Bucket>,
         key: String,
         delta: i64,
     ) -> wasmtime::Result<Result<i64, Error>> {
         self.table.get(&bucket)?;
-        answer(self.session()?.state_increment(BUCKET, &key, delta))
+        answer(
+            self.session()?
+                .state_increment_async(BUCKET, &key, delta)
+                .await,
+        )
     }
 
     /// Fails when this unit itself wrote the key since. What another unit wrote is found at the
     /// commit, which then undoes all of it: a swap that answered ok is kept or never was.
-    fn swap(
+    async fn swap(
         &mut self,
         swap: Resource<Swap>,
         value: Vec<u8>,
     ) -> wasmtime::Result<Result<(), CasError>> {
         let Swap { key, seen } = self.table.delete(swap)?;
-        let now = match answer(self.session()?.state_get(BUCKET, &key))? {
+        let now = match answer(self.session()?.state_get_async(BUCKET, &key).await)? {
             Ok(now) => now,
             Err(error) => return Ok(Err(CasError::StoreError(error))),
         };
         if now != seen {
-            return Ok(Err(match self.begin_swap(key)? {
+            return Ok(Err(match self.begin_swap(key).await? {
                 Ok(again) => CasError::CasFailed(again),
                 Err(error) => CasError::StoreError(error),
             }));
         }
-        let set = answer(self.session()?.state_set(BUCKET, &key, Bytes::from(value)))?;
+        let set = answer(
+            self.session()?
+                .state_set_async(BUCKET, &key, Bytes::from(value))
+                .await,
+        )?;
         Ok(set.map_err(CasError::StoreError))
     }
 }
 
 impl HostCas for Guest {
-    fn new(
+    async fn new(
         &mut self,
         bucket: Resource<Bucket>,
         key: String,
     ) -> wasmtime::Result<Result<Resource<Swap>, Error>> {
         self.table.get(&bucket)?;
-        self.begin_swap(key)
+        self.begin_swap(key).await
     }
 
     fn current(
@@ -221,7 +238,7 @@ impl Guest {
 /// A batch is part of the unit of work like everything else: it is done whole or not at all. One
 /// that fails in the midst has done what came before, as the interface says.
 impl batch::Host for Guest {
-    fn get_many(
+    async fn get_many(
         &mut self,
         bucket: Resource<Bucket>,
         keys: Vec<String>,
@@ -229,7 +246,7 @@ impl batch::Host for Guest {
         self.table.get(&bucket)?;
         let (mut found, mut bytes) = (Vec::new(), 0);
         for key in keys {
-            let value = match answer(self.session()?.state_get(BUCKET, &key))? {
+            let value = match answer(self.session()?.state_get_async(BUCKET, &key).await)? {
                 Ok(value) => value,
                 Err(error) => return Ok(Err(error)),
             };
@@ -240,14 +257,17 @@ impl batch::Host for Guest {
         Ok(Ok(found))
     }
 
-    fn set_many(
+    async fn set_many(
         &mut self,
         bucket: Resource<Bucket>,
         pairs: Vec<(String, Vec<u8>)>,
     ) -> wasmtime::Result<Result<(), Error>> {
         self.table.get(&bucket)?;
         for (key, value) in pairs {
-            let set = self.session()?.state_set(BUCKET, &key, Bytes::from(value));
+            let set = self
+                .session()?
+                .state_set_async(BUCKET, &key, Bytes::from(value))
+                .await;
             if let Err(error) = answer(set)? {
                 return Ok(Err(error));
             }
@@ -255,14 +275,14 @@ impl batch::Host for Guest {
         Ok(Ok(()))
     }
 
-    fn delete_many(
+    async fn delete_many(
         &mut self,
         bucket: Resource<Bucket>,
         keys: Vec<String>,
     ) -> wasmtime::Result<Result<(), Error>> {
         self.table.get(&bucket)?;
         for key in keys {
-            if let Err(error) = answer(self.session()?.state_delete(BUCKET, &key))? {
+            if let Err(error) = answer(self.session()?.state_delete_async(BUCKET, &key).await)? {
                 return Ok(Err(error));
             }
         }

@@ -155,13 +155,13 @@ impl Guest {
 }
 
 /// Links everything that a guest may import.
-pub(crate) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
+pub(crate) fn add_to_linker(linker: &mut Linker<Guest>, is_worker: bool) -> wasmtime::Result<()> {
     use bindings::oncue::handler;
 
     wasi::add_to_linker(linker)?;
     random::add_to_linker(linker)?;
     http::add_to_linker(linker)?;
-    queues::add_to_linker(linker)?;
+    queues::add_to_linker(linker, is_worker)?;
     budget::add_to_linker(linker)?;
     handler::types::add_to_linker::<_, HasSelf<_>>(linker, |guest| guest)?;
     handler::unit_of_work::add_to_linker::<_, HasSelf<_>>(linker, |guest| guest)?;

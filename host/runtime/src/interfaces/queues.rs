@@ -12,7 +12,7 @@ use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_manager::contract::port;
 use wasmtime::StoreContextMut;
-use wasmtime::component::{Linker, Resource};
+use wasmtime::component::{Linker, LinkerInstance, Resource};
 
 use super::Guest;
 use super::bindings::oncue::handler::queues::{GetOptions, Got, Page};
@@ -27,7 +27,7 @@ type Put = (String, Content, PutOptions);
 type Request = (String, Content, PutOptions, u64);
 type Forward = (Resource<MessageHandle>, String);
 
-pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
+pub(super) fn add_to_linker(linker: &mut Linker<Guest>, is_worker: bool) -> wasmtime::Result<()> {
     let mut queues = linker.instance("oncue:handler/queues@0.1.0")?;
     queues.func_wrap_async("get", |store: GuestStore<'_>, (options,): (GetOptions,)| {
         Box::new(async move { answer(get(store, options).await) })
@@ -38,16 +38,28 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
             Box::new(async move { answer(browse(store, &queue, cursor, max).await) })
         },
     )?;
-    queues.func_wrap(
-        "put",
-        |store: GuestStore<'_>, (queue, content, options): Put| {
-            answer(put(store.data(), &queue, content, options))
-        },
-    )?;
     queues.func_wrap_async(
         "request",
         |store: GuestStore<'_>, (queue, content, options, wait): Request| {
             Box::new(async move { answer(request(store, queue, content, options, wait).await) })
+        },
+    )?;
+    queues.func_wrap_async("depth", |store: GuestStore<'_>, (queue,): (String,)| {
+        Box::new(async move { answer(depth(store, &queue).await) })
+    })?;
+    if is_worker {
+        link_waiting_puts(&mut queues)
+    } else {
+        link_puts(&mut queues)
+    }
+}
+
+/// On a host a put never waits, and is spared the cost of a future.
+fn link_puts(queues: &mut LinkerInstance<'_, Guest>) -> wasmtime::Result<()> {
+    queues.func_wrap(
+        "put",
+        |store: GuestStore<'_>, (queue, content, options): Put| {
+            answer(put(store.data(), &queue, content, options))
         },
     )?;
     queues.func_wrap(
@@ -55,11 +67,22 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
         |store: GuestStore<'_>, (message, queue): Forward| {
             answer(forward(store.data(), &message, &queue))
         },
+    )
+}
+
+fn link_waiting_puts(queues: &mut LinkerInstance<'_, Guest>) -> wasmtime::Result<()> {
+    queues.func_wrap_async(
+        "put",
+        |store: GuestStore<'_>, (queue, content, options): Put| {
+            Box::new(async move { answer(put_async(store, &queue, content, options).await) })
+        },
     )?;
-    queues.func_wrap_async("depth", |store: GuestStore<'_>, (queue,): (String,)| {
-        Box::new(async move { answer(depth(store, &queue).await) })
-    })?;
-    Ok(())
+    queues.func_wrap_async(
+        "forward",
+        |store: GuestStore<'_>, (message, queue): Forward| {
+            Box::new(async move { answer(forward_async(store, &message, &queue).await) })
+        },
+    )
 }
 
 /// An id that is never given.
@@ -203,6 +226,31 @@ fn forward(guest: &Guest, message: &Resource<MessageHandle>, queue: &str) -> Res
     let MessageHandle(delivered) = guest.table.get(message).map_err(wasmtime::Error::from)?;
     let queue = queue_name(queue)?;
     Ok(guest.session()?.forward(delivered, &queue)?.to_string())
+}
+
+async fn put_async(
+    store: GuestStore<'_>,
+    queue: &str,
+    content: Content,
+    options: PutOptions,
+) -> Result<String, No> {
+    let request = put_request(queue, content, options)?;
+    let session = store.data().session()?;
+    Ok(session.put_async(request).await?.to_string())
+}
+
+async fn forward_async(
+    store: GuestStore<'_>,
+    message: &Resource<MessageHandle>,
+    queue: &str,
+) -> Result<String, No> {
+    let MessageHandle(delivered) = store
+        .data()
+        .table
+        .get(message)
+        .map_err(wasmtime::Error::from)?;
+    let (session, queue) = (store.data().session()?, queue_name(queue)?);
+    Ok(session.forward_async(delivered, &queue).await?.to_string())
 }
 
 async fn depth(store: GuestStore<'_>, queue: &str) -> Result<u64, No> {

@@ -125,8 +125,8 @@ async fn call(
     }
     let body = written.capture.as_ref().map(Capture::take);
     match body.filter(|body| !body.is_empty()) {
-        Some(body) => output::put(store.data(), message, body, PutOptions::default()),
-        None => output::reply_empty(store.data(), message, PutOptions::default()),
+        Some(body) => output::put(store.data_mut(), message, body, PutOptions::default()).await,
+        None => output::reply_empty(store.data_mut(), message, PutOptions::default()).await,
     }
 }
 

@@ -21,13 +21,17 @@ const FULL_AGAIN: Millis = 1_000;
 ///
 /// # Errors
 /// What ends the guest: a limit of the unit, or the host stopping.
-pub(super) fn put(
-    guest: &Guest,
+pub(super) async fn put(
+    guest: &mut Guest,
     message: &Delivered,
     body: Bytes,
     options: PutOptions,
 ) -> CallResult {
-    match guest.session()?.put_output(message, body, options) {
+    match guest
+        .session()?
+        .put_output_async(message, body, options)
+        .await
+    {
         Ok(_) => Ok(Ok(())),
         Err(error) => refused(guest, error),
     }
@@ -41,12 +45,19 @@ pub(super) fn put(
 ///
 /// # Errors
 /// As [`put`].
-pub(super) fn reply_empty(guest: &Guest, message: &Delivered, options: PutOptions) -> CallResult {
+pub(super) async fn reply_empty(
+    guest: &mut Guest,
+    message: &Delivered,
+    options: PutOptions,
+) -> CallResult {
     let session = guest.session()?;
     if !session.output_is_reply(message) {
         return Ok(Ok(()));
     }
-    match session.put_output(message, Bytes::new(), options) {
+    match session
+        .put_output_async(message, Bytes::new(), options)
+        .await
+    {
         Ok(_) => Ok(Ok(())),
         Err(error @ (PortError::NotGranted(_) | PortError::UnknownQueue(_))) => {
             guest.log.line(&format!("[no empty reply is put: {error}]"));

@@ -22,7 +22,7 @@ pub(super) fn queue_name(text: &str) -> Result<QueueName, PortError> {
 
 /// Puts as part of the unit of work. What goes where the message in flight wants its reply is the
 /// reply to it, unless the guest tied it to something else.
-pub(super) fn put(guest: &Guest, mut request: PutRequest) -> wasmtime::Result<Sent> {
+pub(super) async fn put(guest: &mut Guest, mut request: PutRequest) -> wasmtime::Result<Sent> {
     if let Some(message) = &guest.in_flight {
         let header = &message.message.header;
         if header.reply_to.as_ref() == Some(&request.queue) {
@@ -30,7 +30,7 @@ pub(super) fn put(guest: &Guest, mut request: PutRequest) -> wasmtime::Result<Se
             known.get_or_insert_with(|| correlation(header));
         }
     }
-    refusal(guest.session()?.put(request).map(drop))
+    refusal(guest.session()?.put_async(request).await.map(drop))
 }
 
 /// A put that was accepted, or why not.

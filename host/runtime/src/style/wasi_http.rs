@@ -93,7 +93,7 @@ async fn call(
         // No fault of the guest's, whatever it made of it.
         return Err(Stop::Host(reason).into());
     }
-    answer::settle(store.data(), message, answered)
+    answer::settle(store.data_mut(), message, answered).await
 }
 
 /// Runs the handler to its end and reads what it answers meanwhile. What is not there when it has

@@ -73,9 +73,9 @@ type Reply<T> = wasmtime::Result<(Result<T, String>,)>;
 fn link(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     linker.instance("wasmcloud:messaging/types@0.2.0")?;
     let mut consumer = linker.instance("wasmcloud:messaging/consumer@0.2.0")?;
-    consumer.func_wrap(
+    consumer.func_wrap_async(
         "publish",
-        |store: Context<'_>, (message,): (BrokerMessage,)| publish(store.data(), message),
+        |store: Context<'_>, (message,): (BrokerMessage,)| Box::new(publish(store, message)),
     )?;
     consumer.func_wrap_async(
         "request",
@@ -103,9 +103,9 @@ fn outgoing(message: BrokerMessage) -> Result<PutRequest, PortError> {
     })
 }
 
-fn publish(guest: &Guest, message: BrokerMessage) -> Reply<()> {
+async fn publish(mut store: Context<'_>, message: BrokerMessage) -> Reply<()> {
     let sent = match outgoing(message) {
-        Ok(request) => put(guest, request)?,
+        Ok(request) => put(store.data_mut(), request).await?,
         Err(error) => Err(error),
     };
     Ok((sent.map_err(|error| error.to_string()),))

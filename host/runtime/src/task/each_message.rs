@@ -179,6 +179,10 @@ impl Handler for EachMessage<'_> {
         true
     }
 
+    fn discard_instance(&mut self) {
+        self.live = None;
+    }
+
     fn idle_timeout(&mut self) -> impl Future<Output = ()> + Send {
         let ticker = self.run.sandbox.ticker();
         let idle_timeout = self

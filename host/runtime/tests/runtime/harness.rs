@@ -87,7 +87,7 @@ pub(crate) fn queue_name(name: &str) -> QueueName {
 
 /// A running manager with its sandbox.
 pub(crate) struct Host {
-    runtime: tokio::runtime::Runtime,
+    pub(crate) runtime: tokio::runtime::Runtime,
     manager: Option<QueueManager>,
     components: Components,
     pub(crate) tasks: Arc<WasmTaskHost>,
@@ -133,7 +133,7 @@ impl Host {
             component.style()
         };
         let plugin = PluginName::new(name).expect("a valid name");
-        let digest = format!("digest of {name}");
+        let digest = format!("digest-of-{name}");
         self.components.insert(digest.clone(), component);
         let update = PluginUpdate {
             name: plugin.clone(),

@@ -8,4 +8,5 @@ mod harness;
 mod hostile;
 mod loading;
 mod polite;
+mod remote;
 mod sharing;

@@ -52,7 +52,7 @@ fn other<T>(text: &str) -> Result<T, Error> {
     Err(Error::Other(text.to_owned()))
 }
 
-fn list_keys(
+async fn list_keys(
     guest: &mut Guest,
     bucket: Resource<Bucket>,
     cursor: Option<u64>,
@@ -64,7 +64,7 @@ fn list_keys(
             None => return Ok((other("the cursor is not known; list from the beginning"),)),
         },
     };
-    let page = guest.list_keys(bucket, after)?;
+    let page = guest.list_keys(bucket, after).await?;
     let page = page.map(|page| KeyResponse {
         keys: page.keys,
         cursor: page.cursor.map(|key| guest.cursors.keep(key)),
@@ -72,7 +72,7 @@ fn list_keys(
     Ok((page,))
 }
 
-fn increment(
+async fn increment(
     guest: &mut Guest,
     bucket: Resource<Bucket>,
     key: String,
@@ -82,13 +82,13 @@ fn increment(
         return Ok((other("the delta is past 2^63-1"),));
     };
     let again = Resource::new_borrow(bucket.rep());
-    let after = match guest.increment(bucket, key.clone(), delta)? {
+    let after = match guest.increment(bucket, key.clone(), delta).await? {
         Ok(after) => after,
         Err(error) => return Ok((Err(error),)),
     };
     let Ok(after) = u64::try_from(after) else {
         // What cannot be answered is not done either.
-        return Ok((match guest.increment(again, key, -delta)? {
+        return Ok((match guest.increment(again, key, -delta).await? {
             Ok(_) => other("the number is below 0, which this version cannot say"),
             Err(error) => Err(error),
         },));
@@ -96,8 +96,12 @@ fn increment(
     Ok((Ok(after),))
 }
 
-fn get_many(guest: &mut Guest, bucket: Resource<Bucket>, keys: Vec<String>) -> DraftResult<Pairs> {
-    let found = guest.get_many(bucket, keys)?;
+async fn get_many(
+    guest: &mut Guest,
+    bucket: Resource<Bucket>,
+    keys: Vec<String>,
+) -> DraftResult<Pairs> {
+    let found = guest.get_many(bucket, keys).await?;
     let pairs = found.map(|found| {
         let pairs = found.into_iter().map(|(key, value)| Some((key, value?)));
         pairs.collect()
@@ -119,42 +123,42 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
     store.func_wrap("open", |mut store: GuestStore<'_>, (name,): (String,)| {
         Ok((store.data_mut().open(name)?,))
     })?;
-    store.func_wrap(
+    store.func_wrap_async(
         "[method]bucket.get",
         |mut store: GuestStore<'_>, (bucket, key): (Resource<Bucket>, String)| {
-            Ok((store.data_mut().get(bucket, key)?,))
+            Box::new(async move { Ok((store.data_mut().get(bucket, key).await?,)) })
         },
     )?;
-    store.func_wrap(
+    store.func_wrap_async(
         "[method]bucket.set",
         |mut store: GuestStore<'_>, (bucket, key, value): (Resource<Bucket>, String, Vec<u8>)| {
-            Ok((store.data_mut().set(bucket, key, value)?,))
+            Box::new(async move { Ok((store.data_mut().set(bucket, key, value).await?,)) })
         },
     )?;
-    store.func_wrap(
+    store.func_wrap_async(
         "[method]bucket.delete",
         |mut store: GuestStore<'_>, (bucket, key): (Resource<Bucket>, String)| {
-            Ok((store.data_mut().delete(bucket, key)?,))
+            Box::new(async move { Ok((store.data_mut().delete(bucket, key).await?,)) })
         },
     )?;
-    store.func_wrap(
+    store.func_wrap_async(
         "[method]bucket.exists",
         |mut store: GuestStore<'_>, (bucket, key): (Resource<Bucket>, String)| {
-            Ok((store.data_mut().exists(bucket, key)?,))
+            Box::new(async move { Ok((store.data_mut().exists(bucket, key).await?,)) })
         },
     )?;
-    store.func_wrap(
+    store.func_wrap_async(
         "[method]bucket.list-keys",
         |mut store: GuestStore<'_>, (bucket, cursor): (Resource<Bucket>, Option<u64>)| {
-            list_keys(store.data_mut(), bucket, cursor)
+            Box::new(async move { list_keys(store.data_mut(), bucket, cursor).await })
         },
     )?;
     linker
         .instance("wasi:keyvalue/atomics@0.2.0-draft")?
-        .func_wrap(
+        .func_wrap_async(
             "increment",
             |mut store: GuestStore<'_>, (bucket, key, delta): (Resource<Bucket>, String, u64)| {
-                increment(store.data_mut(), bucket, key, delta)
+                Box::new(async move { increment(store.data_mut(), bucket, key, delta).await })
             },
         )?;
     batch(linker)
@@ -162,22 +166,22 @@ pub(super) fn add_to_linker(linker: &mut Linker<Guest>) -> wasmtime::Result<()> 
 
 fn batch(linker: &mut Linker<Guest>) -> wasmtime::Result<()> {
     let mut batch = linker.instance("wasi:keyvalue/batch@0.2.0-draft")?;
-    batch.func_wrap(
+    batch.func_wrap_async(
         "get-many",
         |mut store: GuestStore<'_>, (bucket, keys): (Resource<Bucket>, Vec<String>)| {
-            get_many(store.data_mut(), bucket, keys)
+            Box::new(async move { get_many(store.data_mut(), bucket, keys).await })
         },
     )?;
-    batch.func_wrap(
+    batch.func_wrap_async(
         "set-many",
         |mut store: GuestStore<'_>, (bucket, pairs): (Resource<Bucket>, Vec<(String, Vec<u8>)>)| {
-            Ok((store.data_mut().set_many(bucket, pairs)?,))
+            Box::new(async move { Ok((store.data_mut().set_many(bucket, pairs).await?,)) })
         },
     )?;
-    batch.func_wrap(
+    batch.func_wrap_async(
         "delete-many",
         |mut store: GuestStore<'_>, (bucket, keys): (Resource<Bucket>, Vec<String>)| {
-            Ok((store.data_mut().delete_many(bucket, keys)?,))
+            Box::new(async move { Ok((store.data_mut().delete_many(bucket, keys).await?,)) })
         },
     )
 }

@@ -116,7 +116,11 @@ pub(super) async fn gather(
 }
 
 /// What becomes of the message.
-pub(super) fn settle(guest: &Guest, message: &Delivered, answered: Answered) -> CallResult {
+pub(super) async fn settle(
+    guest: &mut Guest,
+    message: &Delivered,
+    answered: Answered,
+) -> CallResult {
     let (status, headers, body) = match answered {
         Answered::Whole(status, headers, body) => (status, headers, body),
         Answered::Not(reason) => {
@@ -138,11 +142,12 @@ pub(super) fn settle(guest: &Guest, message: &Delivered, answered: Answered) -> 
         return Ok(Err(Failure::Retry { reason, after }));
     }
     if status == StatusCode::NO_CONTENT {
-        return output::reply_empty(guest, message, options(&headers));
+        return output::reply_empty(guest, message, options(&headers)).await;
     }
     let put = guest
         .session()?
-        .put_output(message, body.clone(), options(&headers));
+        .put_output_async(message, body.clone(), options(&headers))
+        .await;
     match put {
         Ok(Some(_)) => {}
         Ok(None) if body.is_empty() => {}

@@ -33,10 +33,10 @@ type Request = (
 type Answering = (Resource<Message>, Resource<Message>);
 
 pub(super) fn link_producer(producer: &mut LinkerInstance<'_, Guest>) -> wasmtime::Result<()> {
-    producer.func_wrap(
+    producer.func_wrap_async(
         "send",
         |mut store: Context<'_>, (client, topic, message): Send| {
-            answer(send(store.data_mut(), &client, &topic, message))
+            Box::new(async move { answer(send(store.data_mut(), &client, &topic, message).await) })
         },
     )
 }
@@ -73,10 +73,10 @@ pub(super) fn link_request_reply(
     interface.func_wrap_async("request", |store: Context<'_>, arguments: Request| {
         Box::new(async move { answer(request(store, arguments).await) })
     })?;
-    interface.func_wrap(
+    interface.func_wrap_async(
         "reply",
         |mut store: Context<'_>, (asked, message): Answering| {
-            answer(reply(store.data_mut(), &asked, message))
+            Box::new(async move { answer(reply(store.data_mut(), &asked, message).await) })
         },
     )
 }
@@ -116,7 +116,7 @@ fn answer<T>(result: Result<T, No>) -> Reply<T> {
     }
 }
 
-fn send(
+async fn send(
     guest: &mut Guest,
     client: &Resource<Client>,
     topic: &str,
@@ -132,7 +132,7 @@ fn send(
         body,
         options,
     };
-    put(guest, request)?.map_err(SendError)?;
+    put(guest, request).await?.map_err(SendError)?;
     Ok(())
 }
 
@@ -172,7 +172,7 @@ async fn request(
 }
 
 /// Puts the reply to a message where it wants one. Nobody is told of a reply that nobody wants.
-fn reply(
+async fn reply(
     guest: &mut Guest,
     asked: &Resource<Message>,
     message: Resource<Message>,
@@ -195,6 +195,6 @@ fn reply(
         body,
         options,
     };
-    put(guest, request)?.map_err(SendError)?;
+    put(guest, request).await?.map_err(SendError)?;
     Ok(())
 }
