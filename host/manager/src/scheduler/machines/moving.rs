@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use oncue_core::definition::{TriggerType, Usage};
+use oncue_core::definition::TriggerType;
 use oncue_core::placement::Load;
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::TaskId;
@@ -15,15 +15,6 @@ use crate::scheduler::main_loop::{ActiveTask, Manager};
 const MAX_LOOKS: usize = 1_000;
 
 impl Manager {
-    /// The tasks that run handlers.
-    pub(super) fn placed_tasks(&self) -> impl Iterator<Item = (TaskId, &ActiveTask)> {
-        let tasks = self.running.iter().map(|(task, running)| (*task, running));
-        tasks.filter(|(_, running)| {
-            let entry = self.queues.get(&running.queue);
-            entry.is_none_or(|entry| entry.attributes.usage == Usage::Normal)
-        })
-    }
-
     fn send_away(&mut self, tasks: Vec<(TaskId, Option<Place>)>) {
         for (task, to) in tasks {
             if let Some(session) = self.running.get(&task).and_then(|it| it.session.upgrade()) {
@@ -36,7 +27,7 @@ impl Manager {
     /// Ends the tasks that would not be started where they are, or not as they are.
     pub(super) fn end_misplaced_tasks(&mut self) {
         let mut misplaced = Vec::new();
-        for (task, running) in self.placed_tasks() {
+        for (&task, running) in &self.running {
             let Some(session) = running.session.upgrade() else {
                 continue;
             };
@@ -75,7 +66,7 @@ impl Manager {
             }
         }
         let (mut moves, mut settled) = (Vec::new(), BTreeSet::new());
-        for (task, running) in self.placed_tasks() {
+        for (&task, running) in &self.running {
             let key = (&running.queue, running.place);
             if moves.len() + settled.len() >= MAX_LOOKS {
                 break;

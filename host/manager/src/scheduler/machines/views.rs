@@ -20,7 +20,7 @@ impl Manager {
     pub(in crate::scheduler) fn workers_view(&self, now: Timestamp) -> WorkersView {
         let places = self.places();
         let mut present: BTreeMap<_, _> = places.map(|it| (it, self.view_at(it, now))).collect();
-        for (_, running) in self.placed_tasks() {
+        for running in self.running.values() {
             if let Some(view) = present.get_mut(&running.place) {
                 view.running += 1;
                 *view.processes.entry(running.process.clone()).or_default() += 1;
