@@ -1,6 +1,9 @@
 //! Workers: their seats, what they may fetch, a look at them, and taking a machine out.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+
+use tokio::sync::watch;
 
 use super::Handle;
 use crate::contract::command::Command;
@@ -57,6 +60,12 @@ impl Handle {
     /// The manager is stopping.
     pub async fn workers(&self) -> Result<WorkersView, ApiError> {
         self.ask(Command::Workers).await
+    }
+
+    /// The names of the drained machines, and each change of them.
+    #[must_use]
+    pub fn drained(&self) -> watch::Receiver<BTreeSet<String>> {
+        self.seats.drained.subscribe()
     }
 
     /// Takes a machine out, or back in: a worker, `host`, or a host of the shared store. Answers

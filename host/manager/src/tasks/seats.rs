@@ -1,5 +1,6 @@
 //! Seats: where whoever speaks with a worker meets the loop. Neither waits for the other.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -7,7 +8,7 @@ use arc_swap::ArcSwap;
 use oncue_core::code::Code;
 use oncue_core::names::WorkerName;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::{TaskHost, TaskSession};
 use crate::contract::error::ApiError;
@@ -65,6 +66,8 @@ type Arrival = (Arc<Seat>, Arc<dyn TaskHost>);
 #[derive(Default)]
 pub(crate) struct Seats {
     list: Mutex<SeatList>,
+    /// The loop's list of drained machines, for others to follow.
+    pub(crate) drained: watch::Sender<BTreeSet<String>>,
     /// A worker came, went or changed its terms since the loop looked.
     has_news: Arc<AtomicBool>,
 }

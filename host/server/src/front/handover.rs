@@ -1,25 +1,84 @@
 //! A planned change of owner: who can take over, and when that one serves.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use oncue_core::code::Code;
+use oncue_core::placement::HOST;
 use oncue_store::cluster::Roster;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::link::FRESH;
-use super::{Front, Process, RETRY};
+use super::{Front, Process, RETRY, Turn};
 use crate::error::Problem;
 
 /// How long the database may take to say who is there.
 const ROSTER_TIME: Duration = Duration::from_secs(3);
 
+impl Turn {
+    fn drained_hosts(&self) -> BTreeSet<String> {
+        let mut names = self.app.handle.drained().borrow().clone();
+        // That one is about tasks, even where a host bears the name.
+        names.remove(HOST);
+        names
+    }
+
+    /// False when the store is being handed to somebody already.
+    fn name_successor(&self, successor: &str) -> bool {
+        self.successor.send_if_modified(|named| {
+            let is_first = named.is_none();
+            named.get_or_insert_with(|| successor.to_owned());
+            is_first
+        })
+    }
+}
+
 impl Front {
-    /// The follower that is best fit to take over, or the one of that name if it is fit.
+    /// The follower that is best fit to take over from an owner that stops; a drained one only if
+    /// no other is fit.
     ///
     /// # Errors
     /// Why there is none, in a sentence.
-    pub async fn choose_successor(&self, wanted: Option<&str>) -> Result<String, String> {
+    pub async fn choose_successor(&self, turn: &Turn) -> Result<String, String> {
+        let drained = turn.drained_hosts();
+        match self.find_successor(None, &drained).await {
+            Err(_) if !drained.is_empty() => self.find_successor(None, &BTreeSet::new()).await,
+            found => found,
+        }
+    }
+
+    /// Resolves when this host is drained and another can take over, with that one's name.
+    pub async fn drain_due(&self, turn: &Turn) -> String {
+        let is_drained = || turn.drained_hosts().contains(&self.member.identity().name);
+        let (mut changes, mut logged) = (turn.app.handle.drained(), String::new());
+        loop {
+            // One that took over though drained serves for a lease first: its successor may be
+            // what failed.
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = sleep(self.member.lease()), if is_drained() => {}
+            }
+            if !is_drained() {
+                continue;
+            }
+            match self.find_successor(None, &turn.drained_hosts()).await {
+                Ok(to) if is_drained() && turn.name_successor(&to) => return to,
+                Err(why) if why != logged => {
+                    tracing::warn!("this host is drained and must stay the owner: {why}");
+                    logged = why;
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// The follower that is best fit to take over, or the one of that name if it is fit.
+    async fn find_successor(
+        &self,
+        wanted: Option<&str>,
+        drained: &BTreeSet<String>,
+    ) -> Result<String, String> {
         // A host that has just started or handed over reports that with its next beat.
         let deadline = Instant::now() + self.member.beat() * 2;
         let is_wanted = |name: &str| wanted.is_none_or(|wanted| wanted == name);
@@ -31,6 +90,10 @@ impl Front {
                 .iter()
                 .filter(|host| is_wanted(&host.identity.name))
             {
+                if drained.contains(&host.identity.name) {
+                    reasons.push(format!("host \"{}\" is drained", host.identity.name));
+                    continue;
+                }
                 match self.check_successor(&(*host).into()).await {
                     Ok(()) => return Ok(host.identity.name.clone()),
                     Err(why) => reasons.push(why),
@@ -87,15 +150,10 @@ impl Front {
         let under_way = || refused("the owner is changing already");
         let turn = self.turn().ok_or_else(under_way)?;
         let successor = self
-            .choose_successor(to)
+            .find_successor(to, &turn.drained_hosts())
             .await
             .map_err(|why| refused(&why))?;
-        let is_first = turn.successor.send_if_modified(|named| {
-            let is_first = named.is_none();
-            named.get_or_insert_with(|| successor.clone());
-            is_first
-        });
-        if !is_first {
+        if !turn.name_successor(&successor) {
             return Err(under_way());
         }
         self.until(|route| !route.has_turn(&turn)).await;

@@ -103,12 +103,13 @@ impl SharedHost<'_> {
         end_host(host, LAST_TASKS).await;
     }
 
-    /// Waits for a handover or a stop, and does all for it that needs no client to wait.
+    /// Waits for a handover, a stop or a drain, and does all for it that needs no client to wait.
     async fn prepare_handover(&self, turn: &Turn) {
         let named = tokio::select! {
             biased;
             name = turn.handover_asked() => Some(name),
             () = self.stop_asked() => None,
+            name = self.front.drain_due(turn) => Some(name),
         };
         let deadline = self.config.duration("shutdown-deadline");
         tracing::info!(?deadline, "giving the store up once its tasks have ended");
@@ -116,7 +117,7 @@ impl SharedHost<'_> {
         let _ = tokio::time::timeout(deadline, turn.finish_work()).await;
         let successor = match named {
             Some(name) => Ok(name),
-            None => self.front.choose_successor(None).await,
+            None => self.front.choose_successor(turn).await,
         };
         match successor {
             Ok(to) => {

@@ -1,6 +1,8 @@
 //! Machines that an operator has taken out. They are kept by name, so that a drain outlives the
 //! restart of a worker and of the manager.
 
+use std::collections::BTreeSet;
+
 use oncue_core::code::Code;
 use oncue_core::definition::nearest;
 use oncue_core::placement::HOST;
@@ -26,9 +28,14 @@ impl Manager {
         recovered: &Recovered,
     ) -> Result<(), ApiError> {
         if let Some(bytes) = find(recovered, RecordKind::Host, ROW) {
-            self.machines.drained = read(RecordKind::Host, ROW, bytes)?;
+            self.set_drained(read(RecordKind::Host, ROW, bytes)?);
         }
         Ok(())
+    }
+
+    fn set_drained(&mut self, drained: BTreeSet<String>) {
+        self.machines.seats.drained.send_replace(drained.clone());
+        self.machines.drained = drained;
     }
 
     /// Names of the hosts of a shared store; none if the store is this host's own.
@@ -64,7 +71,7 @@ impl Manager {
         let staged = Staged::write(vec![row(RecordKind::Host, ROW, &drained)]);
         Ok(staged.then(move |manager, now| {
             tracing::info!(machine = name, drained = on, "drain changed");
-            manager.machines.drained = drained;
+            manager.set_drained(drained);
             if on {
                 manager.machines.departures.remove(&name);
             }
