@@ -15,7 +15,7 @@ use crate::auth::identity::Right;
 pub(super) const NOTE: &str = "note";
 
 /// The sections of the navigation: address and name.
-const SECTIONS: [(&str, &str); 10] = [
+const SECTIONS: &[(&str, &str)] = &[
     ("/", "Overview"),
     ("/queues", "Queues"),
     ("/tasks", "Tasks"),
@@ -23,6 +23,7 @@ const SECTIONS: [(&str, &str); 10] = [
     ("/dead-letters", "Dead letters"),
     ("/schedules", "Schedules"),
     ("/ledger", "Ledger"),
+    ("/workers", "Workers"),
     ("/hosts", "Hosts"),
     ("/tokens", "Tokens"),
     ("/audit", "Audit"),
@@ -132,7 +133,7 @@ impl Frame {
 
     /// A frame with nothing of the host in it.
     pub(super) fn bare(section: &'static str, viewer: &Viewer) -> Self {
-        let sections = SECTIONS.into_iter();
+        let sections = SECTIONS.iter().copied();
         Self {
             section,
             sections: sections.filter(|it| viewer.may_open(it.0)).collect(),

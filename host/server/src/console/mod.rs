@@ -71,6 +71,7 @@ mod tasks;
 mod token_form;
 mod tokens;
 mod viewer;
+mod workers;
 
 pub(crate) use csrf::Csrf;
 pub(crate) use form::Form;
@@ -148,6 +149,7 @@ pub(crate) fn routes() -> Router<App> {
         )
         .route("/tokens/define/preview", post(token_form::preview))
         .route("/ledger", get(ledger::show))
+        .route("/workers", get(workers::show))
         .route("/hosts", get(hosts::show))
         .route("/audit", get(audit::show))
         .route(live::PATH, get(live::watch))

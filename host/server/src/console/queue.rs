@@ -86,6 +86,7 @@ fn said(name: &str) -> String {
         "circuit-closed" => "The target is up",
         "target-has-room" => "The target takes one more task",
         "within-rate" => "The rate allows a message",
+        "machine-fits" => "A machine fits",
         "process-serves" => "A process serves it",
         "resources" => "The resources are there",
         "not-in-process-elsewhere" => "No other host starts it",

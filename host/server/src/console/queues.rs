@@ -96,6 +96,7 @@ fn is_busy(reason: &str) -> bool {
 pub(super) fn tone_of(reason: &str) -> &'static str {
     match reason {
         "no-process"
+        | "no-worker"
         | "component-missing"
         | "component-quarantined"
         | "start-failed"

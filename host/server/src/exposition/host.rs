@@ -1,5 +1,5 @@
 //! The page about the whole host: sums over all queues. It has the same series however many queues
-//! there are; only processes and targets have series of their own, a bounded number of them.
+//! there are; only processes, targets and machines have series of their own, a bounded number.
 
 use std::fmt;
 
@@ -44,6 +44,7 @@ impl Collector for HostPage {
         self.tasks(&mut page)?;
         self.processes(&mut page)?;
         self.ledger(&mut page)?;
+        super::workers::encode(&mut page, &self.view.state.workers)?;
         self.targets(&mut page)?;
         self.store(&mut page)?;
         self.membership.encode(&mut page)?;

@@ -25,6 +25,7 @@ mod queues;
 mod rollouts;
 #[cfg(test)]
 mod tests;
+mod workers;
 
 pub(crate) use host::HostPage;
 pub(crate) use hosts::{Membership, of_member};

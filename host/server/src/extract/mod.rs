@@ -11,7 +11,7 @@ pub(crate) use body::Payload;
 pub(crate) use json::{Fields, without_bom};
 pub(crate) use misplaced::{NoBody, refuse_headers};
 pub(crate) use path::{
-    BackupPath, CheckPath, IdPath, PluginPath, ProcessPath, QueuePath, TargetPath, TaskPath,
-    TokenPath,
+    BackupPath, CheckPath, IdPath, MachinePath, PluginPath, ProcessPath, QueuePath, TargetPath,
+    TaskPath, TokenPath,
 };
 pub(crate) use query::Query;

@@ -69,6 +69,25 @@ name_path!(
     TargetPath(TargetName) = "target"
 );
 
+/// `{machine}`: the name of a worker, or of a host, which may have colons.
+#[derive(Debug)]
+pub(crate) struct MachinePath(pub(crate) String);
+
+impl<S: Send + Sync> FromRequestParts<S> for MachinePath {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let text = parameter(parts, state, "machine").await?;
+        match text
+            .replace(':', "-")
+            .parse::<oncue_core::names::WorkerName>()
+        {
+            Ok(_) => Ok(Self(text)),
+            Err(error) => Err(invalid("machine", error.fact())),
+        }
+    }
+}
+
 /// `{check}`: a check of the host's health.
 #[derive(Debug)]
 pub(crate) struct CheckPath(pub(crate) Check);

@@ -16,6 +16,7 @@ fn of_parameter(name: &str, path: &str) -> Option<Value> {
         "digest" => json!("cc98870281e6"),
         "id" | "message" => json!("00c0ffee0000000000000042"),
         "token" | "backup" => json!("00c0ffee00c0ffee00c0ffee00c0ffee"),
+        "machine" => json!("gpu-3"),
         "target" => json!("bank"),
         "to" => json!("mq-2"),
         "role" => json!("any"),

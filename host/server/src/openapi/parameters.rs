@@ -45,6 +45,7 @@ fn schema_of(name: &str, path: &str) -> Option<Object> {
         "oncue-priority" => number(0.0, Some(9.0)),
         "max" if path.starts_with("/metrics") => number(1.0, Some(MAX_METRICS)),
         "max" => number(1.0, Some(MAX_PAGE)),
+        "machine" => text("^[A-Za-z0-9._:-]{1,128}$"),
         "check" => word(Check::ALL.map(|(_, name)| name)),
         "outcome" => word(Outcome::ALL.map(Outcome::as_str)),
         "sort" => word(QueueSort::ALL.map(QueueSort::as_str)),

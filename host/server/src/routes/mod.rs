@@ -35,6 +35,7 @@ mod targets;
 pub(crate) mod tasks;
 mod triggering;
 mod units;
+mod workers;
 
 pub(crate) use host::Readiness;
 
@@ -58,6 +59,7 @@ fn all() -> OpenApiRouter<App> {
         .merge(triggering::routes())
         .merge(targets::routes())
         .merge(hosts::routes())
+        .merge(workers::routes())
         .merge(tasks::routes())
         .merge(host::routes())
         .merge(metrics::routes())

@@ -6,7 +6,7 @@ use crate::harness::Server;
 use crate::schema::Document;
 
 /// Every route of the API. The order is that of the formats' table.
-pub(crate) const ROUTES: [&str; 69] = [
+pub(crate) const ROUTES: [&str; 72] = [
     "GET /v1/queues",
     "PUT /v1/queues/{queue}",
     "GET /v1/queues/{queue}",
@@ -59,6 +59,9 @@ pub(crate) const ROUTES: [&str; 69] = [
     "GET /v1/alarms",
     "GET /v1/status",
     "GET /v1/ledger",
+    "GET /v1/workers",
+    "POST /v1/machines/{machine}/drain",
+    "DELETE /v1/machines/{machine}/drain",
     "GET /v1/hosts",
     "GET /v1/targets",
     "POST /v1/targets/{target}/probe",
@@ -88,6 +91,7 @@ pub(crate) fn filled(template: &str) -> String {
         .replace("{id}", &"0".repeat(24))
         .replace("{token}", &"0".repeat(32))
         .replace("{backup}", "nowhere")
+        .replace("{machine}", "nowhere")
         .replace("{check}", "store")
         .replace("{task}", "66")
 }

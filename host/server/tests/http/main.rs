@@ -27,6 +27,7 @@ mod lease_races;
 mod leases;
 mod lineage;
 mod listener;
+mod machines;
 mod messages;
 mod origins;
 mod pages;

@@ -223,6 +223,19 @@ pub(super) const TABLE: &[Rule] = &[
     change("POST", "/v1/resume", Everywhere(Operate), "host-resume"),
     look("/v1/status", Everywhere(Observe)),
     look("/v1/ledger", Everywhere(Observe)),
+    look("/v1/workers", Everywhere(Observe)),
+    change(
+        "POST",
+        "/v1/machines/{machine}/drain",
+        Everywhere(Operate),
+        "machine-drain",
+    ),
+    change(
+        "DELETE",
+        "/v1/machines/{machine}/drain",
+        Everywhere(Operate),
+        "machine-undrain",
+    ),
     look("/v1/hosts", Everywhere(Observe)),
     look("/v1/targets", Everywhere(Observe)),
     change(

@@ -1,0 +1,63 @@
+//! The machines that run tasks. Only those that are connected have series of their own.
+
+use std::fmt;
+
+use oncue_core::placement::HOST;
+use oncue_manager::contract::worker::{WorkerState, WorkerView};
+
+use super::MetricsPage;
+
+/// A family with a series for each machine: its name, what it tells, where it stands.
+type Family = (&'static str, &'static str, fn(&WorkerView) -> u64);
+
+const GAUGES: [Family; 6] = [
+    ("oncue_worker_tasks", "Tasks in process", |it| it.running),
+    ("oncue_worker_threads", "Threads for tasks", |it| {
+        it.threads.into()
+    }),
+    ("oncue_worker_slots", "Task slots", |it| it.capacity.slots),
+    ("oncue_worker_memory_bytes", "Memory for tasks", |it| {
+        it.capacity.memory
+    }),
+    (
+        "oncue_worker_memory_reserved_bytes",
+        "Memory that tasks hold",
+        |it| it.reserved.memory,
+    ),
+    (
+        "oncue_worker_troubles",
+        "Refused plugins and failing starts",
+        |it| it.troubles.len() as u64,
+    ),
+];
+
+const COUNTERS: [Family; 2] = [
+    ("oncue_worker_exchanges", "Requests of a worker", |it| {
+        it.exchanges
+    }),
+    (
+        "oncue_worker_messages",
+        "Calls that a worker has reported",
+        |it| it.messages,
+    ),
+];
+
+pub(super) fn encode(page: &mut MetricsPage<'_>, all: &[WorkerView]) -> fmt::Result {
+    let workers = || all.iter().filter(|it| it.name != HOST);
+    let states = WorkerState::ALL.map(|state| {
+        let count = workers().filter(|it| it.state == state).count();
+        (state.as_str(), count as u64)
+    });
+    page.gauges("oncue_workers", "Workers by state", "state", states)?;
+    for (name, help, value) in GAUGES {
+        let connected = all.iter().filter(|it| it.connected);
+        let series = connected.map(|it| (it.name.as_str(), value(it)));
+        page.gauges(name, help, "worker", series)?;
+    }
+    for (name, help, value) in COUNTERS {
+        let connected = workers().filter(|it| it.connected);
+        let series = connected.map(|it| (it.name.as_str(), value(it)));
+        page.counters(name, help, "worker", series)?;
+    }
+    Ok(())
+}
