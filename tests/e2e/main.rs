@@ -18,6 +18,7 @@ mod damage;
 mod dev;
 mod disk;
 mod document;
+mod drain;
 mod empty_replies;
 mod export;
 mod fairness;

@@ -13,6 +13,7 @@ use serde_json::json;
 use super::database::Database;
 use super::forwarding::{LONG_LEASE, address};
 use super::hosts::{self, is_owner, join};
+use crate::drain::says;
 use crate::host::{Dirs, Host, oncue};
 use crate::wait::{holds_within, until};
 
@@ -202,6 +203,25 @@ fn a_handover_is_refused_with_its_reason_when_nobody_can_take_over() {
     assert_eq!(oncue(&a, &["handover", "--to", "a"]).0, 0);
     join(&home, &database.url(), "b", &[]).kill();
     refused(&a, &[], "host \"b\" cannot");
+}
+
+#[test]
+fn a_drained_host_hands_over_and_owns_again_only_when_no_other_can() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (_homes, [a, b]) = hosts::start(&database.url(), &LONG_LEASE);
+    says(&a, "drain a", 0, "can be switched off");
+    assert!(is_owner(&b));
+    says(&a, "workers", 0, "host \"a\" is drained");
+    until("a fit follower", || {
+        oncue(&b, &["handover"]).2.contains("host \"a\" is drained")
+    });
+    says(&a, "drain b --wait 0s", 1, "no host that is not drained");
+    says(&a, "drain a --undo", 0, "");
+    until("the waiting drain", || is_owner(&a));
+    a.stop();
+    until("the last resort", || is_owner(&b));
 }
 
 #[test]

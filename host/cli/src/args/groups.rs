@@ -13,10 +13,13 @@ const GROUPS: [(&str, &str); 6] = [
     ),
     (
         "See what happens",
-        "status top explain alarms hosts tasks task logs ledger check",
+        "status top explain alarms hosts workers tasks task logs ledger check",
     ),
     ("Write handlers", "new dev run test replay wit"),
-    ("Run a host", "serve handover config doctor token audit"),
+    (
+        "Run a host",
+        "serve handover drain config doctor token audit",
+    ),
     ("Protect data", "backup restore verify repair"),
 ];
 

@@ -12,6 +12,7 @@ pub(crate) mod definitions;
 #[cfg(feature = "demo")]
 pub(crate) mod demo;
 pub(crate) mod dev;
+pub(crate) mod drain;
 pub(crate) mod files;
 mod groups;
 pub(crate) mod messages;
@@ -265,6 +266,11 @@ pub(crate) enum Command {
     Alarms,
     /// Show who owns the store, who could take over, and the last take-overs
     Hosts,
+    /// List the machines that run tasks: their room, versions, labels, and what they run
+    Workers,
+    /// Take a worker or a host out, and wait until it can be switched off
+    #[command(after_long_help = drain::EXAMPLES)]
+    Drain(drain::DrainArgs),
     /// Make, list and revoke the tokens of a data directory
     #[command(subcommand, after_long_help = token::EXAMPLES)]
     Token(token::TokenCommand),

@@ -84,6 +84,9 @@ pub(crate) struct ServeArgs {
     /// Threads that run tasks [default: one for each core]
     #[arg(long, value_name = "NUMBER")]
     workers: Option<String>,
+    /// What a process can ask of this host with runs-on, between commas [default: none]
+    #[arg(long, value_name = "LABELS")]
+    labels: Option<String>,
     /// How long a stopping host lets its tasks end [default: 30s]
     #[arg(long, value_name = "TIME")]
     shutdown_deadline: Option<String>,
@@ -188,6 +191,7 @@ impl ServeArgs {
             ("fuel", self.fuel.clone()),
             ("slots", self.slots.clone()),
             ("workers", self.workers.clone()),
+            ("labels", self.labels.clone()),
             ("shutdown-deadline", self.shutdown_deadline.clone()),
             ("plugin-settle", self.plugin_settle.clone()),
             ("plugin-rescan", self.plugin_rescan.clone()),

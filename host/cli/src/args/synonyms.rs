@@ -15,7 +15,7 @@ const VERBS: [&str; 8] = [
 ];
 
 /// A command, and what people type for it. A word in capitals stands for the rest of the line.
-const COMMANDS: [(&str, &[&str]); 20] = [
+const COMMANDS: [(&str, &[&str]); 22] = [
     (
         "browse QUEUE",
         &[
@@ -66,6 +66,8 @@ const COMMANDS: [(&str, &[&str]); 20] = [
     ("new NAME", &["init", "plugin new"]),
     ("check ready", &["health", "ping"]),
     ("backup FILE", &["dump", "snapshot", "save"]),
+    ("workers", &["nodes", "machines"]),
+    ("drain MACHINE", &["cordon"]),
     ("status", &["info"]),
     ("--version", &["version"]),
 ];

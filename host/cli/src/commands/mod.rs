@@ -14,6 +14,7 @@ mod config;
 mod dead_letters;
 pub(crate) mod definitions;
 pub(crate) mod doctor;
+mod drain;
 mod explain;
 mod export;
 mod failures;
@@ -42,6 +43,7 @@ mod token;
 mod top;
 mod trigger;
 mod verify;
+mod workers;
 
 use oncue_authors::handler_tests;
 use oncue_terminal::exit::Failure;
@@ -130,6 +132,8 @@ fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
         Command::Doctor(args) => doctor::run(context, cli, args),
         Command::Alarms => alarms::run(context),
         Command::Hosts => hosts::run(context),
+        Command::Workers => workers::run(context),
+        Command::Drain(args) => drain::run(context, args),
         Command::Wit(args) => oncue_authors::commands::wit::run(&context.screen, args),
         Command::Completions(args) => shell::completions(context, args),
         Command::Man(args) => shell::man(context, args),

@@ -139,11 +139,10 @@ fn facts(task: &Value) -> Table {
     let measured = |path: &str| number(path).filter(|_| is_whole);
     fact("queue", plain(at(task, "queue")));
     fact("process", plain(at(task, "process")));
+    fact("worker", plain(at(task, "worker")));
     let plugin = plain(at(task, "plugin"));
-    fact(
-        "plugin",
-        format!("{plugin} {}", short_digest(&plain(at(task, "digest")))),
-    );
+    let digest = plain(at(task, "digest"));
+    fact("plugin", format!("{plugin} {}", short_digest(&digest)));
     fact("steps", plain(at(task, "steps")));
     fact(
         "started",

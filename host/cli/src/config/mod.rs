@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use oncue_core::code::Code;
 use oncue_core::definition::{Raw, nearest};
+use oncue_core::names::Label;
 use oncue_core::text::read_text;
 use oncue_terminal::exit::Failure;
 
@@ -266,6 +267,10 @@ impl Config {
         Some(self.text(name)).filter(|text| !text.is_empty())
     }
 
+    pub(crate) fn labels(&self) -> std::collections::BTreeSet<Label> {
+        settings::read_labels(self.text("labels")).expect("they were read once")
+    }
+
     pub(crate) fn is_on(&self, name: &str) -> bool {
         matches!(self.value(name), Value::Switch(true))
     }
@@ -326,6 +331,10 @@ fn read_file(file: &File, faults: &mut Vec<String>) -> std::collections::BTreeMa
         match value {
             Raw::Text(_) | Raw::Integer(_) | Raw::Boolean(_) => {
                 found.insert(name, value.to_string());
+            }
+            Raw::List(labels) if name == "labels" => {
+                let labels: Vec<_> = labels.iter().map(ToString::to_string).collect();
+                found.insert(name, labels.join(","));
             }
             // It may hold a password.
             _ if name == "store" => faults.push(format!("\"store\" (file {path}) must be a URL")),
@@ -442,6 +451,7 @@ mod tests {
             match resolved.setting.kind {
                 SettingKind::Text
                 | SettingKind::OptionalText
+                | SettingKind::Labels
                 | SettingKind::Address
                 | SettingKind::Word(_)
                 | SettingKind::Share => {

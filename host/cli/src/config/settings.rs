@@ -1,5 +1,9 @@
 //! Every setting of the host and of the commands, in one list, and how its value is read.
 
+use std::collections::BTreeSet;
+
+use oncue_core::names::Label;
+use oncue_core::placement::{HOST, MAX_LABELS, WORKER};
 use oncue_core::quantity::{parse_millis, parse_size};
 
 /// The word for a value that the host measures for itself.
@@ -12,6 +16,8 @@ pub(crate) enum SettingKind {
     Text,
     /// A text; empty is none.
     OptionalText,
+    /// Labels between commas.
+    Labels,
     /// `HOST:PORT`.
     Address,
     /// One of these words.
@@ -126,6 +132,12 @@ pub(crate) const SETTINGS: &[Setting] = &[
         AUTO,
         SettingKind::SizeOrAuto,
         "Threads that run tasks. auto: one for each core.",
+    ),
+    setting(
+        "labels",
+        "",
+        SettingKind::Labels,
+        "What runs-on can ask of this machine, between commas.",
     ),
     setting(
         "shutdown-deadline",
@@ -316,6 +328,7 @@ pub(super) fn read(kind: SettingKind, text: &str) -> Result<Value, String> {
     match kind {
         SettingKind::Text if text.is_empty() => Err("use a text that is not empty".to_owned()),
         SettingKind::Text | SettingKind::OptionalText => Ok(Value::Text(text.to_owned())),
+        SettingKind::Labels => read_labels(text).map(|_| Value::Text(text.to_owned())),
         SettingKind::Address => {
             let port = text.rsplit_once(':').filter(|(host, _)| !host.is_empty());
             match port.map(|(_, port)| port.parse::<u16>()) {
@@ -348,5 +361,18 @@ pub(super) fn read(kind: SettingKind, text: &str) -> Result<Value, String> {
             "false" | "0" => Ok(Value::Switch(false)),
             _ => Err("use true or false".to_owned()),
         },
+    }
+}
+
+pub(super) fn read_labels(text: &str) -> Result<BTreeSet<Label>, String> {
+    let read = |word| match word {
+        HOST | WORKER => Err(format!("\"{word}\" is built in, so remove it")),
+        _ => Label::new(word).map_err(|error| format!("a label {}", error.fact())),
+    };
+    let words = text.split(',').map(str::trim).filter(|it| !it.is_empty());
+    let labels = words.map(read).collect::<Result<BTreeSet<_>, _>>()?;
+    match labels.len() {
+        0..=MAX_LABELS => Ok(labels),
+        _ => Err(format!("use at most {MAX_LABELS} labels")),
     }
 }

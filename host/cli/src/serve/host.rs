@@ -125,6 +125,7 @@ pub(super) fn start_on(
         headroom: Some(Box::new(machine::headroom())),
         retention: retention(config),
         awaits_plugins: true,
+        labels: config.labels(),
         ignores_runs_on: home.is_dev,
         ..given
     };

@@ -1,0 +1,91 @@
+//! `drain`: takes a machine out, and waits until nothing depends on it.
+
+use std::time::{Duration, Instant};
+
+use oncue_core::placement::HOST;
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::values::{at, items};
+use serde_json::Value;
+
+use super::{Context, done, workers};
+use crate::args::drain::DrainArgs;
+use crate::client::Request;
+
+/// The time between two looks.
+const PAUSE: Duration = Duration::from_millis(250);
+
+pub(super) fn run(context: &Context, args: &DrainArgs) -> Result<(), Failure> {
+    let name = args.machine.as_str();
+    let path = ["machines", name, "drain"];
+    if args.undo {
+        let answer = context.client.ask(Request::delete(&path))?;
+        return done(context, &answer, &format!("\"{name}\" is taken back in"));
+    }
+    let answer = context.client.ask(Request::post(&path))?;
+    let view = wait(context, name, Duration::from_millis(args.wait))?;
+    let mut machines = items(at(&view, "workers")).iter();
+    if !machines.any(|machine| at(machine, "state") == "ready") {
+        context
+            .screen
+            .say("no machine is left to run tasks: messages will wait");
+    }
+    let sentence = match name {
+        HOST => "the host runs no tasks; it goes on serving its queues".to_owned(),
+        _ => format!("\"{name}\" is drained and can be switched off"),
+    };
+    done(context, &answer, &sentence)
+}
+
+/// The machines, once that one is out.
+fn wait(context: &Context, name: &str, limit: Duration) -> Result<Value, Failure> {
+    let (begun, mut said) = (Instant::now(), String::new());
+    loop {
+        // In this order: only an owner that serves answers the second.
+        let hosts = context.client.ask(Request::get(&["hosts"]))?;
+        let view = context.client.ask(Request::get(&["workers"]))?;
+        let Some(obstacle) = obstacle(name, &view, &hosts)? else {
+            return Ok(view);
+        };
+        if begun.elapsed() >= limit {
+            let fact = format!(
+                "\"{name}\" is not drained yet: {obstacle}; the drain goes on, so run this again, \
+                 or end it with --undo"
+            );
+            return Err(Failure::new(Exit::Failed, fact));
+        }
+        if obstacle != said {
+            context.screen.say(&format!("waiting: {obstacle}"));
+            said = obstacle;
+        }
+        std::thread::sleep(PAUSE);
+    }
+}
+
+/// What still depends on the machine. A worker and a host may share its name.
+fn obstacle(name: &str, view: &Value, hosts: &Value) -> Result<Option<String>, Failure> {
+    let drained_hosts = items(at(view, "drained-hosts"));
+    let is_host = drained_hosts.iter().any(|host| host == name);
+    let mut all = items(at(view, "workers")).iter();
+    let worker = all
+        .find(|it| at(it, "name") == name)
+        .unwrap_or(&Value::Null);
+    if at(worker, "state") == "draining" {
+        return Ok(Some(format!("it runs {}", workers::tasks(worker))));
+    }
+    if !is_host && at(worker, "state") != "drained" {
+        let fact = format!("the drain of \"{name}\" was undone meanwhile; see \"oncue audit\"");
+        return Err(Failure::new(Exit::Failed, fact));
+    }
+    let owner = at(hosts, "owner").as_str();
+    if !is_host || owner.is_some_and(|owner| owner != name) {
+        return Ok(None);
+    }
+    let can_succeed = |host: &Value| {
+        at(host, "can-take-over") == true && !drained_hosts.contains(at(host, "name"))
+    };
+    let obstacle = match owner.is_none() || items(at(hosts, "hosts")).iter().any(can_succeed) {
+        true => "it has not handed the store over yet",
+        false => "it owns the store, and no host that is not drained can take over",
+    };
+    Ok(Some(obstacle.to_owned()))
+}
