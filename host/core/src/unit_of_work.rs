@@ -54,6 +54,8 @@ pub struct Unit {
     /// The units that it follows, if it was made before they were known to be durable: it is
     /// applied only if all of them were.
     pub chain: Option<Chain>,
+    /// What a queue brings along from another store.
+    pub adopted: Option<Box<Adopted>>,
 }
 
 impl Unit {
@@ -183,6 +185,30 @@ pub struct IdempotencyKey {
     pub body_digest: Option<[u8; 32]>,
     /// Until when the store remembers it.
     pub until: Timestamp,
+}
+
+/// An idempotency key, and the message that was put under it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UsedKey {
+    pub key: IdempotencyKey,
+    pub id: MessageId,
+}
+
+/// What puts cannot express of a queue that comes from another store.
+#[derive(Clone, Debug, Default)]
+pub struct Adopted {
+    /// One for each of the unit's puts, in their order. It replaces the put's `due`.
+    pub pasts: Vec<Past>,
+    /// They replace keys of the same text. Those of an undefined queue are dropped.
+    pub keys: Vec<(QueueName, UsedKey)>,
+}
+
+/// What has happened to a message in another store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Past {
+    pub attempts: Attempts,
+    pub waits: Option<(Wait, Timestamp)>,
+    pub is_parked: bool,
 }
 
 /// A state key that the unit read.

@@ -37,7 +37,9 @@ use oncue_core::message::{Body, Message, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, RecordKind, Revision, Unit, Wait};
+use oncue_core::unit_of_work::{
+    Chain, LeaseToken, OwnerId, RecordKind, Revision, Unit, UsedKey, Wait,
+};
 
 use backup::Snapshot;
 pub use commit::{Commit, CommitAnswer};
@@ -181,6 +183,24 @@ pub trait Store: Send + Sync + 'static {
         key: &str,
         now: Timestamp,
     ) -> Result<Option<KnownKey>, StoreError>;
+
+    /// The first `max` messages by arrival at one moment, whatever their state, expired or not.
+    /// Their bodies have at most `max_bytes` together; a larger one comes alone.
+    ///
+    /// # Errors
+    /// A failed read.
+    fn earliest(
+        &self,
+        queue: &QueueName,
+        max: usize,
+        max_bytes: u64,
+    ) -> Result<Vec<Browsed>, StoreError>;
+
+    /// Up to `max` idempotency keys of a queue after `after`, in order. Some may have ended.
+    ///
+    /// # Errors
+    /// A failed read.
+    fn keys(&self, queue: &QueueName, after: &str, max: usize) -> Result<Vec<UsedKey>, StoreError>;
 
     /// The present value of a state key.
     ///

@@ -16,7 +16,7 @@ use oncue_core::message::{Body, Message, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::queue::model::{self, LaidOut, Model, Over, Selection, State, Want};
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, Revision, Unit};
+use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, Revision, Unit, UsedKey};
 
 use crate::adaptive::AdaptiveMutex;
 use crate::backup::Snapshot;
@@ -319,6 +319,27 @@ impl Store for MemoryStore {
     ) -> Result<Option<KnownKey>, StoreError> {
         let known = self.look(|model| model.key(queue, key, now));
         Ok(known.map(|(id, body_digest)| KnownKey { id, body_digest }))
+    }
+
+    fn earliest(
+        &self,
+        queue: &QueueName,
+        max: usize,
+        max_bytes: u64,
+    ) -> Result<Vec<Browsed>, StoreError> {
+        let mut bytes = 0;
+        Ok(self.run(|model| {
+            let all = model.earliest(queue, max).into_iter().enumerate();
+            let fitting = all.take_while(|(index, (message, _))| {
+                bytes += message.body.len();
+                *index == 0 || bytes <= max_bytes
+            });
+            fitting.map(|(_, found)| browsed(found)).collect()
+        }))
+    }
+
+    fn keys(&self, queue: &QueueName, after: &str, max: usize) -> Result<Vec<UsedKey>, StoreError> {
+        Ok(self.look(|model| model.keys(queue, after, max)))
     }
 
     fn state(&self, namespace: &str, key: &str) -> Result<Option<(Bytes, Revision)>, StoreError> {

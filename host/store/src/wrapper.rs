@@ -7,7 +7,7 @@ use bytes::Bytes;
 use oncue_core::message::{Body, Message, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, Revision, Unit};
+use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, Revision, Unit, UsedKey};
 
 use crate::backup::Snapshot;
 use crate::{
@@ -170,6 +170,19 @@ impl<W: Wrapper> Store for W {
         now: Timestamp,
     ) -> Result<Option<KnownKey>, StoreError> {
         readable(self)?.key(queue, key, now)
+    }
+
+    fn earliest(
+        &self,
+        queue: &QueueName,
+        max: usize,
+        max_bytes: u64,
+    ) -> Result<Vec<Browsed>, StoreError> {
+        readable(self)?.earliest(queue, max, max_bytes)
+    }
+
+    fn keys(&self, queue: &QueueName, after: &str, max: usize) -> Result<Vec<UsedKey>, StoreError> {
+        readable(self)?.keys(queue, after, max)
     }
 
     fn state(&self, namespace: &str, key: &str) -> Result<Option<(Bytes, Revision)>, StoreError> {

@@ -53,6 +53,7 @@
 //! - A put with a delay that is over at its put time (`due <= put_time`) has none.
 //! - Each commit has the next number, also an empty one.
 
+mod adoption;
 mod browsing;
 mod contents;
 mod due;

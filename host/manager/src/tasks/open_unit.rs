@@ -286,6 +286,7 @@ impl OpenUnit {
             records: Vec::new(),
             task: None,
             keep_tasks: None,
+            adopted: None,
             key_taken_is_conflict: true,
             chain: None,
             refuse_when_busy: false,

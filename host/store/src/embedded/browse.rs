@@ -357,7 +357,7 @@ fn section_of(state: MessageState) -> Section {
 
 /// An index by queue, priority and sequence.
 #[derive(Clone, Copy)]
-enum ByLane {
+pub(super) enum ByLane {
     Ready,
     Requeued,
     Member,
@@ -366,7 +366,7 @@ enum ByLane {
 }
 
 impl ByLane {
-    fn space(self) -> Space {
+    pub(super) fn space(self) -> Space {
         match self {
             Self::Ready => Space::Ready,
             Self::Requeued => Space::Requeued,
@@ -376,7 +376,7 @@ impl ByLane {
         }
     }
 
-    fn key(self, number: QueueNo, (inverse, sequence): Spot) -> Key {
+    pub(super) fn key(self, number: QueueNo, (inverse, sequence): Spot) -> Key {
         let priority = MAX_PRIORITY.saturating_sub(inverse);
         match self {
             Self::Ready | Self::Requeued | Self::Parked => {

@@ -26,6 +26,7 @@
 //! Refuses to do: decide anything about messages. Neighbour: `oncue_core::queue::model`, whose
 //! rules it follows.
 
+mod adoption;
 mod apply;
 mod archive;
 mod base;

@@ -14,7 +14,7 @@ use oncue_core::message::{Attempts, DeadLetter, Header, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
 use oncue_core::unit_of_work::{
-    Disposition, IdempotencyKey, OwnerId, Put, Receipt, RecordChange, RecordKind, Revision,
+    Disposition, IdempotencyKey, OwnerId, Past, Put, Receipt, RecordChange, RecordKind, Revision,
     StateWrite, Unit, Wait,
 };
 
@@ -209,8 +209,12 @@ impl Batch {
             };
             self.plan_settle(held, settle.disposition, to);
         }
+        let mut puts = unit.puts;
+        if let Some(adopted) = unit.adopted {
+            self.plan_adopted(index, *adopted, std::mem::take(&mut puts), &checked.answers);
+        }
         let mut encoded = encoded.into_iter();
-        for (put, answer) in unit.puts.into_iter().zip(&checked.answers) {
+        for (put, answer) in puts.into_iter().zip(&checked.answers) {
             let encoded = encoded.next().flatten();
             if !answer.repeated {
                 let number = self
@@ -218,7 +222,7 @@ impl Batch {
                     .expect("the check has found the queue");
                 match uncommitted {
                     Some(owner) => self.defer(put, number, owner),
-                    None => self.plan_put(put, number, encoded),
+                    None => self.plan_put(put, number, encoded, None),
                 }
             }
         }
@@ -261,7 +265,7 @@ impl Batch {
         let mut deferred = std::mem::take(&mut self.deferred);
         for (_, Deferred { put, queue, .. }) in deferred.drain() {
             *self.depths.entry(queue).or_default() -= 1;
-            self.plan_put(put, queue, None);
+            self.plan_put(put, queue, None, None);
         }
         self.deferred = deferred;
     }
@@ -402,7 +406,13 @@ impl Batch {
         });
     }
 
-    fn plan_put(&mut self, put: Put, number: QueueNo, encoded: Option<Encoded>) {
+    pub(super) fn plan_put(
+        &mut self,
+        put: Put,
+        number: QueueNo,
+        encoded: Option<Encoded>,
+        past: Option<&Past>,
+    ) {
         let mut header = put.header;
         header.size = put.body.len() as u64;
         let id = header.id;
@@ -415,12 +425,15 @@ impl Batch {
             }
             _ => Location::Free,
         };
-        let placement = Placement {
+        let mut placement = Placement {
             location,
             attempts: Attempts::default(),
             placed: location != Location::Free,
             dead: put.dead_letter.is_some(),
         };
+        if let Some(past) = past {
+            placement.adopt(past);
+        }
         *self.depths.entry(number).or_default() += 1;
         self.ids.insert(id.sequence.0);
         self.bytes += header.size;
@@ -447,12 +460,8 @@ impl Batch {
         }
         self.plan_enter(&facts, &placement);
         self.plan_dead_letter(facts.sequence, put.dead_letter.as_deref().map(Some), false);
-        let is_plain = parts == 0 && location == Location::Free && !placement.dead;
-        let cached = if is_plain {
-            MessageCache::of(header, row)
-        } else {
-            None
-        };
+        let is_plain = parts == 0 && !placement.placed && !placement.dead;
+        let cached = is_plain.then(|| MessageCache::of(header, row)).flatten();
         self.effects.push(Effect::Put {
             facts,
             placement,
@@ -460,7 +469,13 @@ impl Batch {
         });
     }
 
-    fn plan_key(&mut self, queue: QueueNo, key: IdempotencyKey, id: MessageId, durable: bool) {
+    pub(super) fn plan_key(
+        &mut self,
+        queue: QueueNo,
+        key: IdempotencyKey,
+        id: MessageId,
+        durable: bool,
+    ) {
         let row_key = layout::dedup(queue, &key.key);
         let row = DedupRow {
             id,

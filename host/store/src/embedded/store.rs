@@ -7,7 +7,7 @@ use bytes::Bytes;
 use oncue_core::message::{Body, Message, MessageId, Sequence};
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, Revision, Unit};
+use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, Revision, Unit, UsedKey};
 
 use super::codec::{self, Address};
 use super::committer::{QueuedUnit, weight};
@@ -258,6 +258,19 @@ impl Store for EmbeddedStore {
                 body_digest: row.digest,
             }))
         })
+    }
+
+    fn earliest(
+        &self,
+        queue: &QueueName,
+        max: usize,
+        max_bytes: u64,
+    ) -> Result<Vec<Browsed>, StoreError> {
+        self.with(|engine, index| index.earliest(engine, queue, max, max_bytes))
+    }
+
+    fn keys(&self, queue: &QueueName, after: &str, max: usize) -> Result<Vec<UsedKey>, StoreError> {
+        self.with(|engine, index| index.used_keys(engine, queue, after, max))
     }
 
     fn state(&self, namespace: &str, key: &str) -> Result<Option<(Bytes, Revision)>, StoreError> {

@@ -19,6 +19,7 @@
 mod draft;
 mod rig;
 
+mod adoption;
 mod agreement;
 mod bodies;
 mod browsing;
@@ -57,6 +58,10 @@ macro_rules! tests {
 macro_rules! contract {
     ($harness:expr) => {
         tests! { $harness;
+            adoption:
+                the_earliest_come_by_arrival_whatever_their_state,
+                adopted_messages_keep_their_attempts_and_waits,
+                keys_are_listed_in_pages_and_adopted;
             agreement:
                 model_and_store_agree;
             order:

@@ -4,13 +4,13 @@ use super::contents::Remembered;
 use super::entry::{Location, MessageEntry};
 use super::laid_out::{LaidOut, LaidPut};
 use super::{KnownKey, Model, TASK_ROWS_MAX_BYTES};
-use crate::message::{Attempts, Sequence};
+use crate::message::{Attempts, MessageId, Sequence};
 use crate::names::QueueName;
 use crate::queue::checks::{Lookup, RefusedUnit, check_unit};
 use crate::time::Timestamp;
 use crate::unit_of_work::{
-    Disposition, KeepTasks, OwnerId, Receipt, RecordChange, RecordKind, Revision, Settle,
-    StateRead, StateWrite, TaskRow, Unit,
+    Disposition, IdempotencyKey, KeepTasks, OwnerId, Receipt, RecordChange, RecordKind, Revision,
+    Settle, StateRead, StateWrite, TaskRow, Unit,
 };
 
 impl Lookup for &Model {
@@ -84,6 +84,9 @@ impl Model {
         }
         for settle in laid.unit.settles.drain(..) {
             laid.gone.extend(self.settle(settle));
+        }
+        if let Some(adopted) = laid.unit.adopted.take() {
+            self.adopt(*adopted, &mut laid.puts);
         }
         for (put, answer) in laid.puts.drain(..).zip(&laid.answers) {
             if !answer.repeated {
@@ -180,15 +183,19 @@ impl Model {
     fn store(&mut self, put: LaidPut) {
         let id = put.id();
         if let Some(key) = put.key {
-            let known = Remembered {
-                stands_for: (id, key.body_digest),
-                until: key.until,
-            };
-            self.key_ends
-                .insert((key.until, put.queue.clone(), key.key.clone()));
-            self.contents(&put.queue).keys.insert(key.key, known);
+            self.remember(&put.queue, key, id);
         }
         self.set_down(&put.queue, put.entry);
+    }
+
+    pub(super) fn remember(&mut self, queue: &QueueName, key: IdempotencyKey, id: MessageId) {
+        let known = Remembered {
+            stands_for: (id, key.body_digest),
+            until: key.until,
+        };
+        self.key_ends
+            .insert((key.until, queue.clone(), key.key.clone()));
+        self.contents(queue).keys.insert(key.key, known);
     }
 
     fn write_state(&mut self, write: StateWrite) {
