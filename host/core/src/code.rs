@@ -73,6 +73,16 @@ codes! {
     // Queues and messages.
     /// No queue of that name is defined.
     UnknownQueue = "unknown-queue", Absent;
+    /// The queue's home is another queue manager, and this is not forwarded.
+    HomeElsewhere = "home-elsewhere", Conflict;
+    /// The queue's home cannot be reached, and nothing was done.
+    HomeUnreachable = "home-unreachable", Unavailable;
+    /// Queue managers disagree on the queue's home.
+    HomeDisputed = "home-disputed", Conflict;
+    /// The queue is moving to another home, and nothing was done.
+    QueueMoving = "queue-moving", Unavailable;
+    /// The queue cannot move to that home as things are.
+    MoveRefused = "move-refused", Conflict;
     /// The queue holds as many messages as its max-depth allows.
     QueueFull = "queue-full", Refused;
     /// The queue still holds messages and may not be deleted without force.

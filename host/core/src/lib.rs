@@ -18,6 +18,7 @@ pub mod definition;
 pub mod escape;
 pub mod failing;
 pub mod fairness;
+pub mod home;
 pub mod lineage;
 pub mod message;
 pub mod names;

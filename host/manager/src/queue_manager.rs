@@ -276,6 +276,7 @@ impl Manager {
             host_alarms: std::collections::BTreeMap::new(),
             store_state: crate::scheduler::store_state::StoreState::default(),
             alarm_queues: crate::scheduler::alarm_queues::AlarmQueues::default(),
+            homes: crate::scheduler::homes::HomeTable::default(),
             targets: crate::scheduler::targets::Targets::default(),
             schedules: crate::scheduler::schedules::Schedules::default(),
             transmissions: crate::scheduler::channels::Transmissions::default(),

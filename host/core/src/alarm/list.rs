@@ -96,6 +96,12 @@ alarms! {
     /// A channel's tries have failed for a minute.
     ChannelRetrying = "channel-retrying",
         "oncue explain {name} says why; its messages wait, and it goes on by itself";
+    /// A move to another home has not got on for a minute.
+    MoveStalled = "move-stalled",
+        "ask oncue queue home {name} at the old home; mend what it names, or cancel the move";
+    /// Another queue manager holds a queue whose home is this one.
+    HomeDisputed = "home-disputed",
+        "choose one home, and run oncue queue move {name} --to HOME --force at the other";
     /// The owner of a shared store cannot reach its database.
     DatabaseUnreachable = "database-unreachable",
         "check the database and the network; hosts go on by themselves when it answers";
@@ -140,6 +146,7 @@ impl Alarm {
             self,
             Self::HeldByError
                 | Self::ParkedMessage
+                | Self::HomeDisputed
                 | Self::ChannelStopped
                 | Self::Quarantined
                 | Self::StoreStopped
@@ -178,6 +185,8 @@ impl Alarm {
             Self::DeadLetter => 1 << 7,
             Self::ScheduleRefused => 1 << 8,
             Self::ScheduleUnserved => 1 << 9,
+            Self::MoveStalled => 1 << 12,
+            Self::HomeDisputed => 1 << 13,
             Self::NoWorker => 1 << 10,
             Self::ChannelStopped => 1 << 11,
             Self::ChannelRetrying => 1 << 12,

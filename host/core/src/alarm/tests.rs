@@ -96,6 +96,8 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "worker-lost",
             "channel-stopped",
             "channel-retrying",
+            "move-stalled",
+            "home-disputed",
             "database-unreachable",
             "no-follower",
             "host-lagging",

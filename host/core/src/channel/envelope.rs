@@ -11,6 +11,7 @@ pub const TARGET: &str = "oncue-transmit-to";
 const GROUP: &str = "oncue-transmit-group";
 /// Milliseconds from the put time.
 const DELAY: &str = "oncue-transmit-delay";
+const KEY: &str = "oncue-transmit-key";
 
 /// What an envelope says beside the header.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,6 +19,8 @@ pub struct Envelope {
     /// With its manager.
     pub to: QueueName,
     pub due: Option<Timestamp>,
+    /// The idempotency key, if the target is to know it.
+    pub key: Option<String>,
 }
 
 /// Addresses a put to a queue of another manager.
@@ -39,6 +42,15 @@ pub fn seal(put: &mut Put, to: &QueueName) {
     }
 }
 
+/// Lets the idempotency key of a sealed put travel with it.
+pub fn enclose_key(put: &mut Put) {
+    let key = put
+        .key
+        .as_ref()
+        .map(|key| (KEY.to_owned(), key.key.clone()));
+    put.header.properties.extend(key);
+}
+
 /// Where a message on a transmission queue goes, if it has an envelope.
 #[must_use]
 pub fn target(header: &Header) -> Option<QueueName> {
@@ -56,9 +68,11 @@ pub fn open(header: &mut Header) -> Option<Envelope> {
     let mut envelope = Envelope {
         to: parts.next()?.1.parse().ok()?,
         due: None,
+        key: None,
     };
     for (name, value) in parts {
         match name.as_str() {
+            KEY => envelope.key = Some(value),
             GROUP => header.group = Some(value),
             DELAY => envelope.due = value.parse().ok().map(|delay| header.put_time.after(delay)),
             _ => {}

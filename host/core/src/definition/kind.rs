@@ -8,7 +8,7 @@ use super::fault::{Reader, nearest};
 use super::limits::MAX_FILE_NAME;
 use super::raw::Raw;
 use super::words::Words;
-use crate::names::{NameError, ProcessName, QueueName};
+use crate::names::{ManagerName, NameError, ProcessName, QueueName};
 use crate::quantity::{
     NEVER, QuantityError, format_bytes, format_count, format_millis, format_millis_or_never,
     parse_millis, parse_millis_or_never, parse_size,
@@ -383,6 +383,16 @@ pub(super) trait Name: Sized {
 }
 
 impl Name for QueueName {
+    fn check(text: &str) -> Result<Self, NameError> {
+        Self::new(text)
+    }
+
+    fn text(&self) -> &str {
+        self.as_str()
+    }
+}
+
+impl Name for ManagerName {
     fn check(text: &str) -> Result<Self, NameError> {
         Self::new(text)
     }

@@ -132,6 +132,19 @@ impl QueueDefinition {
     pub fn check_for(&self, queue: &QueueName) -> Vec<Fault> {
         let attributes: QueueAttributes = self.resolve();
         let mut faults = attributes.check();
+        if self.base.sets("home") {
+            faults.push(Fault::new(
+                "home",
+                "is for operators to set; remove it from the manifest",
+            ));
+        } else if attributes.home.is_some()
+            && (queue.is_reserved() || attributes.usage != Usage::Normal)
+        {
+            faults.push(Fault::new(
+                "home",
+                "is set for a queue that belongs to this manager; remove it",
+            ));
+        }
         if attributes.backout_queue.as_ref() == Some(queue) {
             let message = format!("is \"{queue}\", the queue itself; name another, or \"\"");
             faults.push(Fault::new("backout-queue", message));

@@ -14,7 +14,7 @@ use super::raw::Raw;
 use super::schedule::OptionalSchedule;
 use super::target::{CountOrUnlimited, Rate, RateOrUnlimited, TargetAttributes};
 use super::words::{Delivery, Rearm, TriggerType, Usage};
-use crate::names::{ProcessName, QueueName, TargetName};
+use crate::names::{ManagerName, ProcessName, QueueName, TargetName};
 use crate::quantity::{format_bytes, format_millis};
 use crate::schedule::Schedule;
 
@@ -105,6 +105,8 @@ pub struct QueueAttributes {
     pub put: bool,
     /// What the queue is for, in words for the manager.
     pub usage: Usage,
+    /// The queue manager that holds its messages; this one if none.
+    pub home: Option<ManagerName>,
     /// The priority of a message put without one.
     pub default_priority: u8,
     /// Whether a message put without saying is persistent.
@@ -155,6 +157,7 @@ impl Default for QueueAttributes {
             get: true,
             put: true,
             usage: Usage::Normal,
+            home: None,
             default_priority: 0,
             default_persistent: true,
             default_expiry: None,
@@ -350,6 +353,8 @@ attributes! {
         "Whether messages can be put. Disabled, tasks still drain the queue.";
     usage = usage: Usage, "usage", Word, "normal",
         "What the queue is for: normal, or transmission to another manager by a channel.";
+    home = home: Option<ManagerName>, "home", OptionalName, "",
+        "The queue manager that holds its messages; the others forward to it. If empty, this one.";
     default_priority = default_priority: u8, "default-priority", PRIORITY, "0",
         "The priority of a message that is put without one.";
     default_persistent = default_persistent: bool, "default-persistence",

@@ -239,7 +239,7 @@ const PROMISED_QUEUE: &str = r#"{
     "receives-alarms": "off",
     "target": {"name": "", "max-tasks": "unlimited", "rate": "unlimited", "breaker": "off",
         "failures": 5, "pause": "5s", "max-pause": "5m", "grace": "1h"},
-    "get": "enabled", "put": "enabled", "usage": "normal",
+    "get": "enabled", "put": "enabled", "usage": "normal", "home": "",
     "default-priority": 0, "default-persistence": "persistent", "default-expiry": "never"}"#;
 
 const PROMISED_PROCESS: &str = r#"{

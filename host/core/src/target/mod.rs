@@ -128,6 +128,11 @@ impl Target {
         })
     }
 
+    /// Something else holds the queue, so it must not hold up those behind it.
+    pub fn leave_line(&mut self, queue: &QueueName) {
+        self.line.leave(queue);
+    }
+
     /// Why the queue may not start a task, and when time alone changes that.
     fn hold(&self, queue: &QueueName, now: Timestamp) -> Option<(HoldReason, Option<Timestamp>)> {
         let name = self.name.clone();

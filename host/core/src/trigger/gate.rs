@@ -231,7 +231,7 @@ impl Gate {
     }
 
     /// Nothing more should be running, so no resources are waited for.
-    pub(crate) fn stop_waiting(&mut self) {
+    pub fn stop_waiting(&mut self) {
         if self
             .held
             .as_ref()

@@ -2,7 +2,7 @@
 //!
 //! The names are permanent: programs match on them. A reason is not an error: nobody is refused.
 
-use crate::names::{ProcessName, TargetName};
+use crate::names::{ManagerName, ProcessName, TargetName};
 
 /// What was paused by an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -150,6 +150,12 @@ pub enum HoldReason {
     RateLimited(TargetName),
     /// Its target is taken to be down.
     CircuitOpen(TargetName),
+    /// That queue manager holds its messages.
+    HomeElsewhere(ManagerName),
+    /// It moves from or to this queue manager.
+    Moving,
+    /// Its process may put to or get from a queue that moves.
+    UsesMovingQueue,
 }
 
 /// Makes the permanent names and their list from one list: a reason without a name does not
@@ -208,6 +214,8 @@ names! {
     Self::TargetBusy(_) => "target-busy",
     Self::RateLimited(_) => "rate-limited",
     Self::CircuitOpen(_) => "circuit-open",
+    Self::HomeElsewhere(_) => "home-elsewhere",
+    Self::Moving | Self::UsesMovingQueue => "queue-moving",
 }
 
 impl HoldReason {

@@ -19,6 +19,8 @@ use crate::queues::ManagerState;
 
 /// Why a message does not reach its target.
 enum Obstacle {
+    /// It is there already, under its idempotency key.
+    Repeat,
     Full(String),
     Lasting(DeadLetterReason, String),
 }
@@ -65,9 +67,11 @@ impl<'a> Arrivals<'a> {
                 self.expired += 1;
                 continue;
             }
+            self.shared.check_no_switch(&carried.to)?;
             let mut put = self.put_of(carried)?;
             match self.direct(&mut put) {
                 Ok(()) => {}
+                Err(Obstacle::Repeat) => continue,
                 // A target that has taken some is being drained: it gets its retries again.
                 Err(Obstacle::Full(why))
                     if batch.overflow.as_ref() == Some(&carried.to)
@@ -84,13 +88,12 @@ impl<'a> Arrivals<'a> {
     }
 
     /// The message as it is here. The sender's transmission queue has given it its defaults.
-    fn put_of(&self, carried: &Carried) -> Result<Put, ApiError> {
+    pub(super) fn put_of(&self, carried: &Carried) -> Result<Put, ApiError> {
         let (shared, now) = (self.shared, self.shared.now());
         let mut options = carried.options();
-        options.reply_to = options.reply_to.map(|queue| match queue.is_remote() {
-            true => shared.localized(&queue),
-            false => queue.at(self.from),
-        });
+        options.reply_to = options
+            .reply_to
+            .map(|queue| shared.name_here(&queue, self.from));
         let request = PutRequest {
             queue: shared.localized(&carried.to),
             body: carried.body.clone(),
@@ -103,6 +106,16 @@ impl<'a> Arrivals<'a> {
         put.header.hop_count = carried.hop_count;
         let delay = carried.delay.filter(|left| *left > 0);
         put.due = delay.map(|left| now.after(left.min(put::MAX_DELAY)));
+        if let Some((mut record, age)) = carried.dead_letter.clone() {
+            record.time = Timestamp(now.0.saturating_sub(age));
+            // A redrive must not bring it where its sender may not put.
+            let origin = shared.name_here(&record.queue, self.from);
+            record.queue = match self.rights.queues.has(&origin) {
+                true => origin,
+                false => origin.local().at(self.from),
+            };
+            put.dead_letter = Some(record);
+        }
         Ok(put)
     }
 
@@ -118,7 +131,10 @@ impl<'a> Arrivals<'a> {
             return Err(Obstacle::Lasting(DeadLetterReason::Undeliverable, why));
         }
         let route = self.shared.route(target).map_err(|error| *error)?;
-        check_takes(&route.queue, &route.attributes, put.header.size)?;
+        if route.remote().is_none() {
+            self.check_key(put)?;
+        }
+        check_takes(&route, &route.attributes, put.header.size)?;
         let is_relayed = route.remote().is_some();
         if is_relayed && put.header.hop_count >= route.attributes.hop_limit {
             let why = format!("queue managers have passed it on too often, towards \"{target}\"");
@@ -136,7 +152,37 @@ impl<'a> Arrivals<'a> {
         put.header.hop_count += u8::from(is_relayed);
         put.max_depth = Some(max);
         route.address(put);
+        // Only the home remembers a key: a message that passed here twice would be its own repeat.
+        let window = route.attributes.idempotency_window;
+        put.key.take_if(|_| is_relayed || window == 0);
+        if let Some(key) = &mut put.key {
+            key.until = self.shared.now().after(window);
+        }
         Ok(())
+    }
+
+    /// Finds what the store would, which could only refuse the whole batch.
+    fn check_key(&self, put: &Put) -> Result<(), Obstacle> {
+        let Some(key) = &put.key else { return Ok(()) };
+        let stored = self
+            .shared
+            .store
+            .key(&put.queue, &key.key, put.header.put_time);
+        let stored = stored
+            .map_err(ApiError::from)?
+            .map(|known| known.body_digest);
+        let earlier = self.puts.iter().filter(|it| it.queue == put.queue);
+        let earlier = earlier
+            .filter_map(|it| it.key.as_ref())
+            .find(|it| it.key == key.key);
+        match stored.or(earlier.map(|it| it.body_digest)) {
+            None => Ok(()),
+            Some(digest) if digest.is_none() || digest == key.body_digest => Err(Obstacle::Repeat),
+            Some(_) => {
+                let (queue, key) = (put.queue.clone(), key.key.clone());
+                Err(ApiError::from(CommitError::KeyReused { queue, key }).into())
+            }
+        }
     }
 
     fn turn_away(&mut self, put: &mut Put, reason: DeadLetterReason, why: String) {
@@ -147,7 +193,7 @@ impl<'a> Arrivals<'a> {
             why,
             self.shared.now(),
         ));
-        put.due = None;
+        (put.due, put.key) = (None, None);
         self.dead_letters.push(reason);
     }
 

@@ -304,6 +304,7 @@ impl<'a> BulkUnit<'a> {
                 puts,
                 ..Unit::default()
             };
+            shared.check_no_move(queue)?;
             shared.store.commit(unit).await?;
             shared.settled(queue, held.places.iter().map(|(_, sequence)| *sequence));
             for (message, disposition) in &settles {

@@ -165,6 +165,8 @@ impl Handle {
     ) -> Result<Option<(ClaimedMessages<'_>, Vec<Message>)>, ApiError> {
         self.check_owner()?;
         let attributes = queue_state.attributes.load();
+        self.shared.check_home(&queue_state.name, &attributes)?;
+        self.shared.check_no_move(&queue_state.name)?;
         if !attributes.get {
             return Err(ApiError::new(
                 Code::GetDisabled,
@@ -224,6 +226,8 @@ impl Handle {
         request: &GetRequest,
         selective: bool,
     ) -> Result<Vec<Leased>, ApiError> {
+        // A move may have begun, and read these messages, just before they were taken.
+        self.shared.check_no_move(&request.queue)?;
         let began = self.shared.trace_time();
         let until = self.shared.now().after(request.lease);
         let leased: Vec<Leased> = messages

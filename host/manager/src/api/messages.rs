@@ -91,11 +91,12 @@ impl Handle {
         let mut traced = Vec::new();
         let mut queue_states = QueueStates::default();
         for mut request in puts {
+            self.shared.check_no_switch(&request.queue)?;
             let route = self.route(&request.queue)?;
             let of_repeat = self.attributes_of_repeat(&request, &route)?;
             let attributes = of_repeat.as_deref().unwrap_or(&route.attributes);
             let size = request.body.len() as u64;
-            check_takes(&route.queue, attributes, size)?;
+            check_takes(&route, attributes, size)?;
             if let Some(tracer) = &self.shared.tracer {
                 // Before the context is followed it must be one.
                 crate::contract::trace_headers::clean(&mut request.options.properties);
@@ -307,6 +308,7 @@ impl Handle {
             owner,
             places: vec![(queue.clone(), sequence)],
         };
+        self.shared.check_no_move(queue)?;
         self.shared.store.commit(unit).await?;
         held.settled();
         self.shared
@@ -373,14 +375,17 @@ impl Drop for ClaimedMessages<'_> {
 /// Whether a queue takes a body of that size.
 #[inline]
 pub(super) fn check_takes(
-    queue: &QueueState,
+    route: &Route,
     attributes: &QueueAttributes,
     size: u64,
 ) -> Result<(), ApiError> {
     if !attributes.put {
         return Err(ApiError::new(
             Code::PutDisabled,
-            format!("put is disabled for queue \"{}\"; enable it", queue.name),
+            format!(
+                "put is disabled for queue \"{}\"; enable it",
+                route.queue.name
+            ),
         ));
     }
     if size > attributes.max_message_length {
@@ -389,7 +394,8 @@ pub(super) fn check_takes(
             format!(
                 "the body has {size} bytes, queue \"{}\" takes {}; raise \
                  max-message-length",
-                queue.name, attributes.max_message_length
+                route.limited_by(),
+                attributes.max_message_length
             ),
         ));
     }

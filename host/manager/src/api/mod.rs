@@ -37,6 +37,7 @@ mod dead_letters;
 mod definitions;
 mod exchange;
 mod failures;
+mod homes;
 mod hosts;
 mod import;
 mod lease_commit;
@@ -60,6 +61,7 @@ pub use dead_letters::{DeadLetterFilter, DeadLettersDone, MAX_DEAD_LETTERS, MAX_
 pub use failures::Failure;
 pub use leases::{DEFAULT_LEASE, GetRequest};
 
+pub use homes::SWITCH_WAIT;
 pub use import::{ExportedLetter, Imported};
 pub use leases::{MAX_GET, MAX_LEASE, MIN_LEASE};
 pub use lineage::{Lineage, Relative};

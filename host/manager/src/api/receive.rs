@@ -106,7 +106,12 @@ impl Handle {
     async fn try_receive(
         &self,
         rights: &SenderRights,
-        Transfer { from, to, batch }: &Transfer,
+        Transfer {
+            from,
+            to,
+            batch,
+            home,
+        }: &Transfer,
     ) -> Result<Option<TransferAnswer>, ApiError> {
         let (shared, store) = (&self.shared, self.shared.store.as_ref());
         if to.as_str() != shared.name {
@@ -116,6 +121,10 @@ impl Handle {
         let both = row.identity.as_ref().zip(rights.identity.as_ref());
         if from == to || both.is_some_and(|(bound, given)| bound != given) {
             return Ok(Some(TransferAnswer::NameTaken));
+        }
+        if let Some(request) = home.clone() {
+            let answer = self.answer_home(rights, from, request).await?;
+            return Ok(Some(TransferAnswer::Home(answer)));
         }
         let origin = store.next_id().origin;
         let is_next = |batch: &&Batch| {

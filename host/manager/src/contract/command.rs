@@ -59,6 +59,8 @@ pub enum Command {
     ),
     /// Define, delete or operate a channel.
     Channel(ManagerName, ChannelOrder),
+    /// About a home or a move.
+    Home(super::home::HomeOrder),
     /// Pause or resume.
     Pause(PauseTarget, bool, Answer<Result<(), ApiError>>),
     /// Turn a queue's trigger on or off.
@@ -130,6 +132,7 @@ impl Command {
                 | Self::AlterProcess(..)
                 | Self::DeleteProcess(..)
                 | Self::Apply(..)
+                | Self::Home(..)
                 | Self::Channel(..)
                 | Self::Pause(..)
                 | Self::Drain(..)

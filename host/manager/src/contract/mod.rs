@@ -8,6 +8,7 @@ pub mod definition_set;
 pub mod error;
 pub mod exchange;
 pub mod failures;
+pub mod home;
 pub mod hosts;
 pub mod idempotency;
 pub mod link;

@@ -3,12 +3,15 @@
 use bytes::Bytes;
 use oncue_core::channel::envelope::Envelope;
 use oncue_core::channel::{Position, Standing};
-use oncue_core::message::{Header, MessageId};
+use oncue_core::message::{DeadLetter, Header, MessageId};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::{Millis, Timestamp};
+use oncue_core::unit_of_work::IdempotencyKey;
 use serde::{Deserialize, Serialize};
 
+use super::home::{HomeAnswer, HomeRequest};
 use super::port::PutOptions;
+use super::put::MAX_TEXT;
 
 /// A request. Without a batch it only asks where the receiver stands.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -16,6 +19,9 @@ pub struct Transfer {
     pub from: ManagerName,
     pub to: ManagerName,
     pub batch: Option<Batch>,
+    /// Instead of a batch.
+    #[serde(default)]
+    pub home: Option<HomeRequest>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -52,6 +58,39 @@ pub struct Carried {
     /// What is left of its life.
     pub expiry: Option<Millis>,
     pub body: Bytes,
+    /// The idempotency key of a put to a queue with a home.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// With its age.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letter: Option<(Box<DeadLetter>, Millis)>,
+}
+
+/// An idempotency key of a queue that moves.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct CarriedKey {
+    key: String,
+    digest: Option<[u8; 32]>,
+    left: Millis,
+}
+
+impl CarriedKey {
+    pub(crate) fn new(key: IdempotencyKey, now: Timestamp) -> Self {
+        Self {
+            left: key.until.since(now),
+            digest: key.body_digest,
+            key: key.key,
+        }
+    }
+
+    /// `None` for one that no put can have.
+    pub(crate) fn here(self, now: Timestamp) -> Option<IdempotencyKey> {
+        (self.key.len() <= MAX_TEXT).then(|| IdempotencyKey {
+            key: self.key,
+            body_digest: self.digest,
+            until: now.after(self.left),
+        })
+    }
 }
 
 impl Carried {
@@ -72,7 +111,15 @@ impl Carried {
             delay: envelope.due.map(|due| due.since(now)),
             expiry: header.expires.map(|end| end.since(now)),
             body,
+            key: envelope.key.clone(),
+            dead_letter: None,
         }
+    }
+
+    pub(crate) fn with(mut self, record: Option<Box<DeadLetter>>, now: Timestamp) -> Self {
+        let age = record.as_ref().map(|record| now.since(record.time));
+        self.dead_letter = record.zip(age);
+        self
     }
 
     /// What a putter would have said of it, but for its times.
@@ -86,6 +133,7 @@ impl Carried {
             persistent: Some(self.persistent),
             content_type: self.content_type.clone(),
             properties: self.properties.clone(),
+            idempotency_key: self.key.clone(),
             ..PutOptions::default()
         }
     }
@@ -102,4 +150,5 @@ pub enum TransferAnswer {
     WrongManager(String),
     /// The sender's name is the receiver's own, or bound to another identity.
     NameTaken,
+    Home(HomeAnswer),
 }

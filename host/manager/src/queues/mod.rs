@@ -11,6 +11,7 @@ pub mod dead_letters;
 pub mod event;
 pub(crate) mod failing;
 mod history;
+pub(crate) mod homes;
 pub mod in_flight;
 pub(crate) mod lease_end;
 pub mod pending;
@@ -112,6 +113,7 @@ pub struct ManagerState {
     pub stop: Notify,
     stopping: AtomicU8,
     pub(crate) backups: backups::Backups,
+    pub(crate) homes: homes::Homes,
     pub(crate) channels: channel::Channels,
     /// Tells it from others in this process.
     number: u64,
@@ -220,6 +222,7 @@ impl ManagerState {
             stop: Notify::new(),
             stopping: AtomicU8::new(0),
             backups: backups::Backups::default(),
+            homes: homes::Homes::default(),
             channels,
             number: recent::number(),
             queues: RwLock::default(),

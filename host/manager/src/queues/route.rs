@@ -39,6 +39,14 @@ impl Route {
         self.to.as_deref().unwrap_or(&self.queue.name)
     }
 
+    /// The queue whose `max-message-length` holds.
+    pub(crate) fn limited_by(&self) -> QueueName {
+        match self.attributes.home {
+            Some(_) => self.target().local(),
+            None => self.queue.name.clone(),
+        }
+    }
+
     /// The target, if it is another manager's.
     pub(crate) fn remote(&self) -> Option<&QueueName> {
         self.to.as_deref().filter(|to| to.is_remote())
@@ -71,6 +79,9 @@ impl Route {
         put.queue = self.queue.name.clone();
         if let Some(to) = self.remote() {
             envelope::seal(put, to);
+            if self.attributes.home.is_some() {
+                envelope::enclose_key(put);
+            }
             put.key = put.key.take().map(|key| self.scoped(key));
         }
     }
@@ -84,10 +95,27 @@ impl ManagerState {
     #[inline]
     pub(crate) fn route(&self, name: &QueueName) -> Result<Route, Box<ApiError>> {
         match self.look_up(name, Arc::clone).map(Route::onto) {
+            Some(route) if route.attributes.home.is_some() => self.route_home(route),
             Some(route) if route.attributes.usage == Usage::Normal => Ok(route),
             Some(_) => Err(no_target(name)),
             None => self.route_by_manager(name),
         }
+    }
+
+    /// The queue's own defaults hold wherever its home is, and so does a disabled put.
+    #[cold]
+    fn route_home(&self, own: Route) -> Result<Route, Box<ApiError>> {
+        let home = own.attributes.home_elsewhere(&self.name);
+        let Some(home) = home.filter(|_| own.attributes.put) else {
+            return Ok(own);
+        };
+        let mut route = self.route_by_manager(&own.queue.name.at(home))?;
+        route.attributes = Guard::from_inner(Arc::new(QueueAttributes {
+            put: route.attributes.put,
+            max_depth: route.attributes.max_depth,
+            ..QueueAttributes::clone(&own.attributes)
+        }));
+        Ok(route)
     }
 
     #[cold]

@@ -137,6 +137,7 @@ impl Manager {
                 });
             }
             found.extend(circle(name, next));
+            found.extend(self.home_fault(name, definition));
             found.extend(self.usage_fault(name, definition));
             let found = found.into_iter();
             faults.extend(found.map(|fault| under(Defined::Queue, name.as_str(), fault)));

@@ -110,6 +110,7 @@ pub struct Manager {
     pub(crate) alarm_queues: super::alarm_queues::AlarmQueues,
     pub(crate) targets: super::targets::Targets,
     pub(crate) schedules: Schedules,
+    pub(crate) homes: super::homes::HomeTable,
     pub(crate) transmissions: super::channels::Transmissions,
     pub(crate) grace: super::due::Grace,
     pub(crate) next_checkpoint: Timestamp,
@@ -186,6 +187,7 @@ impl Manager {
             self.sweep_channels();
             self.check_schedule_alarms(now);
             self.sweep_targets(now);
+            self.sweep_homes(now);
             self.forget_past_alarms(now);
             self.checkpoint_if_due(now);
             self.lend_fuel_of_waiting();

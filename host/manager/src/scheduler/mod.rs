@@ -13,6 +13,7 @@ pub mod definitions;
 pub mod due;
 mod failure_views;
 pub(crate) mod holders;
+pub(crate) mod homes;
 pub(crate) mod host_alarms;
 pub mod inheritance;
 pub(crate) mod machines;

@@ -105,6 +105,7 @@ impl Manager {
             Command::DeleteProcess(name, answer) => answering(self.delete_process(name), answer),
             Command::Apply(set, agreed, answer) => answering(self.apply(set, agreed, now), answer),
             Command::Channel(name, order) => self.channel_order(name, order, now),
+            Command::Home(order) => self.home_order(order, now),
             Command::Pause(target, paused, answer) => answering(self.pause(target, paused), answer),
             Command::Drain(name, on, answer) => answering(self.drain_machine(name, on), answer),
             Command::Trigger(name, on, answer) => answering(self.set_trigger(name, on), answer),
@@ -128,22 +129,22 @@ impl Manager {
         if staged.rows.is_empty() {
             let _ = (staged.finish)(self, Ok(()), now);
         } else {
-            self.orders.writing = Some((self.commit_rows(staged.rows), staged.finish));
+            self.orders.writing = Some((self.commit_rows(staged.rows, staged.work), staged.finish));
             self.orders.frozen = staged.frozen;
         }
     }
 
     /// Carries a change out before the first turn.
     pub(crate) async fn carry_out_now(&mut self, staged: Staged<()>) -> Result<(), ApiError> {
-        let written = self.commit_rows(staged.rows).await;
+        let written = self.commit_rows(staged.rows, staged.work).await;
         let now = self.shared.now();
         (staged.finish)(self, written.map(drop).map_err(ApiError::from), now)
     }
 
-    fn commit_rows(&self, records: Vec<RecordChange>) -> Commit {
+    fn commit_rows(&self, records: Vec<RecordChange>, work: Option<Box<Unit>>) -> Commit {
         self.shared.store.commit(Unit {
             records,
-            ..Unit::default()
+            ..*work.unwrap_or_default()
         })
     }
 }

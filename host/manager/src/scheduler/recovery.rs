@@ -43,6 +43,7 @@ impl Manager {
         self.suspect(in_flight).await?;
         self.follow_wall_clock();
         Inheritance::pass_on(&self.shared);
+        self.recover_moves(recovered)?;
         self.prepare(recovered).await
     }
 

@@ -239,8 +239,8 @@ enum ScheduleAction {
     Skip(Timestamp),
     /// The put cannot be made now, for this reason.
     Refused(String),
-    /// The put, and where the schedule is with it.
-    Put(Box<Put>, Position),
+    /// The put, unless another home makes it, and where the schedule is with it.
+    Put(Option<Box<Put>>, Position),
 }
 
 impl Manager {
@@ -281,7 +281,7 @@ impl Manager {
                 ScheduleAction::Put(put, position) => {
                     let done = row(RecordKind::Host, &row_name(&queue), &position);
                     let commit = self.shared.store.commit(Unit {
-                        puts: vec![*put],
+                        puts: Vec::from_iter(put.map(|put| *put)),
                         records: vec![done],
                         ..Unit::default()
                     });
@@ -314,13 +314,16 @@ impl Manager {
             return ScheduleAction::Wait(None);
         };
         let host = &self.host;
-        let is_frozen = self.orders.is_frozen(queue);
+        let is_frozen = self.orders.is_frozen(queue) || self.shared.homes.holds_puts(queue);
         if is_frozen || host.paused || entry.paused || host.draining || host.store_stopped {
             return ScheduleAction::Wait(Some(now.after(AGAIN)));
         }
         let Some(due) = known.timetable.due(known.position.last, now) else {
             return ScheduleAction::Wait(known.timetable.next(known.position.last.max(now)));
         };
+        if entry.attributes.home_elsewhere(&host.manager).is_some() {
+            return ScheduleAction::Put(None, known.position.done(due.at));
+        }
         if schedule.missed == Missed::Skip && now.since(due.at) > IN_TIME {
             return ScheduleAction::Skip(due.at);
         }
@@ -331,7 +334,7 @@ impl Manager {
             ));
         }
         match self.scheduled_put(queue, &entry.attributes, schedule, &known.timetable, due) {
-            Ok(put) => ScheduleAction::Put(Box::new(put), known.position.done(due.at)),
+            Ok(put) => ScheduleAction::Put(Some(Box::new(put)), known.position.done(due.at)),
             Err(error) => ScheduleAction::Refused(format!(
                 "queue \"{queue}\": the scheduled put is not valid: {}",
                 error.message

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::RecordChange;
+use oncue_core::unit_of_work::{RecordChange, Unit};
 
 use super::main_loop::Manager;
 use crate::contract::error::ApiError;
@@ -17,6 +17,8 @@ pub(crate) type Finish<T> =
 pub(crate) struct Staged<T> {
     /// Written as one unit; with none, nothing is written.
     pub(super) rows: Vec<RecordChange>,
+    /// What is done to messages in that unit.
+    pub(super) work: Option<Box<Unit>>,
     /// Queues that start no task, make no scheduled put and write no row of their own until the
     /// write is answered: such a row would overwrite the order's.
     pub(super) frozen: BTreeSet<QueueName>,
@@ -27,6 +29,7 @@ impl Staged<()> {
     pub(crate) fn write(rows: Vec<RecordChange>) -> Self {
         Self {
             rows,
+            work: None,
             frozen: BTreeSet::new(),
             finish: Box::new(|_, written, _| written),
         }
@@ -34,6 +37,11 @@ impl Staged<()> {
 
     pub(crate) fn nothing() -> Self {
         Self::write(Vec::new())
+    }
+
+    pub(crate) fn with(mut self, work: Box<Unit>) -> Self {
+        self.work = Some(work);
+        self
     }
 
     pub(crate) fn freezing(mut self, queue: &QueueName) -> Self {
@@ -60,6 +68,7 @@ impl<T: 'static> Staged<T> {
         let before = self.finish;
         Staged {
             rows: self.rows,
+            work: self.work,
             frozen: self.frozen,
             finish: Box::new(|manager, written, now| {
                 let result = before(manager, written, now);

@@ -142,7 +142,9 @@ impl Manager {
         if entry.is_idle() {
             entry.counts.trim();
             queue_state.rest();
-        } else if entry.counts.parked > 0 {
+        } else if entry.attributes.home_elsewhere(&self.shared.name).is_some() {
+            self.relay_strays(&queue_state.name);
+        } else if entry.counts.parked > 0 && self.shared.check_no_move(&entry.name).is_ok() {
             self.retry_parked(&queue_state.name, now);
         }
     }

@@ -34,6 +34,15 @@ pub(crate) struct Targets {
 }
 
 impl Targets {
+    pub(crate) fn leave_line(&self, queue: &QueueName, ready: &mut Fairness) {
+        if let Some(mut target) = self.by_queue.get(queue).map(|target| target.lock()) {
+            target.leave_line(queue);
+            if let Some(next) = target.waiting().next() {
+                ready.push(next);
+            }
+        }
+    }
+
     /// [`trigger::run`], if the queue's target allows it. Has the next queue in its line asked.
     pub(crate) fn run(
         &mut self,
@@ -147,6 +156,9 @@ impl Manager {
         let mut explanation = trigger::explain(&entry.facts(&self.host, &self.processes), now);
         if let Some(target) = self.targets.by_queue.get(&entry.name) {
             target.lock().explain(entry, &mut explanation, now);
+        }
+        if self.shared.homes.is_used() {
+            self.explain_home(entry, &mut explanation);
         }
         explanation
     }

@@ -32,6 +32,9 @@ type Begun = Option<(Place, Arc<TaskSession>)>;
 impl Manager {
     /// Asks the rule for one queue and performs the trigger process if it fires.
     pub(crate) fn ask(&mut self, queue: &QueueName, now: Timestamp) {
+        if self.shared.homes.is_used() && self.stop_for_home(queue, now) {
+            return;
+        }
         let Some(queue_state) = self.shared.queue_state(queue) else {
             return;
         };

@@ -15,6 +15,7 @@ impl Manager {
     pub(crate) fn unserved(&self, entry: &QueueEntry) -> Option<HoldReason> {
         if entry.attributes.trigger == TriggerType::None
             || entry.attributes.usage == Usage::Transmission
+            || entry.attributes.home_elsewhere(&self.shared.name).is_some()
         {
             return None;
         }
@@ -50,7 +51,9 @@ impl Manager {
 
     /// The line of `explain`. It never decides: a start that was held has a line of its own.
     pub(crate) fn served_condition(&self, entry: &QueueEntry) -> Option<ConditionView> {
-        if entry.attributes.trigger == TriggerType::None {
+        if entry.attributes.trigger == TriggerType::None
+            || entry.attributes.home_elsewhere(&self.shared.name).is_some()
+        {
             return None;
         }
         let reason = self.unserved(entry);

@@ -10,6 +10,7 @@ use super::TaskSession;
 use crate::contract::port::PortError;
 use crate::observe::masking::MIN_HIDDEN;
 use crate::queues::QueueState;
+use crate::queues::homes::elsewhere;
 
 /// Different refusals kept in one task record.
 const MAX_REFUSALS: usize = 32;
@@ -75,6 +76,11 @@ impl TaskSession {
             return Err(self.not_granted(verb, queue));
         }
         let queue_state = self.shared.look_up(queue, Arc::clone);
+        if self.shared.homes.is_used()
+            && let Some(home) = self.shared.home_elsewhere(queue)
+        {
+            return Err(PortError::Other(elsewhere(queue, &home).message));
+        }
         let queue_state = queue_state.or_else(|| self.replay_queue(queue));
         queue_state.ok_or_else(|| {
             PortError::UnknownQueue(format!(

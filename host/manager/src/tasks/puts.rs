@@ -20,7 +20,6 @@ use crate::contract::probe::SessionCall;
 use crate::contract::put::{MAX_TEXT, is_refused_by, property_bytes};
 use crate::contract::task::Delivered;
 use crate::observe::traces::Sending;
-use crate::queues::QueueState;
 use crate::queues::route::Route;
 
 /// Where an output goes, and how much of it.
@@ -90,7 +89,7 @@ impl TaskSession {
         {
             return Ok(known);
         }
-        takes(queue_state, attributes, size)?;
+        takes(&route, attributes, size)?;
         self.admit_output(&unit, size + property_bytes(&request.options.properties))?;
         if depth >= attributes.max_depth {
             self.shared.refused_for_room(&queue_state.name);
@@ -307,21 +306,22 @@ pub fn correlation(header: &Header) -> String {
 
 /// Whether a queue takes a body of that size.
 pub(crate) fn takes(
-    queue_state: &QueueState,
+    route: &Route,
     attributes: &QueueAttributes,
     size: u64,
 ) -> Result<(), PortError> {
     if !attributes.put {
         return Err(PortError::Other(format!(
             "put is disabled for queue \"{}\"; enable it [put-disabled]",
-            queue_state.name
+            route.queue.name
         )));
     }
     if size > attributes.max_message_length {
         return Err(PortError::TooLarge(format!(
             "the body has {size} bytes, queue \"{}\" takes {}; raise max-message-length \
              [too-large]",
-            queue_state.name, attributes.max_message_length
+            route.limited_by(),
+            attributes.max_message_length
         )));
     }
     Ok(())

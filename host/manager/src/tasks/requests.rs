@@ -171,7 +171,7 @@ impl TaskSession {
             }
         };
         let key = route.key(&key).into_owned();
-        if let Err(refusal) = takes(queue_state, attributes, put.header.size) {
+        if let Err(refusal) = takes(route, attributes, put.header.size) {
             // An earlier attempt may have made it before the queue was altered.
             let known = self.shared.store.key(&put.queue, &key, self.shared.now());
             known.ok().flatten().ok_or(refusal)?;

@@ -389,6 +389,8 @@ fn situations() -> Vec<(&'static str, &'static str, Rig)> {
             "circuit-closed",
             crate::circuits::outage(&[], 9),
         ),
+        ("home-elsewhere", "at-home", crate::homes::held(true)),
+        ("queue-moving", "at-home", crate::homes::held(false)),
         ("store-stopped", "store-writes", host("store")),
         ("draining", "host-runs", host("draining")),
     ]

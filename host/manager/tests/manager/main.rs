@@ -26,6 +26,7 @@ mod fairness;
 mod found;
 mod gated;
 mod groups;
+mod homes;
 mod idle_waits;
 mod logged;
 mod memory;

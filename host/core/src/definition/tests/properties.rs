@@ -81,6 +81,7 @@ fn queue_attributes() -> impl Strategy<Value = QueueAttributes> {
             get: maybe.2,
             put: !maybe.1,
             usage: Usage::Normal,
+            home: "berlin".parse().ok().filter(|_| maybe.1),
             default_priority: 9 - numbers.1,
             default_persistent: !maybe.2,
             default_expiry: maybe.0.map(|millis| millis + 1),

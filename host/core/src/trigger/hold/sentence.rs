@@ -35,6 +35,14 @@ fn shown_fuel(fuel: u64) -> String {
 }
 
 impl HoldReason {
+    fn fmt_home(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::HomeElsewhere(home) => write!(f, "its home is queue manager \"{home}\""),
+            Self::Moving => f.write_str("it is moving to another home"),
+            _ => f.write_str("its process may use a queue that is moving to another home"),
+        }
+    }
+
     /// The reasons that say why no message counts.
     fn fmt_messages(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -194,6 +202,7 @@ impl fmt::Display for HoldReason {
             Self::NoWorker(why) => write!(f, "no machine can run it: {why}; see \"oncue workers\""),
             Self::NoChannel => f.write_str("no channel has this transmission queue; define one"),
             Self::ChannelStopped(text) | Self::ChannelRetrying(text) => f.write_str(text),
+            Self::HomeElsewhere(_) | Self::Moving | Self::UsesMovingQueue => self.fmt_home(f),
             Self::TriggerPending => f.write_str("a trigger of the queue is already pending"),
             Self::TriggerOffByOperator => f.write_str("the trigger is off by operator; turn it on"),
             Self::TriggerOffByDepth => f.write_str(

@@ -65,6 +65,9 @@ pub(crate) fn samples() -> Vec<HoldReason> {
         HoldReason::TargetBusy(target()),
         HoldReason::RateLimited(target()),
         HoldReason::CircuitOpen(target()),
+        HoldReason::HomeElsewhere("berlin".parse().expect("a name")),
+        HoldReason::Moving,
+        HoldReason::UsesMovingQueue,
     ]
 }
 

@@ -240,11 +240,13 @@ impl Manager {
         self.bindings_changed();
         self.update_target_of(queue, now);
         self.update_alarm_queue(queue, now);
+        self.update_home_of(queue, now);
     }
 
     fn check_queue(&self, name: &QueueName, definition: &QueueDefinition) -> Result<(), ApiError> {
         let mut faults = definition.check_for(name);
         faults.extend(self.backout_circle(name, definition));
+        faults.extend(self.home_fault(name, definition));
         faults.extend(self.usage_fault(name, definition));
         if faults.is_empty() {
             return Ok(());
@@ -285,6 +287,7 @@ impl Manager {
             let text = format!("queue \"{name}\" belongs to channel \"{channel}\"; delete that");
             return Err(ApiError::new(Code::QueueInUse, text));
         }
+        self.shared.check_no_move(name)?;
         if entry.gate.running() > 0 {
             return Err(ApiError::new(
                 Code::QueueInUse,
@@ -306,6 +309,7 @@ impl Manager {
         };
         let mut rows = vec![delete(RecordKind::Queue), delete(RecordKind::Control)];
         rows.extend(self.schedules.change(name, None, now));
+        rows.extend(self.homes.deletion(name));
         Staged::write(rows)
             .freezing(name)
             .then(move |manager, now| {

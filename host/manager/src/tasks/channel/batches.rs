@@ -28,7 +28,9 @@ impl Sender<'_> {
             envelope::keep_correlation(&mut header);
             let body = self.shared.store.read_body(&message.body, 0, header.size)?;
             let opened = envelope::open(&mut header);
-            messages.extend(opened.map(|envelope| Carried::new(header, &envelope, body, now)));
+            messages.extend(opened.map(|envelope| {
+                Carried::new(header, &envelope, body, now).with(message.dead_letter.clone(), now)
+            }));
         }
         let retries = self.channel.attributes().full_retries;
         let full = self.channel.status.lock().full.clone();

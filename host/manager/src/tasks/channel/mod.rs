@@ -18,6 +18,7 @@ use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::quantity::format_millis;
 
 use crate::contract::error::ApiError;
+use crate::contract::home::HomeRequest;
 use crate::contract::link::{decode, encode};
 use crate::contract::transfer::{Batch, Transfer, TransferAnswer};
 use crate::queues::channel::{Channel, Outage};
@@ -103,6 +104,14 @@ impl<'a> Sender<'a> {
 
     /// Sends one request and waits for its answer, within the channel's timeout.
     pub(crate) async fn exchange(&self, batch: Option<Batch>) -> Result<TransferAnswer, String> {
+        self.request(batch, None).await
+    }
+
+    pub(crate) async fn request(
+        &self,
+        batch: Option<Batch>,
+        home: Option<HomeRequest>,
+    ) -> Result<TransferAnswer, String> {
         let (shared, to) = (self.shared, &self.channel.name);
         let link = shared
             .channels
@@ -114,6 +123,7 @@ impl<'a> Sender<'a> {
             from,
             to: to.clone(),
             batch,
+            home,
         })
         .map_err(|error| error.0)?;
         let attributes = self.channel.attributes();
@@ -132,7 +142,9 @@ impl<'a> Sender<'a> {
     pub(crate) fn describe(&self, answer: &TransferAnswer) -> String {
         let (own, peer) = (&self.shared.name, &self.channel.name);
         match answer {
-            TransferAnswer::Stands(_) => format!("\"{peer}\" has not taken the batch"),
+            TransferAnswer::Stands(_) | TransferAnswer::Home(_) => {
+                format!("\"{peer}\" has not taken the batch")
+            }
             TransferAnswer::Full(queue) => format!("queue \"{queue}\" is full"),
             TransferAnswer::WrongManager(name) => format!(
                 "the queue manager at its URL is named \"{:.128}\", and has taken nothing; \
@@ -151,6 +163,7 @@ impl<'a> Sender<'a> {
         let mut held = self.channel.held.lock().await;
         let why = self.describe(&answer);
         let cause = match answer {
+            TransferAnswer::Home(_) => return Err(Failed::Fault(why)),
             TransferAnswer::Stands(theirs) => {
                 return match self.compare(&mut held, &theirs).await? {
                     Finding::InStep if had_batch => Err(Failed::Fault(why)),

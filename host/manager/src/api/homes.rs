@@ -1,0 +1,229 @@
+//! Homes for operators and doors, and what other managers ask about them.
+
+use std::time::Duration;
+
+use oncue_core::code::Code;
+use oncue_core::definition::ChannelAttributes;
+use oncue_core::message::Attempts;
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{Adopted, Past, Unit, UsedKey};
+
+use super::arrivals::Arrivals;
+use super::{Handle, MAX_UNIT_PUTS};
+use crate::contract::channel::SenderRights;
+use crate::contract::command::Command;
+use crate::contract::error::ApiError;
+use crate::contract::home::{
+    Cargo, HomeAnswer, HomeOrder, HomeRequest, HomeView, MoveOrder, MoveStep,
+};
+use crate::contract::put::MAX_TEXT;
+use crate::scheduler::homes::call;
+
+/// How long a client's put waits for the switch of a move.
+pub const SWITCH_WAIT: Duration = Duration::from_secs(5);
+
+impl Handle {
+    /// False while no queue has a `home`. Costs next to nothing.
+    #[inline]
+    #[must_use]
+    pub fn has_homes(&self) -> bool {
+        self.shared.homes.is_used()
+    }
+
+    /// The manager that answers for the queue's messages, unless this one does.
+    #[must_use]
+    pub fn home_elsewhere(&self, queue: &QueueName) -> Option<ManagerName> {
+        self.shared.home_elsewhere(queue)
+    }
+
+    /// The definition of the channel to a manager.
+    #[must_use]
+    pub fn way_to(&self, manager: &ManagerName) -> Option<ChannelAttributes> {
+        Some(self.shared.channels.get(manager)?.attributes())
+    }
+
+    /// What other managers call a queue that a client names here.
+    #[must_use]
+    pub fn name_abroad(&self, queue: &QueueName) -> QueueName {
+        match ManagerName::new(&self.shared.name) {
+            Ok(own) if !queue.is_remote() && !self.shared.has_home(queue) => queue.at(&own),
+            _ => queue.clone(),
+        }
+    }
+
+    /// For work on a queue's messages that is not forwarded. Strays may be worked on.
+    ///
+    /// # Errors
+    /// `home-elsewhere`.
+    pub fn check_held_here(&self, queue: &QueueName) -> Result<(), ApiError> {
+        let empty = self.shared.queue_state(queue).filter(|it| it.depth() == 0);
+        empty.map_or(Ok(()), |it| {
+            self.shared.check_home(queue, &it.attributes.load())
+        })
+    }
+
+    /// Waits up to [`SWITCH_WAIT`] while a move refuses puts to one of the queues.
+    pub async fn wait_for_switch(&self, queues: &[QueueName]) {
+        let homes = &self.shared.homes;
+        let is_held = || {
+            queues
+                .iter()
+                .any(|it| self.shared.check_no_switch(it).is_err())
+        };
+        let over = async {
+            loop {
+                let changed = homes.changed.notified();
+                if !is_held() {
+                    return;
+                }
+                changed.await;
+            }
+        };
+        if is_held() {
+            self.shared.clock.timeout(SWITCH_WAIT, over).await;
+        }
+    }
+
+    /// Where a queue lives, and how far its move is.
+    ///
+    /// # Errors
+    /// `unknown-queue`.
+    pub fn home(&self, queue: &QueueName) -> Result<HomeView, ApiError> {
+        Ok(self.shared.home_view(&*self.queue_state(queue)?))
+    }
+
+    /// Begins a move, and answers once that is durable. Repeating it is harmless.
+    ///
+    /// # Errors
+    /// `unknown-queue`, `unknown-channel`, `home-elsewhere`, `move-refused` with what to do.
+    pub async fn move_queue(
+        &self,
+        queue: QueueName,
+        order: MoveOrder,
+    ) -> Result<HomeView, ApiError> {
+        let mut turn = None;
+        loop {
+            let command = |answer| HomeOrder::Move(queue.clone(), order.clone(), turn, answer);
+            let Some(needs) = self
+                .try_ask(|answer| Command::Home(command(answer)))
+                .await?
+            else {
+                return self.home(&queue);
+            };
+            match call(
+                &self.shared,
+                &order.to,
+                HomeRequest::Check(queue.clone(), needs),
+            )
+            .await
+            {
+                Ok(HomeAnswer::Fits(given)) => turn = Some(given),
+                other => {
+                    let why = other
+                        .err()
+                        .unwrap_or_else(|| "the answer does not fit".to_owned());
+                    let text = format!("queue \"{queue}\" cannot move: {why}");
+                    return Err(ApiError::new(Code::MoveRefused, text));
+                }
+            }
+        }
+    }
+
+    /// Answers a manager whose name has been checked.
+    pub(super) async fn answer_home(
+        &self,
+        rights: &SenderRights,
+        from: &ManagerName,
+        request: HomeRequest,
+    ) -> Result<HomeAnswer, ApiError> {
+        let shared = &self.shared;
+        match request {
+            HomeRequest::Claims(mut queues) => {
+                queues.retain(|queue| {
+                    rights.queues.has(queue)
+                        && shared.queue_state(queue).is_some()
+                        && shared.check_no_move(queue).is_ok()
+                        && shared.home_elsewhere(queue).is_none()
+                });
+                Ok(HomeAnswer::Disputed(queues))
+            }
+            HomeRequest::Check(queue, _) | HomeRequest::Step(queue, ..)
+                if !rights.queues.has(&queue) =>
+            {
+                let cure =
+                    format!("give the token of \"{from}\" the right \"transfer\" on the queue");
+                Ok(HomeAnswer::Refused(cure))
+            }
+            HomeRequest::Check(queue, needs) => {
+                let order = |answer| HomeOrder::Check(queue, from.clone(), needs, answer);
+                self.try_ask(|answer| Command::Home(order(answer))).await
+            }
+            HomeRequest::Step(queue, mut record, step) => {
+                let unpack =
+                    |cargo| self.unpack(&Arrivals::new(shared, rights, from), &queue, cargo);
+                let step = match step {
+                    MoveStep::Part(shipped, cargo) if shipped.len() != cargo.messages.len() => {
+                        return Err(malformed());
+                    }
+                    MoveStep::Part(shipped, cargo) => MoveStep::Part(shipped, unpack(cargo)?),
+                    MoveStep::Keys(cargo) => MoveStep::Keys(unpack(cargo)?),
+                    MoveStep::Flush => MoveStep::Flush,
+                    MoveStep::Open => MoveStep::Open,
+                    MoveStep::Cancel => MoveStep::Cancel,
+                };
+                record.other = from.clone();
+                self.try_ask(|answer| Command::Home(HomeOrder::Step(queue, record, step, answer)))
+                    .await
+            }
+        }
+    }
+
+    /// No limit of the queue holds for these messages: they were accepted long ago.
+    fn unpack(
+        &self,
+        arrivals: &Arrivals<'_>,
+        queue: &QueueName,
+        cargo: Cargo,
+    ) -> Result<Box<Unit>, ApiError> {
+        if cargo.messages.len() + cargo.keys.len() > MAX_UNIT_PUTS {
+            return Err(malformed());
+        }
+        let (now, mut puts, mut adopted) = (self.shared.now(), Vec::new(), Adopted::default());
+        for moved in cargo.messages {
+            let mut put = arrivals.put_of(&moved.message)?;
+            put.queue = queue.clone();
+            put.header.put_by = moved.put_by.filter(|name| name.len() <= MAX_TEXT);
+            adopted.pasts.push(Past {
+                attempts: Attempts {
+                    backout_count: moved.backout_count,
+                    interrupted_count: moved.interrupted_count,
+                    deferred_since: moved
+                        .deferred_for
+                        .map(|age| Timestamp(now.0.saturating_sub(age))),
+                },
+                waits: moved.wait.zip(put.due),
+                is_parked: moved.is_parked,
+            });
+            puts.push(put);
+        }
+        for (key, id) in cargo.keys {
+            adopted.keys.extend(
+                key.here(now)
+                    .map(|key| (queue.clone(), UsedKey { key, id })),
+            );
+        }
+        Ok(Box::new(Unit {
+            puts,
+            adopted: Some(Box::new(adopted)),
+            ..Unit::default()
+        }))
+    }
+}
+
+fn malformed() -> ApiError {
+    ApiError::new(
+        Code::InvalidMessage,
+        "the part is not one that a move sends",
+    )
+}

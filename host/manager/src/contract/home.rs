@@ -1,0 +1,132 @@
+//! Homes as doors see them, and what two managers say about one. On the wire names are permanent,
+//! and a new field needs a default.
+
+use oncue_core::home::{Move, MovePhase, Needs};
+use oncue_core::message::MessageId;
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::time::{Millis, Timestamp};
+use oncue_core::unit_of_work::{Unit, Wait};
+use serde::{Deserialize, Serialize};
+
+use super::command::Answer;
+use super::error::ApiError;
+use super::transfer::{Carried, CarriedKey};
+
+/// An operator's order to give a queue another home.
+#[derive(Clone, Debug)]
+pub struct MoveOrder {
+    /// The old home's own name cancels a move.
+    pub to: ManagerName,
+    /// Agrees that the state of the queue's plugin stays behind.
+    pub leave_state: bool,
+    /// Changes this manager alone, at once, and ends its side of any move.
+    pub force: bool,
+}
+
+/// Where a queue lives, as this manager knows it.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct HomeView {
+    pub queue: QueueName,
+    pub home: String,
+    pub is_here: bool,
+    pub sentence: String,
+    pub moving: Option<MoveView>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub struct MoveView {
+    pub to: String,
+    pub phase: MovePhase,
+    /// Messages that have arrived.
+    pub moved: u64,
+    /// Those that have not; only the old home knows.
+    pub left: Option<u64>,
+    pub hindrance: Option<String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum HomeRequest {
+    /// The sender is the home of these queues.
+    Claims(Vec<QueueName>),
+    /// Whether a queue could come. Nothing is written.
+    Check(QueueName, Needs),
+    /// With the move as the sender has it.
+    Step(QueueName, Move, MoveStep<Cargo>),
+}
+
+/// Each may be repeated. `C` is the cargo: as it travels, or as a unit of work.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MoveStep<C> {
+    /// The next messages. The first part begins the move.
+    Part(Vec<Shipped>, C),
+    Flush,
+    Keys(C),
+    Open,
+    Cancel,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Cargo {
+    pub messages: Vec<Moved>,
+    pub keys: Vec<(CarriedKey, MessageId)>,
+}
+
+/// A message at the old home. An old copy of a store gives ids again, but not at the same time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Shipped(pub MessageId, pub Timestamp);
+
+/// A message with its past.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Moved {
+    pub message: Carried,
+    pub put_by: Option<String>,
+    pub backout_count: u32,
+    pub interrupted_count: u32,
+    pub deferred_for: Option<Millis>,
+    /// What its delay is.
+    pub wait: Option<Wait>,
+    pub is_parked: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum HomeAnswer {
+    /// Those of the claimed queues that the receiver holds itself.
+    Disputed(Vec<QueueName>),
+    /// With the turn for the move.
+    Fits(u64),
+    /// The part that the sender has not committed, which need not be the one that it just sent.
+    Taken(Vec<Shipped>),
+    /// Ask again, for this reason.
+    Waits(String),
+    /// An operator must do this.
+    Refused(String),
+    Done,
+}
+
+type Told<T> = Answer<Result<T, ApiError>>;
+
+/// What the loop does for homes, in turn with changes of definitions.
+#[derive(Debug)]
+pub enum HomeOrder {
+    /// With the new home's turn once it was asked; until then it may answer what to ask.
+    Move(QueueName, MoveOrder, Option<u64>, Told<Option<Needs>>),
+    /// Which tasks or leases the queue's move waits for.
+    Users(QueueName, Told<Option<String>>),
+    /// If the move is still as given: removes a part, and goes to that phase or ends.
+    Advance(
+        QueueName,
+        Move,
+        Option<Vec<Shipped>>,
+        Option<MovePhase>,
+        Told<()>,
+    ),
+    Check(QueueName, ManagerName, Needs, Told<HomeAnswer>),
+    /// The move's `other` is the sender.
+    Step(QueueName, Move, MoveStep<Box<Unit>>, Told<HomeAnswer>),
+    Disputed(ManagerName, Vec<QueueName>),
+}

@@ -1,0 +1,181 @@
+//! Where each queue lives and which ones move, as any thread sees it.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use oncue_core::code::Code;
+use oncue_core::definition::QueueAttributes;
+use oncue_core::home::{Move, MovePhase};
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::quantity::number_of;
+use oncue_core::time::Timestamp;
+use parking_lot::RwLock;
+use tokio::sync::Notify;
+
+use super::{ManagerState, QueueState};
+use crate::contract::error::ApiError;
+use crate::contract::home::{HomeView, MoveView};
+
+/// A move under way.
+#[derive(Clone)]
+pub(crate) struct Moving {
+    /// Only the loop changes it, once that is durable.
+    pub(crate) record: Move,
+    pub(crate) hindrance: Option<String>,
+    /// When it last got on.
+    pub(crate) since: Timestamp,
+}
+
+#[derive(Default)]
+pub(crate) struct Homes {
+    /// Some queue has had a `home` since the start. One that moves always has.
+    pub(crate) used: AtomicBool,
+    pub(crate) moves: RwLock<BTreeMap<QueueName, Moving>>,
+    /// Told when a move changes its phase or ends.
+    pub(crate) changed: Notify,
+}
+
+impl Homes {
+    #[inline]
+    pub(crate) fn is_used(&self) -> bool {
+        self.used.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn move_of(&self, queue: &QueueName) -> Option<Move> {
+        Some(self.moves.read().get(queue)?.record.clone())
+    }
+
+    pub(crate) fn holds_puts(&self, queue: &QueueName) -> bool {
+        self.move_of(queue).is_some_and(|it| it.phase.holds_puts())
+    }
+}
+
+#[cold]
+pub(crate) fn moving(queue: &QueueName) -> ApiError {
+    let text = format!(
+        "queue \"{queue}\" is moving to another home, and nothing was done; try again, or see \
+         \"oncue queue home {queue}\""
+    );
+    ApiError::new(Code::QueueMoving, text)
+}
+
+#[cold]
+pub(crate) fn elsewhere(queue: &QueueName, home: &ManagerName) -> ApiError {
+    let text = format!("queue \"{queue}\" has its home at queue manager \"{home}\"; do this there");
+    ApiError::new(Code::HomeElsewhere, text)
+}
+
+impl ManagerState {
+    pub(crate) fn home_elsewhere(&self, queue: &QueueName) -> Option<ManagerName> {
+        self.look_up(queue, |it| {
+            it.attributes.load().home_elsewhere(&self.name).cloned()
+        })?
+    }
+
+    /// Refuses a put of an application or a channel during a switch. Asked before it is routed.
+    #[inline]
+    pub(crate) fn check_no_switch(&self, queue: &QueueName) -> Result<(), ApiError> {
+        match self.homes.is_used() && self.homes.holds_puts(&self.localized(queue)) {
+            true => Err(moving(queue)),
+            false => Ok(()),
+        }
+    }
+
+    /// A message of a queue that moves may be at both homes, so nobody else may settle it.
+    #[inline]
+    pub(crate) fn check_no_move(&self, queue: &QueueName) -> Result<(), ApiError> {
+        match self.homes.is_used() && self.homes.move_of(queue).is_some() {
+            true => Err(moving(queue)),
+            false => Ok(()),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn check_home(
+        &self,
+        queue: &QueueName,
+        attributes: &QueueAttributes,
+    ) -> Result<(), ApiError> {
+        attributes
+            .home_elsewhere(&self.name)
+            .map_or(Ok(()), |home| Err(elsewhere(queue, home)))
+    }
+
+    /// This manager's name for what `from` calls `queue`. One with a home is the same everywhere.
+    pub(crate) fn name_here(&self, queue: &QueueName, from: &ManagerName) -> QueueName {
+        match queue.is_remote() || self.has_home(queue) {
+            true => self.localized(queue),
+            false => queue.at(from),
+        }
+    }
+
+    pub(crate) fn has_home(&self, queue: &QueueName) -> bool {
+        self.look_up(queue, |it| it.attributes.load().home.is_some()) == Some(true)
+    }
+
+    pub(crate) fn home_view(&self, queue: &QueueState) -> HomeView {
+        let moving = self.homes.moves.read().get(&queue.name).cloned();
+        let other = self.home_elsewhere(&queue.name);
+        let home = other
+            .as_ref()
+            .map_or(self.name.clone(), ToString::to_string);
+        let moving = moving.map(
+            |Moving {
+                 record, hindrance, ..
+             }| {
+                let is_leaving = !record.phase.is_arriving();
+                MoveView {
+                    to: if is_leaving {
+                        record.other.to_string()
+                    } else {
+                        self.name.clone()
+                    },
+                    phase: record.phase,
+                    moved: record.messages,
+                    left: is_leaving.then(|| queue.depth()),
+                    hindrance,
+                }
+            },
+        );
+        let sentence = match (&moving, &other) {
+            (Some(moving), _) => progress(&home, moving),
+            (None, Some(other)) => format!("its home is \"{home}\"; {}", self.way_to(other)),
+            (None, None) => format!("its home is this queue manager, \"{home}\""),
+        };
+        HomeView {
+            queue: queue.name.clone(),
+            home,
+            is_here: other.is_none(),
+            sentence,
+            moving,
+        }
+    }
+
+    fn way_to(&self, home: &ManagerName) -> String {
+        let Some(channel) = self.channels.get(home) else {
+            return format!("no channel leads there, see \"oncue channel define {home}\"");
+        };
+        let depth = self.queue_state(&channel.queue).map_or(0, |it| it.depth());
+        let state = channel.status.lock().word();
+        format!(
+            "the channel there is {state}, with {} waiting",
+            number_of(depth, "message")
+        )
+    }
+}
+
+fn progress(from: &str, moving: &MoveView) -> String {
+    let doing = match moving.phase {
+        MovePhase::Copying | MovePhase::Receiving => "moving",
+        MovePhase::Cancelling => "cancelling its move",
+        _ => "switching",
+    };
+    let moved = number_of(moving.moved, "message");
+    let mut text = format!(
+        "it is {doing} from \"{from}\" to \"{}\": {moved} moved",
+        moving.to
+    );
+    text.extend(moving.left.map(|left| format!(", {left} left")));
+    text.extend(moving.hindrance.as_ref().map(|why| format!("; {why}")));
+    text
+}

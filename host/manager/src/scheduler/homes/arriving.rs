@@ -1,0 +1,166 @@
+//! The new home's side of a move. A part and its count are one unit of work.
+
+use oncue_core::canary::canary;
+use oncue_core::home::{Move, MovePhase, Needs};
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::Unit;
+
+use super::{MAX_MOVES, MoveRow, at_once};
+use crate::contract::error::ApiError;
+use crate::contract::home::{HomeAnswer, MoveStep};
+use crate::scheduler::main_loop::Manager;
+use crate::scheduler::staged::Staged;
+
+impl Manager {
+    pub(super) fn check_arrival(
+        &self,
+        queue: &QueueName,
+        from: &ManagerName,
+        needs: Needs,
+    ) -> HomeAnswer {
+        let Some(entry) = self.queues.get(queue) else {
+            return HomeAnswer::Refused(format!("define the queue, with its home at \"{from}\""));
+        };
+        let row = self.homes.row(queue);
+        let mut unmet = needs.unmet(from, &entry.attributes, self.handler_of(entry).is_some());
+        for (lacks, cure) in [
+            (
+                row.current.is_some(),
+                "let its last move end, or end that with --force",
+            ),
+            (entry.counts.depth() > 0, "have the queue empty"),
+            (self.host.store_stopped, "get the store to write"),
+            (
+                self.shared.homes.moves.read().len() >= MAX_MOVES,
+                "let other moves end",
+            ),
+        ] {
+            unmet.extend(lacks.then(|| cure.to_owned()));
+        }
+        match unmet.is_empty() {
+            true => HomeAnswer::Fits(row.turn),
+            false => HomeAnswer::Refused(unmet.join("; ")),
+        }
+    }
+
+    /// This side of the sender's move, which may have yet to begin.
+    fn side_of(&self, queue: &QueueName, row: &MoveRow, theirs: &Move) -> Option<Move> {
+        if let Some(mine) = &row.current {
+            let is_same = (mine.id, &mine.other) == (theirs.id, &theirs.other);
+            return (is_same && mine.phase.is_arriving()).then(|| mine.clone());
+        }
+        let is_from_home = self.shared.home_elsewhere(queue).as_ref() == Some(&theirs.other);
+        (is_from_home && row.turn == theirs.turn).then(|| Move {
+            phase: MovePhase::Receiving,
+            parts: 0,
+            messages: 0,
+            ..theirs.clone()
+        })
+    }
+
+    pub(super) fn arrival_step(
+        &mut self,
+        queue: &QueueName,
+        theirs: Move,
+        step: MoveStep<Box<Unit>>,
+        now: Timestamp,
+    ) -> Staged<HomeAnswer> {
+        let mut row = self.homes.row(queue);
+        let Some(mut mine) = self.side_of(queue, &row, &theirs) else {
+            return at_once(match step {
+                MoveStep::Open if row.turn > theirs.turn => HomeAnswer::Done,
+                MoveStep::Cancel => HomeAnswer::Taken(row.last),
+                _ => HomeAnswer::Refused("this move is not known; cancel it".to_owned()),
+            });
+        };
+        let is_ahead = mine.parts.checked_sub(1) == Some(theirs.parts);
+        let (mut work, mut home, mut answer) = (Box::default(), None, HomeAnswer::Done);
+        match step {
+            MoveStep::Cancel => {
+                (row.current, row.turn) = (None, row.turn + 1);
+                answer = HomeAnswer::Taken(row.last.clone());
+            }
+            MoveStep::Part(_, unit) if is_ahead && canary("move-part-taken-twice") => {
+                (work, answer) = (unit, HomeAnswer::Taken(row.last.clone()));
+            }
+            _ if is_ahead => return at_once(HomeAnswer::Taken(row.last)),
+            _ if mine.parts != theirs.parts => {
+                return at_once(HomeAnswer::Refused(format!(
+                    "{} messages have arrived and {} have left, so one store has gone back in \
+                     time; cancel the move",
+                    mine.messages, theirs.messages
+                )));
+            }
+            MoveStep::Part(shipped, unit) => {
+                mine.parts += 1;
+                mine.messages += shipped.len() as u64;
+                (work, answer) = (unit, HomeAnswer::Taken(shipped.clone()));
+                (row.current, row.last) = (Some(mine), shipped);
+            }
+            MoveStep::Flush => return self.flush(queue, row, mine, now),
+            MoveStep::Keys(unit) => work = unit,
+            MoveStep::Open => {
+                row = MoveRow {
+                    turn: row.turn + 1,
+                    ..MoveRow::default()
+                };
+                home = ManagerName::new(&self.shared.name).ok();
+            }
+        }
+        self.stage_move(queue, row, home, now)
+            .with(work)
+            .then(|_, _| Ok(answer))
+    }
+
+    /// Stops puts, and is done once the earlier ones have reached the old home. They come back as
+    /// part of the backlog, before anything that is put here afterwards.
+    fn flush(
+        &mut self,
+        queue: &QueueName,
+        mut row: MoveRow,
+        mine: Move,
+        now: Timestamp,
+    ) -> Staged<HomeAnswer> {
+        let (queue, from) = (queue.clone(), mine.other.clone());
+        if mine.phase != MovePhase::Flushing {
+            row.current = Some(Move {
+                phase: MovePhase::Flushing,
+                ..mine
+            });
+            let waits = HomeAnswer::Waits("the new home stops its puts".to_owned());
+            return self
+                .stage_move(&queue, row, None, now)
+                .then(|_, _| Ok(waits));
+        }
+        if let Some(users) = self.users_of(&queue) {
+            return at_once(HomeAnswer::Waits(users));
+        }
+        // Commits are in order: after one more write every earlier put can be seen.
+        let written = match self.homes.flush_ends.contains_key(&queue) {
+            true => Staged::nothing(),
+            false => self.stage_move(&queue, row, None, now),
+        };
+        written.then(move |manager, _| manager.flushed(queue, &from))
+    }
+
+    fn flushed(&mut self, queue: QueueName, from: &ManagerName) -> Result<HomeAnswer, ApiError> {
+        let store = &self.shared.store;
+        let end = *self
+            .homes
+            .flush_ends
+            .entry(queue)
+            .or_insert_with(|| store.next_id().sequence);
+        if let Some(channel) = self.shared.channels.get(from)
+            && let Some(first) = store.earliest(&channel.queue, 1, 0)?.first()
+            && first.message.header.id.sequence < end
+            && !canary("move-skips-flush")
+        {
+            let (own, state) = (&self.shared.name, channel.status.lock().word());
+            let why =
+                format!("it waits for the channel from \"{own}\" to \"{from}\", which is {state}");
+            return Ok(HomeAnswer::Waits(why));
+        }
+        Ok(HomeAnswer::Done)
+    }
+}

@@ -1,0 +1,192 @@
+//! The old home's side of a move: an operator's order, and what [`super::mover`] has achieved.
+
+use oncue_core::code::Code;
+use oncue_core::definition::Usage;
+use oncue_core::home::{Move, MovePhase, Needs};
+use oncue_core::message::Sequence;
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::process_table::ComponentVersion;
+use oncue_core::queue_table::QueueEntry;
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, Unit};
+
+use super::{MAX_MOVES, at_once};
+use crate::contract::error::ApiError;
+use crate::contract::home::{MoveOrder, Shipped};
+use crate::queues::homes::{elsewhere, moving};
+use crate::scheduler::main_loop::Manager;
+use crate::scheduler::staged::Staged;
+
+fn refused(queue: &QueueName, why: impl std::fmt::Display) -> ApiError {
+    ApiError::new(
+        Code::MoveRefused,
+        format!("queue \"{queue}\" cannot move: {why}"),
+    )
+}
+
+impl Manager {
+    /// Answers what the new home must be asked, if it must and `turn` says that it was not.
+    pub(super) fn order_move(
+        &mut self,
+        queue: &QueueName,
+        order: MoveOrder,
+        turn: Option<u64>,
+        now: Timestamp,
+    ) -> Result<Staged<Option<Needs>>, ApiError> {
+        let entry = self
+            .queues
+            .get(queue)
+            .ok_or_else(|| self.shared.unknown_queue(queue))?;
+        if queue.is_reserved() || entry.attributes.usage != Usage::Normal {
+            return Err(refused(queue, "it belongs to this queue manager"));
+        }
+        let own = ManagerName::new(&self.shared.name).map_err(|error| refused(queue, error))?;
+        if order.to != own {
+            self.shared.channels.named(&order.to)?;
+        }
+        let mut home = entry.attributes.home.clone().unwrap_or_else(|| own.clone());
+        let mut row = self.homes.row(queue);
+        match &mut row.current {
+            current if order.force => {
+                row.turn += u64::from(current.take().is_some_and(|it| it.phase.is_arriving()));
+                home = order.to;
+            }
+            None if home == order.to => return Ok(at_once(None)),
+            _ if home != own => return Err(elsewhere(queue, &home)),
+            Some(it) if it.other == order.to && it.phase != MovePhase::Cancelling => {
+                return Ok(at_once(None));
+            }
+            Some(it) if order.to == own && it.phase != MovePhase::Opening => {
+                it.phase = MovePhase::Cancelling;
+            }
+            Some(it) => {
+                return Err(refused(
+                    queue,
+                    format!("its move to \"{}\" must end first", it.other),
+                ));
+            }
+            None => {
+                let needs = self.needs_of(entry, &order)?;
+                let Some(turn) = turn else {
+                    return Ok(at_once(Some(needs)));
+                };
+                row.current = Some(Move {
+                    id: self.random.u64(..),
+                    other: order.to,
+                    turn,
+                    phase: MovePhase::Copying,
+                    parts: 0,
+                    messages: 0,
+                });
+            }
+        }
+        Ok(self
+            .stage_move(queue, row, Some(home), now)
+            .then(|_, _| Ok(None)))
+    }
+
+    pub(super) fn handler_of<'a>(&'a self, entry: &'a QueueEntry) -> Option<&'a ComponentVersion> {
+        let (name, process) = self
+            .processes
+            .bound(entry.attributes.process.as_ref())
+            .ok()?;
+        Some(process.version(name).ok()?.0)
+    }
+
+    fn needs_of(&self, entry: &QueueEntry, order: &MoveOrder) -> Result<Needs, ApiError> {
+        let (queue, handler) = (&entry.name, self.handler_of(entry));
+        if self.shared.homes.moves.read().len() >= MAX_MOVES {
+            return Err(refused(
+                queue,
+                format!("{MAX_MOVES} queues are moving; wait for one"),
+            ));
+        }
+        // While no version is loaded: a plugin's process has the plugin's name.
+        let process = entry.attributes.process.as_ref().map(|it| it.as_str());
+        if let Some(plugin) = handler.map(|it| it.plugin.as_str()).or(process)
+            && !order.leave_state
+            && !self.shared.store.state_keys(plugin, None, 1)?.is_empty()
+        {
+            let why = format!(
+                "plugin \"{plugin}\" has state here, which \"{}\" would not get; agree to that \
+                 with --leave-state",
+                order.to
+            );
+            return Err(refused(queue, why));
+        }
+        Ok(Needs {
+            depth: self.shared.queue_state(queue).map_or(0, |it| it.depth()),
+            max_message_length: entry.attributes.max_message_length,
+            is_served: handler.is_some(),
+            takes_puts: entry.attributes.put,
+        })
+    }
+
+    pub(super) fn advance_move(
+        &mut self,
+        queue: &QueueName,
+        mut record: Move,
+        part: Option<Vec<Shipped>>,
+        phase: Option<MovePhase>,
+        now: Timestamp,
+    ) -> Result<Staged<()>, ApiError> {
+        let mut row = self.homes.row(queue);
+        if row.current.as_ref() != Some(&record) {
+            return Err(moving(queue));
+        }
+        let (owner, mut held) = (self.shared.new_owner(), Vec::new());
+        if let Some(part) = part {
+            let taken = self.take_part(owner, queue, &part, &mut held);
+            taken.inspect_err(|_| self.shared.store.release(owner, &held))?;
+            record.parts += 1;
+            record.messages += part.len() as u64;
+        }
+        let has_left = phase.is_none() && record.phase == MovePhase::Opening;
+        let home = has_left.then(|| record.other.clone());
+        row.current = phase.map(|phase| Move { phase, ..record });
+        let work = Box::new(removal(owner, &held));
+        let staged = self.stage_move(queue, row, home, now).with(work);
+        Ok(staged.finally(move |manager, written, _| {
+            written.inspect_err(|_| manager.shared.store.release(owner, &held))
+        }))
+    }
+
+    /// Takes those of a part that have neither expired nor ended with a restart.
+    fn take_part(
+        &self,
+        owner: OwnerId,
+        queue: &QueueName,
+        part: &[Shipped],
+        held: &mut Vec<(QueueName, Sequence)>,
+    ) -> Result<(), ApiError> {
+        let store = &self.shared.store;
+        for Shipped(id, put_time) in part {
+            let place = (queue.clone(), id.sequence);
+            match store.take_any(owner, queue, *id)? {
+                Some(message) if message.header.put_time == *put_time => held.push(place),
+                Some(_) => store.release(owner, &[place]),
+                None if store.find(queue, *id)?.is_none() => {}
+                None => {
+                    return Err(ApiError::new(
+                        Code::MessageInUse,
+                        format!("message {id} is in use"),
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn removal(owner: OwnerId, held: &[(QueueName, Sequence)]) -> Unit {
+    let remove = |(queue, sequence)| Settle {
+        queue,
+        sequence,
+        disposition: Disposition::Remove,
+    };
+    Unit {
+        owner: Some(owner),
+        settles: held.iter().cloned().map(remove).collect(),
+        ..Unit::default()
+    }
+}

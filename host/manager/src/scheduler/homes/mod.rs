@@ -1,0 +1,211 @@
+//! Homes on the loop. Every step of a move is an order, so it is checked against all before it and
+//! is finished even if whoever asked has left. The rules are [`oncue_core::home`].
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use oncue_core::alarm::Alarm;
+use oncue_core::definition::Change;
+use oncue_core::home::Move;
+use oncue_core::message::Sequence;
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::time::{Millis, Timestamp};
+use oncue_core::unit_of_work::{RecordChange, RecordKind};
+use oncue_store::Recovered;
+use serde::{Deserialize, Serialize};
+
+use super::main_loop::Manager;
+use super::orders::answering;
+use super::rows::row;
+use super::staged::Staged;
+use crate::contract::error::ApiError;
+use crate::contract::home::{HomeOrder, Shipped};
+use crate::queues::homes::Moving;
+
+mod arriving;
+mod claims;
+mod holds;
+mod leaving;
+mod mover;
+mod strays;
+
+pub(crate) use mover::call;
+
+const ROW_PREFIX: &str = "move/";
+
+/// Moves of one manager at a time. Each has a part in memory.
+const MAX_MOVES: usize = 64;
+
+/// A move that does not get on for so long raises an alarm.
+const STALLED: Millis = 60_000;
+
+/// What is kept of a queue that moves or has moved.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct MoveRow {
+    current: Option<Move>,
+    /// Moves to this manager that have ended.
+    turn: u64,
+    /// The last part that has arrived, while the sender may still have it too.
+    last: Vec<Shipped>,
+}
+
+#[derive(Default)]
+pub(crate) struct HomeTable {
+    rows: BTreeMap<QueueName, MoveRow>,
+    /// Of a queue in its flush: every put to it has a lower sequence.
+    flush_ends: BTreeMap<QueueName, Sequence>,
+    claims: claims::Claims,
+}
+
+impl HomeTable {
+    fn row(&self, queue: &QueueName) -> MoveRow {
+        self.rows.get(queue).cloned().unwrap_or_default()
+    }
+
+    /// What goes with a queue that is deleted.
+    pub(crate) fn deletion(&self, queue: &QueueName) -> Option<RecordChange> {
+        self.rows.contains_key(queue).then(|| RecordChange {
+            kind: RecordKind::Host,
+            name: format!("{ROW_PREFIX}{queue}"),
+            value: None,
+        })
+    }
+}
+
+fn at_once<T: Send + 'static>(value: T) -> Staged<T> {
+    Staged::nothing().then(|_, _| Ok(value))
+}
+
+impl Manager {
+    pub(super) fn home_order(&mut self, order: HomeOrder, now: Timestamp) -> Staged<()> {
+        match order {
+            HomeOrder::Move(queue, order, turn, answer) => {
+                answering(self.order_move(&queue, order, turn, now), answer)
+            }
+            HomeOrder::Users(queue, answer) => {
+                answering(Ok(at_once(self.users_of(&queue))), answer)
+            }
+            HomeOrder::Advance(queue, before, part, phase, answer) => {
+                answering(self.advance_move(&queue, before, part, phase, now), answer)
+            }
+            HomeOrder::Check(queue, from, needs, answer) => answering(
+                Ok(at_once(self.check_arrival(&queue, &from, needs))),
+                answer,
+            ),
+            HomeOrder::Step(queue, theirs, step, answer) => {
+                answering(Ok(self.arrival_step(&queue, theirs, step, now)), answer)
+            }
+            HomeOrder::Disputed(by, queues) => {
+                self.note_disputes(by, queues, now);
+                Staged::nothing()
+            }
+        }
+    }
+
+    /// Writes a queue's row, together with another home if one is given.
+    fn stage_move(
+        &mut self,
+        queue: &QueueName,
+        new: MoveRow,
+        home: Option<ManagerName>,
+        now: Timestamp,
+    ) -> Staged<()> {
+        let altered = self.queues.get(queue).zip(home).map(|(entry, home)| {
+            let mut definition = entry.definition.clone();
+            Arc::make_mut(&mut definition.overlay).home = Some(Change::Set(Some(home)));
+            (queue.clone(), definition)
+        });
+        let mut staged = self.stage_definitions(Vec::new(), Vec::from_iter(altered), now);
+        staged
+            .rows
+            .push(row(RecordKind::Host, &format!("{ROW_PREFIX}{queue}"), &new));
+        let queue = queue.clone();
+        staged.then(move |manager, now| {
+            manager.move_in_force(&queue, new, now);
+            Ok(())
+        })
+    }
+
+    fn move_in_force(&mut self, queue: &QueueName, new: MoveRow, now: Timestamp) {
+        let current = new.current.clone();
+        self.homes.rows.insert(queue.clone(), new);
+        let moving = |record| Moving {
+            record,
+            hindrance: None,
+            since: now,
+        };
+        let before = match current.clone() {
+            Some(record) => self
+                .shared
+                .homes
+                .moves
+                .write()
+                .insert(queue.clone(), moving(record)),
+            None => self.shared.homes.moves.write().remove(queue),
+        };
+        self.turn_alarm(queue, Alarm::MoveStalled, None, now);
+        let phase = current.as_ref().map(|it| it.phase);
+        if phase == before.as_ref().map(|it| it.record.phase) {
+            return;
+        }
+        self.homes.flush_ends.remove(queue);
+        self.stop_tasks(|task| phase.is_some_and(|phase| holds::uses(task, queue, phase)));
+        self.ask_all();
+        self.ready.push(queue);
+        self.shared.homes.changed.notify_waiters();
+        if let Some(state) = self.shared.queue_state(queue) {
+            state.arrivals.notify_waiters();
+            tracing::info!(%queue, "{}", self.shared.home_view(&state).sentence);
+        }
+        match current {
+            Some(new) if before.is_none() && !new.phase.is_arriving() => {
+                mover::spawn(&self.shared, queue, new.id);
+            }
+            Some(_) => {}
+            None => self.defined("queue", queue.as_str(), now),
+        }
+    }
+
+    pub(super) fn recover_moves(&mut self, recovered: &Recovered) -> Result<(), ApiError> {
+        for (kind, name, bytes) in &recovered.records {
+            if *kind == RecordKind::Host
+                && let Some(Ok(queue)) = name.strip_prefix(ROW_PREFIX).map(QueueName::new)
+            {
+                let stored = super::recovery::read(*kind, name, bytes)?;
+                self.move_in_force(&queue, stored, self.started);
+            }
+        }
+        Ok(())
+    }
+
+    /// A queue was defined, altered or deleted.
+    pub(super) fn update_home_of(&mut self, queue: &QueueName, now: Timestamp) {
+        match self.queues.get(queue) {
+            None => drop(self.homes.rows.remove(queue)),
+            Some(entry) if entry.attributes.home.is_some() => {
+                self.shared.homes.used.store(true, Ordering::Release);
+                self.homes.claims.look_soon(now);
+            }
+            Some(_) => {}
+        }
+    }
+
+    pub(super) fn sweep_homes(&mut self, now: Timestamp) {
+        if !self.shared.homes.is_used() || self.host.draining {
+            return;
+        }
+        self.compare_claims(now);
+        let moves = self.shared.homes.moves.read().clone();
+        for (queue, moving) in moves {
+            let state = self
+                .shared
+                .queue_state(&queue)
+                .filter(|_| now.since(moving.since) >= STALLED);
+            let view = state.map(|state| self.shared.home_view(&state));
+            let text = view.map(|view| format!("queue \"{queue}\" is stalled: {}", view.sentence));
+            self.turn_alarm(&queue, Alarm::MoveStalled, text, now);
+        }
+    }
+}

@@ -1,0 +1,291 @@
+//! Drives a move from the old home, beside the loop. It may be dropped at any moment: the next one
+//! goes on from the phase, and learns from the new home which messages have arrived.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use oncue_core::canary::canary;
+use oncue_core::channel::envelope::{self, Envelope};
+use oncue_core::home::{Move, MovePhase, PART_MESSAGES, Rounds};
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::time::{Millis, Timestamp};
+use oncue_store::{Browsed, MessageState, StoreError};
+use tokio::sync::oneshot;
+
+use crate::contract::channel::BATCH_BYTES;
+use crate::contract::command::{Answer, Command};
+use crate::contract::error::ApiError;
+use crate::contract::home::{Cargo, HomeAnswer, HomeOrder, HomeRequest, MoveStep, Moved, Shipped};
+use crate::contract::put::property_bytes;
+use crate::contract::transfer::{Carried, CarriedKey, TransferAnswer};
+use crate::queues::{ManagerState, Phase};
+use crate::tasks::channel::Sender;
+
+/// Idempotency keys of one request.
+const PART_KEYS: usize = 5_000;
+
+/// The pause after a hindrance doubles between these.
+const PAUSES: (Millis, Millis) = (5, 1_000);
+
+/// A switch whose requests fail for so long is given up, so that puts are taken again.
+const SWITCH_PATIENCE: Millis = 5_000;
+
+/// Asks another manager about homes.
+pub(crate) async fn call(
+    shared: &ManagerState,
+    to: &ManagerName,
+    request: HomeRequest,
+) -> Result<HomeAnswer, String> {
+    let channel = shared.channels.named(to).map_err(|error| error.message)?;
+    if channel.status.lock().progress.stop.is_some() {
+        return Err(format!(
+            "channel \"{to}\" is stopped; see \"oncue channel show {to}\""
+        ));
+    }
+    let sender = Sender::new(shared, &channel);
+    match sender.request(None, Some(request)).await? {
+        TransferAnswer::Home(HomeAnswer::Refused(why)) => Err(format!("at \"{to}\", {why}")),
+        TransferAnswer::Home(answer) => Ok(answer),
+        other => Err(sender.describe(&other)),
+    }
+}
+
+/// Runs `work` where channels run, until the manager stops.
+pub(super) fn beside_loop(
+    shared: &Arc<ManagerState>,
+    work: impl Future<Output = ()> + Send + 'static,
+) {
+    let Some(link) = &shared.channels.link else {
+        return;
+    };
+    let shared = Arc::clone(shared);
+    link.spawn(Box::pin(async move {
+        tokio::select! {
+            biased;
+            () = shared.reached(Phase::Draining) => {}
+            () = work => {}
+        }
+    }));
+}
+
+pub(super) fn spawn(shared: &Arc<ManagerState>, queue: &QueueName, id: u64) {
+    let mover = Mover {
+        shared: Arc::clone(shared),
+        queue: queue.clone(),
+        rounds: Rounds::default(),
+        keys_after: None,
+    };
+    beside_loop(shared, mover.run(id));
+}
+
+enum Hindrance {
+    Wait(String),
+    Fault(String),
+}
+
+impl From<StoreError> for Hindrance {
+    fn from(error: StoreError) -> Self {
+        Self::Fault(error.to_string())
+    }
+}
+
+struct Mover {
+    shared: Arc<ManagerState>,
+    queue: QueueName,
+    rounds: Rounds,
+    /// The last key that was shipped. `None` until a part was committed in this switch, after which
+    /// every earlier put can be seen.
+    keys_after: Option<String>,
+}
+
+impl Mover {
+    async fn run(mut self, id: u64) {
+        let (mut pause, mut well_at) = (PAUSES.0, self.shared.now());
+        while let Some(record) = self
+            .shared
+            .homes
+            .move_of(&self.queue)
+            .filter(|it| it.id == id)
+        {
+            let step = self.step(&record).await;
+            let now = self.shared.now();
+            if !matches!(step, Err(Hindrance::Fault(_))) {
+                well_at = now;
+            }
+            let Err(Hindrance::Wait(why) | Hindrance::Fault(why)) = step else {
+                pause = PAUSES.0;
+                continue;
+            };
+            if matches!(record.phase, MovePhase::Pausing | MovePhase::Switching)
+                && now.since(well_at) >= SWITCH_PATIENCE
+            {
+                // If it cannot be written, it is tried after the next fault.
+                let _ = self.advance(&record, None, Some(MovePhase::Copying)).await;
+            }
+            if let Some(moving) = self.shared.homes.moves.write().get_mut(&self.queue) {
+                moving.hindrance = Some(why);
+            }
+            self.shared.clock.sleep(Duration::from_millis(pause)).await;
+            pause = (pause * 2).min(PAUSES.1);
+        }
+    }
+
+    async fn step(&mut self, record: &Move) -> Result<(), Hindrance> {
+        if record.phase != MovePhase::Cancelling
+            && let Some(users) = self.ask(HomeOrder::Users).await?
+        {
+            return Err(Hindrance::Wait(users));
+        }
+        let (mut next, mut last_key) = (Some(record.phase), None);
+        let step = match (record.phase, self.keys_after.as_deref()) {
+            (MovePhase::Pausing, _) => MoveStep::Flush,
+            (MovePhase::Opening, _) => MoveStep::Open,
+            (MovePhase::Cancelling, _) => MoveStep::Cancel,
+            (MovePhase::Switching, Some(after)) if self.depth() == 0 => {
+                let cargo;
+                (cargo, last_key) = self.keys(after)?;
+                MoveStep::Keys(cargo)
+            }
+            _ => self.part()?,
+        };
+        let request = HomeRequest::Step(self.queue.clone(), record.clone(), step);
+        let answer = call(&self.shared, &record.other, request).await;
+        let part = match answer.map_err(Hindrance::Fault)? {
+            HomeAnswer::Taken(part) => Some(part),
+            HomeAnswer::Done => None,
+            HomeAnswer::Waits(why) => return Err(Hindrance::Wait(why)),
+            _ => {
+                return Err(Hindrance::Fault(
+                    "the answer does not fit the request".to_owned(),
+                ));
+            }
+        };
+        match (record.phase, &part) {
+            (MovePhase::Copying, Some(part)) => {
+                let count = part.len() as u64;
+                let left = self.depth().saturating_sub(count);
+                if self.rounds.should_switch(record.messages + count, left) {
+                    next = Some(MovePhase::Pausing);
+                }
+            }
+            (MovePhase::Pausing, None) => next = Some(MovePhase::Switching),
+            (MovePhase::Switching, None) if last_key.is_none() && self.depth() == 0 => {
+                next = Some(MovePhase::Opening);
+            }
+            (MovePhase::Opening, None) | (MovePhase::Cancelling, _) => next = None,
+            _ => {}
+        }
+        let keys_after = last_key.filter(|_| part.is_none()).unwrap_or_default();
+        self.advance(record, part, next).await?;
+        self.keys_after = (record.phase == MovePhase::Switching).then_some(keys_after);
+        Ok(())
+    }
+
+    fn depth(&self) -> u64 {
+        self.shared
+            .queue_state(&self.queue)
+            .map_or(0, |it| it.depth())
+    }
+
+    fn part(&self) -> Result<MoveStep<Cargo>, Hindrance> {
+        let (mut shipped, mut cargo, mut bytes) = (Vec::new(), Cargo::default(), 0);
+        for found in self
+            .shared
+            .store
+            .earliest(&self.queue, PART_MESSAGES, BATCH_BYTES)?
+        {
+            let header = &found.message.header;
+            let is_held = matches!(found.state, MessageState::InUnit | MessageState::Leased(_));
+            bytes += header.size + property_bytes(&header.properties);
+            if !shipped.is_empty() && (is_held || bytes > BATCH_BYTES) {
+                break;
+            }
+            if is_held {
+                return Err(Hindrance::Wait(format!("message {} is in use", header.id)));
+            }
+            shipped.push(Shipped(header.id, header.put_time));
+            cargo.messages.push(self.pack(found, self.shared.now())?);
+        }
+        Ok(MoveStep::Part(shipped, cargo))
+    }
+
+    fn pack(
+        &self,
+        Browsed { mut message, state }: Browsed,
+        now: Timestamp,
+    ) -> Result<Moved, StoreError> {
+        let body = self
+            .shared
+            .store
+            .read_body(&message.body, 0, message.header.size)?;
+        let (wait, due) = match state {
+            MessageState::Waiting(wait, until) => (Some(wait), Some(until)),
+            _ => (None, None),
+        };
+        envelope::keep_correlation(&mut message.header);
+        let envelope = Envelope {
+            to: self.queue.clone(),
+            due,
+            key: None,
+        };
+        Ok(Moved {
+            put_by: message.header.put_by.take(),
+            message: Carried::new(message.header, &envelope, body, now)
+                .with(message.dead_letter, now),
+            backout_count: message.attempts.backout_count,
+            interrupted_count: message.attempts.interrupted_count,
+            deferred_for: message
+                .attempts
+                .deferred_since
+                .map(|since| now.since(since)),
+            wait,
+            is_parked: state == MessageState::Parked,
+        })
+    }
+
+    /// The next keys, and the last of them if more may follow.
+    fn keys(&self, after: &str) -> Result<(Cargo, Option<String>), StoreError> {
+        let (mut keys, now) = (
+            self.shared.store.keys(&self.queue, after, PART_KEYS)?,
+            self.shared.now(),
+        );
+        let last = keys.get(PART_KEYS - 1).map(|used| used.key.key.clone());
+        keys.retain(|used| used.key.until > now && !canary("move-leaves-keys"));
+        let keys = keys
+            .into_iter()
+            .map(|used| (CarriedKey::new(used.key, now), used.id));
+        Ok((
+            Cargo {
+                messages: Vec::new(),
+                keys: keys.collect(),
+            },
+            last,
+        ))
+    }
+
+    async fn advance(
+        &self,
+        record: &Move,
+        part: Option<Vec<Shipped>>,
+        next: Option<MovePhase>,
+    ) -> Result<(), Hindrance> {
+        self.ask(|queue, answer| HomeOrder::Advance(queue, record.clone(), part, next, answer))
+            .await
+    }
+
+    async fn ask<T>(
+        &self,
+        order: impl FnOnce(QueueName, Answer<Result<T, ApiError>>) -> HomeOrder,
+    ) -> Result<T, Hindrance> {
+        let (answer, wait) = oneshot::channel();
+        // One that is refused drops its answer.
+        let _ = self
+            .shared
+            .inbox
+            .command(Command::Home(order(self.queue.clone(), answer)));
+        match wait.await {
+            Ok(answer) => answer.map_err(|error| Hindrance::Fault(error.message)),
+            Err(_) => Err(Hindrance::Wait("this queue manager is busy".to_owned())),
+        }
+    }
+}

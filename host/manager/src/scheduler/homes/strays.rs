@@ -1,0 +1,62 @@
+//! Sends on what lands on a queue whose home is elsewhere: messages that were backed out to it,
+//! alarms, a put that crossed the change of home, the rest of a cancelled move.
+
+use oncue_core::home::PART_MESSAGES;
+use oncue_core::names::QueueName;
+use oncue_core::unit_of_work::Unit;
+use oncue_store::MessageState;
+
+use super::leaving::removal;
+use crate::contract::channel::BATCH_BYTES;
+use crate::contract::error::ApiError;
+use crate::scheduler::main_loop::Manager;
+
+impl Manager {
+    /// One part in each sweep. Without a channel that has room they stay, and can be seen here.
+    pub(crate) fn relay_strays(&mut self, queue: &QueueName) {
+        let shared = &self.shared;
+        let home = shared
+            .home_elsewhere(queue)
+            .filter(|_| shared.check_no_move(queue).is_ok());
+        let Some(Ok(route)) = home.map(|home| shared.route(&queue.at(&home))) else {
+            return;
+        };
+        // An order may be writing the first part of a move, which is no stray.
+        let must_wait = self.host.store_stopped || !self.orders.is_idle();
+        if must_wait || route.queue.depth() >= route.attributes.max_depth {
+            return;
+        }
+        let (owner, mut held, mut puts) = (shared.new_owner(), Vec::new(), Vec::new());
+        let mut gather = || -> Result<(), ApiError> {
+            for found in shared.store.earliest(queue, PART_MESSAGES, BATCH_BYTES)? {
+                let id = found.message.header.id;
+                let mut put = shared.replacement(&found.message, queue.clone())?;
+                if matches!(found.state, MessageState::Leased(_))
+                    || shared.store.take_any(owner, queue, id)?.is_none()
+                {
+                    break;
+                }
+                if let MessageState::Waiting(_, until) = found.state {
+                    put.due = Some(until);
+                }
+                put.dead_letter = found.message.dead_letter;
+                route.address(&mut put);
+                held.push((queue.clone(), id.sequence));
+                puts.push(put);
+            }
+            Ok(())
+        };
+        if let Err(error) = gather() {
+            tracing::warn!(%queue, %error, "a message cannot be sent to its home");
+        }
+        if !held.is_empty() {
+            self.submit(
+                Unit {
+                    puts,
+                    ..removal(owner, &held)
+                },
+                Some((owner, held)),
+            );
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! A queue as managers have it that are not its home.
+
+use oncue_core::outcome::CallEnd;
+use oncue_manager::contract::home::MoveOrder;
+use oncue_manager::contract::port::PutOptions;
+
+use super::{A, B, C, Net, keyed, refused, to};
+use crate::channels::DEAD;
+use crate::values::{name, plain, ready, retry, update};
+
+#[test]
+fn an_unchanged_handler_puts_to_the_home_with_the_queues_own_defaults() {
+    let mut net = Net::new();
+    net.define(
+        "q",
+        &[("default-priority", "7"), ("max-message-length", "3")],
+    );
+    net.at[B].plugin("p", &[("grants.put", "q")], &[("in", &[])]);
+    net.at[B].put("in", "m");
+    let task = net.at[B].next_task();
+    net.at[B].run_session(&task, |task, body| {
+        task.put(plain("q", body)).unwrap();
+        CallEnd::Ok
+    });
+    net.finish();
+    assert_eq!(net.at[A].browse("q")[0].message.header.priority, 7);
+    refused(
+        net.at[B].put_all(vec![plain("q", "long")]),
+        "queue \"q\" takes 3",
+    );
+    refused(net.get(B), "[home-elsewhere]");
+}
+
+#[test]
+fn a_reply_queue_with_a_home_keeps_the_name_that_grants_know() {
+    let mut net = Net::new();
+    net.define("answers", &[("home", "b")]);
+    let reply_to = Some(name("answers"));
+    net.at[B].put_with(
+        "q",
+        "m",
+        PutOptions {
+            reply_to: reply_to.clone(),
+            ..PutOptions::default()
+        },
+    );
+    net.finish();
+    assert_eq!(net.at[A].browse("q")[0].message.header.reply_to, reply_to);
+}
+
+#[test]
+fn only_the_home_puts_on_schedule() {
+    let mut net = Net::new();
+    net.define("q", &[("schedule", "* * * * *")]);
+    net.run(65);
+    net.crash(B);
+    net.order(A, to(B)).unwrap();
+    net.run(10);
+    assert_eq!(net.at[B].depth("q"), 1);
+}
+
+#[test]
+fn the_home_knows_a_key_wherever_it_was_used() {
+    let mut net = Net::new();
+    for (site, body) in [(A, "m"), (B, "m"), (C, "another")] {
+        net.at[site].put_with("q", body, keyed("k"));
+    }
+    net.finish();
+    assert_eq!(net.at[A].bodies("q"), ["m"]);
+    assert_eq!(net.at[A].bodies(DEAD), ["another"]);
+}
+
+#[test]
+fn what_is_backed_out_to_a_queue_goes_to_its_home_with_its_record() {
+    let mut net = Net::new();
+    net.at[B].plugin(
+        "p",
+        &[],
+        &[("in", &[("backout-queue", "q"), ("backout-threshold", "1")])],
+    );
+    net.at[B].put("in", "m");
+    net.at[B].run(|_| retry());
+    net.run(3);
+    let record = net.at[A].browse("q").remove(0).message.dead_letter.unwrap();
+    assert_eq!((record.queue.as_str(), net.at[B].depth("q")), ("in@b", 0));
+}
+
+#[test]
+fn no_definition_strands_messages_and_no_manifest_sets_a_home() {
+    let mut net = Net::new();
+    net.at[A].put("q", "m");
+    net.at[C].put("q", "m");
+    for (site, queue, home, words) in [
+        (A, "q", "b", "would strand 1 message"),
+        (B, "q", "b", "would be stranded"),
+        (B, "q", "", "would be stranded"),
+        (C, "q", "b", "would be overtaken"),
+        (C, DEAD, "a", "belongs to this manager"),
+        (C, "to.b", "a", "belongs to this manager"),
+    ] {
+        refused(net.at[site].try_define(queue, &[("home", home)]), words);
+    }
+    net.finish();
+    net.at[C].define("q", &[("home", "b")]);
+    let manifest = update("p", ready("p", "1"), &[], &[("r", &[("home", "b")])]);
+    assert!(
+        net.at[A]
+            .update(manifest)
+            .unwrap_err()
+            .contains("for operators")
+    );
+}
+
+#[test]
+fn a_put_between_managers_that_name_each_other_becomes_a_dead_letter() {
+    let mut net = Net::new();
+    net.at[A].define("q", &[("home", "b")]);
+    net.at[A].put_with("q", "m", keyed("k"));
+    net.finish();
+    assert_eq!(net.at[A].depth(DEAD) + net.at[B].depth(DEAD), 1);
+}
+
+#[test]
+fn two_homes_raise_an_alarm_until_one_gives_way() {
+    let mut net = Net::new();
+    net.order(
+        B,
+        MoveOrder {
+            force: true,
+            ..to(B)
+        },
+    )
+    .unwrap();
+    net.at[B].put("q", "m");
+    let alarms = |net: &mut Net| [A, B].map(|it| net.at[it].alarm("home-disputed").is_some());
+    net.until(|net| alarms(net) == [true; 2]);
+    net.order(
+        B,
+        MoveOrder {
+            force: true,
+            ..to(A)
+        },
+    )
+    .unwrap();
+    net.until(|net| alarms(net) == [false; 2]);
+    assert_eq!(net.at[A].bodies("q"), ["m"]);
+}

@@ -1,0 +1,292 @@
+//! A queue moves to another home.
+
+use oncue_core::home::{MovePhase, PART_MESSAGES};
+use oncue_core::outcome::CallEnd;
+use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, StateWrite, Unit, Wait};
+use oncue_manager::api::MessageState;
+use oncue_manager::contract::home::MoveOrder;
+use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::status::VisibleQueues;
+use oncue_store::Store as _;
+
+use super::{A, B, C, NAMES, Net, keyed, refused, to};
+use crate::channels::DEAD;
+use crate::values::{name, plain, request};
+
+#[test]
+fn states_attempts_and_arrival_order_go_along() {
+    let (mut net, q) = (Net::new(), name("q"));
+    for (body, group, priority, delay) in [
+        ("retrying", "g", 1, None),
+        ("behind it", "g", 9, None),
+        ("delayed", "h", 5, Some(60_000)),
+        ("ready", "i", 0, None),
+    ] {
+        let (group, priority) = (Some(group.to_owned()), Some(priority));
+        net.at[A].put_with(
+            "q",
+            body,
+            PutOptions {
+                group,
+                priority,
+                delay,
+                ..PutOptions::default()
+            },
+        );
+    }
+    let (handle, token) = (net.at[A].handle.clone(), net.get(A).unwrap()[0].token);
+    net.at[A]
+        .ask(handle.nack(token, None, Some(60_000)))
+        .unwrap();
+    let (owner, id) = (OwnerId(1), net.at[A].put("q", "parked").parse().unwrap());
+    let parked = net.at[A].memory.take_any(owner, &q, id).unwrap().unwrap();
+    net.order(A, to(B)).unwrap();
+    let disposition = Disposition::Park(parked.attempts);
+    let settles = vec![Settle {
+        queue: q.clone(),
+        sequence: id.sequence,
+        disposition,
+    }];
+    let unit = Unit {
+        owner: Some(owner),
+        settles,
+        ..Unit::default()
+    };
+    net.at[A].memory.commit(unit).wait().unwrap();
+    net.until(|net| net.phase(A) == Some(MovePhase::Opening));
+    let (there, now) = (
+        net.at[B].memory.earliest(&q, 9, 99).unwrap(),
+        net.at[B].manager.now(),
+    );
+    let states: Vec<_> = there.iter().map(|it| it.state).collect();
+    let [
+        MessageState::Waiting(Wait::Retry, until),
+        MessageState::GroupHeld,
+        MessageState::Waiting(Wait::Delay, _),
+        MessageState::Ready,
+        MessageState::Parked,
+    ] = states[..]
+    else {
+        panic!("{states:?}");
+    };
+    assert!((50_000..60_000).contains(&until.since(now)));
+    assert_eq!(there[0].message.attempts.backout_count, 1);
+    assert_eq!(there[1].message.header.priority, 9);
+}
+
+#[test]
+fn puts_at_all_three_managers_keep_their_order_there_and_back() {
+    let (mut net, mut sent) = (Net::new(), [const { Vec::new() }; 3]);
+    for (from, home) in [(A, B), (B, A)] {
+        net.order(from, to(home)).unwrap();
+        for step in 0..120 {
+            // So that the new home's own puts are still on their way when the switch is due.
+            net.cut = (step < 30).then_some((home, from));
+            for site in [A, B, C] {
+                let body = format!("{}{}", NAMES[site], sent[site].len());
+                match net.at[site].put_all(vec![plain("q", &body)]) {
+                    Ok(_) => sent[site].push(body),
+                    error => refused(error, "[queue-moving]"),
+                }
+            }
+            net.step();
+        }
+        assert!(net.home(home).is_here && !net.home(from).is_here);
+    }
+    net.finish();
+    for site in [A, B, C] {
+        let mut bodies = net.at[A].bodies("q");
+        bodies.retain(|body| body.starts_with(NAMES[site]));
+        assert_eq!(bodies, sent[site]);
+    }
+}
+
+#[test]
+fn a_move_ends_under_faster_puts_and_max_depth_costs_no_message() {
+    let (mut net, mut put) = (Net::new(), 0);
+    net.at[B].define("q", &[("max-depth", "10")]);
+    net.order(A, to(B)).unwrap();
+    net.until(|net| {
+        let is_copying = net.phase(A) == Some(MovePhase::Copying);
+        put += net.fill(PART_MESSAGES).len() as u64;
+        assert!(put < 20_000);
+        !is_copying
+    });
+    net.finish();
+    assert_eq!((net.at[B].depth("q"), net.at[B].depth(DEAD)), (put, 0));
+}
+
+#[test]
+fn a_crash_of_either_side_at_any_step_loses_and_doubles_nothing() {
+    for (steps, site) in (0..24).flat_map(|steps| [(steps, A), (steps, B)]) {
+        let mut net = Net::new();
+        let bodies = net.fill(PART_MESSAGES + 2);
+        net.order(A, to(B)).unwrap();
+        (0..steps).for_each(|_| net.step());
+        assert!(steps < 23 || net.phase(A).is_none(), "every step is tried");
+        net.loses_answers = true;
+        net.step();
+        net.loses_answers = false;
+        net.crash(site);
+        net.finish();
+        assert_eq!(net.at[B].bodies("q"), bodies, "{site} after {steps}");
+        assert_eq!((net.at[A].depth("q"), net.home(B).is_here), (0, true));
+    }
+}
+
+#[test]
+fn late_requests_of_earlier_moves_change_nothing() {
+    let mut net = Net::new();
+    let bodies = net.fill(2);
+    for (from, home) in [(A, B), (B, A)] {
+        net.order(from, to(home)).unwrap();
+        net.finish();
+    }
+    for (site, request) in net.heard.clone() {
+        net.deliver(site, request).unwrap();
+    }
+    assert_eq!((net.at[A].bodies("q"), net.at[B].depth("q")), (bodies, 0));
+    assert_eq!((net.phase(B), net.home(B).is_here), (None, false));
+}
+
+#[test]
+fn a_repeat_across_the_move_answers_the_first_id() {
+    let mut net = Net::new();
+    let puts = || Vec::from_iter((0..5_002).map(|n| request("q", "m", keyed(&n.to_string()))));
+    let (first, handle) = (net.at[A].put_all(puts()).unwrap(), net.at[A].handle.clone());
+    net.at[A].ask(handle.clear(&name("q"))).unwrap();
+    net.order(A, to(B)).unwrap();
+    net.finish();
+    assert!(net.at[B].put_all(puts()).unwrap() == first);
+    net.at[C].put_with("q", "m", keyed("7"));
+    net.finish();
+    assert_eq!(net.at[B].depth("q"), 0);
+}
+
+#[test]
+fn a_move_waits_for_a_lease_and_refuses_all_else_meanwhile() {
+    let mut net = Net::new();
+    net.fill(2);
+    let (handle, token) = (net.at[A].handle.clone(), net.get(A).unwrap()[0].token);
+    net.order(A, to(B)).unwrap();
+    net.run(62);
+    assert!(
+        net.at[A]
+            .alarm("move-stalled")
+            .unwrap()
+            .detail
+            .contains("waits for 1 lease")
+    );
+    refused(net.get(A), "[queue-moving]");
+    refused(net.at[A].ask(handle.clear(&name("q"))), "[queue-moving]");
+    refused(
+        net.at[A].ask(handle.delete_queue(name("q"), true)),
+        "[queue-moving]",
+    );
+    refused(
+        net.at[A].try_define("q", &[("home", "")]),
+        "while the queue moves",
+    );
+    refused(net.order(A, to(C)), "must end first");
+    net.at[A].ask(handle.ack(token)).unwrap();
+    net.finish();
+    assert_eq!(net.at[B].bodies("q"), ["1"]);
+    assert!(net.at[A].alarm("move-stalled").is_none());
+}
+
+#[test]
+fn the_switch_waits_for_handlers_that_put_and_then_the_new_home_triggers() {
+    for site in [A, B] {
+        let mut net = Net::new();
+        net.at[B].plugin("reader", &[], &[("q", &[])]);
+        net.at[site].trigger_plugin("p", &[("grants.put", "q")], &[("in", &[])]);
+        net.at[site]
+            .put_all(vec![plain("in", "1"), plain("in", "2")])
+            .unwrap();
+        let task = net.at[site].next_task();
+        net.at[site].got(&task);
+        task.put(plain("q", "late")).unwrap();
+        net.fill(1);
+        net.order(A, to(B)).unwrap();
+        net.run(5);
+        assert!(
+            net.home(A)
+                .sentence
+                .contains("1 message moved, 0 left; it waits for task")
+        );
+        net.at[site].end(&task, CallEnd::Ok);
+        assert_eq!(net.at[A].waiting() + net.at[B].waiting(), 0);
+        net.finish();
+        net.at[site].task_of("in");
+        assert_eq!(net.at[B].run(|_| CallEnd::Ok), ["0", "late"]);
+    }
+}
+
+#[test]
+fn everything_that_the_new_home_lacks_is_said_before_the_move() {
+    let mut net = Net::new();
+    net.at[A].plugin("p", &[], &[("q", &[("trigger", "none")])]);
+    let (namespace, key, value) = ("p".to_owned(), "k".to_owned(), Some("v".into()));
+    let writes = vec![StateWrite {
+        namespace,
+        key,
+        value,
+    }];
+    net.at[A]
+        .memory
+        .commit(Unit {
+            writes,
+            ..Unit::default()
+        })
+        .wait()
+        .unwrap();
+    net.fill(2);
+    refused(net.order(A, to(B)), "--leave-state");
+    refused(net.order(C, to(B)), "[home-elsewhere]");
+    net.at[B].define(
+        "q",
+        &[
+            ("home", "c"),
+            ("max-depth", "1"),
+            ("max-message-length", "9"),
+        ],
+    );
+    let order = MoveOrder {
+        leave_state: true,
+        ..to(B)
+    };
+    let cures = "set its home to \"a\"; raise max-depth to 2; raise max-message-length to 16 MiB; \
+                 install its plugin";
+    refused(net.order(A, order.clone()), cures);
+    net.rights.queues = VisibleQueues::by(|_| false);
+    refused(net.order(A, order), "the right \"transfer\"");
+    assert_eq!(net.phase(A), None);
+}
+
+#[test]
+fn puts_are_taken_again_when_the_new_home_vanishes_in_the_switch() {
+    let mut net = Net::new();
+    net.order(A, to(B)).unwrap();
+    net.until(|net| net.phase(A) == Some(MovePhase::Switching));
+    net.cut = Some((A, B));
+    refused(net.at[A].put_all(vec![plain("q", "m")]), "[queue-moving]");
+    net.run(8);
+    let bodies = net.fill(1);
+    net.cut = None;
+    net.finish();
+    assert_eq!(net.at[B].bodies("q"), bodies);
+}
+
+#[test]
+fn a_cancelled_move_brings_each_message_back_once() {
+    let mut net = Net::new();
+    let bodies = net.fill(3);
+    net.order(A, to(B)).unwrap();
+    net.loses_answers = true;
+    net.until(|net| net.at[B].depth("q") == 3);
+    net.order(A, to(A)).unwrap();
+    net.loses_answers = false;
+    net.run(5);
+    assert_eq!((net.at[A].bodies("q"), net.at[B].depth("q")), (bodies, 0));
+    assert_eq!([A, B].map(|site| net.phase(site)), [None; 2]);
+}
