@@ -37,7 +37,7 @@ use crate::contract::time::DatabaseClock;
 use crate::observe::traces::{TraceConfig, Tracer};
 use crate::queues::channel::Channels;
 use crate::queues::in_flight::{InFlight, Mark};
-use crate::queues::{ManagerState, Phase, StateParts};
+use crate::queues::{ManagerState, Phase, StateParts, own_name};
 use crate::scheduler::checkpoint::Checkpoint;
 use crate::scheduler::inheritance::Inheritance;
 use crate::scheduler::machines::Machines;
@@ -169,6 +169,7 @@ impl Manager {
         task_host: Arc<dyn TaskHost>,
     ) -> Result<(Self, Handle, mpsc::Receiver<PluginCommand>), ApiError> {
         let recovered = store.take_recovered();
+        config.name = own_name::settle(store.as_ref(), &config.name)?;
         // The file's date is by this machine's clock, which a shared store does not go by.
         let dated = config
             .in_flight

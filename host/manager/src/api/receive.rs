@@ -21,6 +21,7 @@ use crate::contract::error::ApiError;
 use crate::contract::link::{decode, encode};
 use crate::contract::transfer::{Batch, Transfer, TransferAnswer};
 use crate::queues::channel::{read_row, write_row};
+use crate::queues::own_name;
 
 /// The namespace of state that has a [`Received`] for each sender.
 const RECEIVED: &str = "oncue/received";
@@ -148,6 +149,7 @@ impl Handle {
             row.messages += unit.puts.len() as u64;
             row.dead_letters += arrivals.dead_letters.len() as u64;
             unit.writes.push(write_row(RECEIVED, from.as_str(), &row));
+            unit.writes.extend(own_name::keep(shared));
         } else {
             // A host that has lost a shared store would tell of the past, and stop the channel.
             unit.writes.push(write_row(ASKED, "last", &shared.now()));

@@ -14,6 +14,7 @@ mod history;
 pub(crate) mod homes;
 pub mod in_flight;
 pub(crate) mod lease_end;
+pub(crate) mod own_name;
 pub mod pending;
 mod recent;
 pub(crate) mod route;

@@ -14,6 +14,7 @@ use crate::contract::put::property_bytes;
 use crate::contract::transfer::{Batch, Carried};
 use crate::queues::Settler;
 use crate::queues::channel::{SENT, read_row, write_row};
+use crate::queues::own_name;
 
 impl Sender<'_> {
     /// The batch in doubt as it travels.
@@ -175,12 +176,15 @@ impl Sender<'_> {
         held: &[Message],
     ) -> Result<(), ApiError> {
         let (store, name) = (self.shared.store.as_ref(), &self.channel.name);
-        let unit = Unit {
+        let mut unit = Unit {
             owner: Some(self.channel.owner),
             settles,
             writes: vec![write_row(SENT, name.as_str(), &progress)],
             ..Unit::default()
         };
+        if progress.in_doubt.is_some() {
+            unit.writes.extend(own_name::keep(self.shared));
+        }
         if let Err(error) = store.commit(unit).await {
             // A store that goes on writing knows what became of it.
             let is_stored = matches!(error, CommitError::Unknown(_))

@@ -3,6 +3,7 @@
 mod definitions;
 mod delivery;
 mod mismatches;
+mod names;
 mod targets;
 
 use std::path::Path;

@@ -1,0 +1,22 @@
+//! The name by which others know a manager.
+
+use oncue_store::Store as _;
+
+use super::{Site, options, pair};
+
+fn start_as(site: &Site, setting: &str) -> Site {
+    site.store.close();
+    Site::open(setting, site.home.clone(), options())
+}
+
+#[test]
+fn a_manager_can_be_renamed_until_its_first_batch_at_either_end() {
+    let (mut paris, mut berlin) = pair();
+    paris.stop();
+    let mut lyon = start_as(&paris, "lyon");
+    lyon.start();
+    lyon.order("m", &mut berlin);
+    for (site, name) in [(lyon, "lyon"), (berlin, "berlin")] {
+        assert_eq!(start_as(&site, "forgotten").rig.handle.manager_name(), name);
+    }
+}
