@@ -12,7 +12,9 @@ use tokio::sync::watch;
 use crate::audit::Entry;
 use crate::console::Console;
 use crate::doctor::Doctor;
+use crate::peers::Peers;
 use crate::pool::Pool;
+use crate::routes::transfers::LargeBatches;
 use crate::security::Security;
 
 /// Connections at a time, unless the options say otherwise.
@@ -58,6 +60,8 @@ pub struct ServerOptions {
     pub security: Security,
     /// Looks at the host's own machine, where somebody can.
     pub doctor: Option<Doctor>,
+    /// The way to other queue managers.
+    pub peers: Option<Peers>,
 }
 
 impl Default for ServerOptions {
@@ -88,6 +92,7 @@ impl ServerOptions {
             allowed_hosts: Vec::new(),
             security: Security::default(),
             doctor: None,
+            peers: None,
         }
     }
 }
@@ -111,6 +116,7 @@ pub(crate) struct AppInner {
     pub(crate) waiting: Arc<Pool>,
     /// Bytes of the bodies that have arrived.
     pub(crate) bodies: Arc<Pool>,
+    pub(crate) large_batches: LargeBatches,
     /// Bytes of the bodies in large JSON answers that are not sent yet.
     pub(crate) answers: Arc<Pool>,
     /// Turns at parsing or encoding a large body.
@@ -142,6 +148,7 @@ impl App {
                 setting,
             ),
             bodies: Pool::new(options.body_memory, "bytes for bodies", Some("body-limit")),
+            large_batches: LargeBatches::new(&options),
             answers: Pool::new(options.body_memory, "bytes for answers", Some("body-limit")),
             parsers: Pool::new(crate::parsing::threads(), "threads for large bodies", None),
             stopping: watch::Sender::new(false),

@@ -15,6 +15,7 @@
 //! | `guard`, `request_span` | request ids, who asks, bounds, panics |
 //! | `front` | on a shared store: holds requests, and forwards them to its owner |
 //! | [`peer`], `dial` | requests to other hosts |
+//! | `peers` | the way to other queue managers, for channels |
 //! | `origin` | the host's own pages told from foreign ones, behind proxies too |
 //! | `pool` | what requests hold, and each token's share of it |
 //! | `asked` | a request as the audit log has it |
@@ -57,6 +58,7 @@ mod origin;
 mod owner;
 mod parsing;
 pub mod peer;
+mod peers;
 mod pool;
 mod request_span;
 mod routes;
@@ -73,6 +75,7 @@ pub use front::{Front, Turn};
 pub use guard::Api;
 pub use listener::{AddressRefused, Stopped, check_address, serve};
 pub use owner::Owner;
+pub use peers::{Peers, Reach};
 pub use routes::{api, openapi};
 pub use security::{Reload, Security};
 pub use tls::{Tls, TlsError};

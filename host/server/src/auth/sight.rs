@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
-use oncue_core::definition::Grants;
+use oncue_core::definition::{ChannelAttributes, Grants};
 use oncue_core::names::QueueName;
+use oncue_manager::contract::channel::ChannelView;
 use oncue_manager::contract::failures::FailuresView;
 use oncue_manager::contract::status::{DeadLettersView, Explanation, ProcessView};
 use oncue_manager::contract::task_record::TaskRecord;
@@ -65,6 +66,15 @@ pub(crate) fn process(identity: &Identity, mut view: ProcessView) -> ProcessView
         view.attributes.config.clear();
         view.attributes.environment_data.clear();
         view.attributes.user_data.clear();
+    }
+    view
+}
+
+/// A channel as it is answered to somebody who has operated it, which needs no `observe`.
+pub(crate) fn channel(identity: &Identity, mut view: ChannelView) -> ChannelView {
+    if !identity.may(Right::Observe) {
+        view.attributes = ChannelAttributes::default();
+        view.origins.clear();
     }
     view
 }

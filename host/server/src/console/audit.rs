@@ -76,6 +76,7 @@ fn page_of(action: &str, object: &str) -> Option<String> {
     let (what, _) = action.split_once('-')?;
     let section = match what {
         "queue" | "message" => "queues",
+        "channel" | "sender" => return Some("/channels".to_owned()),
         "process" | "plugin" => "plugins",
         _ => return None,
     };

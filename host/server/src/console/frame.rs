@@ -22,6 +22,7 @@ const SECTIONS: &[(&str, &str)] = &[
     ("/plugins", "Plugins"),
     ("/dead-letters", "Dead letters"),
     ("/schedules", "Schedules"),
+    ("/channels", "Channels"),
     ("/ledger", "Ledger"),
     ("/workers", "Workers"),
     ("/hosts", "Hosts"),

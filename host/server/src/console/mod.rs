@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `overview`, `queues`, `queue`, `messages`, `message`, `tasks`, `hosts` | one page each |
 //! | `plugins`, `dead_letters`, `ledger`, `audit`, `schedules`, `tokens`, `find` | the same |
+//! | `channels` | both directions; stop, start and ping |
 //! | `failures` | what failed, as every page shows it |
 //! | `editor`, `define`, `schedule_fields`, `token_form` | forms with a dry run |
 //! | `frame` | what stands around each page |
@@ -33,6 +34,7 @@ use crate::app::App;
 mod assets;
 mod audit;
 mod body;
+mod channels;
 mod csrf;
 mod dead_letter_groups;
 mod dead_letters;
@@ -137,6 +139,7 @@ pub(crate) fn routes() -> Router<App> {
         .route("/dead-letters/redrive", post(dead_letters::redrive))
         .route("/dead-letters/discard", post(dead_letters::discard))
         .route("/dead-letters/export", get(dead_letters::export))
+        .merge(channels::routes())
         .route("/find", get(find::show))
         .route("/schedules", get(schedules::list))
         .route("/define", get(define::show).post(define::apply))

@@ -15,7 +15,7 @@ use oncue_core::names::QueueName;
 use oncue_manager::contract::port::{PutOptions, PutRequest};
 use serde::de::IgnoredAny;
 
-use super::form::Form;
+use super::form::{Form, back};
 use super::frame::Frame;
 use super::page::{PageError, PageResult, not_done, page};
 use super::params::Params;
@@ -150,7 +150,9 @@ pub(super) async fn show(
 ) -> PageResult {
     let QueuePath(queue) = queue?;
     // Says that the queue is unknown before somebody types.
-    app.handle.queue(queue.clone()).await?;
+    if !queue.is_remote() {
+        app.handle.queue(queue.clone()).await?;
+    }
     let frame = Frame::new(&app, "/queues", &params, &viewer).await?;
     page(&written(frame, &queue, &Form::default(), &[], None))
 }
@@ -170,6 +172,14 @@ pub(super) async fn put(who: Who, viewer: Viewer, it: OnQueue) -> PageResult {
                 Ok(answers) => {
                     let ids = answers.iter().map(|answer| answer.id.to_string());
                     let ids: Vec<String> = ids.collect();
+                    if it.queue.is_remote() {
+                        let done = format!("Message {} is on its way.", ids.join(", "));
+                        return Ok(back(
+                            &it.app,
+                            &format!("/queues/{}/put", it.queue),
+                            Ok(done),
+                        ));
+                    }
                     let done = format!("Message {} is on \"{}\".", ids.join(", "), it.queue);
                     return Ok(it.back::<PageError>(Ok(done)));
                 }

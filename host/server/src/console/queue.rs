@@ -174,6 +174,9 @@ pub(super) async fn show(
     params: Params,
 ) -> PageResult {
     let QueuePath(queue) = queue?;
+    if let Some(channel) = super::channels::instead_of(&queue, &viewer) {
+        return Ok(channel);
+    }
     let explanation = app.handle.explain_to(queue.clone(), viewer.seen()).await?;
     let explanation = sight::explanation(&who.0, explanation);
     crate::failures::recount(&app, Some(&queue)).await;

@@ -1,9 +1,10 @@
 //! The page about the whole host: sums over all queues. It has the same series however many queues
-//! there are; only processes, targets and machines have series of their own, a bounded number.
+//! there are; only processes, targets, channels and machines have their own, a bounded number.
 
 use std::fmt;
 
 use oncue_core::trigger::hold::ALL_NAMES;
+use oncue_manager::contract::channel::ChannelsView;
 use oncue_manager::contract::target::TargetView;
 use oncue_manager::observe::alarm_counts::AlarmCount;
 use oncue_manager::observe::snapshot::{MessageCounts, MetricsView};
@@ -27,6 +28,8 @@ type Shown = (&'static str, &'static str, fn(&MessageCounts) -> u64);
 #[derive(Debug)]
 pub(crate) struct HostPage {
     pub(crate) view: MetricsView,
+    /// `None` when the store cannot be read.
+    pub(crate) channels: Option<ChannelsView>,
     pub(crate) alarms: Vec<AlarmCount>,
     pub(crate) membership: Membership,
     pub(crate) machine: Machine,
@@ -40,6 +43,9 @@ impl Collector for HostPage {
         self.alarms(&mut page)?;
         self.queues(&mut page)?;
         self.messages(&mut page)?;
+        if let Some(channels) = &self.channels {
+            super::channels::encode(&mut page, channels)?;
+        }
         self.triggers(&mut page)?;
         self.tasks(&mut page)?;
         self.processes(&mut page)?;

@@ -36,7 +36,7 @@ pub(crate) struct Payload {
 }
 
 /// The length that the request names, if it names one.
-pub(super) fn named_length(headers: &HeaderMap) -> Option<u64> {
+pub(crate) fn named_length(headers: &HeaderMap) -> Option<u64> {
     headers
         .get(header::CONTENT_LENGTH)?
         .to_str()

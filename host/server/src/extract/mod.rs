@@ -7,11 +7,11 @@ mod misplaced;
 mod path;
 mod query;
 
-pub(crate) use body::Payload;
+pub(crate) use body::{Payload, named_length};
 pub(crate) use json::{Fields, without_bom};
 pub(crate) use misplaced::{NoBody, refuse_headers};
 pub(crate) use path::{
-    BackupPath, CheckPath, IdPath, MachinePath, PluginPath, ProcessPath, QueuePath, TargetPath,
-    TaskPath, TokenPath,
+    BackupPath, ChannelPath, CheckPath, IdPath, MachinePath, PluginPath, ProcessPath, QueuePath,
+    SenderPath, TargetPath, TaskPath, TokenPath,
 };
 pub(crate) use query::Query;

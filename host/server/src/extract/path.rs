@@ -7,7 +7,7 @@ use axum::http::request::Parts;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
 use oncue_core::message::MessageId;
-use oncue_core::names::{PluginName, ProcessName, QueueName, TargetName};
+use oncue_core::names::{ManagerName, PluginName, ProcessName, QueueName, TargetName};
 use oncue_core::unit_of_work::LeaseToken;
 use oncue_manager::contract::task::TaskId;
 
@@ -55,6 +55,14 @@ macro_rules! name_path {
 name_path!(
     /// `{queue}`.
     QueuePath(QueueName) = "queue"
+);
+name_path!(
+    /// `{channel}`.
+    ChannelPath(ManagerName) = "channel"
+);
+name_path!(
+    /// `{sender}`.
+    SenderPath(ManagerName) = "sender"
 );
 name_path!(
     /// `{process}`.

@@ -47,6 +47,7 @@ pub use self::turn::Turn;
 use crate::app::{App, RequestIds, ServerOptions};
 use crate::listener::{self, Stopped};
 use crate::pool::Pool;
+use crate::routes::transfers::LargeBatches;
 use crate::throttle::Throttle;
 
 /// A request waits so long for an owner, or two leases if that is longer.
@@ -98,6 +99,7 @@ pub struct Front {
     bodies: Arc<Pool>,
     /// For clients whose token this host does not know: they must not use up `bodies`.
     unknown_bodies: Arc<Pool>,
+    large_batches: LargeBatches,
     ids: RequestIds,
     warnings: Throttle,
     dropped: std::sync::OnceLock<Arc<dropped::Dropped>>,
@@ -131,6 +133,7 @@ impl Front {
                 Some("max-connections"),
             ),
             bodies: bytes(options.body_memory),
+            large_batches: LargeBatches::new(&options),
             unknown_bodies: bytes(options.body_limit.saturating_mul(2)),
             ids: RequestIds::new(),
             warnings: Throttle::default(),

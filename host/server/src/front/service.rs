@@ -23,6 +23,7 @@ use crate::error::Problem;
 use crate::extract::Payload;
 use crate::guard;
 use crate::pool::{Holder, Share};
+use crate::routes::transfers::LargeBatches;
 use crate::security::Peer;
 use crate::wire::header::REQUEST_ID;
 
@@ -139,6 +140,12 @@ impl FrontService {
             .map(|holder| front.places.take_one(holder))
             .transpose()?;
         let _working = occupant.map(|_| self.connection.work());
+        if let Some(holder) = known.filter(|_| LargeBatches::takes(&front.options, parts)) {
+            let read = front
+                .large_batches
+                .read(&front.options, holder, parts, body);
+            return Ok((Box::pin(read).await?, place));
+        }
         let share = match known {
             Some(holder) => front.bodies.share(holder),
             None => front.unknown_bodies.share(Holder::default()),

@@ -13,6 +13,8 @@ fn of_parameter(name: &str, path: &str) -> Option<Value> {
         "queue" if path.ends_with("/import") => json!("oncue.dead-letter"),
         "queue" => json!("orders"),
         "process" | "plugin" => json!("route-orders"),
+        "channel" | "sender" => json!("berlin"),
+        "choice" => json!("set-aside"),
         "digest" => json!("cc98870281e6"),
         "id" | "message" => json!("00c0ffee0000000000000042"),
         "token" | "backup" => json!("00c0ffee00c0ffee00c0ffee00c0ffee"),
@@ -74,6 +76,10 @@ fn of_body(method: &str, path: &str) -> Option<Value> {
             "grants": { "put": ["audit.*"] },
         }),
         ("PATCH", "/v1/processes/{process}") => json!({ "memory": "32MiB", "deadline": null }),
+        ("PUT", "/v1/channels/{channel}") => {
+            json!({ "url": ["https://berlin.example:7373"], "token-secret": "berlin" })
+        }
+        ("PATCH", "/v1/channels/{channel}") => json!({ "batch": 500, "timeout": null }),
         ("POST", "/v1/definitions" | "/v1/definitions/changes") => json!({
             "process": { "route-orders": { "memory": "64MiB" } },
             "queue": { "orders": { "process": "route-orders", "max-tasks": 4 } },

@@ -45,6 +45,7 @@ use crate::wire::schema::{ProcessAttributesSchema, QueueAttributesSchema};
         (name = "queues", description = "Define, show, alter and delete queues"),
         (name = "messages", description = "Put, browse, show and remove messages"),
         (name = "leases", description = "Get messages under a lease, and settle them"),
+        (name = "channels", description = "Carry messages to other queue managers"),
         (name = "processes", description = "Process definitions: what is started for a queue"),
         (name = "plugins", description = "Components in the plugins directory"),
         (name = "triggering", description = "Why a queue does or does not start a task"),
@@ -68,7 +69,7 @@ fn meaning(status: u16) -> &'static str {
             "Understood and not allowed now, not permitted to the identity, or asked by a web page \
              of another origin"
         }
-        404 => "The queue, message, lease, process, plugin or task is not there",
+        404 => "The queue, message, lease, process, plugin, channel or task is not there",
         408 => "The body did not arrive in time",
         409 => "The object is in another state than assumed",
         413 => "The body or the unit of work is too large",

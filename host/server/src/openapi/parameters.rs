@@ -8,7 +8,10 @@ use utoipa::openapi::{Object, ObjectBuilder, RefOr, Schema, Type};
 
 use crate::routes::health::Check;
 
-/// Names of queues, processes and plugins.
+/// Names of queues, perhaps with that of their manager.
+const QUEUE: &str = "^[A-Za-z0-9._-]{1,128}(@[A-Za-z0-9._-]{1,128})?$";
+
+/// All other names.
 const NAME: &str = "^[A-Za-z0-9._-]{1,128}$";
 
 /// Most entries of a page, but where a route says otherwise.
@@ -36,7 +39,9 @@ fn schema_of(name: &str, path: &str) -> Option<Object> {
     Some(match name {
         // A list of patterns.
         "queue" if path.starts_with("/metrics") => return None,
-        "queue" | "process" | "plugin" | "target" | "oncue-reply-to" => text(NAME),
+        "queue" | "oncue-reply-to" => text(QUEUE),
+        "process" | "plugin" | "target" | "channel" | "sender" => text(NAME),
+        "choice" => word(["resend", "set-aside"]),
         "id" | "message" => text("^[0-9a-f]{24}$"),
         "token" | "backup" => text("^[0-9a-f]{32}$"),
         "before" if path != "/v1/tasks" => return None,

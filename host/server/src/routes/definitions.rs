@@ -6,8 +6,8 @@ use axum::Json;
 use axum::extract::State;
 use oncue_core::code::Code;
 use oncue_core::definition::limits::MAX_FAULTS;
-use oncue_core::definition::{Fault, ProcessPatch, QueuePatch, Raw};
-use oncue_core::names::{ProcessName, QueueName};
+use oncue_core::definition::{ChannelPatch, Fault, ProcessPatch, QueuePatch, Raw};
+use oncue_core::names::{ManagerName, ProcessName, QueueName};
 use oncue_manager::contract::definition_set::{
     Defined, DefinitionChange, DefinitionSet, MAX_DEFINITIONS,
 };
@@ -26,7 +26,9 @@ use crate::error::Problem;
 use crate::extract::{Fields, Query};
 use crate::openapi::{Common, Conflict, Unprocessable, WithBody};
 use crate::wire::fields::{MAX_PATH, cut, shown};
-use crate::wire::schema::{ProcessAttributesSchema, QueueAttributesSchema};
+use crate::wire::schema::{
+    ChannelAttributesSchema, ProcessAttributesSchema, QueueAttributesSchema,
+};
 
 pub(super) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::default()
@@ -44,6 +46,8 @@ pub(super) struct DefinitionsSchema {
     process: Option<BTreeMap<String, ProcessAttributesSchema>>,
     /// Queues.
     queue: Option<BTreeMap<String, QueueAttributesSchema>>,
+    /// Channels. They need the right `admin`.
+    channel: Option<BTreeMap<String, ChannelAttributesSchema>>,
 }
 
 /// What changed, or would.
@@ -66,7 +70,7 @@ pub(super) struct Changes {
 pub(super) struct ChangeSchema {
     /// `+` set, `~` set to another value, `-` taken away.
     change: String,
-    /// `process` or `queue`.
+    /// `process`, `queue` or `channel`.
     what: String,
     /// Of which.
     name: String,
@@ -141,6 +145,9 @@ pub(crate) async fn looked_at(
     if !set.processes.is_empty() {
         who.must_everywhere(Right::Bind)?;
     }
+    if !set.channels.is_empty() {
+        who.must_everywhere(Right::Admin)?;
+    }
     let changes = app.handle.look_at_definitions(set).await?;
     for change in changes
         .iter()
@@ -205,9 +212,17 @@ fn definitions(raw: &Raw) -> RouteResult<DefinitionSet> {
                     &mut faults,
                 );
             }
+            "channel" => read(
+                kind,
+                table,
+                ManagerName::new,
+                ChannelPatch::parse,
+                &mut set.channels,
+                &mut faults,
+            ),
             other => faults.push(Fault::new(
                 &cut(other),
-                "is no kind of definition; use \"process\" or \"queue\"",
+                "is no kind of definition; use \"process\", \"queue\" or \"channel\"",
             )),
         }
     }

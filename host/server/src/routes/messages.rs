@@ -55,7 +55,7 @@ pub(super) fn routes() -> OpenApiRouter<App> {
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/messages", tag = "messages",
     params(
-        ("queue" = String, Path, description = "The queue"),
+        ("queue" = String, Path, description = "The queue; `QUEUE@MANAGER` for another manager's"),
         ("oncue-correlation-id" = Option<String>, Header,
             description = "Ties a reply to its request"),
         ("oncue-reply-to" = Option<String>, Header, description = "The queue for a reply"),

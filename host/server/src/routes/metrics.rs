@@ -60,6 +60,7 @@ async fn metrics(
         let machine = Machine::read();
         HostPage {
             view,
+            channels: handle.channels().ok(),
             alarms,
             membership: Membership::of(handle.member().map(AsRef::as_ref)),
             machine,

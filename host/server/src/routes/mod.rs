@@ -14,6 +14,7 @@ use crate::guard::{self, Api};
 
 pub(crate) mod audit;
 mod backups;
+pub(crate) mod channels;
 mod dead_letters;
 pub(crate) mod definitions;
 pub(crate) mod doctor;
@@ -33,6 +34,7 @@ pub(crate) mod repairs;
 pub(crate) mod schedules;
 mod targets;
 pub(crate) mod tasks;
+pub(crate) mod transfers;
 mod triggering;
 mod units;
 mod workers;
@@ -53,6 +55,8 @@ fn all() -> OpenApiRouter<App> {
         .merge(lineage::routes())
         .merge(repairs::routes())
         .merge(units::routes())
+        .merge(channels::routes())
+        .merge(transfers::routes())
         .merge(leases::routes())
         .merge(processes::routes())
         .merge(plugins::routes())

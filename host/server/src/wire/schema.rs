@@ -5,6 +5,7 @@
 #![expect(dead_code, reason = "only describes; the views are the manager's")]
 
 mod attributes;
+pub(crate) mod channels;
 mod dead_letters;
 mod queues;
 mod tasks;
@@ -13,7 +14,9 @@ use std::collections::BTreeMap;
 
 use utoipa::ToSchema;
 
-pub(crate) use self::attributes::{ProcessAttributesSchema, QueueAttributesSchema};
+pub(crate) use self::attributes::{
+    ChannelAttributesSchema, ProcessAttributesSchema, QueueAttributesSchema,
+};
 pub(crate) use self::dead_letters::DeadLettersSchema;
 pub(crate) use self::queues::{ExplanationSchema, ProcessSchema, QueueSchema};
 pub(crate) use self::tasks::TaskSchema;

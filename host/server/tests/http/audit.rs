@@ -258,9 +258,15 @@ async fn whoever_is_refused_again_and_again_does_not_push_the_past_out() {
 async fn every_kind_of_change_has_its_entry() {
     let (guarded, admin) = Guarded::start().await;
     let changes = crate::document::ROUTES.iter().filter(|route| {
-        let is_traffic = ["/messages", "/get", "/v1/units", "/definitions/changes"]
-            .iter()
-            .any(|end| route.ends_with(end));
+        let is_traffic = [
+            "/messages",
+            "/get",
+            "/v1/units",
+            "/v1/transfers",
+            "/definitions/changes",
+        ]
+        .iter()
+        .any(|end| route.ends_with(end));
         !route.starts_with("GET") && !is_traffic && !route.contains("/leases/")
     });
     let mut asked = 0;

@@ -98,7 +98,7 @@ pub(crate) async fn act(server: &Server, path: &str, form: &str) -> HtmlPage {
 }
 
 /// Every page that needs no object.
-const PAGES: [&str; 12] = [
+const PAGES: [&str; 13] = [
     "/schedules",
     "/tokens",
     "/define",
@@ -109,6 +109,7 @@ const PAGES: [&str; 12] = [
     "/tasks",
     "/plugins",
     "/ledger",
+    "/channels",
     "/workers",
     "/hosts",
 ];

@@ -235,6 +235,7 @@ async fn an_application_sees_its_queues_and_tasks_and_nothing_else() {
         "/queues/b",
         "/plugins",
         "/ledger",
+        "/channels",
         "/workers",
         "/hosts",
         "/dead-letters",

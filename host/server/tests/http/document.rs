@@ -6,7 +6,7 @@ use crate::harness::Server;
 use crate::schema::Document;
 
 /// Every route of the API. The order is that of the formats' table.
-pub(crate) const ROUTES: [&str; 72] = [
+pub(crate) const ROUTES: [&str; 83] = [
     "GET /v1/queues",
     "PUT /v1/queues/{queue}",
     "GET /v1/queues/{queue}",
@@ -34,6 +34,17 @@ pub(crate) const ROUTES: [&str; 72] = [
     "POST /v1/leases/{token}/ack",
     "POST /v1/leases/{token}/nack",
     "POST /v1/leases/{token}/extend",
+    "POST /v1/transfers",
+    "GET /v1/channels",
+    "PUT /v1/channels/{channel}",
+    "GET /v1/channels/{channel}",
+    "PATCH /v1/channels/{channel}",
+    "DELETE /v1/channels/{channel}",
+    "POST /v1/channels/{channel}/stop",
+    "POST /v1/channels/{channel}/start",
+    "POST /v1/channels/{channel}/reset",
+    "POST /v1/channels/{channel}/ping",
+    "POST /v1/senders/{sender}/release",
     "GET /v1/processes",
     "PUT /v1/processes/{process}",
     "GET /v1/processes/{process}",
@@ -85,6 +96,8 @@ pub(crate) const ROUTES: [&str; 72] = [
 pub(crate) fn filled(template: &str) -> String {
     template
         .replace("{queue}", "nowhere")
+        .replace("{channel}", "nowhere")
+        .replace("{sender}", "nowhere")
         .replace("{process}", "nowhere")
         .replace("{plugin}", "nowhere")
         .replace("{target}", "nowhere")

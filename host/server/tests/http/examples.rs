@@ -43,6 +43,11 @@ async fn server() -> Server {
         .json("PUT", "/v1/processes/route-orders", process)
         .await
         .is(201);
+    let channel = json!({"url": "https://berlin.example"});
+    server
+        .json("PUT", "/v1/channels/berlin", channel)
+        .await
+        .is(201);
     // Whoever waits for a message has one.
     server.put("orders", &[], "an order").await;
     server

@@ -5,6 +5,7 @@ mod audit;
 mod auth;
 mod bulk;
 mod cases;
+mod channels;
 mod cloud_events;
 mod console;
 mod console_forms;

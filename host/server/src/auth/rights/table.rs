@@ -3,7 +3,9 @@
 
 use super::Need::{self, Everywhere, Identity as Someone, Nothing, OnQueue, SeesQueue, Somewhere};
 use super::Rule;
-use crate::auth::identity::Right::{Admin, Bind, Browse, Define, Get, Observe, Operate, Put};
+use crate::auth::identity::Right::{
+    Admin, Bind, Browse, Define, Get, Observe, Operate, Put, Transfer,
+};
 
 const fn look(path: &'static str, need: Need) -> Rule {
     Rule {
@@ -160,6 +162,58 @@ pub(super) const TABLE: &[Rule] = &[
         "/v1/queues/{queue}/resume",
         OnQueue(Operate),
         "queue-resume",
+    ),
+    traffic("/v1/transfers", Somewhere(Transfer)),
+    look("/v1/channels", Everywhere(Observe)),
+    look("/v1/channels/{channel}", Everywhere(Observe)),
+    // Whoever defines a channel can have any secret of the host sent to any URL.
+    change(
+        "PUT",
+        "/v1/channels/{channel}",
+        Everywhere(Admin),
+        "channel-define",
+    ),
+    change(
+        "PATCH",
+        "/v1/channels/{channel}",
+        Everywhere(Admin),
+        "channel-alter",
+    ),
+    change(
+        "DELETE",
+        "/v1/channels/{channel}",
+        Everywhere(Admin),
+        "channel-delete",
+    ),
+    change(
+        "POST",
+        "/v1/channels/{channel}/stop",
+        Everywhere(Operate),
+        "channel-stop",
+    ),
+    change(
+        "POST",
+        "/v1/channels/{channel}/start",
+        Everywhere(Operate),
+        "channel-start",
+    ),
+    change(
+        "POST",
+        "/v1/channels/{channel}/reset",
+        Everywhere(Operate),
+        "channel-reset",
+    ),
+    change(
+        "POST",
+        "/v1/channels/{channel}/ping",
+        Everywhere(Operate),
+        "channel-ping",
+    ),
+    change(
+        "POST",
+        "/v1/senders/{sender}/release",
+        Everywhere(Admin),
+        "sender-release",
     ),
     look("/v1/processes", Everywhere(Observe)),
     look("/v1/processes/{process}", Everywhere(Observe)),

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use oncue_core::definition::{AttributeInfo, PROCESS_ATTRIBUTES, QUEUE_ATTRIBUTES};
+use oncue_core::definition::{
+    AttributeInfo, CHANNEL_ATTRIBUTES, PROCESS_ATTRIBUTES, QUEUE_ATTRIBUTES,
+};
 use utoipa::openapi::schema::AdditionalProperties;
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
@@ -72,4 +74,10 @@ attribute_schema!(
     PROCESS_ATTRIBUTES,
     "Attributes of a process. In a request, those left out stay; null takes an operator's value \
      away."
+);
+attribute_schema!(
+    /// Attributes of a channel.
+    ChannelAttributesSchema = "ChannelAttributes",
+    CHANNEL_ATTRIBUTES,
+    "Attributes of a channel. In a request, those left out stay; null restores the default."
 );

@@ -1,0 +1,47 @@
+//! Channels and the managers that send to this one, each with series of its own.
+
+use std::fmt;
+
+use oncue_manager::contract::channel::{CHANNEL_STATES, ChannelView, ChannelsView};
+use prometheus_client::metrics::MetricType;
+
+use super::{Labels, MetricsPage, seconds};
+
+pub(super) fn encode(page: &mut MetricsPage<'_>, view: &ChannelsView) -> fmt::Result {
+    let help = "1 for the state of a channel";
+    page.family("oncue_channel_state", help, MetricType::Gauge, |family| {
+        for channel in &view.channels {
+            for state in CHANNEL_STATES {
+                let labels: Labels<'_> = &[("channel", channel.name.as_str()), ("state", state)];
+                let value = u64::from(state == channel.state);
+                family.encode_family(&labels)?.encode_gauge(&value)?;
+            }
+        }
+        Ok(())
+    })?;
+    let each = |value: fn(&ChannelView) -> u64| {
+        let channels = view.channels.iter();
+        channels.map(move |channel| (channel.name.as_str(), value(channel)))
+    };
+    let (help, values) = ("Messages that are not confirmed", each(|it| it.depth));
+    page.gauges("oncue_channel_waiting_messages", help, "channel", values)?;
+    let help = "The age of the oldest message that is not confirmed";
+    let values = each(|it| it.lag.unwrap_or(0)).map(|(name, lag)| (name, seconds(lag)));
+    page.gauges("oncue_channel_lag_seconds", help, "channel", values)?;
+    let help = "Messages of the batch that awaits its answer";
+    let values = each(|it| it.in_doubt.map_or(0, |batch| batch.messages));
+    page.gauges("oncue_channel_in_doubt_messages", help, "channel", values)?;
+    let (help, values) = ("Confirmed batches", each(|it| it.sent_batches));
+    page.counters("oncue_channel_sent_batches", help, "channel", values)?;
+    let (help, values) = ("Confirmed messages", each(|it| it.sent_messages));
+    page.counters("oncue_channel_sent_messages", help, "channel", values)?;
+    let (help, values) = ("Tries that failed", each(|it| it.failed_tries));
+    page.counters("oncue_channel_failures", help, "channel", values)?;
+    let senders = || view.senders.iter();
+    let help = "Messages that another queue manager has delivered";
+    let values = senders().map(|it| (it.name.as_str(), it.messages));
+    page.counters("oncue_channel_received_messages", help, "sender", values)?;
+    let help = "Delivered messages that went to the dead-letter queue";
+    let values = senders().map(|it| (it.name.as_str(), it.dead_letters));
+    page.counters("oncue_channel_dead_letters", help, "sender", values)
+}

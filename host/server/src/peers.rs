@@ -1,0 +1,200 @@
+//! The way to other queue managers: for each channel its connections and its token.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use axum::http::Method;
+use bytes::Bytes;
+use oncue_core::definition::ChannelAttributes;
+use oncue_core::names::ManagerName;
+use oncue_manager::contract::channel::{ChannelLink, ChannelTask, MAX_ANSWER_BYTES};
+use oncue_manager::contract::link::{LinkError, Reply};
+use parking_lot::Mutex;
+use tokio::runtime;
+use tokio_rustls::rustls::RootCertStore;
+
+use crate::peer::Peer;
+use crate::routes::transfers;
+
+/// How long certificates are trusted before their file is read again. A failure ends it at once.
+const TRUST_TIME: Duration = Duration::from_secs(60);
+
+/// What was made longer ago is forgotten, as its channel may be gone.
+const KEEP_TIME: Duration = Duration::from_secs(3600);
+
+type ReadSecret = dyn Fn(&str) -> Result<String, String> + Send + Sync;
+type ReadRoots = dyn Fn(&str) -> Result<RootCertStore, String> + Send + Sync;
+
+/// The clients of all channels. Clones share them.
+#[derive(Clone)]
+pub struct Peers {
+    runtime: runtime::Handle,
+    secret: Arc<ReadSecret>,
+    roots: Arc<ReadRoots>,
+    known: Arc<Mutex<HashMap<ManagerName, Arc<Hosts>>>>,
+}
+
+/// The hosts of one manager.
+struct Hosts {
+    attributes: ChannelAttributes,
+    peers: Vec<Peer>,
+    /// The index of the one that is asked first.
+    preferred: AtomicUsize,
+    made: Instant,
+    has_failed: AtomicBool,
+}
+
+/// What one request to a manager needs.
+pub struct Reach {
+    /// The channel's token, as its secret has it now.
+    pub token: Option<String>,
+    hosts: Arc<Hosts>,
+}
+
+impl std::fmt::Debug for Peers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Peers").finish_non_exhaustive()
+    }
+}
+
+impl std::fmt::Debug for Reach {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.hosts.peers.fmt(f)
+    }
+}
+
+impl Peers {
+    /// `secret` reads a secret by its name, `roots` a channel's `ca-file`. Both may block.
+    pub fn new(
+        runtime: runtime::Handle,
+        secret: impl Fn(&str) -> Result<String, String> + Send + Sync + 'static,
+        roots: impl Fn(&str) -> Result<RootCertStore, String> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            runtime,
+            secret: Arc::new(secret),
+            roots: Arc::new(roots),
+            known: Arc::default(),
+        }
+    }
+
+    /// Reads the channel's token, and finds its hosts.
+    ///
+    /// # Errors
+    /// [`LinkError::NotSent`]: a secret, a certificate or a URL cannot be used.
+    pub async fn reach(
+        &self,
+        manager: &ManagerName,
+        attributes: &ChannelAttributes,
+    ) -> Result<Reach, LinkError> {
+        let (peers, manager, attributes) = (self.clone(), manager.clone(), attributes.clone());
+        let read = self.runtime.spawn_blocking(move || {
+            let secret = Some(attributes.token_secret.as_str()).filter(|name| !name.is_empty());
+            Ok(Reach {
+                token: secret.map(&*peers.secret).transpose()?,
+                hosts: peers.hosts(manager, attributes)?,
+            })
+        });
+        let read = read.await.unwrap_or_else(|error| Err(error.to_string()));
+        read.map_err(LinkError::NotSent)
+    }
+
+    fn hosts(
+        &self,
+        manager: ManagerName,
+        attributes: ChannelAttributes,
+    ) -> Result<Arc<Hosts>, String> {
+        let known = self.known.lock().get(&manager).cloned();
+        let preferred = match known.filter(|known| known.attributes == attributes) {
+            Some(known) if known.is_fresh() => return Ok(known),
+            Some(known) => known.preferred.load(Relaxed),
+            None => 0,
+        };
+        let roots = Arc::new((self.roots)(&attributes.ca_file)?);
+        let peer = |url: &String| Peer::new(url, Arc::clone(&roots));
+        let hosts = Arc::new(Hosts {
+            peers: attributes.url.iter().map(peer).collect::<Result<_, _>>()?,
+            attributes,
+            preferred: preferred.into(),
+            made: Instant::now(),
+            has_failed: false.into(),
+        });
+        let mut known = self.known.lock();
+        known.retain(|_, hosts| hosts.made.elapsed() < KEEP_TIME);
+        known.insert(manager, Arc::clone(&hosts));
+        Ok(hosts)
+    }
+}
+
+impl Hosts {
+    fn is_fresh(&self) -> bool {
+        self.made.elapsed() < TRUST_TIME && !self.has_failed.load(Relaxed)
+    }
+}
+
+impl Reach {
+    /// Sends a request to the first host that can be reached, so at most once. After an error, or
+    /// if the caller gives up, the next request begins with the next host.
+    ///
+    /// # Errors
+    /// That of the host that got the request, or why none did.
+    pub async fn ask<T, F>(&self, mut send: impl FnMut(Peer) -> F) -> Result<T, LinkError>
+    where
+        F: Future<Output = Result<T, LinkError>>,
+    {
+        let Hosts {
+            peers, preferred, ..
+        } = &*self.hosts;
+        let in_turn = peers.iter().enumerate().cycle();
+        let mut reasons = Vec::new();
+        for (index, peer) in in_turn.skip(preferred.load(Relaxed)).take(peers.len()) {
+            let mut next = StoreOnDrop(preferred, (index + 1) % peers.len());
+            match send(peer.clone()).await {
+                Ok(answer) => {
+                    next.1 = index;
+                    return Ok(answer);
+                }
+                Err(LinkError::NotSent(why)) => reasons.push(why),
+                Err(error) => return Err(error),
+            }
+        }
+        self.hosts.has_failed.store(true, Relaxed);
+        Err(LinkError::NotSent(reasons.join("; ")))
+    }
+}
+
+struct StoreOnDrop<'a>(&'a AtomicUsize, usize);
+
+impl Drop for StoreOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(self.1, Relaxed);
+    }
+}
+
+impl ChannelLink for Peers {
+    fn send(&self, to: &ManagerName, attributes: &ChannelAttributes, batch: Bytes) -> Reply<'_> {
+        let (to, attributes) = (to.clone(), attributes.clone());
+        Box::pin(async move { transfer(self.reach(&to, &attributes).await?, batch).await })
+    }
+
+    fn spawn(&self, task: ChannelTask) {
+        self.runtime.spawn(task);
+    }
+}
+
+async fn transfer(reach: Reach, batch: Bytes) -> Result<Bytes, LinkError> {
+    let (token, batch) = (reach.token.as_deref(), &batch);
+    let post = |peer: Peer| async move {
+        peer.call(
+            Method::POST,
+            transfers::PATH,
+            token,
+            batch.clone(),
+            MAX_ANSWER_BYTES,
+        )
+        .await
+    };
+    reach.ask(post).await
+}
