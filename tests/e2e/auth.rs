@@ -418,6 +418,11 @@ fn old_protocols_are_not_spoken_and_an_expired_certificate_is_believed_by_nobody
 
 /// A client that believes one certificate.
 fn agent(authority: &Path) -> ureq::Agent {
+    let config = ureq::Agent::config_builder().tls_config(trusting(authority));
+    config.build().into()
+}
+
+pub(crate) fn trusting(authority: &Path) -> ureq::tls::TlsConfig {
     use ureq::tls::{Certificate, RootCerts, TlsConfig};
     let pem = std::fs::read(authority).expect("a certificate");
     let certificate = Certificate::from_pem(&pem).expect("a certificate");
@@ -426,8 +431,5 @@ fn agent(authority: &Path) -> ureq::Agent {
         .unversioned_rustls_crypto_provider(std::sync::Arc::new(
             tokio_rustls::rustls::crypto::ring::default_provider(),
         ));
-    ureq::Agent::config_builder()
-        .tls_config(tls.build())
-        .build()
-        .into()
+    tls.build()
 }

@@ -11,6 +11,7 @@ mod auth;
 mod backup;
 mod bulk;
 mod chance;
+mod channels;
 mod client;
 mod closed_port;
 mod console;

@@ -308,7 +308,7 @@ fn a_script_of_mq_is_brought_over() {
     assert_eq!(host.get("/v1/queues/ORDERS.IN").status, 404);
     let (code, out, talk) = oncue(&host, &["mqsc", "-f", script]);
     assert_eq!(code, 4, "{out}{talk}");
-    assert!(talk.contains("7 commands done, 4 refused"), "{talk}");
+    assert!(talk.contains("8 commands done, 3 refused"), "{talk}");
     for wanted in [
         "queue \"ORDERS.IN\" is defined",
         "ignored   INITQ(SYSTEM.DEFAULT.INITIATION.QUEUE)  there is no initiation queue",
@@ -318,7 +318,7 @@ fn a_script_of_mq_is_brought_over() {
         "  service-interval = 60000ms",
         "accepted  TRIGTYPE(FIRST)",
         "the name \"orders/alias\" has \"/\"",
-        "there are no channels",
+        "usage = transmission",
         "there are only local queues here",
         "queue \"NO.SUCH.QUEUE\" is not there",
         "QUEUE(ORDERS.IN) TYPE(QLOCAL)\n     MAXDEPTH(60000)",

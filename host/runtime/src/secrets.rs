@@ -60,7 +60,11 @@ impl Secrets {
         Ok(TaskSecrets(values))
     }
 
-    fn find(&self, name: &str) -> Result<String, String> {
+    /// The value of one name, as it is now.
+    ///
+    /// # Errors
+    /// Why it is not there or is no text.
+    pub fn find(&self, name: &str) -> Result<String, String> {
         for directory in &self.directories {
             let path = directory.join(name);
             let read = std::fs::File::open(&path).and_then(|file| read_text(file, MAX_VALUE));

@@ -2,6 +2,7 @@
 
 mod backup;
 mod broken_lines;
+mod channels;
 mod connecting;
 mod copies;
 mod cycles;

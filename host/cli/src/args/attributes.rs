@@ -1,4 +1,4 @@
-//! Attributes of queues and processes as arguments: `NAME=VALUE`, or a flag for each.
+//! Attributes of definitions as arguments: `NAME=VALUE`, or a flag for each.
 //!
 //! The flags and their help are made from core's list of attributes, so a new attribute is a flag
 //! without a line here. Values are read by core's own reader: all faults at once.
@@ -8,17 +8,18 @@ use std::marker::PhantomData;
 use clap::{Arg, ArgAction, ArgMatches};
 use oncue_core::code::Code;
 use oncue_core::definition::{
-    AttributeInfo, Fault, PROCESS_ATTRIBUTES, ProcessPatch, QUEUE_ATTRIBUTES, QueuePatch,
+    AttributeInfo, CHANNEL_ATTRIBUTES, ChannelPatch, Fault, PROCESS_ATTRIBUTES, ProcessPatch,
+    QUEUE_ATTRIBUTES, QueuePatch,
 };
 use oncue_terminal::exit::Failure;
 use oncue_terminal::fields::pair;
 use serde_json::Value;
 
 /// Attributes that have no flag of their own: an option of every command bears the name.
-const PAIRS_ONLY: &[&str] = &["config", "output"];
+const PAIRS_ONLY: &[&str] = &["config", "output", "url", "ca-file", "timeout"];
 
 /// The argument of `NAME=VALUE` texts.
-const PAIRS: &str = "NAME=VALUE";
+pub(super) const PAIRS: &str = "NAME=VALUE";
 
 /// Whose attributes are meant.
 pub(crate) trait Owner {
@@ -37,6 +38,10 @@ pub(crate) struct OfQueue;
 #[derive(Debug)]
 pub(crate) struct OfProcess;
 
+/// Attributes of a channel.
+#[derive(Debug)]
+pub(crate) struct OfChannel;
+
 /// The attributes on the command line.
 #[derive(Debug)]
 pub(crate) struct Attributes<O> {
@@ -46,6 +51,14 @@ pub(crate) struct Attributes<O> {
 }
 
 impl<O: Owner> Attributes<O> {
+    /// These and some more.
+    pub(crate) fn and(&self, more: impl IntoIterator<Item = (String, String)>) -> Self {
+        Self {
+            pairs: self.pairs.iter().cloned().chain(more).collect(),
+            owner: PhantomData,
+        }
+    }
+
     /// The patch as JSON, with these attributes reset.
     ///
     /// # Errors
@@ -87,6 +100,7 @@ macro_rules! owner {
 }
 
 owner!(OfQueue, QueuePatch, QUEUE_ATTRIBUTES);
+owner!(OfChannel, ChannelPatch, CHANNEL_ATTRIBUTES);
 owner!(OfProcess, ProcessPatch, PROCESS_ATTRIBUTES);
 
 impl<O: Owner> clap::Args for Attributes<O> {

@@ -9,7 +9,7 @@ const GROUPS: [(&str, &str); 6] = [
     ("Messages", "put get browse message lease dlq redrive"),
     (
         "Queues and plugins",
-        "queue process plugin schedule target trigger pause resume export apply mqsc",
+        "queue process plugin schedule channel target trigger pause resume export apply mqsc",
     ),
     (
         "See what happens",

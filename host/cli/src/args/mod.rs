@@ -6,6 +6,7 @@
 
 pub(crate) mod attributes;
 pub(crate) mod backup;
+pub(crate) mod channel;
 pub(crate) mod check;
 pub(crate) mod dead_letters;
 pub(crate) mod definitions;
@@ -214,11 +215,14 @@ pub(crate) enum Command {
     /// Define, show and change processes: what runs when a trigger fires
     #[command(subcommand)]
     Process(definitions::ProcessCommand),
+    /// Define, watch and operate channels to other queue managers
+    #[command(subcommand, after_long_help = channel::EXAMPLES)]
+    Channel(channel::ChannelCommand),
     /// Write the definitions that operators have made, as a file
     Export(files::ExportArgs),
     /// Lay a file of definitions over the host, and show each change
     Apply(files::ApplyArgs),
-    /// Do a script of IBM MQ: queues, processes, triggers
+    /// Do a script of IBM MQ: queues, processes, triggers, sender channels
     Mqsc(mqsc::MqscArgs),
     /// Show plugins, check components, go back to an earlier version
     #[command(subcommand)]

@@ -18,6 +18,9 @@ Names outside quotes are folded to upper case, as MQ does it; those with / or % 
 a script leaves out has this host's default, not MQ's: puts are persistent, the backout threshold \
 is 5. Only the trigger is off unless the script says TRIGGER, as in MQ.
 
+Channels of CHLTYPE(SDR) also know START, STOP and PING. They reach another oncue over https, and \
+must bear its name. USAGE(XMITQ) makes a transmission queue.
+
 Queue events of MQ are alarms here. QDEPTHHI, QDEPTHLO and QSVCINT set alarm-depth-high, \
 alarm-depth-low and service-interval; QDPHIEV(DISABLED), QDPLOEV(DISABLED) and QSVCIEV(NONE) take \
 them away. A level without its switch is an alarm that is on.";

@@ -15,7 +15,7 @@ const VERBS: [&str; 8] = [
 ];
 
 /// A command, and what people type for it. A word in capitals stands for the rest of the line.
-const COMMANDS: [(&str, &[&str]); 22] = [
+const COMMANDS: [(&str, &[&str]); 23] = [
     (
         "browse QUEUE",
         &[
@@ -56,6 +56,7 @@ const COMMANDS: [(&str, &[&str]); 22] = [
     ("queue show QUEUE", &["depth", "count"]),
     ("plugin list", &["plugins", "handlers"]),
     ("process list", &["processes"]),
+    ("channel list", &["channels", "channel status"]),
     ("token list", &["tokens"]),
     ("dlq list", &["dead-letters", "dead-letter", "dead"]),
     ("tasks", &["ps", "task list", "task ls", "list tasks"]),

@@ -10,6 +10,9 @@ use super::{Client, Request};
 /// Entries of one page: the most that a host gives.
 const PAGE: usize = 1_000;
 
+/// Lists that come whole, and know no `max`.
+const UNPAGED: [&str; 1] = ["channels"];
+
 /// Most entries that are read of one list.
 const MOST: usize = 1_000_000;
 
@@ -35,7 +38,8 @@ impl Client {
         let most = most.unwrap_or(MOST).min(MOST);
         let (mut pages, mut bytes) = (0, 0);
         collect(list, most, |cursor, max| {
-            let mut request = Request::get(&[list]).query("max", Some(max));
+            let max = Some(max).filter(|_| !UNPAGED.contains(&list));
+            let mut request = Request::get(&[list]).query("max", max);
             for (name, value) in query {
                 request = request.query(name, *value);
             }

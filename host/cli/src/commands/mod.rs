@@ -9,6 +9,7 @@ mod audit;
 mod backup;
 mod browse;
 mod bulk;
+mod channel;
 pub(crate) mod check;
 mod config;
 mod dead_letters;
@@ -102,6 +103,7 @@ fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
         Command::Queue(command) => queue::run(context, command),
         Command::Schedule(command) => schedule::run(context, command),
         Command::Process(command) => process::run(context, command),
+        Command::Channel(command) => channel::run(context, command),
         Command::Export(args) => definitions::export(context, args),
         Command::Apply(args) => definitions::apply(context, args),
         Command::Mqsc(args) => mqsc::run(context, args),

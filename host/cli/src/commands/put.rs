@@ -162,6 +162,9 @@ impl Fields {
                 "repeat the same command soon: its idempotency key \"{key}\" keeps {them} from \
                  being put twice (for the queue's idempotency-window)"
             ),
+            None if queue.contains('@') => {
+                "look at the other manager first; --idempotency-key makes a repeat safe".to_owned()
+            }
             None => format!(
                 "see \"oncue browse {queue}\" before you put {them} again; with \
                  --idempotency-key a put can be repeated safely"

@@ -6,7 +6,7 @@ use oncue_terminal::render::time::{bytes_cell, format_duration, format_number};
 use oncue_terminal::render::values::{at, fields, items, plain};
 use serde_json::Value;
 
-use super::{Context, failures};
+use super::{Context, channel, failures};
 use crate::client::Request;
 
 /// Queues with failures that are named; `queue list` has the rest.
@@ -32,6 +32,10 @@ pub(super) fn run(context: &Context) -> Result<(), Failure> {
             let name = plain(at(queue, "name"));
             context.screen.text(&format!("queue \"{name}\", {line}"))?;
         }
+    }
+    let channels = context.client.ask(Request::get(&["channels"]));
+    for line in channel::troubles(&channels.unwrap_or_default()).take(NAMED_QUEUES) {
+        context.screen.text(&line)?;
     }
     context.screen.table(
         &fields(&status, &["name", "version", "phase", "paused", "now"]),

@@ -92,6 +92,7 @@ fn list_of(command: &Command, matches: &ArgMatches) -> Option<&'static str> {
         _ if marked.get_value_hint() == ValueHint::AnyPath => None,
         ("QUEUE", _) | (_, Some("backout-queue")) => Some("queues"),
         ("PROCESS", _) | (_, Some("process")) => Some("processes"),
+        ("CHANNEL", _) => Some("channels"),
         ("PLUGIN", _) => Some("plugins"),
         _ => None,
     }

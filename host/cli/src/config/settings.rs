@@ -107,7 +107,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "name",
         "oncue",
         SettingKind::Text,
-        "The queue manager's name, as handlers see it.",
+        "The queue manager's name, for handlers and other managers.",
     ),
     setting(
         "memory",
@@ -227,7 +227,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "secrets-dir",
         "",
         SettingKind::OptionalText,
-        "A directory with a file for each secret of plugins.",
+        "A directory with a file for each secret of plugins and channels.",
     ),
     setting(
         "auth",

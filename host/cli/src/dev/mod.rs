@@ -87,7 +87,7 @@ pub(crate) fn run(globals: &Globals, args: &DevArgs) -> Result<(), Failure> {
     };
     let mut home = Home::make(&config)?;
     home.is_dev = true;
-    let host = serve::start_host(&config, &home, None)?;
+    let host = serve::start_host(&config, &home, &runtime, None)?;
     let screen = Screen::standard(globals.format, globals.quiet);
     let (events, inbox) = mpsc::channel(WAITING_EVENTS);
     let desk = Desk {

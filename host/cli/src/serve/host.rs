@@ -19,9 +19,10 @@ use oncue_store::Store;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
 use oncue_store::memory::MemoryStore;
 use oncue_terminal::exit::{Exit, Failure};
+use tokio::runtime::Runtime;
 
 use super::capacity::{TaskRuntime, workers};
-use super::{Home, home, machine};
+use super::{Home, home, machine, peers};
 use crate::commands::doctor;
 use crate::config::Config;
 
@@ -90,12 +91,14 @@ impl Host {
 pub(crate) fn start_host(
     config: &Config,
     home: &Home,
+    io: &Runtime,
     traces: Option<TraceConfig>,
 ) -> Result<Host, Failure> {
     let store = open_store(config, home)?;
     let runtime = TaskRuntime::make(config, home)?;
     let given = ManagerConfig {
         traces,
+        channel_link: Some(Arc::new(peers::of(config, io.handle().clone()))),
         ..ManagerConfig::default()
     };
     start_on(config, home, &runtime, store, given)

@@ -11,7 +11,7 @@ use oncue_server::{Security, ServerOptions, Stopped};
 use oncue_terminal::exit::{Exit, Failure};
 use serde_json::json;
 
-use super::{Home, connections, log};
+use super::{Home, connections, log, peers};
 use crate::config::Config;
 
 /// Longest that requests in flight may hold up the end.
@@ -67,6 +67,7 @@ pub(crate) fn server_options(
         stop_time: MAX_STOP_TIME.min(deadline / 2),
         max_connections_per_address: config.number("connections-per-address").map(bytes),
         security,
+        peers: Some(peers::of(config, tokio::runtime::Handle::current())),
         ..defaults
     }
 }

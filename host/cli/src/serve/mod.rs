@@ -16,6 +16,7 @@ pub(crate) mod log;
 pub(crate) mod machine;
 mod notify;
 mod otlp;
+pub(crate) mod peers;
 mod security;
 pub(crate) mod shared;
 pub(crate) mod signals;
@@ -76,7 +77,7 @@ fn run_host(
     let (runtime, signals) = start_runtime()?;
     // Not from within the runtime: opening a host waits for the disk.
     let otlp = Otlp::make(config)?;
-    let host = start_host(config, &home, otlp.as_ref().map(Otlp::config))?;
+    let host = start_host(config, &home, &runtime, otlp.as_ref().map(Otlp::config))?;
     let done = runtime.block_on(async {
         let security = match security::audited(security, &home.data) {
             Ok(security) => security,

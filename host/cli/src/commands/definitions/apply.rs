@@ -11,7 +11,7 @@ use oncue_terminal::render::values::{at, items, plain};
 use serde_json::{Value, json};
 
 use super::written::toml_of;
-use super::{Context, What, nested, reading};
+use super::{Context, What, document, nested, reading};
 use crate::args::files::ApplyArgs;
 use crate::client::Request;
 
@@ -23,7 +23,7 @@ pub(in crate::commands) fn run(context: &Context, args: &ApplyArgs) -> Result<()
         let named = of_kind.map(|one| (one.name.clone(), nested(one.entries.iter())));
         (what.word().to_owned(), Value::Object(named.collect()))
     });
-    let body = Value::Object(tables.into_iter().collect());
+    let body = document(tables.into_iter().collect());
     let path: &[&str] = if args.dry_run {
         &["definitions", "changes"]
     } else {

@@ -4,7 +4,7 @@ use oncue_terminal::exit::Failure;
 use serde_json::{Map, Value};
 
 use super::written::{HEAD, HEAD_ALL, table};
-use super::{AttributeEntry, Context, Defined, What, defined, nested};
+use super::{AttributeEntry, Context, Defined, What, defined, document, nested};
 use crate::args::files::ExportArgs;
 
 /// Writes definitions.
@@ -47,5 +47,5 @@ fn as_json(chosen: &[(&Defined, Vec<AttributeEntry>)]) -> Value {
             of_kind.map(|(defined, entries)| (defined.name.clone(), nested(entries.iter())));
         json.insert(what.word().to_owned(), Value::Object(tables.collect()));
     }
-    Value::Object(json)
+    document(json)
 }

@@ -9,8 +9,10 @@ pub(crate) mod fuzzing;
 mod reading;
 mod written;
 
-use oncue_core::definition::{AttributeInfo, PROCESS_ATTRIBUTES, QUEUE_ATTRIBUTES};
-use oncue_terminal::exit::Failure;
+use oncue_core::definition::{
+    AttributeInfo, CHANNEL_ATTRIBUTES, PROCESS_ATTRIBUTES, QUEUE_ATTRIBUTES,
+};
+use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::values::{at, items, plain};
 use serde_json::{Map, Value};
 
@@ -24,17 +26,19 @@ pub(super) use export::run as export;
 pub(super) enum What {
     Process,
     Queue,
+    Channel,
 }
 
 impl What {
     /// In the order in which they are written and applied: queues name processes.
-    const ALL: [Self; 2] = [Self::Process, Self::Queue];
+    const ALL: [Self; 3] = [Self::Process, Self::Queue, Self::Channel];
 
     /// The name of its table.
     pub(super) fn word(self) -> &'static str {
         match self {
             Self::Process => "process",
             Self::Queue => "queue",
+            Self::Channel => "channel",
         }
     }
 
@@ -43,6 +47,7 @@ impl What {
         match self {
             Self::Process => "processes",
             Self::Queue => "queues",
+            Self::Channel => "channels",
         }
     }
 
@@ -50,6 +55,7 @@ impl What {
         match self {
             Self::Process => PROCESS_ATTRIBUTES,
             Self::Queue => QUEUE_ATTRIBUTES,
+            Self::Channel => CHANNEL_ATTRIBUTES,
         }
     }
 }
@@ -57,7 +63,7 @@ impl What {
 /// An attribute's name, with dots, and its value.
 pub(super) type AttributeEntry = (&'static str, Value);
 
-/// One queue or process: its attributes and where each comes from.
+/// One definition: its attributes and where each comes from.
 #[derive(Clone, Debug)]
 pub(super) struct Defined {
     pub(super) what: What,
@@ -102,11 +108,14 @@ impl Defined {
     }
 }
 
-/// All processes and queues of the host, by name.
+/// All definitions of the host, by name.
 fn defined(context: &Context) -> Result<Vec<Defined>, Failure> {
     let mut all = Vec::new();
     for what in What::ALL {
-        let views = context.client.list(what.path(), &[], None)?;
+        let views = match context.client.list(what.path(), &[], None) {
+            Err(failure) if what == What::Channel && is_unknown_route(&failure) => continue,
+            views => views?,
+        };
         let mut of_kind: Vec<Defined> = items(&views)
             .iter()
             .map(|view| Defined::of(what, view))
@@ -115,6 +124,18 @@ fn defined(context: &Context) -> Result<Vec<Defined>, Failure> {
         all.extend(of_kind);
     }
     Ok(all)
+}
+
+/// What an older host answers an administrator, or anybody else, for a route that it lacks.
+fn is_unknown_route(failure: &Failure) -> bool {
+    failure.exit == Exit::NotFound || failure.message.contains("lacks the right \"admin\"")
+}
+
+/// A whole file as JSON. An older host refuses even an empty table of channels.
+fn document(mut tables: Map<String, Value>) -> Value {
+    tables
+        .retain(|word, table| word != What::Channel.word() || *table != Value::Object(Map::new()));
+    Value::Object(tables)
 }
 
 /// Entries as JSON: a name with a dot is a table inside.

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use oncue_core::code::Code;
 use oncue_core::definition::{
-    Fault, Patch, ProcessPatch, QueueDefinition, QueuePatch, Raw, limits, nearest,
+    ChannelPatch, Fault, Patch, ProcessPatch, QueueDefinition, QueuePatch, Raw, limits, nearest,
 };
-use oncue_core::names::{ProcessName, QueueName};
+use oncue_core::names::{ManagerName, ProcessName, QueueName};
 use oncue_core::text::decode;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::input;
@@ -47,7 +47,7 @@ pub(super) fn definitions(text: &str) -> Result<Vec<FileDefinition>, Vec<String>
     let raw = raw.map_err(|fault| vec![fault.trim_end().to_owned()])?;
     let Raw::Table(tables) = raw else {
         return Err(vec![
-            "it has no tables; write [queue.NAME] and [process.NAME]".to_owned(),
+            "it has no tables; write [queue.NAME], [process.NAME] or [channel.NAME]".to_owned(),
         ]);
     };
     let mut wanted = Vec::new();
@@ -86,7 +86,7 @@ fn unknown(word: &str) -> Fault {
     let known = What::ALL.map(What::word);
     let cure = match nearest(word, known) {
         Some(meant) => format!("did you mean \"{meant}\"?"),
-        None => "write [queue.NAME] and [process.NAME]".to_owned(),
+        None => "write [queue.NAME], [process.NAME] or [channel.NAME]".to_owned(),
     };
     Fault::new(word, format!("is no kind of definition; {cure}"))
 }
@@ -149,6 +149,10 @@ fn read_one(what: What, name: &str, raw: &Raw) -> Result<Vec<AttributeEntry>, Ve
                 return Err(own);
             }
             patch.to_raw()
+        }
+        What::Channel => {
+            ManagerName::new(name).map_err(|error| bad_name(error.to_string()))?;
+            without_resets(ChannelPatch::parse(raw)?, ChannelPatch::merge).to_raw()
         }
         What::Process => {
             ProcessName::new(name).map_err(|error| bad_name(error.to_string()))?;

@@ -5,6 +5,7 @@
 //! Nothing is changed: what a check writes to a directory it takes away again. Each check is a
 //! function from what it finds to a [`Line`], so that what is found and what it means are apart.
 
+mod channels;
 mod clock;
 mod disk;
 mod host;
@@ -241,6 +242,7 @@ pub(crate) fn within(
     Doctor::new(move || {
         let pool = machine::pool_of(config.number("slots"), limits);
         let mut lines = process(&config, pool, handle.as_ref());
+        lines.extend(handle.iter().flat_map(|it| channels::check(&config, it)));
         if let Some(member) = &member {
             lines.extend(shared::hosts(&HostsView::of(member)));
         }

@@ -4,6 +4,7 @@
 use oncue_core::definition::limits::MAX_BACKOUT_THRESHOLD;
 use oncue_core::quantity::parse_millis;
 
+use super::channels;
 use super::events::{self, Switch};
 use super::ignored::{PROCESS_IGNORED, QUEUE_EMPTY_ONLY, QUEUE_IGNORED, READ_ONLY};
 use super::parse::{Object, Parameter};
@@ -71,7 +72,7 @@ const TYPES: &[(&str, &str)] = &[
     ("NONE", "none"),
 ];
 const ORDERS: &[(&str, &str)] = &[("PRIORITY", "priority"), ("FIFO", "fifo")];
-const NORMAL: &[(&str, &str)] = &[("NORMAL", "normal")];
+const USAGES: &[(&str, &str)] = &[("NORMAL", "normal"), ("XMITQ", "transmission")];
 
 /// Attributes of a queue that are set.
 const QUEUE: &[Known] = &[
@@ -100,7 +101,7 @@ const QUEUE: &[Known] = &[
     ("PUT", "put", Reading::Words(SWITCH)),
     ("MSGDLVSQ", "delivery", Reading::Words(ORDERS)),
     ("DESCR", "description", Reading::Text),
-    ("USAGE", "usage", Reading::Words(NORMAL)),
+    ("USAGE", "usage", Reading::Words(USAGES)),
     ("QDEPTHHI", "alarm-depth-high", Reading::Number(0, 100)),
     ("QDEPTHLO", "alarm-depth-low", Reading::Number(0, 100)),
     (
@@ -123,16 +124,17 @@ pub(super) fn meaning(object: Object, parameter: &Parameter) -> Meaning {
     if let Some(choice) = choice(parameter) {
         return choice;
     }
+    if READ_ONLY.contains(&keyword) || parameter.says_local() {
+        return Meaning::Ignored("MQ reports it; it sets nothing".into());
+    }
     let (known, ignored, empty_only): (&[Known], _, &[_]) = match object {
+        Object::Channel => return channels::meaning(parameter),
         Object::Process => (PROCESS, PROCESS_IGNORED, &[]),
         Object::Queue | Object::QueueStatus => (QUEUE, QUEUE_IGNORED, QUEUE_EMPTY_ONLY),
     };
     let text = parameter.value.as_ref().map(|value| value.text.as_str());
     if object == Object::Process && keyword == "APPLICID" {
         return component(text.unwrap_or_default());
-    }
-    if READ_ONLY.contains(&keyword) || parameter.says_local() {
-        return Meaning::Ignored("MQ reports it; it sets nothing".into());
     }
     if let Some(nearest) = nearest(keyword, text).filter(|_| object != Object::Process) {
         return nearest;
@@ -141,9 +143,6 @@ pub(super) fn meaning(object: Object, parameter: &Parameter) -> Meaning {
         return Meaning::Ignored(
             "0 is \"never\" in MQ; no message goes round for ever here, the default holds".into(),
         );
-    }
-    if keyword == "USAGE" && text == Some("XMITQ") {
-        return Meaning::Refused("there are no channels, so there is no transmission queue".into());
     }
     if let Some(switch) = events::switch(keyword).filter(|_| object != Object::Process) {
         return match switch.read(text) {
@@ -177,6 +176,7 @@ pub(super) fn meaning(object: Object, parameter: &Parameter) -> Meaning {
 /// Whether a script can set this attribute of ours.
 pub(super) fn has_keyword(object: Object, ours: &str) -> bool {
     let known = match object {
+        Object::Channel => return channels::SETS.iter().any(|(_, name)| *name == ours),
         Object::Process => PROCESS,
         Object::Queue | Object::QueueStatus => QUEUE,
     };
@@ -297,6 +297,7 @@ pub(super) fn shown(object: Object, ours: &str, value: &str) -> Vec<(&'static st
 
 fn shown_alone(object: Object, ours: &str, value: &str) -> Option<(&'static str, String)> {
     let known = match object {
+        Object::Channel => return None,
         Object::Process => PROCESS,
         Object::Queue | Object::QueueStatus => QUEUE,
     };
@@ -418,7 +419,7 @@ mod tests {
         refused("QLOCAL", "TRIGDPTH(0)", "from 1 to");
         refused("QLOCAL", "TRIGTYPE(OFTEN)", "use FIRST, EVERY");
         refused("QLOCAL", "TRIGGER(YES)", "takes no value");
-        refused("QLOCAL", "USAGE(XMITQ)", "no channels");
+        refused("QLOCAL", "USAGE(OTHER)", "NORMAL, XMITQ");
         refused("QLOCAL", "PROCESS('A/B')", "has \"/\"");
         refused("QLOCAL", "FROB(1)", "no attribute");
         refused(

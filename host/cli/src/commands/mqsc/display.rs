@@ -1,4 +1,4 @@
-//! DISPLAY: queues, their state, and processes in the words of MQSC.
+//! DISPLAY: queues, their state, processes and channels in the words of MQSC.
 
 use oncue_core::definition::AttributeInfo;
 use oncue_core::quantity::parse_size;
@@ -6,12 +6,11 @@ use oncue_terminal::exit::Failure;
 use oncue_terminal::render::values::{at, items, plain};
 use serde_json::Value;
 
-use super::Report;
 use super::attributes::{quoted_name, shown};
 use super::does::what;
 use super::parse::{Filter, MqscCommand, Object};
+use super::{Report, channels};
 use crate::commands::Context;
-use crate::commands::definitions::What;
 
 /// What a display shows of one object: keyword, value as it is compared, and as it is shown.
 struct Shown {
@@ -32,7 +31,8 @@ pub(super) fn run(context: &Context, command: &MqscCommand) -> Result<Report, Fa
         .filter(|keyword| *keyword != "ALL")
         .collect();
     let all = command.parameters.iter().any(|one| one.keyword == "ALL");
-    let shows_all = all || (wanted.is_empty() && !is_generic);
+    let shows_all =
+        all || (wanted.is_empty() && (!is_generic || command.object == Object::Channel));
     let mut objects = Vec::new();
     let mut known = false;
     for view in items(&views) {
@@ -102,6 +102,7 @@ fn fits(name: &str, pattern: &str) -> bool {
 fn everything(object: Object, view: &Value) -> Vec<Shown> {
     let name = plain(at(view, "name"));
     let (head, kind) = match object {
+        Object::Channel => return of_channel(view),
         Object::Process => ("PROCESS", "PROCESS"),
         Object::Queue => ("QUEUE", "QLOCAL"),
         Object::QueueStatus => ("QUEUE", "QUEUE"),
@@ -127,6 +128,15 @@ fn everything(object: Object, view: &Value) -> Vec<Shown> {
     all
 }
 
+fn of_channel(view: &Value) -> Vec<Shown> {
+    let shown = |(keyword, value): (&str, String)| Shown {
+        keyword: keyword.to_owned(),
+        text: format!("{keyword}({value})"),
+        value: value.trim_matches('\'').to_owned(),
+    };
+    channels::shown(view).into_iter().map(shown).collect()
+}
+
 /// The figures of a queue that MQ knows too.
 fn state(view: &Value) -> Vec<Shown> {
     let number = |path: &str| at(view, path).as_u64().unwrap_or_default();
@@ -150,10 +160,7 @@ fn state(view: &Value) -> Vec<Shown> {
 }
 
 fn definition(object: Object, view: &Value) -> Vec<Shown> {
-    let attributes = match object {
-        Object::Process => What::Process.attributes(),
-        Object::Queue | Object::QueueStatus => What::Queue.attributes(),
-    };
+    let attributes = what(object).attributes();
     let of = |info: &'static AttributeInfo| {
         let name = info.name;
         let written = plain(at(view, &format!("attributes.{name}")));

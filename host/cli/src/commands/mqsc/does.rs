@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use oncue_core::definition::{Fault, ProcessPatch, QueuePatch};
+use oncue_core::definition::{ChannelPatch, Fault, ProcessPatch, QueuePatch};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::values::{at, plain};
 use serde_json::Value;
@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::attributes::{self, Choice, Meaning};
 use super::events::Switch;
 use super::parse::{MqscCommand, Object, Verb};
-use super::{AttributeReport, Fate, Report, display};
+use super::{AttributeReport, Fate, Report, channels, display};
 use crate::client::Request;
 use crate::commands::definitions::{AttributeEntry, Defined, What, nested, warn_of_queues};
 use crate::commands::{Context, bulk};
@@ -95,6 +95,9 @@ impl<'a> Doer<'a> {
             Verb::Display => display::run(self.context, command),
             Verb::Define | Verb::Alter => self.define(command),
             Verb::Delete => self.delete(command),
+            Verb::Start | Verb::Stop | Verb::Ping => {
+                channels::operate(self.context, command, self.dry_run)
+            }
         };
         match done {
             Err(failure) if failure.exit == Exit::Unreachable => Err(failure),
@@ -275,6 +278,7 @@ fn how(verb: Verb, is_there: bool, dry_run: bool) -> &'static str {
 
 pub(super) fn what(object: Object) -> What {
     match object {
+        Object::Channel => What::Channel,
         Object::Process => What::Process,
         Object::Queue | Object::QueueStatus => What::Queue,
     }
@@ -300,6 +304,7 @@ fn refused(fault: &Fault) -> AttributeReport {
 fn layer(what: What, pairs: &[(String, String)]) -> Result<Vec<AttributeEntry>, Vec<Fault>> {
     let raw = match what {
         What::Queue => QueuePatch::parse_flags(pairs)?.to_raw(),
+        What::Channel => ChannelPatch::parse_flags(pairs)?.to_raw(),
         What::Process => ProcessPatch::parse_flags(pairs)?.to_raw(),
     };
     let value = serde_json::to_value(&raw).expect("a patch is plain data");
@@ -315,8 +320,20 @@ fn understand(command: &MqscCommand) -> Understood {
     let meaning = |parameter| attributes::meaning(command.object, parameter);
     let mut meanings = command.parameters.iter().map(meaning);
     let is_closed = meanings.any(|meaning| matches!(meaning, Meaning::Nearest("put", ..)));
+    let is_transmission = command
+        .parameters
+        .iter()
+        .any(|it| it.keyword == "USAGE" && it.text() == "XMITQ");
     for parameter in &command.parameters {
         let (fate, text) = match meaning(parameter) {
+            Meaning::Sets(name, _)
+                if is_transmission && (name.starts_with("trigger") || name == "process") =>
+            {
+                (
+                    Fate::Ignored,
+                    "a message always starts the channel".to_owned(),
+                )
+            }
             Meaning::Sets("put", _) if is_closed => {
                 (Fate::Ignored, "MAXDEPTH(0) refuses every put".to_owned())
             }
@@ -357,6 +374,17 @@ fn understand(command: &MqscCommand) -> Understood {
             text,
         });
     }
+    if !is_transmission {
+        assume(&mut understood, command);
+    }
+    understood
+}
+
+/// Adds what a script counts on and does not say.
+fn assume(understood: &mut Understood, command: &MqscCommand) {
+    if command.verb == Verb::Define && command.object == Object::Channel {
+        understood.told.push(channels::assumed(&command.name));
+    }
     let says = |name: &str| understood.pairs.iter().any(|(known, _)| known == name);
     let assumes = command.verb == Verb::Define && command.object == Object::Queue;
     if assumes && !says("trigger-control") && understood.like.is_none() {
@@ -369,7 +397,6 @@ fn understand(command: &MqscCommand) -> Understood {
             text: "trigger-control = off, the default of MQ".to_owned(),
         });
     }
-    understood
 }
 
 fn choose(understood: &mut Understood, verb: Verb, choice: Choice) -> (Fate, &'static str) {

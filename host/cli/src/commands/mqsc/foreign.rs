@@ -4,7 +4,7 @@
 const OBJECTS: &[(&[&str], &str)] = &[
     (
         &["QALIAS", "QA", "QREMOTE", "QR", "QMODEL", "QM"],
-        "there are only local queues here; put to the queue itself",
+        "there are only local queues here; put to the queue itself, or to QUEUE@MANAGER",
     ),
     (
         &["QMGR"],
@@ -16,10 +16,10 @@ const OBJECTS: &[(&[&str], &str)] = &[
     ),
     (
         &[
-            "CHANNEL", "CHL", "LISTENER", "LSTR", "SERVICE", "TOPIC", "SUB", "NAMELIST", "NL",
-            "COMMINFO", "STGCLASS", "STC", "CFSTRUCT", "BUFFPOOL", "PSID",
+            "LISTENER", "LSTR", "SERVICE", "TOPIC", "SUB", "NAMELIST", "NL", "COMMINFO",
+            "STGCLASS", "STC", "CFSTRUCT", "BUFFPOOL", "PSID",
         ],
-        "there is no such object here; only QLOCAL and PROCESS",
+        "there is no such object here; only QLOCAL, PROCESS and CHANNEL",
     ),
 ];
 

@@ -1,10 +1,11 @@
 //! `mqsc`: definitions as scripts of IBM MQ have them, brought over.
 //!
-//! DEFINE, ALTER, DISPLAY and DELETE of QLOCAL and PROCESS. Each attribute is reported as accepted,
-//! ignored (why) or refused (why); a command with a refused attribute is not done, and the next one
-//! is. Nothing is guessed: what MQ means and this host cannot do is refused.
+//! DEFINE, ALTER, DISPLAY and DELETE of QLOCAL, PROCESS and CHANNEL. Each attribute is reported as
+//! accepted, ignored (why) or refused (why); a command with a refused attribute is not done, and
+//! the next one is. Nothing is guessed: what MQ means and this host cannot do is refused.
 
 mod attributes;
+mod channels;
 mod display;
 mod does;
 mod events;

@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 
-use super::foreign;
+use super::{channels, foreign};
 
 /// Longest command, in bytes: room for every text that a host takes.
 pub(super) const MAX_COMMAND: usize = 32 << 10;
@@ -21,6 +21,9 @@ pub(super) enum Verb {
     Alter,
     Display,
     Delete,
+    Start,
+    Stop,
+    Ping,
 }
 
 impl Verb {
@@ -30,6 +33,9 @@ impl Verb {
             Self::Alter => "ALTER",
             Self::Display => "DISPLAY",
             Self::Delete => "DELETE",
+            Self::Start => "START",
+            Self::Stop => "STOP",
+            Self::Ping => "PING",
         }
     }
 }
@@ -40,6 +46,7 @@ pub(super) enum Object {
     Queue,
     QueueStatus,
     Process,
+    Channel,
 }
 
 impl Object {
@@ -48,6 +55,7 @@ impl Object {
             Self::Queue => "QLOCAL",
             Self::QueueStatus => "QSTATUS",
             Self::Process => "PROCESS",
+            Self::Channel => "CHANNEL",
         }
     }
 }
@@ -68,6 +76,11 @@ pub(super) struct Parameter {
 }
 
 impl Parameter {
+    /// Its value; empty if it has none.
+    pub(super) fn text(&self) -> &str {
+        self.value.as_ref().map_or("", |value| &value.text)
+    }
+
     /// Whether it is the type of a local queue, as DISPLAY shows it.
     pub(super) fn says_local(&self) -> bool {
         matches!(self.keyword.as_str(), "TYPE" | "QTYPE")
@@ -137,10 +150,7 @@ pub(super) fn command(text: &str) -> Result<Parsed, String> {
     if let Some(kind) = rest.get(place).map(|word| word.keyword.clone())
         && let Some(why) = foreign::why_not(&kind)
     {
-        let why = match verb_word.keyword.as_str() {
-            word @ ("START" | "STOP") => unknown_verb(word),
-            _ => format!("{kind}: {why}"),
-        };
+        let why = format!("{kind}: {why}");
         return Ok(Parsed::Foreign { kind, why });
     }
     let verb = verb(&verb_word.keyword).ok_or_else(|| unknown_verb(&verb_word.keyword))?;
@@ -161,6 +171,12 @@ pub(super) fn command(text: &str) -> Result<Parsed, String> {
         .unwrap_or_default();
     if name.is_empty() {
         return Err(format!("{} has no name; write {0}(NAME)", object.word()));
+    }
+    if object == Object::Channel
+        && let Some(why) = channels::why_not(verb, &name, &rest)
+    {
+        let (kind, why) = (object.word().to_owned(), why.to_owned());
+        return Ok(Parsed::Foreign { kind, why });
     }
     let filter = match rest.iter().position(|one| one.keyword == "WHERE") {
         Some(_) if verb != Verb::Display => {
@@ -204,6 +220,9 @@ fn verb(word: &str) -> Option<Verb> {
         "ALTER" | "ALT" => Some(Verb::Alter),
         "DISPLAY" | "DIS" => Some(Verb::Display),
         "DELETE" => Some(Verb::Delete),
+        "START" | "STA" => Some(Verb::Start),
+        "STOP" => Some(Verb::Stop),
+        "PING" => Some(Verb::Ping),
         _ => None,
     }
 }
@@ -211,8 +230,8 @@ fn verb(word: &str) -> Option<Verb> {
 fn unknown_verb(word: &str) -> String {
     match word {
         "CLEAR" => "CLEAR is not done from a script; use \"oncue queue clear\"".to_owned(),
-        "START" | "STOP" | "PING" | "RESET" | "RESOLVE" => {
-            format!("{word} is about channels, listeners or services, which do not exist here")
+        "RESET" | "RESOLVE" => {
+            format!("{word} is not done from a script; for a channel, see \"oncue channel reset\"")
         }
         _ => format!("{word} is not known here; use DEFINE, ALTER, DISPLAY or DELETE"),
     }
@@ -220,12 +239,17 @@ fn unknown_verb(word: &str) -> String {
 
 fn object(verb: Verb, word: &str) -> Result<Object, String> {
     match word {
+        "CHANNEL" | "CHL" => Ok(Object::Channel),
+        "CHSTATUS" | "CHS" if verb == Verb::Display => Ok(Object::Channel),
+        _ if matches!(verb, Verb::Start | Verb::Stop | Verb::Ping) => {
+            Err(format!("{} goes with CHANNEL only", verb.word()))
+        }
         "QLOCAL" | "QL" => Ok(Object::Queue),
         "QUEUE" | "Q" if verb == Verb::Display => Ok(Object::Queue),
         "QSTATUS" | "QS" if verb == Verb::Display => Ok(Object::QueueStatus),
         "PROCESS" | "PRO" => Ok(Object::Process),
         _ => Err(format!(
-            "{word} is no object that is known here; use QLOCAL or PROCESS"
+            "{word} is no object that is known here; use QLOCAL, PROCESS or CHANNEL"
         )),
     }
 }
@@ -403,8 +427,9 @@ mod tests {
         check("DEFINE QLOCAL(A) (B)", "where a keyword is expected");
         check("DEFINE QLOCAL(A) GET(ENABLED) GET(DISABLED)", "given twice");
         check("DEFINE QALIAS(A)", "only local queues");
-        check("DEFINE CHANNEL(A)", "no such object here");
-        check("START CHANNEL(A)", "which do not exist here");
+        check("DEFINE CHANNEL(A)", "only CHLTYPE(SDR)");
+        check("START LISTENER(A)", "no such object here");
+        check("START QLOCAL(A)", "with CHANNEL only");
         check("CLEAR QLOCAL(A)", "oncue queue clear");
         check("FROB QLOCAL(A)", "use DEFINE, ALTER");
         check("DISPLAY QLOCAL(*) WHERE(CURDEPTH)", "WHERE(CURDEPTH GT 0)");

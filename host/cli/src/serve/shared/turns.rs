@@ -11,12 +11,13 @@ use oncue_store::Store;
 use oncue_store::cluster::{Member, Role};
 use oncue_store::embedded::{EmbeddedStore, Follower};
 use oncue_terminal::exit::{Exit, Failure};
+use tokio::runtime;
 use tokio::task::{block_in_place, spawn_blocking};
 
 use super::SharedHost;
 use crate::config::Config;
 use crate::serve::host::{Host, end_host, start_on, store_options, unopened};
-use crate::serve::{Home, home};
+use crate::serve::{Home, home, peers};
 
 /// What tasks get once clients are waiting for the next owner.
 const LAST_TASKS: Duration = Duration::from_millis(100);
@@ -69,6 +70,7 @@ impl SharedHost<'_> {
         let given = ManagerConfig {
             lease_grace: LEASE_GRACE,
             traces: self.traces.clone(),
+            channel_link: Some(Arc::new(peers::of(self.config, runtime::Handle::current()))),
             member: Some(Arc::clone(&self.member)),
             ..ManagerConfig::default()
         };

@@ -1,0 +1,217 @@
+//! Sender channels. They reach another oncue, not MQ, and bear its name.
+
+use oncue_core::quantity::parse_millis;
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::values::{at, items, plain};
+use serde_json::Value;
+
+use super::attributes::{Meaning, quoted_name};
+use super::parse::{MqscCommand, Parameter, Verb};
+use super::{AttributeReport, Fate, Report};
+use crate::client::Request;
+use crate::commands::{Context, channel};
+
+/// Keywords, and the attributes that they set.
+pub(super) const SETS: [(&str, &str); 6] = [
+    ("CONNAME", "url"),
+    ("XMITQ", "transmission-queue"),
+    ("BATCHSZ", "batch"),
+    ("SHORTTMR", "retry-delay"),
+    ("LONGTMR", "max-retry-delay"),
+    ("DESCR", "description"),
+];
+
+/// Keywords without an effect, and why.
+const IGNORED: [(&str, &str); 12] = [
+    ("CHLTYPE", "every channel sends"),
+    ("SHORTRTY LONGRTY", "a channel never gives up"),
+    ("BATCHINT BATCHLIM", "a batch is what waits, up to 4 MiB"),
+    ("BATCHHB HBINT KAINT DISCINT", "no connection is held open"),
+    (
+        "SSLCIPH CERTLABL",
+        "https is used; see the attribute ca-file",
+    ),
+    ("MCAUSER USERID PASSWORD", "a token says who sends"),
+    ("MAXMSGL", "the limit of the transmission queue holds"),
+    ("NPMSPEED SEQWRAP", "every message goes in a numbered batch"),
+    ("COMPHDR COMPMSG PROPCTL", "messages travel as they are"),
+    ("MONCHL STATCHL", "figures are always kept"),
+    (
+        "MCANAME MCATYPE MSGDATA RCVDATA SCYDATA SENDDATA",
+        "there are no agents and exits",
+    ),
+    (
+        "DEFCDISP QSGDISP CMDSCOPE MODENAME TPNAME",
+        "it is of z/OS or SNA",
+    ),
+];
+
+/// Keywords of which only one value can be had, and why.
+const FIXED: [(&str, &str, &str); 7] = [
+    ("TRPTYPE", "TCP", "channels use TCP"),
+    ("CONVERT", "NO", "bodies are never converted"),
+    ("SPLPROT", "PASSTHRU", "bodies are never changed"),
+    ("USEDLQ", "YES", "an undeliverable message is a dead letter"),
+    ("LOCLADDR", "", "the system chooses the local address"),
+    ("SSLPEER", "", "a certificate is checked by its host name"),
+    ("MSGEXIT RCVEXIT SCYEXIT SENDEXIT", "", "there are no exits"),
+];
+
+pub(super) fn meaning(parameter: &Parameter) -> Meaning {
+    let (keyword, text) = (parameter.keyword.as_str(), parameter.text());
+    if let Some((_, name)) = SETS.iter().find(|(known, _)| *known == keyword) {
+        let value = match keyword {
+            _ if parameter.value.is_none() => Err("write its value in brackets behind it"),
+            "CONNAME" => urls(text).ok_or("write 'HOST(PORT)' of the other oncue, in quotes"),
+            "SHORTTMR" | "LONGTMR" => match text.parse::<u32>() {
+                Ok(seconds) => Ok(format!("{seconds}s")),
+                Err(_) => Err("use a whole number of seconds"),
+            },
+            _ => Ok(text.to_owned()),
+        };
+        return match value {
+            Ok(value) => Meaning::Sets(name, value),
+            Err(why) => Meaning::Refused(why.to_owned()),
+        };
+    }
+    let names = |keywords: &str| keywords.split(' ').any(|known| known == keyword);
+    if let Some((_, why)) = IGNORED.into_iter().find(|(keywords, _)| names(keywords)) {
+        return Meaning::Ignored(why.to_owned());
+    }
+    match FIXED.into_iter().find(|(keywords, ..)| names(keywords)) {
+        Some((_, value, why)) if value == text => Meaning::Ignored(why.to_owned()),
+        Some((_, _, why)) => Meaning::Refused(why.to_owned()),
+        None => Meaning::Unknown("it is no attribute of a sender channel; leave it out".to_owned()),
+    }
+}
+
+/// `a(1),b(2)` as URLs.
+fn urls(connections: &str) -> Option<String> {
+    let url = |connection: &str| {
+        let (host, port) = connection.trim().strip_suffix(')')?.split_once('(')?;
+        Some(match host.trim() {
+            host if host.contains(':') => format!("https://[{host}]:{port}"),
+            host => format!("https://{host}:{port}"),
+        })
+    };
+    let urls: Option<Vec<_>> = connections.split(',').map(url).collect();
+    Some(urls?.join(","))
+}
+
+/// What a script cannot say of a channel that it defines.
+pub(super) fn assumed(name: &str) -> AttributeReport {
+    AttributeReport {
+        fate: Fate::Assumed,
+        attribute: format!("CHANNEL({})", quoted_name(name)),
+        text: format!(
+            "the other manager has this name; for its token, \"oncue channel alter {name} \
+             --token-secret NAME\""
+        ),
+    }
+}
+
+/// Why there is nothing here that a command about a channel could mean.
+pub(super) fn why_not(verb: Verb, name: &str, parameters: &[Parameter]) -> Option<&'static str> {
+    let kind = parameters.iter().find(|it| it.keyword == "CHLTYPE");
+    let is_sender = match verb {
+        Verb::Define => kind.is_some_and(|kind| kind.text() == "SDR"),
+        Verb::Alter => kind.is_none_or(|kind| kind.text() == "SDR"),
+        _ => return None,
+    };
+    if !is_sender {
+        return Some("only CHLTYPE(SDR) is defined here; receivers and clients need only a token");
+    }
+    name.starts_with("SYSTEM.")
+        .then_some("MQ's own channels are not needed here")
+}
+
+/// START, STOP or PING.
+pub(super) fn operate(
+    context: &Context,
+    command: &MqscCommand,
+    dry_run: bool,
+) -> Result<Report, Failure> {
+    let name = command.name.as_str();
+    let is_usual = |it: &&Parameter| {
+        let given = (it.keyword.as_str(), it.text());
+        matches!(
+            given,
+            ("MODE", "QUIESCE") | ("STATUS", "STOPPED") | ("IGNSTATE", "YES")
+        )
+    };
+    if let Some(other) = command.parameters.iter().find(|it| !is_usual(it)) {
+        return Ok(Report::refused(format!(
+            "{} is not known here; leave it out",
+            other.shown()
+        )));
+    }
+    let verb = command.verb.word().to_ascii_lowercase();
+    let sentence = if dry_run {
+        format!("it would {verb} channel \"{name}\"")
+    } else if command.verb == Verb::Ping {
+        channel::ping(context, name)?.1
+    } else {
+        let view = context
+            .client
+            .ask(Request::post(&["channels", name, &verb]))?;
+        format!("channel \"{name}\" is {}", plain(at(&view, "state")))
+    };
+    Ok(Report {
+        sentence,
+        ..Report::default()
+    })
+}
+
+/// What DISPLAY shows: keywords, and what stands in their brackets.
+pub(super) fn shown(view: &Value) -> Vec<(&'static str, String)> {
+    let text = |path| plain(at(view, path));
+    let quoted = |text: String| format!("'{}'", text.replace('\'', "''"));
+    let seconds = |path| {
+        parse_millis(&text(path))
+            .unwrap_or(0)
+            .div_ceil(1_000)
+            .to_string()
+    };
+    let connections: Vec<_> = items(at(view, "attributes.url"))
+        .iter()
+        .map(connection)
+        .collect();
+    let in_doubt = if at(view, "in-doubt").is_null() {
+        "NO"
+    } else {
+        "YES"
+    };
+    vec![
+        ("CHANNEL", quoted_name(&text("name"))),
+        ("CHLTYPE", "SDR".to_owned()),
+        (
+            "STATUS",
+            text("state")
+                .replace("idle", "inactive")
+                .to_ascii_uppercase(),
+        ),
+        ("INDOUBT", in_doubt.to_owned()),
+        ("MSGS", text("sent-messages")),
+        ("BATCHES", text("sent-batches")),
+        ("CONNAME", quoted(connections.join(","))),
+        ("XMITQ", quoted_name(&text("transmission-queue"))),
+        ("BATCHSZ", text("attributes.batch")),
+        ("SHORTTMR", seconds("attributes.retry-delay")),
+        ("LONGTMR", seconds("attributes.max-retry-delay")),
+        ("DESCR", quoted(text("attributes.description"))),
+    ]
+}
+
+/// A URL as `HOST(PORT)`, where that says all of it.
+fn connection(url: &Value) -> String {
+    let url = plain(url);
+    match url
+        .strip_prefix("https://")
+        .and_then(|it| it.rsplit_once(':'))
+    {
+        Some((host, port)) if !port.ends_with(']') => {
+            format!("{}({port})", host.trim_matches(['[', ']']))
+        }
+        _ => url,
+    }
+}

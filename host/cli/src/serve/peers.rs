@@ -1,0 +1,43 @@
+//! What channels need of the settings: secrets, and whom to trust.
+
+use std::path::PathBuf;
+
+use oncue_runtime::Secrets;
+use oncue_server::Peers;
+use tokio::runtime;
+use tokio_rustls::rustls::RootCertStore;
+
+use crate::client::tls;
+use crate::config::Config;
+
+/// Clients that work on the threads of `io`.
+pub(super) fn of(config: &Config, io: runtime::Handle) -> Peers {
+    let (for_secrets, for_roots) = (config.clone(), config.clone());
+    Peers::new(
+        io,
+        move |name| secret(&for_secrets, name),
+        move |file| roots(&for_roots, file),
+    )
+}
+
+/// The present value of a secret.
+pub(crate) fn secret(config: &Config, name: &str) -> Result<String, String> {
+    let secrets = Secrets::new(config.optional("secrets-dir").map(PathBuf::from));
+    secrets.find(name).map_err(|why| without_code(&why))
+}
+
+/// The authorities of a channel's `ca-file`; if that is empty, the host's.
+pub(crate) fn roots(config: &Config, file: &str) -> Result<RootCertStore, String> {
+    let file = Some(file).filter(|file| !file.is_empty());
+    let found = tls::roots(file.or(config.optional("ca-file")));
+    let found = found.map_err(|failure| without_code(&failure.message))?;
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(found.iter().map(|it| it.der().into()));
+    Ok(roots)
+}
+
+/// The sentence goes into one with a code of its own.
+fn without_code(sentence: &str) -> String {
+    let parts = sentence.rsplit_once(" [");
+    parts.map_or(sentence, |(words, _code)| words).to_owned()
+}

@@ -1,0 +1,48 @@
+//! A shared store at both ends of a channel.
+
+use serde_json::json;
+
+use super::database::Database;
+use super::hosts::{join, owner, wait_for_followers};
+use crate::host::{Dirs, Host};
+
+fn connect(from: &Host, to: &str, urls: &[&str]) {
+    let attributes = json!({ "url": urls, "retry-delay": "50ms" });
+    from.send_json("PUT", &format!("/v1/channels/{to}"), &attributes)
+        .expect(201);
+}
+
+#[test]
+fn large_batches_pass_a_follower_and_the_next_owner_keeps_name_and_numbers() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let homes = [(); 3].map(|()| Dirs::new());
+    let flags = [
+        "--body-limit",
+        "2KiB",
+        "--store-lease",
+        "20s",
+        "--name",
+        "berlin",
+    ];
+    let first = join(&homes[0], &database.url(), "a", &flags);
+    owner([&first]);
+    let unnamed = join(&homes[1], &database.url(), "b", &flags[..4]);
+    let paris = homes[2].start_with(&["--name", "paris"], &[]);
+    first.define_plain("orders");
+    paris.define_plain("replies");
+    connect(&paris, "berlin", &[&unnamed.url]);
+    connect(&unnamed, "paris", &[&paris.url]);
+    let exchange = |count| {
+        paris.put("orders@berlin", &vec![7; 64 << 10]);
+        unnamed.put("replies@paris", b"done");
+        unnamed.wait_for_depth("orders", count);
+        paris.wait_for_depth("replies", count);
+    };
+    exchange(1);
+    wait_for_followers(&first, 1);
+    assert_eq!(first.stop(), 0);
+    owner([&unnamed]);
+    exchange(2);
+}
