@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use oncue_core::code::Code;
-use oncue_core::names::WorkerName;
 use oncue_core::time::Millis;
 use parking_lot::Mutex;
 
 use super::{Handle, stopping};
 use crate::contract::error::ApiError;
-use crate::contract::exchange::{Join, MAX_EXCHANGE_BYTES, PROTOCOL, Poll, Request, Response};
+use crate::contract::exchange::{
+    Entrance, Join, MAX_EXCHANGE_BYTES, PROTOCOL, Poll, Request, Response,
+};
 use crate::contract::link;
 use crate::contract::waiting::FutureSet;
 use crate::contract::worker::WorkerRights;
@@ -57,18 +58,18 @@ impl Handle {
     /// # Errors
     /// `invalid-worker`, `not-permitted`, `draining`, `store-moved`, and as [`Self::seat_worker`].
     pub async fn exchange(&self, rights: WorkerRights, request: Bytes) -> Result<Bytes, ApiError> {
-        self.exchange_noting(rights, request, |_| {}).await
+        self.exchange_by(None, rights, request).await
     }
 
-    /// The same; `on_join` is told of a worker that gets a new seat.
+    /// The same by an entrance. Without one, tasks are sent no secrets.
     ///
     /// # Errors
     /// As [`Self::exchange`].
-    pub async fn exchange_noting(
+    pub async fn exchange_by(
         &self,
+        entrance: Option<Arc<dyn Entrance>>,
         rights: WorkerRights,
         request: Bytes,
-        on_join: impl FnOnce(&WorkerName),
     ) -> Result<Bytes, ApiError> {
         self.check_owner()?;
         if self.shared.is_lease_lapsed() {
@@ -82,7 +83,7 @@ impl Handle {
             )));
         }
         let response = match link::decode(&request).map_err(invalid)? {
-            Request::Join(join) => self.join_worker(rights, join, on_join)?,
+            Request::Join(join) => self.join_worker(rights, join, entrance)?,
             Request::Poll(poll) => self.answer_poll(&rights, &poll).await?,
         };
         link::encode(&response).map_err(|error| ApiError::new(Code::Internal, error))
@@ -92,7 +93,7 @@ impl Handle {
         &self,
         rights: WorkerRights,
         join: Join,
-        on_join: impl FnOnce(&WorkerName),
+        entrance: Option<Arc<dyn Entrance>>,
     ) -> Result<Response, ApiError> {
         let Join {
             protocol,
@@ -100,12 +101,7 @@ impl Handle {
             term,
             offer,
         } = join;
-        if protocol != PROTOCOL {
-            return Err(invalid(format!(
-                "it is of protocol {protocol} and this host speaks {PROTOCOL}; run the same \
-                 version of oncue on both machines"
-            )));
-        }
+        check_protocol(protocol)?;
         let (identity, timeout) = (rights.identity.clone(), self.joined.timeout);
         let joined = |seat| Response::Joined {
             seat,
@@ -125,6 +121,11 @@ impl Handle {
             if term <= earlier.term {
                 return Ok(Response::NoSeat("the join came late".to_owned()));
             }
+            if offer.is_leaving {
+                let why = "it was stopped";
+                earlier.line.vacate(why);
+                return Ok(Response::NoSeat(why.to_owned()));
+            }
             earlier
                 .line
                 .vacate("it lost touch with the host and joined anew");
@@ -132,30 +133,28 @@ impl Handle {
         if self.shared.phase() != Phase::Running {
             return Err(stopping());
         }
-        let line = Arc::new(Line::new(
-            offer.name.clone(),
-            timeout,
-            Arc::clone(&self.shared.clock),
-        ));
+        let clock = Arc::clone(&self.shared.clock);
+        let line = Arc::new(Line::new(offer.name.clone(), timeout, clock));
         let futures = &self.joined.futures;
         let host = RemoteHost {
+            entrance: entrance.clone(),
             line: Arc::clone(&line),
             futures: Arc::downgrade(futures),
         };
         let seat = self.seat_worker(offer, rights, Arc::new(host))?;
         futures.add(line.take_seat(seat, Arc::clone(&self.shared)));
         let (seat, name) = (self.shared.random.secret() as u64, line.name.clone());
-        members.insert(
-            seat,
-            Member {
-                identity,
-                incarnation,
-                term,
-                line,
-            },
-        );
+        let member = Member {
+            identity,
+            incarnation,
+            term,
+            line,
+        };
+        members.insert(seat, member);
         drop(members);
-        on_join(&name);
+        if let Some(entrance) = entrance {
+            entrance.joined(&name);
+        }
         Ok(joined(seat))
     }
 
@@ -174,6 +173,16 @@ impl Handle {
         line.receive(poll, rights);
         Ok(line.respond(poll).await)
     }
+}
+
+fn check_protocol(protocol: u32) -> Result<(), ApiError> {
+    if protocol != PROTOCOL {
+        return Err(invalid(format!(
+            "it is of protocol {protocol} and this host speaks {PROTOCOL}; run the same \
+             version of oncue on both machines"
+        )));
+    }
+    Ok(())
 }
 
 fn invalid(why: impl std::fmt::Display) -> ApiError {

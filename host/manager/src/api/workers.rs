@@ -41,19 +41,6 @@ impl Handle {
             .await
     }
 
-    /// Whether a worker with these rights could be given a task that is granted this secret.
-    ///
-    /// # Errors
-    /// The manager is stopping.
-    pub async fn worker_may_have_secret(
-        &self,
-        rights: WorkerRights,
-        secret: String,
-    ) -> Result<bool, ApiError> {
-        self.ask(|answer| Command::WorkerSecret(rights, secret, answer))
-            .await
-    }
-
     /// The machines that run tasks.
     ///
     /// # Errors

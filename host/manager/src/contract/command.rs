@@ -100,8 +100,6 @@ pub enum Command {
     Drain(String, bool, Answer<Result<WorkersView, ApiError>>),
     /// The version of a digest, if such a worker may fetch it.
     WorkerComponent(WorkerRights, String, Answer<Option<ComponentVersion>>),
-    /// Whether such a worker may fetch a secret.
-    WorkerSecret(WorkerRights, String, Answer<bool>),
     /// What a monitoring system wants to know of all together.
     Metrics(Answer<LoopView>),
     /// What it wants to know of some queues.

@@ -3,6 +3,7 @@
 //! Exchanges carry two [`stream`]s of bytes, one each way, and those carry [`frames`].
 
 use bytes::Bytes;
+use oncue_core::names::WorkerName;
 use oncue_core::time::Millis;
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,18 @@ pub const MAX_EXCHANGE_BYTES: usize = 2 << 20;
 /// The longest that the owner holds a request, where it gives up on a worker after `timeout`.
 pub(crate) fn longest_hold(timeout: Millis) -> Millis {
     timeout / 5
+}
+
+/// Where a worker's requests come in. That of its join serves it for as long as it has the seat.
+pub trait Entrance: Send + Sync {
+    /// The worker has got a new seat.
+    fn joined(&self, worker: &WorkerName);
+
+    /// The present value of a secret, for a task that is about to start there.
+    ///
+    /// # Errors
+    /// Why the task cannot start.
+    fn secret(&self, worker: &WorkerName, name: &str) -> Result<String, String>;
 }
 
 /// From the worker.

@@ -87,9 +87,6 @@ impl Manager {
             Command::WorkerComponent(rights, digest, answer) => {
                 let _ = answer.send(self.worker_component(&rights, &digest));
             }
-            Command::WorkerSecret(rights, secret, answer) => {
-                let _ = answer.send(self.worker_secret(&rights, &secret));
-            }
             Command::UntilIdle(answer) => self.idle_waiters.push(answer),
             // Orders are done in `definitions`.
             _ => {}

@@ -19,12 +19,15 @@ impl TaskSession {
     /// Texts, by their names, that must not stand in the record: secrets of the task.
     pub fn hide(&self, texts: Vec<(String, String)>) {
         if !texts.is_empty() {
-            if let Some(shadow) = self.shadow.get() {
-                shadow.hide(&texts);
-            }
             // A task is given its secrets once, when it starts.
             let _ = self.hidden.set(texts);
         }
+    }
+
+    /// On a worker, the secrets that came with the task. It must be given no others.
+    #[must_use]
+    pub fn sent_secrets(&self) -> Option<&[(String, String)]> {
+        self.shadow.get().map(|_| self.secrets())
     }
 
     /// The task's secrets: names and values.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use oncue_core::time::Millis;
 use oncue_store::memory::MemoryStore;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use self::term::Term;
 use crate::contract::clock::Clock;
@@ -59,6 +59,7 @@ pub struct Worker {
     offer: watch::Sender<Offer>,
     orders: watch::Sender<Orders>,
     standing: watch::Sender<Standing>,
+    cut_off: Arc<Notify>,
 }
 
 impl Worker {
@@ -93,6 +94,7 @@ impl Worker {
             offer: watch::Sender::new(offer),
             orders: watch::Sender::default(),
             standing: watch::Sender::new(Standing::Joining),
+            cut_off: Arc::default(),
         }
     }
 
@@ -125,28 +127,35 @@ impl Worker {
         self.offer.send_modify(|offer| offer.is_leaving = true);
     }
 
+    /// Leaves without waiting for calls, and tells the owner: their messages are no suspects.
+    pub fn cut_off(&self) {
+        self.leave();
+        self.cut_off.notify_one();
+    }
+
     /// Joins, works, and joins again whenever the seat is lost, until it has left. Dropping the
     /// future stops the tasks.
     pub async fn run(&self) {
         let incarnation = self.shared.random.secret() as u64;
         let (mut term, mut failures) = (0, 0);
         while !self.offer.borrow().is_leaving {
-            let offer = self.offer.borrow().clone();
-            let join = Request::Join(Join {
-                protocol: PROTOCOL,
-                incarnation,
-                term,
-                offer,
-            });
             let sent = self.shared.clock.ran();
-            match self.exchange(join, JOIN_TIMEOUT).await {
+            match self.join(incarnation, term).await {
                 Ok(Response::Joined {
                     seat,
                     manager,
                     timeout,
                 }) => {
                     self.standing.send_replace(Standing::Joined { manager });
-                    let why = Term::new(self, seat, timeout, sent).run().await;
+                    let why = tokio::select! {
+                        biased;
+                        why = Term::new(self, seat, timeout, sent).run() => why,
+                        () = self.cut_off.notified() => {
+                            // A join frees the seat before it. Unheard, silence does the same.
+                            let _ = self.join(incarnation, term + 1).await;
+                            break;
+                        }
+                    };
                     if self.offer.borrow().is_leaving {
                         break;
                     }
@@ -167,6 +176,17 @@ impl Worker {
             failures = failures.saturating_add(1);
         }
         self.standing.send_replace(Standing::Left);
+    }
+
+    async fn join(&self, incarnation: u64, term: u64) -> Result<Response, LinkError> {
+        let offer = self.offer.borrow().clone();
+        let join = Request::Join(Join {
+            protocol: PROTOCOL,
+            incarnation,
+            term,
+            offer,
+        });
+        self.exchange(join, JOIN_TIMEOUT).await
     }
 
     /// How long to wait after so many earlier failures. Varied, so that workers come apart.

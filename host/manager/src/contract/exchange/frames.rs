@@ -41,6 +41,8 @@ pub struct Start {
     pub next: Option<ComponentVersion>,
     #[serde(with = "TriggerJson")]
     pub trigger: TriggerMessage,
+    /// Names and values.
+    pub secrets: Vec<(String, String)>,
 }
 
 /// For a task that runs.
@@ -156,8 +158,6 @@ pub enum Step {
     },
     /// The guest was told this, and went on.
     Guess(Box<Operation>, Value),
-    /// Names and values that the task was given: the owner masks them in what it keeps.
-    Secrets(Vec<(String, String)>),
     Observed(Box<Observed>),
     /// The call has ended, after so many microseconds.
     Report(CallReport, u64),

@@ -64,17 +64,6 @@ impl Manager {
         find(allowed.first()?)
     }
 
-    pub(in crate::scheduler) fn worker_secret(&self, rights: &WorkerRights, secret: &str) -> bool {
-        let reads = |it: &ProcessEntry| {
-            it.attributes
-                .grants
-                .secrets
-                .iter()
-                .any(|name| name == secret)
-        };
-        !self.allowed_processes(rights, reads).is_empty()
-    }
-
     /// Makes every worker's orders anew.
     #[cold]
     pub(super) fn give_orders(&mut self) {

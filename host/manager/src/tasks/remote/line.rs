@@ -14,7 +14,7 @@ use super::mailbox::Mailbox;
 use crate::contract::clock::Clock;
 use crate::contract::exchange::frames::{Down, FRAME_OVERHEAD, Step, Up, WINDOW_BYTES};
 use crate::contract::exchange::stream::{Stream, Violation};
-use crate::contract::exchange::{MAX_EXCHANGE_BYTES, Poll, Response, longest_hold};
+use crate::contract::exchange::{Entrance, MAX_EXCHANGE_BYTES, Poll, Response, longest_hold};
 use crate::contract::task::TaskId;
 use crate::contract::waiting::{FutureSet, until};
 use crate::contract::worker::WorkerRights;
@@ -124,13 +124,16 @@ impl Line {
     /// Takes what a request brings.
     pub(crate) fn receive(&self, poll: &Poll, rights: &WorkerRights) {
         let mut state = self.state.lock();
+        // The latest request is repeated when its token changes.
+        if let Some(seat) = state.seat.as_ref().filter(|_| poll.number >= state.number) {
+            seat.set_rights(rights);
+        }
         // A later request has brought the same bytes.
         let Some(seat) = state.seat.clone().filter(|_| poll.number > state.number) else {
             return;
         };
         (state.number, state.heard) = (poll.number, self.clock.ran());
         seat.count_exchange();
-        seat.set_rights(rights);
         let taken = state.stream.accept(&poll.segment);
         let taken = taken.and_then(|()| self.dispatch(&mut state, &seat, rights));
         drop(state);
@@ -310,6 +313,7 @@ impl Line {
 
 /// A worker as the loop sees it.
 pub(crate) struct RemoteHost {
+    pub(crate) entrance: Option<Arc<dyn Entrance>>,
     pub(crate) line: Arc<Line>,
     /// Where its tasks run on the owner's side.
     pub(crate) futures: Weak<FutureSet>,
@@ -327,6 +331,13 @@ impl TaskHost for RemoteHost {
     }
 
     fn start(&self, session: Arc<TaskSession>) -> Result<(), StartError> {
+        if let Some(entrance) = &self.entrance {
+            // Placement has held these names to the worker's token.
+            let names = session.spec.attributes.grants.secrets.iter();
+            let values =
+                names.map(|name| Ok((name.clone(), entrance.secret(&self.line.name, name)?)));
+            session.hide(values.collect::<Result<_, String>>().map_err(StartError)?);
+        }
         let mut state = self.line.state.lock();
         let Some(futures) = self.futures.upgrade().filter(|_| !self.line.is_closed()) else {
             return Err(StartError(format!(

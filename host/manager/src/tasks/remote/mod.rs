@@ -119,6 +119,7 @@ impl RemoteTask<'_> {
             component: spec.component.clone(),
             next: session.next_version().cloned(),
             trigger: spec.trigger.clone(),
+            secrets: session.secrets().to_vec(),
         });
         self.line.send(&Down::Start(spec.id, start));
         session.guest_begins();

@@ -34,7 +34,6 @@ impl RemoteTask<'_> {
                     self.broken_off.notify_one();
                     return pending().await;
                 }
-                Step::Secrets(secrets) => self.session.hide(secrets),
                 _ if call < self.call && !canary("void-result-accepted") => {}
                 _ if call > self.call => return self.expel("it made a call out of turn").await,
                 Step::Ask {

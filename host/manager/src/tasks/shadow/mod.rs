@@ -84,6 +84,7 @@ impl Shadow {
             trigger: start.trigger,
         };
         let session = TaskSession::new(Arc::clone(shared), state, spec);
+        session.hide(start.secrets);
         if let Some(next) = start.next {
             session.rollout.get_or_init(|| {
                 Arc::new(Rollout {
@@ -146,11 +147,6 @@ impl Shadow {
     /// The longest output that the queue takes to which this call's goes, in bytes.
     pub(super) fn max_output(&self) -> Option<u64> {
         self.running.lock().max_output
-    }
-
-    /// Tells the owner what to mask.
-    pub(super) fn hide(&self, secrets: &[(String, String)]) {
-        self.send(Step::Secrets(secrets.to_vec()), false);
     }
 
     fn send(&self, step: Step, is_urgent: bool) {

@@ -123,12 +123,7 @@ fn a_worker_is_given_only_what_a_task_of_its_own_could_need() {
     let (handle, rights) = (rig.handle.clone(), || worker.rights.clone());
     for (name, allowed) in [("q", true), ("pay", false), ("q2", false), ("none", false)] {
         let version = rig.ask(handle.worker_component(rights(), format!("{name}-1")));
-        let secret = rig.ask(handle.worker_may_have_secret(rights(), name.to_owned()));
-        assert_eq!(
-            (version.unwrap().is_some(), secret.unwrap()),
-            (allowed, allowed),
-            "{name}"
-        );
+        assert_eq!(version.unwrap().is_some(), allowed, "{name}");
     }
     rig.define("q3", &[("process", "pay")]);
     assert_eq!(worker.ordered(), ["pay-1", "q-1"]);

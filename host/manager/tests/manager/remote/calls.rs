@@ -236,7 +236,7 @@ fn a_result_goes_up_while_a_poll_is_held_and_an_idle_worker_only_beats() {
 fn a_failure_leaves_its_log_refusals_and_a_masked_recording_with_the_owner() {
     let mut world = World::new(|call| async move {
         let task = &call.task;
-        task.hide(vec![("key".to_owned(), "sesame-sesame".to_owned())]);
+        assert_eq!(task.sent_secrets().unwrap()[0].1, "sesame-sesame");
         call.put("before").await;
         let (method, url) = (
             "GET".to_owned(),
@@ -262,7 +262,13 @@ fn a_failure_leaves_its_log_refusals_and_a_masked_recording_with_the_owner() {
         trapped()
     });
     let queue = [("backout-threshold", "1"), ("backout-queue", "out")];
-    world.serve(&[("grants.http", "https://example.org")], &queue);
+    world.serve(
+        &[
+            ("grants.http", "https://example.org"),
+            ("grants.secrets", "key"),
+        ],
+        &queue,
+    );
     world.worker("a");
     assert_eq!(world.put_numbers(1), world.finish());
     let letter = world

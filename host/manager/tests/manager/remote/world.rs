@@ -13,6 +13,7 @@ use oncue_core::names::WorkerName;
 use oncue_core::outcome::CallEnd;
 use oncue_core::rollout::Side;
 use oncue_core::time::Timestamp;
+use oncue_manager::contract::exchange::Entrance;
 use oncue_manager::contract::link::{LinkError, Reply};
 use oncue_manager::contract::random::Random;
 use oncue_manager::contract::task::{CallReport, Delivered, TaskCost};
@@ -30,6 +31,17 @@ use crate::values::{Pairs, plain, report, text};
 pub(super) const TIMEOUT: u64 = 500;
 
 pub(super) const REMOTE: Pairs<'_> = &[("runs-on", "worker"), ("grants.put", "out")];
+
+/// Has one value for all secrets.
+struct Sesame;
+
+impl Entrance for Sesame {
+    fn joined(&self, _: &WorkerName) {}
+
+    fn secret(&self, _: &WorkerName, _: &str) -> Result<String, String> {
+        Ok("sesame-sesame".to_owned())
+    }
+}
 
 type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 type Script = Arc<dyn Fn(Call) -> Boxed<CallEnd> + Send + Sync>;
@@ -139,7 +151,9 @@ impl OwnerLink for Link {
         };
         Box::pin(async move {
             cross(fate == Some(3)).await?;
-            let response = owner.exchange(rights, request).await;
+            let response = owner
+                .exchange_by(Some(Arc::new(Sesame)), rights, request)
+                .await;
             cross(fate == Some(1)).await?;
             response.map_err(|error| LinkError::Refused {
                 code: error.code.as_str().to_owned(),
