@@ -134,9 +134,10 @@ impl TaskHost for WasmTaskHost {
             )));
         }
         let names = &session.spec().attributes.grants.secrets;
-        let given = match session.is_replay() {
-            true => TaskSecrets::placeholders(names),
-            false => self.secrets.resolve(names).map_err(StartError)?,
+        let given = match session.sent_secrets() {
+            Some(sent) => TaskSecrets::new(sent.to_vec()),
+            None if session.is_replay() => TaskSecrets::placeholders(names),
+            None => self.secrets.resolve(names).map_err(StartError)?,
         };
         let given = Arc::new(given);
         let next = session.next_version();

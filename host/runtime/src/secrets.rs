@@ -54,10 +54,7 @@ impl Secrets {
         let values = names
             .iter()
             .map(|name| Ok((name.clone(), self.find(name)?)));
-        let mut values = values.collect::<Result<Vec<_>, String>>()?;
-        // The longest first: a value may be part of another.
-        values.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
-        Ok(TaskSecrets(values))
+        values.collect::<Result<_, _>>().map(TaskSecrets::new)
     }
 
     /// The value of one name, as it is now.
@@ -130,14 +127,16 @@ impl std::fmt::Debug for TaskSecrets {
 }
 
 impl TaskSecrets {
-    /// For a replay, which reads no real secret.
-    pub(crate) fn placeholders(names: &[String]) -> Self {
-        let mut values: Vec<_> = names
-            .iter()
-            .map(|name| (name.clone(), placeholder(name)))
-            .collect();
+    pub(crate) fn new(mut values: Vec<(String, String)>) -> Self {
+        // The longest first: a value may be part of another.
         values.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
         Self(values)
+    }
+
+    /// For a replay, which reads no real secret.
+    pub(crate) fn placeholders(names: &[String]) -> Self {
+        let values = names.iter().map(|name| (name.clone(), placeholder(name)));
+        Self::new(values.collect())
     }
 
     /// The value of a name.

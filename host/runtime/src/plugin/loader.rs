@@ -237,7 +237,7 @@ impl Loader {
     }
 
     /// Loads a component from the cache, or compiles it. `digest` is that of its file.
-    fn load(
+    pub(super) fn load(
         &self,
         bytes: &[u8],
         digest: &Digest,

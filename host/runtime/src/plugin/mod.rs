@@ -11,6 +11,7 @@
 //!   loads and tries it in the sandbox.
 //! - `kept` remembers good versions, `manifest` reads `NAME.toml`, `packed` finds one that is
 //!   inside of a component.
+//! - `supply` reads files for workers, and `received` loads them there.
 //! - [`check`] does the same for `oncue plugin check`, `inspect` for one file, `single` for `oncue
 //!   run` and `oncue test`, all without a server; `componentize` and `packed` make files for it.
 //!
@@ -39,6 +40,7 @@ mod manifest;
 mod module;
 mod packed;
 mod reading;
+mod received;
 mod scan;
 mod schedule;
 mod seam;
@@ -48,6 +50,7 @@ mod shared;
 mod signatures;
 mod single;
 mod storage;
+mod supply;
 mod unsupported;
 mod watch;
 #[cfg_attr(not(target_os = "linux"), path = "writers_unknown.rs")]
@@ -62,8 +65,10 @@ pub use digest::Digest;
 pub use directory::{PluginDirectory, PluginDirectoryConfig};
 pub use inspect::{EmptyCall, InspectFault, Inspected, Inspection, inspect};
 pub use packed::{Packed, pack};
+pub use received::{NotLoaded, ReceivedPlugins};
 pub use shared::{FileStore, NewListing, PluginSharing, SharedPlugins};
 pub use signatures::PluginKeys;
 pub use single::{SingleFault, SinglePlugin, SingleRequest, load_single};
+pub use supply::PluginFiles;
 pub use watch::Hint;
 pub(crate) use watch::is_change;

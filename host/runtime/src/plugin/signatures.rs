@@ -131,7 +131,7 @@ pub(crate) fn beside(path: &Path) -> PathBuf {
     beside.into()
 }
 
-fn read(path: &Path) -> io::Result<String> {
+pub(super) fn read(path: &Path) -> io::Result<String> {
     // Opening a pipe would wait for whoever writes to it, and every other plugin with it.
     if !fs::metadata(path)?.is_file() {
         return Err(io::Error::other("is no file"));
