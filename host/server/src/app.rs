@@ -16,6 +16,7 @@ use crate::peers::Peers;
 use crate::pool::Pool;
 use crate::routes::transfers::LargeBatches;
 use crate::security::Security;
+use crate::workers::{Supplies, Workers};
 
 /// Connections at a time, unless the options say otherwise.
 const MAX_CONNECTIONS: usize = 768;
@@ -56,6 +57,8 @@ pub struct ServerOptions {
     pub stop_time: Duration,
     /// Names beside the loopback ones that a `Host` header may bear: those of a proxy in front.
     pub allowed_hosts: Vec<String>,
+    /// What workers are handed.
+    pub supplies: Option<Supplies>,
     /// Who may ask, over what, and where it is written down.
     pub security: Security,
     /// Looks at the host's own machine, where somebody can.
@@ -90,6 +93,7 @@ impl ServerOptions {
             max_connections_per_address: None,
             stop_time: Duration::from_secs(10),
             allowed_hosts: Vec::new(),
+            supplies: None,
             security: Security::default(),
             doctor: None,
             peers: None,
@@ -106,6 +110,7 @@ pub(crate) struct AppInner {
     pub(crate) handle: Handle,
     pub(crate) options: ServerOptions,
     pub(crate) console: Console,
+    pub(crate) workers: Workers,
     /// Connections that are occupied by a request that may last.
     pub(crate) connections: Arc<Pool>,
     /// Places of requests that only look.
@@ -139,6 +144,7 @@ impl App {
         Self(Arc::new(AppInner {
             handle,
             console: Console::default(),
+            workers: Workers::new(&options),
             connections: Pool::new(options.max_connections, "connections", setting),
             requests: Pool::new(options.max_requests, "places for reads", None),
             changes: Pool::new(options.max_changes, "places for changes", setting),

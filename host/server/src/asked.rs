@@ -9,8 +9,8 @@ use oncue_core::code::Code;
 use crate::app::App;
 use crate::audit::{self, AuditDetail, Entry};
 use crate::auth::Caller;
-use crate::auth::identity::Identity;
-use crate::auth::rights::{MatchedRule, Rule};
+use crate::auth::identity::{Identity, Right};
+use crate::auth::rights::{MatchedRule, Need, Rule};
 use crate::pool::Holder;
 use crate::security::Peer;
 
@@ -53,6 +53,12 @@ impl AuditedRequest {
             caller: None,
             peer,
         }
+    }
+
+    /// Whether the route is for workers. The host sets their pace, so `rate-limit` is not for them.
+    pub(crate) fn is_work(&self) -> bool {
+        self.rule
+            .is_some_and(|rule| matches!(rule.need, Need::Somewhere(Right::Work)))
     }
 
     /// Whose share the request is charged to.

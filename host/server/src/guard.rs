@@ -24,6 +24,7 @@ use tower::{Service, ServiceExt as _};
 use crate::app::App;
 use crate::asked::{AuditedRequest, note};
 use crate::audit::AuditDetail;
+use crate::auth::identity::Right;
 use crate::auth::rights::{self, MatchedRule};
 use crate::auth::{Caller, login, not_permitted, sight};
 use crate::bulk;
@@ -243,7 +244,8 @@ fn admit(
     let mut asked = AuditedRequest::of(found.as_ref(), request, peer, is_logged);
     let named = origin::check(&app.options, request)
         .and_then(|()| identify(app, request, &mut asked, found.as_ref()));
-    if let (Some(peer), false) = (peer, rights::is_api(request.uri().path())) {
+    let is_work = asked.is_work();
+    if let Some(peer) = peer.filter(|_| is_work || !rights::is_api(request.uri().path())) {
         request.extensions_mut().insert(peer);
     }
     // Also for one who is refused: the page that says so is for that one.
@@ -253,7 +255,7 @@ fn admit(
         proof,
     }) = asked.caller.take()
     {
-        let waits = waits(request.uri());
+        let waits = is_work || waits(request.uri());
         request.extensions_mut().insert(identity);
         if waits {
             request.extensions_mut().insert(proof);
@@ -262,7 +264,10 @@ fn admit(
             request.extensions_mut().insert(csrf);
         }
     }
-    let admitted = named.and_then(|()| place(app, request, asked.holder()));
+    let admitted = named.and_then(|()| match is_work {
+        true => app.workers.places.take_one(asked.holder()).map(Some),
+        false => place(app, request, asked.holder()),
+    });
     (asked, admitted)
 }
 
@@ -278,6 +283,9 @@ fn identify(
     if !access.is_enforced() {
         if asked.rule.is_none_or(|rule| rule.action.is_some()) {
             asked.identity = Some(Arc::clone(access.local()));
+        }
+        if asked.is_work() {
+            return Ok(());
         }
         // A busy application must not use up what the probes need.
         return match access.check_rate(access.local()) {
@@ -295,7 +303,9 @@ fn identify(
     let identity = Arc::clone(&caller.identity);
     asked.identity = Some(Arc::clone(&identity));
     asked.caller = Some(caller);
-    access.check_rate(&identity)?;
+    if !(asked.is_work() && identity.may_somewhere(Right::Work)) {
+        access.check_rate(&identity)?;
+    }
     let held = match found {
         Some(found) => found.check(&identity),
         None => rights::unlisted(&identity),

@@ -23,6 +23,7 @@
 //! | [`auth`] | tokens, roles and grants, the table of rights, sessions of the console |
 //! | `audit` | who changed what, and who was refused |
 //! | `security` | these and TLS, as one option of the server |
+//! | `workers` | what the routes for workers read, and the client at a worker's end |
 //! | `doctor` | what a host finds when it looks at its own machine |
 //! | `error` | codes to statuses |
 //! | `exposition` | metrics in the text formats of monitoring systems |
@@ -67,6 +68,7 @@ mod stream;
 mod throttle;
 mod tls;
 mod wire;
+mod workers;
 
 pub use app::ServerOptions;
 pub use audit::{Audit, DIRECTORY as AUDIT_DIRECTORY};
@@ -79,3 +81,4 @@ pub use peers::{Peers, Reach};
 pub use routes::{api, openapi};
 pub use security::{Reload, Security};
 pub use tls::{Tls, TlsError};
+pub use workers::{OwnerClient, Supplies};

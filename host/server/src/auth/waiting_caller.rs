@@ -79,6 +79,15 @@ impl WaitingCaller {
         }
     }
 
+    /// Goes on with the rights of now, if the token still holds.
+    pub(crate) fn renew(&mut self) -> Option<Arc<Identity>> {
+        let Proof::Token(token) = &self.proof else {
+            return None;
+        };
+        self.identity = Some(self.access.identity(token).ok()?);
+        self.identity.clone()
+    }
+
     fn was_altered(&self) -> bool {
         let (Proof::Token(token) | Proof::Session { token, .. }) = &self.proof else {
             return false;

@@ -11,7 +11,7 @@ pub(crate) use body::{Payload, named_length};
 pub(crate) use json::{Fields, without_bom};
 pub(crate) use misplaced::{NoBody, refuse_headers};
 pub(crate) use path::{
-    BackupPath, ChannelPath, CheckPath, IdPath, MachinePath, PluginPath, ProcessPath, QueuePath,
-    SenderPath, TargetPath, TaskPath, TokenPath,
+    BackupPath, ChannelPath, CheckPath, DigestPath, IdPath, MachinePath, PluginPath, ProcessPath,
+    QueuePath, SenderPath, TargetPath, TaskPath, TokenPath,
 };
 pub(crate) use query::Query;

@@ -128,6 +128,18 @@ impl<S: Send + Sync> FromRequestParts<S> for BackupPath {
     }
 }
 
+/// `{digest}`: a version of a plugin.
+#[derive(Debug)]
+pub(crate) struct DigestPath(pub(crate) String);
+
+impl<S: Send + Sync> FromRequestParts<S> for DigestPath {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        parameter(parts, state, "digest").await.map(Self)
+    }
+}
+
 /// `{id}`: a message.
 #[derive(Debug)]
 pub(crate) struct IdPath(pub(crate) MessageId);

@@ -49,6 +49,7 @@ use crate::listener::{self, Stopped};
 use crate::pool::Pool;
 use crate::routes::transfers::LargeBatches;
 use crate::throttle::Throttle;
+use crate::workers::ExchangeBodies;
 
 /// A request waits so long for an owner, or two leases if that is longer.
 const LEAST_PATIENCE: Duration = Duration::from_secs(10);
@@ -97,6 +98,7 @@ pub struct Front {
     is_leaving: AtomicBool,
     places: Arc<Pool>,
     bodies: Arc<Pool>,
+    exchanges: ExchangeBodies,
     /// For clients whose token this host does not know: they must not use up `bodies`.
     unknown_bodies: Arc<Pool>,
     large_batches: LargeBatches,
@@ -135,6 +137,7 @@ impl Front {
             bodies: bytes(options.body_memory),
             large_batches: LargeBatches::new(&options),
             unknown_bodies: bytes(options.body_limit.saturating_mul(2)),
+            exchanges: ExchangeBodies::new(&options),
             ids: RequestIds::new(),
             warnings: Throttle::default(),
             dropped: std::sync::OnceLock::new(),

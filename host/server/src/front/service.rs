@@ -26,6 +26,7 @@ use crate::pool::{Holder, Share};
 use crate::routes::transfers::LargeBatches;
 use crate::security::Peer;
 use crate::wire::header::REQUEST_ID;
+use crate::workers::EXCHANGE;
 
 /// The front, for one connection.
 #[derive(Clone)]
@@ -147,6 +148,12 @@ impl FrontService {
             return Ok((Box::pin(read).await?, place));
         }
         let share = match known {
+            Some(holder) if parts.uri.path() == EXCHANGE => {
+                return Ok((
+                    Box::pin(front.exchanges.read(holder, parts, body)).await?,
+                    place,
+                ));
+            }
             Some(holder) => front.bodies.share(holder),
             None => front.unknown_bodies.share(Holder::default()),
         };

@@ -37,6 +37,7 @@ pub(crate) mod tasks;
 pub(crate) mod transfers;
 mod triggering;
 mod units;
+mod work;
 mod workers;
 
 pub(crate) use host::Readiness;
@@ -70,6 +71,7 @@ fn all() -> OpenApiRouter<App> {
         .merge(health::routes())
         .merge(doctor::routes())
         .merge(handover::routes())
+        .merge(work::routes())
         .merge(backups::routes())
         .merge(events::routes())
         .merge(audit::routes())

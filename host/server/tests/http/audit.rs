@@ -263,6 +263,7 @@ async fn every_kind_of_change_has_its_entry() {
             "/get",
             "/v1/units",
             "/v1/transfers",
+            "/exchange",
             "/definitions/changes",
         ]
         .iter()

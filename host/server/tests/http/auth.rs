@@ -110,10 +110,10 @@ async fn each_role_is_refused_what_it_has_no_right_to() {
         refused.insert(who, count);
     }
     assert_eq!(refused["admin"], 0);
-    // Puts, gets and leases, units; binding; the audit log; backups; channels.
-    assert_eq!(refused["operator"], 2 + 3 + 1 + 3 + 1 + 3 + 5);
+    // Puts, gets and leases, units; binding; the audit log; backups; channels; work.
+    assert_eq!(refused["operator"], 2 + 3 + 1 + 3 + 1 + 3 + 5 + 3);
     // What is left are looks: at the host, at queues, tasks, processes and plugins.
-    let backups = 1;
+    let (backups, components) = (1, 2);
     let looks = ROUTES
         .iter()
         .filter(|route| route.starts_with("GET "))
@@ -121,7 +121,7 @@ async fn each_role_is_refused_what_it_has_no_right_to() {
     let messages_and_audit = 6;
     assert_eq!(
         refused["observer"],
-        ROUTES.len() - looks + messages_and_audit + backups
+        ROUTES.len() - looks + messages_and_audit + backups + components
     );
     // Its own lists are empty, and a task that is not there is not there.
     let own_lists = [

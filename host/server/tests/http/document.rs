@@ -6,7 +6,7 @@ use crate::harness::Server;
 use crate::schema::Document;
 
 /// Every route of the API. The order is that of the formats' table.
-pub(crate) const ROUTES: [&str; 83] = [
+pub(crate) const ROUTES: [&str; 86] = [
     "GET /v1/queues",
     "PUT /v1/queues/{queue}",
     "GET /v1/queues/{queue}",
@@ -83,6 +83,9 @@ pub(crate) const ROUTES: [&str; 83] = [
     "POST /v1/backups",
     "GET /v1/backups/{backup}",
     "DELETE /v1/backups/{backup}",
+    "POST /v1/workers/exchange",
+    "GET /v1/components/{digest}",
+    "GET /v1/components/{digest}/signatures",
     "GET /metrics",
     "GET /metrics/detailed",
     "GET /livez",
@@ -105,6 +108,7 @@ pub(crate) fn filled(template: &str) -> String {
         .replace("{token}", &"0".repeat(32))
         .replace("{backup}", "nowhere")
         .replace("{machine}", "nowhere")
+        .replace("{digest}", &"0".repeat(64))
         .replace("{check}", "store")
         .replace("{task}", "66")
 }

@@ -43,3 +43,4 @@ mod shares;
 mod sight;
 mod targets;
 mod tasks;
+mod work;

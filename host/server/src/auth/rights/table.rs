@@ -4,7 +4,7 @@
 use super::Need::{self, Everywhere, Identity as Someone, Nothing, OnQueue, SeesQueue, Somewhere};
 use super::Rule;
 use crate::auth::identity::Right::{
-    Admin, Bind, Browse, Define, Get, Observe, Operate, Put, Transfer,
+    Admin, Bind, Browse, Define, Get, Observe, Operate, Put, Transfer, Work,
 };
 
 const fn look(path: &'static str, need: Need) -> Rule {
@@ -304,6 +304,10 @@ pub(super) const TABLE: &[Rule] = &[
         Everywhere(Operate),
         "target-close",
     ),
+    // The manager holds a worker to its queues; the route writes down joins and secrets.
+    traffic("/v1/workers/exchange", Somewhere(Work)),
+    look("/v1/components/{digest}", Somewhere(Work)),
+    look("/v1/components/{digest}/signatures", Somewhere(Work)),
     look("/v1/events", Someone),
     look("/v1/doctor", Everywhere(Observe)),
     look("/metrics", Everywhere(Observe)),

@@ -81,6 +81,7 @@ fn what_changes_something_is_audited_but_for_traffic() {
             || rule.path == "/v1/definitions/changes"
             || rule.path == "/v1/queues/{queue}/get"
             || rule.path == "/v1/transfers"
+            || rule.path == "/v1/workers/exchange"
             || (rule.method == "POST" && rule.path == "/v1/queues/{queue}/messages");
         assert_eq!(rule.action.is_none(), is_traffic, "{rule:?}");
     }

@@ -1,0 +1,239 @@
+//! A worker's way to its owner, by one of several hosts.
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use axum::http::Method;
+use bytes::Bytes;
+use oncue_core::code::Code;
+use oncue_manager::contract::exchange::MAX_EXCHANGE_BYTES;
+use oncue_manager::contract::link::{LinkError, Reply};
+use oncue_manager::worker::OwnerLink;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::EXCHANGE;
+use crate::peer::Peer;
+
+/// For one piece of a component, or one list.
+const FETCH_TIME: Duration = Duration::from_secs(20);
+
+/// Bytes of such an answer.
+const MAX_FETCH_BYTES: usize = 16 << 20;
+
+/// The longest that a host is left alone after a mistake.
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+
+/// A fault that waiting does not cure.
+#[derive(Clone)]
+struct Mistake {
+    code: Code,
+    why: String,
+    since: Instant,
+    /// The pause grows with the mistake's age: each refusal is a line in the host's audit log.
+    ask_again: Instant,
+}
+
+impl Mistake {
+    fn error(&self) -> LinkError {
+        LinkError::Refused {
+            code: self.code.to_string(),
+            message: self.why.clone(),
+        }
+    }
+}
+
+/// The hosts of one queue manager.
+pub struct OwnerClient {
+    hosts: Vec<Peer>,
+    /// Counts the moves from one host to the next.
+    turn: AtomicUsize,
+    token: Mutex<Option<String>>,
+    /// What each host's last exchange showed.
+    mistakes: watch::Sender<Vec<Option<Mistake>>>,
+}
+
+impl std::fmt::Debug for OwnerClient {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.hosts.fmt(f)
+    }
+}
+
+/// Moves on to the next host unless it is answered: one that hangs shows only by being given up.
+struct Attempt<'a> {
+    client: &'a OwnerClient,
+    turn: usize,
+    is_answered: bool,
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        if !self.is_answered {
+            self.client.turn.fetch_max(self.turn + 1, Relaxed);
+        }
+    }
+}
+
+impl OwnerClient {
+    /// `None` without a host.
+    #[must_use]
+    pub fn new(hosts: Vec<Peer>, token: Option<String>) -> Option<Self> {
+        (!hosts.is_empty()).then(|| Self {
+            mistakes: watch::Sender::new(vec![None; hosts.len()]),
+            hosts,
+            turn: AtomicUsize::new(0),
+            token: Mutex::new(token),
+        })
+    }
+
+    pub fn set_token(&self, token: String) {
+        if self.token.lock().replace(token.clone()) != Some(token) {
+            self.mistakes.send_modify(|all| all.fill(None));
+        }
+    }
+
+    /// The host that is asked now.
+    #[must_use]
+    pub fn host(&self) -> &Peer {
+        &self.hosts[self.turn.load(Relaxed) % self.hosts.len()]
+    }
+
+    /// Resolves when every host has shown a fault that waiting does not cure.
+    pub async fn shut_out(&self) -> (Code, String) {
+        let mut mistakes = self.mistakes.subscribe();
+        let all = mistakes
+            .wait_for(|all| all.iter().all(Option::is_some))
+            .await;
+        let first = all.ok().and_then(|all| all.first()?.clone());
+        let first = first.expect("the sender lives in self, and there is a host");
+        (first.code, first.why)
+    }
+
+    /// What the owner sends as the file of a digest, and its signatures. Nothing is checked here.
+    ///
+    /// # Errors
+    /// A request failed, or there are more than `max_bytes`.
+    pub async fn component(
+        &self,
+        digest: &str,
+        max_bytes: u64,
+    ) -> Result<(Vec<u8>, Vec<String>), LinkError> {
+        let path = format!("/v1/components/{digest}");
+        let mut file = Vec::new();
+        while file.len() as u64 <= max_bytes {
+            let piece = self.fetch(&format!("{path}?offset={}", file.len())).await?;
+            if piece.is_empty() {
+                let list = self.fetch(&format!("{path}/signatures")).await?;
+                let list = serde_json::from_slice(&list)
+                    .map_err(|_| self.unusable("sends no list of signatures"))?;
+                return Ok((file, list));
+            }
+            file.extend_from_slice(&piece);
+        }
+        Err(self.unusable("sends a component that is too large"))
+    }
+
+    async fn fetch(&self, path: &str) -> Result<Bytes, LinkError> {
+        let token = self.token.lock().clone();
+        let call = self.host().call(
+            Method::GET,
+            path,
+            token.as_deref(),
+            Bytes::new(),
+            MAX_FETCH_BYTES,
+        );
+        let answer = tokio::time::timeout(FETCH_TIME, call).await;
+        answer.map_err(|_late| self.unusable("did not answer in time"))?
+    }
+
+    fn unusable(&self, fact: &str) -> LinkError {
+        LinkError::Unanswered(format!("{} {fact}", self.host().url()))
+    }
+}
+
+impl OwnerLink for OwnerClient {
+    fn exchange(&self, request: Bytes) -> Reply<'_> {
+        Box::pin(async move {
+            let mut attempt = Attempt {
+                client: self,
+                turn: self.turn.load(Relaxed),
+                is_answered: false,
+            };
+            let index = attempt.turn % self.hosts.len();
+            let known = self.mistakes.borrow()[index].clone();
+            if let Some(known) = known.as_ref().filter(|it| Instant::now() < it.ask_again) {
+                return Err(known.error());
+            }
+            let (host, token) = (&self.hosts[index], self.token.lock().clone());
+            let answer = host
+                .call(
+                    Method::POST,
+                    EXCHANGE,
+                    token.as_deref(),
+                    request,
+                    MAX_EXCHANGE_BYTES,
+                )
+                .await;
+            attempt.is_answered = answer.is_ok();
+            drop(attempt);
+            let found = answer
+                .as_ref()
+                .err()
+                .and_then(|error| mistake(host.url(), error));
+            let found = found.map(|(code, why)| {
+                let since = known.map_or_else(Instant::now, |known| known.since);
+                let ask_again = Instant::now() + MAX_PAUSE.min(since.elapsed() / 2);
+                Mistake {
+                    code,
+                    why,
+                    since,
+                    ask_again,
+                }
+            });
+            let answer = found.as_ref().map_or(answer, |found| Err(found.error()));
+            self.mistakes.send_modify(|all| all[index] = found);
+            answer
+        })
+    }
+}
+
+fn mistake(url: &str, error: &LinkError) -> Option<(Code, String)> {
+    let (code, message) = match error {
+        LinkError::Refused { code, message } => (code, message),
+        LinkError::NotSent(why) | LinkError::Unanswered(why) => {
+            let why = if why.contains("invalid peer certificate") {
+                why.clone()
+            } else if why.contains("InvalidContentType") {
+                format!("{url} does not speak TLS; check the port, or set tls-cert on the host")
+            } else if why.contains("invalid HTTP version") {
+                format!("{url} does not speak plain HTTP; check the port, or write https://")
+            } else {
+                return None;
+            };
+            return Some((Code::Unreachable, why));
+        }
+    };
+    let fact = message.trim_end_matches(&format!(" [{code}]"));
+    let code = *Code::ALL.iter().find(|known| known.as_str() == code)?;
+    let no_route = || {
+        let why = format!("{url} has no route for workers; upgrade that host, or check the URL");
+        (Code::NotFound, why)
+    };
+    Some(match code {
+        Code::NotFound | Code::MethodNotAllowed => no_route(),
+        // A host keeps the routes that it does not know for administrators.
+        Code::NotPermitted if fact.contains("right \"admin\"") => no_route(),
+        Code::NotAuthorized | Code::NotPermitted => {
+            let cause = fact.split(';').next().unwrap_or(fact);
+            let why = format!(
+                "{url} refuses this worker: {cause}; on the host run \"oncue token create NAME \
+                 --role application --work PATTERN\", and give that token with --token-file"
+            );
+            (code, why)
+        }
+        Code::InvalidWorker | Code::ForeignOrigin | Code::NotSupported => {
+            (code, format!("{url} refuses this worker: {fact}"))
+        }
+        _ => return None,
+    })
+}

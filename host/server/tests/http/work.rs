@@ -1,0 +1,138 @@
+//! The routes that workers call.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use oncue_core::names::WorkerName;
+use oncue_manager::ManagerConfig;
+use oncue_manager::contract::exchange::{Join, PROTOCOL, Poll, Request, Response, Segment};
+use oncue_manager::contract::link::{decode, encode};
+use oncue_manager::contract::worker::Offer;
+use oncue_server::auth::identity::{Grants, Role};
+use oncue_server::auth::tokens::{self, Tokens};
+use oncue_server::{ServerOptions, Supplies};
+
+use crate::guarded::{Guarded, patterns};
+use crate::harness::Answered;
+
+/// Tokens for the queue of a plugin and for another, on a host with no room for other reads.
+async fn start() -> (Guarded, Vec<String>) {
+    let works = |name, queue| {
+        let grants = Grants {
+            work: patterns(&[queue]),
+            ..Grants::default()
+        };
+        (name, Role::Application, grants)
+    };
+    let options = ServerOptions {
+        supplies: Some(Supplies {
+            piece: Arc::new(|version, offset, _| {
+                Ok(format!("{} at {offset}", version.plugin).into())
+            }),
+            signatures: Arc::new(|_| Vec::new()),
+            secret: Arc::new(|name| Err(name.to_owned())),
+        }),
+        max_requests: 0,
+        ..ServerOptions::default()
+    };
+    let tokens = [works("farm", "wor*"), works("other", "a")];
+    let (host, _, made) = Guarded::bounded(&tokens, options).await;
+    crate::tasks::plugin(&host.server).await;
+    (host, made)
+}
+
+async fn exchange(host: &Guarded, token: &str, request: Request) -> Answered {
+    let (bearer, body) = (format!("Bearer {token}"), encode(&request).expect("bytes"));
+    host.server
+        .call(
+            "POST",
+            "/v1/workers/exchange",
+            &[("authorization", &bearer)],
+            body,
+        )
+        .await
+}
+
+#[tokio::test]
+async fn a_component_is_only_for_tokens_that_may_work_its_queue() {
+    let (host, made) = start().await;
+    let [serving, earlier] = ["d", "e"].map(|it| format!("/v1/components/{}", it.repeat(64)));
+    let piece = host
+        .call(&made[0], "GET", &format!("{serving}?offset=7"))
+        .await;
+    assert_eq!(piece.is(200).body, "p at 7");
+    for (token, path) in [
+        (&made[1], &serving),
+        (&made[1], &format!("{serving}/signatures")),
+        (&made[0], &earlier),
+    ] {
+        host.call(token, "GET", path)
+            .await
+            .problem(404, "unknown-plugin");
+    }
+}
+
+#[tokio::test]
+async fn a_waiting_exchange_is_held_to_its_token_as_that_changes() {
+    let (host, made) = start().await;
+    let name = WorkerName::new("w").expect("a name");
+    let offer = Offer::new(name, ManagerConfig::default().capacity, 1);
+    let join = Request::Join(Join {
+        protocol: PROTOCOL,
+        incarnation: 1,
+        term: 0,
+        offer,
+    });
+    let Ok(Response::Joined { seat, .. }) = decode(&exchange(&host, &made[0], join).await.body)
+    else {
+        panic!("no seat");
+    };
+    let poll = |number, received| {
+        let segment = Segment {
+            received,
+            ..Segment::default()
+        };
+        exchange(
+            &host,
+            &made[0],
+            Request::Poll(Poll {
+                seat,
+                number,
+                may_wait: true,
+                segment,
+            }),
+        )
+    };
+    let sent = |answer: Answered| match decode(&answer.is(200).body) {
+        Ok(Response::Segment(segment)) => segment.bytes,
+        other => panic!("{other:?}"),
+    };
+    let orders_it = |bytes: &[u8]| String::from_utf8_lossy(bytes).contains("dddd");
+    let mut orders = sent(poll(1, 0).await).to_vec();
+    if !orders_it(&orders) {
+        orders.extend(sent(poll(2, orders.len() as u64).await));
+    }
+    assert!(orders_it(&orders));
+    let during = async |number, received: usize, change: &dyn Fn()| {
+        let mut waiting = pin!(poll(number, received as u64));
+        tokio::select! {
+            biased;
+            early = &mut waiting => panic!("{early:?}"),
+            () = std::future::ready(()) => change(),
+        }
+        // Any request has the file read again.
+        host.server.get("/livez").await;
+        waiting.await
+    };
+    let file = Tokens::path(host.folder.path());
+    let narrow = || {
+        let text = std::fs::read_to_string(&file).expect("tokens");
+        std::fs::write(&file, text.replace("wor*", "b")).expect("written");
+    };
+    let fewer = sent(during(3, orders.len(), &narrow).await);
+    assert!(!fewer.is_empty() && !orders_it(&fewer));
+    let revoke = || assert!(tokens::revoke(&file, "farm").is_ok());
+    during(4, orders.len() + fewer.len(), &revoke)
+        .await
+        .problem(401, "not-authorized");
+}
