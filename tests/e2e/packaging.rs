@@ -123,7 +123,17 @@ fn every_packaging_waits_longer_than_the_host_takes_to_stop() {
     let line = ["config", "show", "-o", "json", "--config", file];
     let settings: Value = serde_json::from_str(&run(&Dirs::new(), &line, &[]).1).unwrap();
     let packaged = settings["shutdown-deadline"]["value"].as_str().unwrap();
+    let worker_unit = include_str!("../../host/packaging/systemd/oncue-worker.service");
+    let workers = include_str!("../../host/packaging/kubernetes/workers.yaml");
     for (deadline, grace) in [
+        (
+            seconds(packaged, ""),
+            seconds(worker_unit, "TimeoutStopSec="),
+        ),
+        (
+            seconds(workers, "ONCUE_SHUTDOWN_DEADLINE, value: "),
+            seconds(workers, "terminationGracePeriodSeconds: "),
+        ),
         (seconds(packaged, ""), seconds(unit, "TimeoutStopSec=")),
         (
             seconds(DOCKERFILE, "ONCUE_SHUTDOWN_DEADLINE="),
