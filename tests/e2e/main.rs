@@ -59,3 +59,4 @@ mod users;
 mod wait;
 mod web;
 mod work;
+mod workers;

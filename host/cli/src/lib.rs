@@ -1,7 +1,7 @@
 //! The oncue command: arguments, commands, rendering, exit codes.
 //!
 //! Most commands are clients of `/v1` and do nothing that a program could not do over HTTP. Only
-//! `serve`, `run` and `test` run plugins, and only the commands for authors
+//! `serve`, `worker`, `run` and `test` run plugins, and only the commands for authors
 //! (`plugin inspect`, `check`, `componentize`, `pack`) look at components by themselves. This crate
 //! decides nothing about messages or triggers. Output and exit codes are `oncue-terminal`'s; what
 //! authors do without a host is `oncue-authors`'.
@@ -15,7 +15,7 @@
 //! | `complete` | names for the shell's completion |
 //! | `config` | settings and their origins |
 //! | `offline` | `plugin inspect` and `plugin check` |
-//! | `serve` | the host, from its parts |
+//! | `serve` | host and worker, from their parts |
 //! | `dev` | a project, built and served as it is written |
 //! | `demo` | the samples on a host of their own (feature `demo`) |
 
@@ -145,6 +145,7 @@ fn parsed_to_end(mut answer: clap::Error, arguments: &[String]) -> ExitCode {
 fn dispatch(cli: &Cli, samples: Option<Samples>) -> Result<(), Failure> {
     match &cli.command {
         Command::Serve(args) => serve::run(&cli.globals, args),
+        Command::Worker(args) => serve::worker::run(&cli.globals, args),
         Command::Dev(args) => dev::run(&cli.globals, args),
         #[cfg(feature = "demo")]
         Command::Demo(args) => demo::run(&cli.globals, args, samples),

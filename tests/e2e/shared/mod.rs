@@ -22,4 +22,5 @@ mod standbys;
 mod stepped;
 mod tokens;
 mod watching;
+mod workers;
 mod wrong_clock;

@@ -18,7 +18,7 @@ const GROUPS: [(&str, &str); 6] = [
     ("Write handlers", "new dev run test replay wit"),
     (
         "Run a host",
-        "serve handover drain config doctor token audit",
+        "serve worker handover drain config doctor token audit",
     ),
     ("Protect data", "backup restore verify repair"),
 ];

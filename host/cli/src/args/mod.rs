@@ -27,6 +27,7 @@ pub(crate) mod tips;
 pub(crate) mod token;
 pub(crate) mod top;
 pub(crate) mod verify;
+pub(crate) mod worker;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -183,6 +184,9 @@ pub(crate) enum Command {
     /// Run a host: queue manager, sandbox, plugins directory and HTTP API
     #[command(after_long_help = serve::EXAMPLES)]
     Serve(serve::ServeArgs),
+    /// Run the tasks of a host on this machine
+    #[command(after_long_help = worker::EXAMPLES)]
+    Worker(worker::WorkerArgs),
     /// Make another host the owner of a shared store
     #[command(after_long_help = serve::HANDOVER)]
     Handover(serve::HandoverArgs),

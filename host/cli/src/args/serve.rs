@@ -90,6 +90,9 @@ pub(crate) struct ServeArgs {
     /// How long a stopping host lets its tasks end [default: 30s]
     #[arg(long, value_name = "TIME")]
     shutdown_deadline: Option<String>,
+    /// How long a worker may be silent before its messages go elsewhere [default: 10s]
+    #[arg(long, value_name = "TIME")]
+    worker_timeout: Option<String>,
     /// How long a plugin's file must stay the same before it is read [default: 200ms]
     #[arg(long, value_name = "TIME")]
     plugin_settle: Option<String>,
@@ -193,6 +196,7 @@ impl ServeArgs {
             ("workers", self.workers.clone()),
             ("labels", self.labels.clone()),
             ("shutdown-deadline", self.shutdown_deadline.clone()),
+            ("worker-timeout", self.worker_timeout.clone()),
             ("plugin-settle", self.plugin_settle.clone()),
             ("plugin-rescan", self.plugin_rescan.clone()),
             ("plugin-keys", self.plugin_keys.clone()),

@@ -10,7 +10,7 @@ mod probe;
 mod problem;
 mod request;
 pub(crate) mod tls;
-mod token;
+pub(crate) mod token;
 mod unanswered;
 
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The token that a command sends: from the environment or a file, never from the command line,
-//! which every user of the machine can read.
+//! The token that a command sends: from the environment or a file, since every user of the machine
+//! can read a command line. Only a worker also takes it from there.
 
 use std::path::Path;
 
@@ -15,7 +15,7 @@ const MAX_FILE: u64 = 4 << 10;
 
 /// A token. It is never printed.
 #[derive(Clone)]
-pub(super) struct Token {
+pub(crate) struct Token {
     header: HeaderValue,
     /// Where it comes from, for people.
     whence: String,
@@ -26,7 +26,7 @@ impl Token {
     ///
     /// # Errors
     /// Usage, when the file cannot be read or what is there is no token.
-    pub(super) fn find(file: Option<&str>) -> Result<Option<Self>, Failure> {
+    pub(crate) fn find(file: Option<&str>) -> Result<Option<Self>, Failure> {
         let named = std::env::var(TOKEN_VARIABLE).ok();
         match (named.filter(|token| !token.trim().is_empty()), file) {
             (Some(token), _) => Self::new(&token, TOKEN_VARIABLE).map(Some),
@@ -45,7 +45,7 @@ impl Token {
         Self::new(&text, &format!("token file \"{shown}\""))
     }
 
-    fn new(text: &str, whence: &str) -> Result<Self, Failure> {
+    pub(crate) fn new(text: &str, whence: &str) -> Result<Self, Failure> {
         let token = text.trim();
         let is_token = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
         let header = is_token.then(|| HeaderValue::try_from(format!("Bearer {token}")).ok());
@@ -64,7 +64,7 @@ impl Token {
     /// Why the token is not sent, if it is not. A settings file that nobody named decides where a
     /// token goes only when the token is that folder's own. `route` has the settings that decide
     /// who gets to see it.
-    pub(super) fn withheld(&self, config: &Config, route: &[&str]) -> Option<String> {
+    pub(crate) fn withheld(&self, config: &Config, route: &[&str]) -> Option<String> {
         let setting = route
             .iter()
             .find(|name| config.is_changed_by_folder(name))?;
@@ -78,6 +78,12 @@ impl Token {
                  {DEFAULT_FILE} of this folder; if you trust that file, add --config {DEFAULT_FILE}"
             )
         })
+    }
+
+    /// The token itself.
+    pub(crate) fn text(&self) -> String {
+        let header = self.header.to_str().unwrap_or_default();
+        header.trim_start_matches("Bearer ").to_owned()
     }
 
     /// The authorization header.

@@ -140,7 +140,9 @@ fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
         Command::Completions(args) => shell::completions(context, args),
         Command::Man(args) => shell::man(context, args),
         Command::Config(command) => config::run(context, cli, command),
-        Command::Serve(_) | Command::Dev(_) => unreachable!("the caller runs it itself"),
+        Command::Serve(_) | Command::Worker(_) | Command::Dev(_) => {
+            unreachable!("the caller runs it itself")
+        }
         #[cfg(feature = "demo")]
         Command::Demo(_) => unreachable!("the caller runs it itself"),
     }

@@ -146,6 +146,12 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "How long a stopping host lets tasks end.",
     ),
     setting(
+        "worker-timeout",
+        "10s",
+        SettingKind::Millis,
+        "How long a worker may be silent before its messages go elsewhere.",
+    ),
+    setting(
         "plugin-settle",
         "200ms",
         SettingKind::Millis,

@@ -1,6 +1,7 @@
 //! What tasks run in, and how much there is of it.
 
 use std::num::NonZeroUsize;
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -8,7 +9,7 @@ use oncue_core::admission::Resources;
 use oncue_manager::ManagerConfig;
 use oncue_runtime::engine::pools;
 use oncue_runtime::plugin::SharedPlugins;
-use oncue_runtime::{Sandbox, SandboxConfig};
+use oncue_runtime::{PluginError, Sandbox, SandboxConfig};
 use oncue_terminal::exit::Failure;
 
 use super::{Home, machine};
@@ -16,6 +17,8 @@ use crate::config::Config;
 
 /// How many seconds of all cores' work may be promised to tasks at a time.
 const FUEL_SECONDS: u64 = 30;
+
+type NewSandbox = fn(SandboxConfig) -> Result<Sandbox, PluginError>;
 
 /// Slow to make, so a process makes it once, however often it owns a store.
 pub(super) struct TaskRuntime {
@@ -27,8 +30,17 @@ pub(super) struct TaskRuntime {
 
 impl TaskRuntime {
     pub(super) fn make(config: &Config, home: &Home) -> Result<Self, Failure> {
-        let sandbox = make_sandbox(config)?;
-        let capacity = capacity(config, home, &sandbox);
+        Self::with(config, &home.data, Sandbox::new)
+    }
+
+    pub(super) fn for_worker(config: &Config, cache: &Path) -> Result<Self, Failure> {
+        Self::with(config, cache, Sandbox::for_worker)
+    }
+
+    /// The measured rate of fuel is kept in `folder`.
+    fn with(config: &Config, folder: &Path, new: NewSandbox) -> Result<Self, Failure> {
+        let sandbox = make_sandbox(config, new)?;
+        let capacity = capacity(config, folder, &sandbox);
         tracing::info!(
             slots = capacity.slots,
             memory = capacity.memory,
@@ -49,11 +61,11 @@ pub(super) fn workers(config: &Config) -> Option<NonZeroUsize> {
     workers.and_then(|count| NonZeroUsize::new(usize::try_from(count).ok()?))
 }
 
-fn make_sandbox(config: &Config) -> Result<Sandbox, Failure> {
+fn make_sandbox(config: &Config, new: NewSandbox) -> Result<Sandbox, Failure> {
     let slots = config
         .number("slots")
         .map(|slots| u32::try_from(slots).unwrap_or(u32::MAX));
-    let sandbox = Sandbox::new(SandboxConfig {
+    let sandbox = new(SandboxConfig {
         slots,
         pools: pools(workers(config)),
     })
@@ -81,9 +93,9 @@ pub(crate) fn fuel_capacity(config: &Config, rate: impl FnOnce() -> u64) -> u64 
 }
 
 /// All there is to run tasks with. Never below one task of the usual demand.
-fn capacity(config: &Config, home: &Home, sandbox: &Sandbox) -> Resources {
+fn capacity(config: &Config, folder: &Path, sandbox: &Sandbox) -> Resources {
     let fuel = fuel_capacity(config, || {
-        let file = home.data.join("fuel-rate");
+        let file = folder.join("fuel-rate");
         machine::fuel_rate(&file, sandbox.compatibility(), || {
             sandbox.measure_fuel_rate()
         })

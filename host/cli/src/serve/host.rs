@@ -22,7 +22,7 @@ use oncue_terminal::exit::{Exit, Failure};
 use tokio::runtime::Runtime;
 
 use super::capacity::{TaskRuntime, workers};
-use super::{Home, home, machine, peers};
+use super::{Home, for_workers, home, machine, peers};
 use crate::commands::doctor;
 use crate::config::Config;
 
@@ -126,6 +126,7 @@ pub(super) fn start_on(
         capacity,
         in_flight: (!is_volatile).then(|| home.data.join(IN_FLIGHT_FILE)),
         headroom: Some(Box::new(machine::headroom())),
+        worker_timeout: for_workers::timeout(config)?,
         retention: retention(config),
         awaits_plugins: true,
         labels: config.labels(),

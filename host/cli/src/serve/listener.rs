@@ -11,7 +11,7 @@ use oncue_server::{Security, ServerOptions, Stopped};
 use oncue_terminal::exit::{Exit, Failure};
 use serde_json::json;
 
-use super::{Home, connections, log, peers};
+use super::{Home, connections, for_workers, log, peers};
 use crate::config::Config;
 
 /// Longest that requests in flight may hold up the end.
@@ -63,6 +63,7 @@ pub(crate) fn server_options(
     ServerOptions {
         body_limit: bytes(limit),
         body_memory: bytes(limit.saturating_mul(BODIES_AT_ONCE)),
+        supplies: Some(for_workers::supplies(config)),
         // Half of the time is for the tasks, whatever the requests do.
         stop_time: MAX_STOP_TIME.min(deadline / 2),
         max_connections_per_address: config.number("connections-per-address").map(bytes),

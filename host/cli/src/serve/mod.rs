@@ -9,6 +9,7 @@
 mod capacity;
 mod connections;
 mod exit;
+mod for_workers;
 pub(crate) mod home;
 mod host;
 mod listener;
@@ -20,6 +21,7 @@ pub(crate) mod peers;
 mod security;
 pub(crate) mod shared;
 pub(crate) mod signals;
+pub(crate) mod worker;
 
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
@@ -56,6 +58,8 @@ pub(crate) fn run(globals: &Globals, args: &ServeArgs) -> Result<(), Failure> {
         return Err(Failure::coded(Code::InvalidConfiguration, message));
     }
     let config = Config::load(flags.clone(), globals.config.as_deref())?;
+    // A follower would find it out only at its take-over.
+    for_workers::timeout(&config)?;
     let log = log::start(&config)?;
     let settings = || Config::load(flags.clone(), globals.config.as_deref());
     let ended = match config.optional("store") {
@@ -143,6 +147,7 @@ async fn serve(
     let stop_all = async {
         // While it drains, the deadline bounds it, not the service manager's patience.
         alive.abort();
+        for_workers::await_results(&handle, deadline).await;
         drop(stop);
         let ended = match ended {
             Some(ended) => ended,

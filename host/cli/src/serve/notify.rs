@@ -14,8 +14,11 @@ const PARTS: u32 = 3;
 
 /// The host serves.
 pub(super) fn ready(address: SocketAddr) {
-    let status = format!("serving on http://{address}");
-    tell(&[NotifyState::Ready, NotifyState::Status(&status)]);
+    ready_as(&format!("serving on http://{address}"));
+}
+
+pub(super) fn ready_as(status: &str) {
+    tell(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
 
 /// The start goes on, and must not be given up.

@@ -1,0 +1,48 @@
+//! What a host does for its workers beside the routes.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use oncue_core::code::Code;
+use oncue_core::time::Millis;
+use oncue_manager::Handle;
+use oncue_runtime::Secrets;
+use oncue_runtime::plugin::PluginFiles;
+use oncue_server::Supplies;
+use oncue_terminal::exit::Failure;
+
+use crate::config::Config;
+
+pub(super) fn timeout(config: &Config) -> Result<Millis, Failure> {
+    let timeout = config.number("worker-timeout");
+    let message = "setting \"worker-timeout\" is out of range; use a time from 500ms to 5m";
+    timeout
+        .filter(|millis| (500..=300_000).contains(millis))
+        .ok_or_else(|| Failure::coded(Code::InvalidConfiguration, message))
+}
+
+pub(super) fn supplies(config: &Config) -> Supplies {
+    let [plugins, data] = ["plugins-dir", "data-dir"].map(|name| Path::new(config.text(name)));
+    let files = Arc::new(PluginFiles::new(plugins, data));
+    let signed = Arc::clone(&files);
+    let secrets = Secrets::new(config.optional("secrets-dir").map(PathBuf::from));
+    Supplies {
+        piece: Arc::new(move |version, offset, max_bytes| files.read(version, offset, max_bytes)),
+        signatures: Arc::new(move |version| signed.signatures(version)),
+        secret: Arc::new(move |name| secrets.find(name)),
+    }
+}
+
+/// Lets tasks end before the listener closes, if workers need it for their results.
+pub(super) async fn await_results(handle: &Handle, deadline: Duration) {
+    let finished = async {
+        let machines = handle.workers().await.unwrap_or_default().workers;
+        if machines.iter().skip(1).any(|worker| worker.connected) {
+            handle.drain();
+            handle.finish_tasks().await;
+        }
+    };
+    // What still runs then is cut off with the host, uncharged.
+    let _ = tokio::time::timeout(deadline, finished).await;
+}

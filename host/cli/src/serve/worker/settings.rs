@@ -1,0 +1,68 @@
+//! Whom a worker works for, and under which name.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use oncue_core::code::Code;
+use oncue_core::names::WorkerName;
+use oncue_server::OwnerClient;
+use oncue_server::peer::Peer;
+use oncue_terminal::exit::Failure;
+use tokio_rustls::rustls::RootCertStore;
+
+use crate::args::worker::WorkerArgs;
+use crate::client::tls;
+use crate::client::token::Token;
+use crate::config::Config;
+
+/// Between two reads of the token file.
+const TOKEN_AGE: Duration = Duration::from_secs(1);
+
+pub(super) fn invalid(message: impl std::fmt::Display) -> Failure {
+    Failure::coded(Code::InvalidConfiguration, message)
+}
+
+pub(super) fn name(args: &WorkerArgs) -> Result<WorkerName, Failure> {
+    let of_machine = || WorkerName::new(&rustix::system::uname().nodename().to_string_lossy());
+    let name = args.name.clone().map_or_else(of_machine, Ok);
+    name.map_err(|_| invalid("this machine's name will not do for a worker; give it a --name"))
+}
+
+pub(super) fn owner(config: &Config, args: &WorkerArgs) -> Result<OwnerClient, Failure> {
+    let mut roots = RootCertStore::empty();
+    let certificates = tls::roots(config.optional("ca-file"))?;
+    roots.add_parsable_certificates(certificates.iter().map(|it| it.der().into()));
+    let (roots, mut hosts) = (Arc::new(roots), Vec::new());
+    let urls = config.is_set("url").then(|| config.text("url").split(','));
+    for url in urls.into_iter().flatten() {
+        let host = Peer::new(url, Arc::clone(&roots)).map_err(invalid)?;
+        if !host.is_private() && !config.is_on("insecure-http") {
+            return Err(invalid(format!(
+                "\"{}\" is plain HTTP to another machine, where others can read the token, \
+                 messages and secrets; use https, or set insecure-http",
+                host.url()
+            )));
+        }
+        hosts.push(host);
+    }
+    let token = match &args.token {
+        Some(text) => Some(Token::new(text, "--token")?),
+        None => Token::find(config.optional("token-file"))?,
+    };
+    let route = ["url", "ca-file", "insecure-http"];
+    if let Some(why) = token.as_ref().and_then(|it| it.withheld(config, &route)) {
+        return Err(invalid(format!("a worker needs its token, and {why}")));
+    }
+    OwnerClient::new(hosts, token.map(|token| token.text()))
+        .ok_or_else(|| invalid("no host is named; add --of https://NAME:PORT"))
+}
+
+/// Takes a new token from the file. While the file is unusable, the last token holds.
+pub(super) async fn follow_token(owner: Arc<OwnerClient>, file: String) {
+    loop {
+        tokio::time::sleep(TOKEN_AGE).await;
+        if let Ok(Some(token)) = tokio::task::block_in_place(|| Token::find(Some(&file))) {
+            owner.set_token(token.text());
+        }
+    }
+}
