@@ -24,7 +24,7 @@ on stdout; commands take it from the variable ONCUE_TOKEN or from a file (--toke
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
     /// Make a token and print it
-    Create(CreateArgs),
+    Create(Box<CreateArgs>),
     /// List the tokens, without what could be used
     List(DataArgs),
     /// Take a token back: the host refuses it from then on
