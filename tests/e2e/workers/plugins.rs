@@ -10,6 +10,7 @@ use crate::auth::run;
 use crate::host::Dirs;
 use crate::plugins::guarded::{pair, sign};
 use crate::plugins::{MANIFEST, digest, version};
+use crate::wait::until;
 use crate::work::outcome_of;
 
 #[test]
@@ -104,5 +105,5 @@ fn a_worker_loads_only_what_has_its_digest_and_a_signature_that_it_trusts() {
     assert!(is_mapped());
     home.remove("p.wasm");
     worker.wait_for_log("unloaded");
-    assert!(!is_mapped());
+    until("its code to be unmapped", || !is_mapped());
 }
