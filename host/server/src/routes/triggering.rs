@@ -37,7 +37,8 @@ pub(super) struct TriggerSchema {
     on: bool,
 }
 
-/// Why a queue does or does not start a task now.
+/// Why a queue does or does not start a task now. For another manager's queue it explains the
+/// transmission queue, to those who see that.
 #[utoipa::path(
     get, path = "/v1/queues/{queue}/explain", tag = "triggering",
     params(("queue" = String, Path, description = "The queue")),
@@ -53,6 +54,9 @@ async fn explain_queue(
     query: Query,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
+    let channel = queue.manager().and_then(|to| app.handle.channel(&to).ok());
+    let way_out = channel.map(|channel| channel.transmission_queue);
+    let queue = way_out.filter(|it| identity.sees(it)).unwrap_or(queue);
     let reader = std::sync::Arc::clone(&identity);
     let seen = VisibleQueues::by(move |other| identity.sees(other));
     let explanation = app.handle.explain_to(queue, seen).await?;

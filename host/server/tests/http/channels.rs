@@ -134,3 +134,13 @@ async fn only_batches_may_be_above_the_body_limit() {
             .is(status);
     }
 }
+
+#[tokio::test]
+async fn a_remote_queue_is_explained_by_its_channel_to_those_who_see_that() {
+    let rights = grants(&["orders@berlin"], &[], &[]);
+    let (host, admin, shop) = with_channel(Role::Application, rights).await;
+    let path = "/v1/queues/orders@berlin/explain";
+    let explained = host.call(&admin, "GET", path).await.is(200).json();
+    assert_eq!(explained["queue"], "to.berlin");
+    host.call(&shop, "GET", path).await.is(404);
+}
