@@ -1,5 +1,5 @@
-//! The samples in compiled languages: built, judged by their golden cases without a host, then
-//! dropped into one and judged again.
+//! The samples in compiled languages: built, and judged by their golden cases both without a host
+//! and in one.
 
 use std::path::Path;
 
@@ -17,11 +17,11 @@ fn check(language: &str, tools: &[&str], most_memory: u64) {
         return;
     }
     let project = build(&format!("{language}/route-orders"));
-    project.passes(&project.folder.join("cases"));
     let home = Dirs::new();
     project.drop_into(&home);
     let host = home.start();
     host.wait_for_plugin("route-orders", "ready");
+    project.passes_with_cache_of(&home, &project.folder.join("cases"));
     for case in within(&project.folder.join("cases")) {
         case.play(&host, most_memory);
     }

@@ -6,6 +6,7 @@
 
 use std::fmt::Write as _;
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Mutex;
@@ -70,7 +71,20 @@ impl Project {
 
     /// Runs golden cases with no host; all must pass.
     pub fn passes(&self, cases: &Path) {
-        let output = self.test(cases).output().expect("the binary runs");
+        self.succeeds(&mut self.test(cases));
+    }
+
+    /// The same with the code that a host has compiled, which for Python takes most of a minute.
+    pub fn passes_with_cache_of(&self, home: &Dirs, cases: &Path) {
+        let place = tempfile::tempdir().expect("a temporary directory");
+        let cache = place.path().join("oncue");
+        fs::create_dir(&cache).expect("a folder");
+        symlink(home.data().join("plugins-cache"), cache.join("compiled")).expect("a link");
+        self.succeeds(self.test(cases).env("XDG_CACHE_HOME", place.path()));
+    }
+
+    fn succeeds(&self, test: &mut Command) {
+        let output = test.output().expect("the binary runs");
         assert!(
             output.status.success(),
             "{}: {}\n{}{}",

@@ -11,12 +11,12 @@ use crate::work::{outcome_of, sample, task};
 const MEANWHILE: usize = 20;
 
 /// Plays every shared case of `route-orders` in a host, whose sample is ready, and with no host.
-fn routes_orders(host: &Host, project: &Project) {
+fn routes_orders(home: &Dirs, host: &Host, project: &Project) {
     for case in shared("route-orders") {
         case.play(host, MOST_MEMORY);
     }
     host.wait_for_capacity();
-    project.passes(&suite("route-orders"));
+    project.passes_with_cache_of(home, &suite("route-orders"));
 }
 
 fn check(folder: &str, tools: &[&str]) {
@@ -28,7 +28,7 @@ fn check(folder: &str, tools: &[&str]) {
     project.drop_into(&home);
     let host = home.start();
     large_plugin(&host, "route-orders");
-    routes_orders(&host, &project);
+    routes_orders(&home, &host, &project);
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn the_python_sample_routes_orders_and_compiles_off_the_delivery_path() {
     let view = large_plugin(&host, "route-orders");
     let first = fact(&view, "compiled");
     assert!(first.starts_with("in "), "{first}");
-    routes_orders(&host, &project);
+    routes_orders(&home, &host, &project);
 
     // A second start takes what the first one compiled.
     assert_eq!(host.stop(), 0);

@@ -1,6 +1,5 @@
 //! The templates of `oncue new`, as an author meets them: new, build, test, drop, put, committed.
 
-use std::os::unix::fs::symlink;
 use std::process::{Command, Stdio};
 
 use serde_json::json;
@@ -27,14 +26,7 @@ fn check(lang: &str, tools: &[&str]) {
     let host = home.start();
     host.define("greeter.out", json!({"trigger": "none"}));
     large_plugin(&host, "greeter");
-    // `oncue test` takes what the host has compiled.
-    let cache = place.path().join("oncue");
-    std::fs::create_dir(&cache).expect("a folder");
-    symlink(home.data().join("plugins-cache"), cache.join("compiled")).expect("a link");
-    let mut test = project.test(&project.folder.join("cases"));
-    let output = test.env("XDG_CACHE_HOME", place.path()).output();
-    let output = output.expect("the binary runs");
-    assert!(output.status.success(), "{output:?}");
+    project.passes_with_cache_of(&home, &project.folder.join("cases"));
 
     let id = host.put("greeter", b"Ada");
     let record = host.record_of("greeter", &id);
