@@ -18,7 +18,7 @@ const LEASE: Duration = Duration::from_millis(500);
 
 /// The database has run the statement, and has not committed it.
 const SYNC_LOST: Trap = Trap {
-    way: Way::ToDatabase,
+    way: Way::ToServer,
     place: Place::Before(b'S'),
     damage: Damage::Swallowed,
 };
@@ -117,7 +117,7 @@ fn at_every_place(
         scene.judge();
     };
     thread::scope(|scope| {
-        for way in [Way::ToDatabase, Way::ToHost] {
+        for way in [Way::ToServer, Way::ToClient] {
             for damage in [Damage::Cut, Damage::Swallowed] {
                 scope.spawn(move || sweep(way, damage));
             }
@@ -144,7 +144,7 @@ fn an_append_that_breaks_anywhere_is_acknowledged_and_stored_once() {
 #[test]
 fn a_stored_append_is_not_repeated_wherever_its_settling_breaks() {
     let answer_lost = Trap {
-        way: Way::ToHost,
+        way: Way::ToClient,
         place: Place::Before(b'Z'),
         damage: Damage::Cut,
     };

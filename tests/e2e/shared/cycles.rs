@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::database::Database;
 use super::hosts::{LEASE, join, name, owner};
 use super::orders::{HANDLERS, Orders};
-use super::proxy::{Damage, Place, Proxy, Trap, Way};
+use super::proxy::{Damage, Proxy};
 use super::wrong_clock;
 use crate::chance::{chance, number_from};
 use crate::host::{Dirs, Host};
@@ -144,7 +144,7 @@ impl Site {
                 until("a handover", is_done);
                 return begun;
             }
-            Fault::FlakyLines => return after(|| break_lines(proxy, chance)),
+            Fault::FlakyLines => return after(|| proxy.break_lines(chance)),
             Fault::ClocksJump => return after(|| self.set_clocks()),
             Fault::DatabaseCrash => return after(|| self.database.restart()),
             Fault::DatabaseFailover => return after(|| self.fail_over()),
@@ -226,16 +226,6 @@ fn furnish(host: &Host) {
     for handler in HANDLERS {
         host.wait_for_plugin(handler, "ready");
     }
-}
-
-fn break_lines(proxy: &Proxy, chance: &mut fastrand::Rng) {
-    for damage in [Damage::Cut, Damage::Cut, Damage::Swallowed] {
-        for way in [Way::ToDatabase, Way::ToHost] {
-            let place = Place::AfterBytes(chance.usize(..4000));
-            proxy.set(Trap { way, place, damage });
-        }
-    }
-    until("the lines to break", || proxy.has_sprung());
 }
 
 fn after(work: impl FnOnce()) -> Instant {

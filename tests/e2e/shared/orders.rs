@@ -19,6 +19,8 @@ pub const HANDLERS: [&str; 2] = ["running-total", "echo"];
 
 #[derive(Default)]
 pub struct Orders {
+    /// What follows a queue's name in a put: `@` and a manager, or nothing.
+    suffix: String,
     offered: AtomicU64,
     /// With the message's id.
     acknowledged: Mutex<BTreeMap<u64, String>>,
@@ -36,11 +38,20 @@ impl Drop for StopOnDrop<'_> {
 }
 
 impl Orders {
+    /// Orders for the handlers of another queue manager than the one that they are put to.
+    pub fn for_manager(name: &str) -> Self {
+        Self {
+            suffix: format!("@{name}"),
+            ..Self::default()
+        }
+    }
+
     /// Whether the next order was acknowledged; none without an answer.
     fn put(&self, host: &Host) -> Option<bool> {
         let number = self.offered.fetch_add(1, Relaxed) + 1;
         let order = json!({"kind": "all", "amount": number, "note": "x".repeat(500)}).to_string();
-        let path = format!("/v1/queues/{}/messages", HANDLERS[number as usize % 2]);
+        let queue = HANDLERS[number as usize % 2];
+        let path = format!("/v1/queues/{queue}{}/messages", self.suffix);
         let answer = host.request("POST", &path, &[], order.as_bytes()).ok()?;
         let (list, field) = match answer.status {
             200 | 201 => (&self.acknowledged, "id"),
@@ -82,6 +93,11 @@ impl Orders {
         for _ in HANDLERS {
             self.put_until_acknowledged(host);
         }
+        self.judge_effects(host);
+    }
+
+    /// The same without further orders. All must have reached this host.
+    pub fn judge_effects(&self, host: &Host) {
         drain(host);
         assert_eq!(host.browse("oncue.dead-letter"), [] as [Value; 0]);
         let mut sums = numbers(host, "totals", "total");

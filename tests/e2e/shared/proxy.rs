@@ -1,4 +1,4 @@
-//! A proxy in front of a test's PostgreSQL that breaks the line at a chosen message or byte.
+//! A proxy in front of a test's server that breaks the line at a chosen message or byte.
 
 use std::collections::VecDeque;
 use std::io::{self, BufReader, Read, Write as _};
@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 use super::database::url_of;
+use crate::wait::until;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
-    ToDatabase,
-    ToHost,
+    ToServer,
+    ToClient,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,9 +39,16 @@ pub struct Trap {
     pub damage: Damage,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Protocol {
+    Postgres,
+    /// Whatever one read brings counts as a message, and nothing as a login.
+    Opaque,
+}
+
 #[derive(Default)]
 struct Plan {
-    database: u16,
+    server: u16,
     /// Each begins to count when the one before it has sprung.
     traps: VecDeque<Trap>,
     /// What happens to every line.
@@ -82,28 +90,38 @@ struct Control {
 }
 
 pub struct Proxy {
-    port: u16,
+    pub port: u16,
     control: Arc<Control>,
 }
 
 impl Proxy {
+    /// In front of PostgreSQL.
     pub fn to(database: u16) -> Self {
+        Self::new(database, Protocol::Postgres)
+    }
+
+    /// In front of any server, with TLS or without.
+    pub fn opaque(server: u16) -> Self {
+        Self::new(server, Protocol::Opaque)
+    }
+
+    fn new(server: u16, protocol: Protocol) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let proxy = Self {
             port: listener.local_addr().unwrap().port(),
             control: Arc::default(),
         };
-        proxy.point_at(database);
+        proxy.point_at(server);
         let control = proxy.control.clone();
         std::thread::spawn(move || {
-            for host in listener.incoming().flatten() {
+            for client in listener.incoming().flatten() {
                 let mut plan = control.plan.lock().unwrap();
                 if plan.is_dropped {
                     return;
                 } else if let Some(refused) = &mut plan.refused {
                     *refused += 1;
-                } else if let Ok(database) = TcpStream::connect(("127.0.0.1", plan.database)) {
-                    Line::serve(host, database, &control);
+                } else if let Ok(server) = TcpStream::connect(("127.0.0.1", plan.server)) {
+                    Line::serve(client, server, protocol, &control);
                 }
             }
         });
@@ -114,17 +132,28 @@ impl Proxy {
         self.control.plan.lock().unwrap()
     }
 
-    /// It has a query.
+    /// For `--store`. It has a query.
     pub fn url(&self) -> String {
         url_of(&[self.port]) + "?sslmode=disable"
     }
 
-    pub fn point_at(&self, database: u16) {
-        self.plan().database = database;
+    pub fn point_at(&self, server: u16) {
+        self.plan().server = server;
     }
 
     pub fn set(&self, trap: Trap) {
         self.plan().traps.push_back(trap);
+    }
+
+    /// Breaks six lines at random bytes, one after another, and waits for the last.
+    pub fn break_lines(&self, chance: &mut fastrand::Rng) {
+        for damage in [Damage::Cut, Damage::Cut, Damage::Swallowed] {
+            for way in [Way::ToServer, Way::ToClient] {
+                let place = Place::AfterBytes(chance.usize(..4000));
+                self.set(Trap { way, place, damage });
+            }
+        }
+        until("the lines to break", || self.has_sprung());
     }
 
     pub fn has_sprung(&self) -> bool {
@@ -143,7 +172,7 @@ impl Proxy {
         self.plan().refused > Some(0)
     }
 
-    /// Ends all faults. What was swallowed on its way to the database arrives there now, late.
+    /// Ends all faults. What was swallowed on its way to the server arrives there now, late.
     /// True when all traps had sprung.
     pub fn heal(&self) -> bool {
         let mut plan = self.plan();
@@ -165,47 +194,51 @@ impl Drop for Proxy {
 }
 
 struct Line {
-    host: TcpStream,
-    database: TcpStream,
+    client: TcpStream,
+    server: TcpStream,
     control: Arc<Control>,
-    /// The host has prepared no statement yet.
+    /// The client has prepared no statement yet.
     is_login: AtomicBool,
     /// The healings there had been when it was swallowed.
     swallowed: Mutex<Option<u64>>,
 }
 
 impl Line {
-    fn serve(host: TcpStream, database: TcpStream, control: &Arc<Control>) {
+    fn serve(client: TcpStream, server: TcpStream, protocol: Protocol, control: &Arc<Control>) {
         let line = Arc::new(Self {
-            host,
-            database,
+            client,
+            server,
             control: control.clone(),
-            is_login: AtomicBool::new(true),
+            is_login: AtomicBool::new(protocol == Protocol::Postgres),
             swallowed: Mutex::default(),
         });
-        for way in [Way::ToDatabase, Way::ToHost] {
+        for way in [Way::ToServer, Way::ToClient] {
             let line = line.clone();
             std::thread::spawn(move || {
-                let _ = line.pump(way);
+                let _ = line.pump(way, protocol);
                 line.stall();
-                let _ = line.host.shutdown(Shutdown::Both);
-                if way == Way::ToDatabase {
-                    let _ = line.database.shutdown(Shutdown::Write);
+                let _ = line.client.shutdown(Shutdown::Both);
+                if way == Way::ToServer {
+                    let _ = line.server.shutdown(Shutdown::Write);
                 }
             });
         }
     }
 
-    fn pump(&self, way: Way) -> io::Result<()> {
+    fn pump(&self, way: Way, protocol: Protocol) -> io::Result<()> {
         let (mut from, mut to) = match way {
-            Way::ToDatabase => (BufReader::new(&self.host), &self.database),
-            Way::ToHost => (BufReader::new(&self.database), &self.host),
+            Way::ToServer => (BufReader::new(&self.client), &self.server),
+            Way::ToClient => (BufReader::new(&self.server), &self.client),
         };
         to.set_nodelay(true)?;
         // A client's first message has no type.
-        let mut has_type = way == Way::ToHost;
+        let mut has_type = way == Way::ToClient;
         loop {
-            let message = read_message(&mut from, std::mem::replace(&mut has_type, true))?;
+            let message = match protocol {
+                Protocol::Postgres => read_message(&mut from, has_type)?,
+                Protocol::Opaque => read_some(&mut from)?,
+            };
+            has_type = true;
             if matches!(message[..], [b'P', _, _, _, _, 1..=255, ..]) {
                 self.is_login.store(false, SeqCst);
             }
@@ -213,7 +246,7 @@ impl Line {
             to.write_all(&message[..passing])?;
             match damage {
                 None => {}
-                Some(Damage::Swallowed) if way == Way::ToDatabase => {
+                Some(Damage::Swallowed) if way == Way::ToServer => {
                     self.stall();
                     to.write_all(&message[passing..])?;
                 }
@@ -253,4 +286,12 @@ fn read_message(from: &mut impl Read, has_type: bool) -> io::Result<Vec<u8>> {
     message.resize(start + length as usize, 0);
     from.read_exact(&mut message[start + 4..])?;
     Ok(message)
+}
+
+fn read_some(from: &mut impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = [0; 16 << 10];
+    match from.read(&mut bytes)? {
+        0 => Err(io::ErrorKind::UnexpectedEof.into()),
+        length => Ok(bytes[..length].to_vec()),
+    }
 }
