@@ -90,6 +90,12 @@ impl Handle {
                 "has more than {MAX_UNIT_PUTS} messages; split it"
             )));
         }
+        // It would be the next one again each time that it came.
+        if matches!(&transfer.batch, Some(batch) if batch.position == batch.after) {
+            return Err(invalid(
+                "follows itself; give it the next number".to_owned(),
+            ));
+        }
         for _ in 0..PLANS {
             self.check_owner()?;
             let answer = self.try_receive(&rights, &transfer).await;
