@@ -57,6 +57,8 @@ pub(crate) struct Fuzzer {
     /// Mutants of a quick run.
     rounds: u64,
     memory_base: usize,
+    /// Makes an input of a seed.
+    convert: fn(&[u8]) -> Vec<u8>,
     /// Holds the input that is being tried, which so outlives an abort or a hang.
     current: File,
     /// The first failure at each place in the code: its message, and the file with its input.
@@ -80,6 +82,7 @@ impl Fuzzer {
             format,
             rounds,
             memory_base: MEMORY_BASE,
+            convert: <[u8]>::to_vec,
             current,
             failures: BTreeMap::new(),
             _turn,
@@ -92,6 +95,11 @@ impl Fuzzer {
             memory_base,
             ..self
         }
+    }
+
+    /// For seeds that are written as text and mutated in another form.
+    pub(crate) fn with_seeds_as(self, convert: fn(&[u8]) -> Vec<u8>) -> Self {
+        Self { convert, ..self }
     }
 
     pub(crate) fn run(mut self, mut target: impl FnMut(&[u8]) -> Answer) {
@@ -131,8 +139,9 @@ impl Fuzzer {
         seed: u64,
         seconds: Option<u64>,
     ) -> (u64, u64) {
-        let (seeds, base) = (corpus::seeds(self.name), self.memory_base);
-        for seed in &seeds {
+        let (mut seeds, base) = (corpus::seeds(self.name), self.memory_base);
+        for seed in &mut seeds {
+            seed.input = (self.convert)(&seed.input);
             self.attempt(&seed.input, || {
                 let answer = within_memory(base, target, &seed.input);
                 assert_eq!(

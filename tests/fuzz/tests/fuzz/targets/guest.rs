@@ -7,6 +7,7 @@ use oncue_core::definition::{QueuePatch, Style};
 use oncue_core::message::{Header, MAX_PRIORITY};
 use oncue_core::names::{PluginName, QueueName};
 use oncue_core::outcome::Outcome;
+use oncue_manager::Handle;
 use oncue_manager::contract::plugin::{PluginState, PluginUpdate};
 use oncue_manager::contract::port::{PutOptions, PutRequest};
 use oncue_manager::contract::put::{MAX_PROPERTIES, MAX_TEXT};
@@ -22,7 +23,7 @@ use super::host::Host;
 use crate::harness::{Format, Fuzzer, alone, read_input, seed_path};
 
 /// The name of the plugin and of its queue, and the digest of its component.
-const NAME: &str = "fuzz";
+pub(super) const NAME: &str = "fuzz";
 
 /// Runs the scripted guest.
 pub(crate) static TASKS: LazyLock<Arc<WasmTaskHost>> = LazyLock::new(|| {
@@ -41,13 +42,14 @@ pub(crate) static TASKS: LazyLock<Arc<WasmTaskHost>> = LazyLock::new(|| {
     Arc::new(WasmTaskHost::new(sandbox, components, NonZeroUsize::new(1)).expect("a worker"))
 });
 
-fn queue(name: &str) -> QueueName {
+pub(super) fn queue(name: &str) -> QueueName {
     QueueName::new(name).expect("a name")
 }
 
-fn plugin(deadline: &str) -> PluginUpdate {
+/// The plugin, with one more line under `[process]`.
+fn plugin(line: &str) -> PluginUpdate {
     let manifest = format!(
-        "[process]\nmemory = '4 MiB'\ndeadline = '{deadline}'\nconfig.region = 'eu'\n\
+        "[process]\nmemory = '4 MiB'\n{line}\nconfig.region = 'eu'\n\
          grants = {{ put = ['out'], get = ['side'], browse = ['side'] }}\n\
          [queue.{NAME}]\nbackout-threshold = 2\n"
     );
@@ -67,50 +69,60 @@ fn plugin(deadline: &str) -> PluginUpdate {
     }
 }
 
-/// Runs a script on a new host. Answers the task's record and what it has put to `out`.
-pub(crate) fn run(script: &[u8], deadline: &str) -> (TaskRecord, Vec<Header>) {
-    let host = Host::start(TASKS.clone());
-    let handle = &host.handle;
+/// Gives a manager the plugin and its queues, and one message with this body for it.
+pub(super) async fn furnish(handle: &Handle, line: &str, body: Vec<u8>) {
+    for name in ["out", "side", "closed"] {
+        handle
+            .define_queue(queue(name), QueuePatch::default())
+            .await
+            .expect("a queue");
+    }
+    handle.plugin_changed(plugin(line)).await.expect("a plugin");
     let put = |name, body: Vec<u8>| PutRequest {
         queue: queue(name),
         body: body.into(),
         options: PutOptions::default(),
     };
+    let puts = vec![
+        put("side", vec![1]),
+        put("closed", vec![2]),
+        put(NAME, body),
+    ];
+    handle.put(puts, None).await.expect("a put");
+}
+
+/// Runs a script on a new host. Answers the task's record and what it has put to `out`.
+pub(crate) fn run(script: &[u8], deadline: &str) -> (TaskRecord, Vec<Header>) {
+    let host = Host::start(TASKS.clone());
+    let handle = &host.handle;
     let record = host.wait(async {
-        for name in ["out", "side", "closed"] {
-            handle
-                .define_queue(queue(name), QueuePatch::default())
-                .await
-                .expect("a queue");
-        }
-        handle
-            .plugin_changed(plugin(deadline))
-            .await
-            .expect("a plugin");
         let mut events = handle.events();
-        let puts = vec![
-            put("side", vec![1]),
-            put("closed", vec![2]),
-            put(NAME, assemble(script)),
-        ];
-        handle.put(puts, None).await.expect("a put");
+        furnish(
+            handle,
+            &format!("deadline = '{deadline}'"),
+            assemble(script),
+        )
+        .await;
         loop {
             if let HostEvent::TaskEnded { task, .. } = events.recv().await.expect("an event") {
                 return handle.task(task).await.expect("a record");
             }
         }
     });
-    let headers = |name| -> Vec<Header> {
-        let page = handle
-            .browse(&queue(name), None, 1000, false)
-            .expect("a page");
-        page.messages
+    assert_eq!(host.headers("closed").len(), 1, "no grant names this queue");
+    (record, host.headers("out"))
+}
+
+/// Demands the bounds that hold for every message.
+pub(super) fn check_bounds(header: &Header) {
+    assert!(header.priority <= MAX_PRIORITY && header.properties.len() <= MAX_PROPERTIES);
+    let texts = [&header.group, &header.correlation_id, &header.content_type];
+    assert!(
+        texts
             .into_iter()
-            .map(|found| found.message.header)
-            .collect()
-    };
-    assert_eq!(headers("closed").len(), 1, "no grant names this queue");
-    (record, headers("out"))
+            .flatten()
+            .all(|text| text.len() <= MAX_TEXT)
+    );
 }
 
 #[test]
@@ -133,16 +145,7 @@ fn any_calls_of_a_guest_stay_within_its_grants_and_its_unit_of_work() {
         let has_request = text.contains("request");
         let may_wait = has_request || text.contains("get");
         let (record, put) = run(script, if may_wait { "50ms" } else { "1m" });
-        for header in &put {
-            assert!(header.priority <= MAX_PRIORITY && header.properties.len() <= MAX_PROPERTIES);
-            let texts = [&header.group, &header.correlation_id, &header.content_type];
-            assert!(
-                texts
-                    .into_iter()
-                    .flatten()
-                    .all(|text| text.len() <= MAX_TEXT)
-            );
-        }
+        put.iter().for_each(check_bounds);
         assert!(
             record.committed > 0 || has_request || put.is_empty(),
             "{record:?}"

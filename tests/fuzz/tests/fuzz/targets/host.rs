@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use oncue_core::message::Header;
 use oncue_core::time::Timestamp;
 use oncue_manager::tasks::{StartError, TaskHost, TaskSession};
 use oncue_manager::{Handle, ManagerConfig, ManualClock, QueueManager};
@@ -47,6 +48,14 @@ impl Host {
             handle: manager.handle(),
             manager: Some(manager),
         }
+    }
+
+    pub(super) fn headers(&self, queue: &str) -> Vec<Header> {
+        let page = self
+            .handle
+            .browse(&queue.parse().expect("a name"), None, 1000, false);
+        let messages = page.expect("a page").messages.into_iter();
+        messages.map(|found| found.message.header).collect()
     }
 
     pub(super) fn wait<T>(&self, work: impl Future<Output = T>) -> T {
