@@ -32,6 +32,7 @@ mod kills;
 mod languages;
 mod ledger;
 mod log_filter;
+mod machines;
 mod main_job;
 mod message_commands;
 mod metrics;

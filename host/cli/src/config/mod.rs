@@ -35,6 +35,7 @@ const OTHERS: &[&str] = &[
     "ONCUE_CYCLES",
     "ONCUE_EVERY_BYTE",
     "ONCUE_FAIL_POINT",
+    "ONCUE_MEASURE",
     "ONCUE_NEED_",
     "ONCUE_POSTGRES",
     "ONCUE_SECRET_",
