@@ -31,6 +31,7 @@ use crate::bulk;
 use crate::connections::Activity;
 use crate::console::{self, LIVE_PATH, PageError, Viewer};
 use crate::error::Problem;
+use crate::homes;
 use crate::origin;
 use crate::pool::{Holder, Share};
 use crate::request_span::RequestSpan;
@@ -147,6 +148,9 @@ async fn answer(
         Ok((_place, occupied)) => {
             let mut response = match &put {
                 Some(queue) => contained(pin!(messages::put_to(app, queue, request)), &span).await,
+                None if app.handle.has_homes() => {
+                    contained(homes::route(app, routes, request).as_mut(), &span).await
+                }
                 None => contained(Box::pin(routes.oneshot(request)).as_mut(), &span).await,
             };
             if let Some((connection, occupied)) = connection.zip(occupied) {

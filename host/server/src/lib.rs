@@ -16,6 +16,7 @@
 //! | `front` | on a shared store: holds requests, and forwards them to its owner |
 //! | [`peer`], `dial` | requests to other hosts |
 //! | `peers` | the way to other queue managers, for channels |
+//! | `homes` | forwards requests for a queue's messages to its home |
 //! | `origin` | the host's own pages told from foreign ones, behind proxies too |
 //! | `pool` | what requests hold, and each token's share of it |
 //! | `asked` | a request as the audit log has it |
@@ -51,6 +52,7 @@ mod failures;
 mod files;
 mod front;
 mod guard;
+mod homes;
 mod hosts;
 mod json_answer;
 mod listener;

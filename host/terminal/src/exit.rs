@@ -43,6 +43,7 @@ impl Exit {
             Code::Unreachable | Code::Starting | Code::Draining | Code::TimedOut => {
                 Self::Unreachable
             }
+            Code::HomeUnreachable => Self::Unreachable,
             // Done or not done: neither "refused" nor "repeat it" would be true.
             Code::CommitUnknown => Self::Failed,
             _ => match code.class() {

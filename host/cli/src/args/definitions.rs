@@ -5,6 +5,7 @@ use oncue_core::names::{ProcessName, QueueName};
 use oncue_terminal::fields::queue_name;
 
 use super::attributes::{Attributes, OfProcess, OfQueue};
+use super::home::{MOVE_QUEUE, MoveQueueArgs};
 use super::process_name;
 
 const LIST_QUEUES: &str = "\
@@ -62,6 +63,11 @@ pub(crate) enum QueueCommand {
     Clear(ClearQueueArgs),
     /// Retry now all messages that wait for their next attempt
     Retry(QueueArg),
+    /// Show which queue manager holds a queue, and how far its move is
+    Home(QueueArg),
+    /// Move a queue with its messages to another queue manager
+    #[command(after_long_help = MOVE_QUEUE)]
+    Move(MoveQueueArgs),
 }
 
 /// What to do with schedules.

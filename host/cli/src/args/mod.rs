@@ -16,6 +16,7 @@ pub(crate) mod dev;
 pub(crate) mod drain;
 pub(crate) mod files;
 mod groups;
+pub(crate) mod home;
 pub(crate) mod messages;
 pub(crate) mod mqsc;
 pub(crate) mod operations;

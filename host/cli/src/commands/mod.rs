@@ -21,6 +21,7 @@ mod export;
 mod failures;
 mod get;
 mod handover;
+mod home;
 mod hosts;
 mod import;
 mod lease;

@@ -24,6 +24,8 @@ pub(super) fn run(context: &Context, command: &QueueCommand) -> Result<(), Failu
         QueueCommand::Delete(args) => delete(context, args),
         QueueCommand::Clear(args) => clear(context, args),
         QueueCommand::Retry(args) => retry(context, args),
+        QueueCommand::Home(args) => super::home::show(context, args.queue.as_str()),
+        QueueCommand::Move(args) => super::home::move_queue(context, args),
     }
 }
 
@@ -118,6 +120,9 @@ fn state(queue: &Value) -> Cell {
         }
         (Some("fire"), _) => Cell::new("fire").tone(Tone::Good),
         (_, Some("empty")) => Cell::new("empty"),
+        (_, Some("home-elsewhere")) => {
+            Cell::new(format!("at {}", plain(at(queue, "attributes.home"))))
+        }
         (_, Some(reason)) => Cell::new(reason).tone(Tone::Warn),
         (verdict, None) => Cell::new(verdict.unwrap_or_default()),
     }

@@ -83,6 +83,8 @@ impl Who {
     ) -> Result<(), Problem> {
         match (attribute, value) {
             ("process", _) => self.must(Right::Bind, queue),
+            // Requests go there under the token of a channel.
+            ("home", _) => self.must_everywhere(Right::Define),
             // A target's limits and failures reach every queue that names it.
             _ if attribute.split('.').next() == Some("target") => {
                 self.must_everywhere(Right::Define)

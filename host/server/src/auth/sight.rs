@@ -129,7 +129,7 @@ pub(crate) fn explanation(identity: &Identity, mut view: Explanation) -> Explana
     view
 }
 
-fn last_failure(identity: &Identity, queue: &QueueName, text: &mut String) {
+pub(crate) fn last_failure(identity: &Identity, queue: &QueueName, text: &mut String) {
     const BEFORE: &str = " was the last to fail";
     if !identity.may_on(Right::Browse, queue)
         && let Some(start) = text.find(BEFORE).map(|at| at + BEFORE.len())

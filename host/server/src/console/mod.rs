@@ -114,6 +114,7 @@ pub(crate) fn routes() -> Router<App> {
         .route("/queues/{queue}/trigger", post(queue_actions::trigger))
         .route("/queues/{queue}/pause", post(queue_actions::pause))
         .route("/queues/{queue}/enable", post(queue_actions::enable))
+        .route("/queues/{queue}/move", post(queue_actions::move_home))
         .route("/queues/{queue}/clear", post(queue_actions::clear))
         .route(
             "/queues/{queue}/put",

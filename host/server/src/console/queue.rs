@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use axum::extract::State;
-use oncue_core::definition::{Origin, QUEUE_ATTRIBUTES};
+use oncue_core::definition::{Origin, QUEUE_ATTRIBUTES, Usage};
 use oncue_core::trigger::Step;
 use oncue_manager::api::TaskFilter;
 use oncue_manager::contract::status::{ConditionView, Explanation, QueueView};
@@ -23,6 +23,7 @@ use super::spark::Chart;
 use super::tasks::TaskListRow as TaskRow;
 use super::viewer::{Offers, Viewer};
 use crate::app::App;
+use crate::auth::identity::Right;
 use crate::auth::{Who, sight};
 use crate::error::Problem;
 use crate::extract::QueuePath;
@@ -83,6 +84,7 @@ fn said(name: &str) -> String {
         "starts-owed" => "A start is owed",
         "depth-reached" => "The depth is reached",
         "below-max-tasks" => "One more task is allowed",
+        "at-home" => "Its home is here, and nothing moves",
         "circuit-closed" => "The target is up",
         "target-has-room" => "The target takes one more task",
         "within-rate" => "The rate allows a message",
@@ -156,6 +158,10 @@ struct QueuePage {
     next_check: Option<String>,
     counts: Vec<Count>,
     has_retries: bool,
+    /// Where it lives, if it has a `home`.
+    home: Option<String>,
+    /// The managers that the viewer may move it to.
+    other_homes: Vec<String>,
     attributes: Attributes,
     tasks: Vec<TaskRow>,
 }
@@ -198,6 +204,18 @@ pub(super) async fn show(
         .as_ref()
         .map(|it| Failures::of(it, &viewer, now));
     page_of.tasks = tasks.iter().map(|task| TaskRow::of(task, now)).collect();
+    let home = app.handle.home(&queue)?;
+    let is_movable = !queue.is_reserved() && view.attributes.usage == Usage::Normal;
+    if is_movable && home.is_here && home.moving.is_none() && viewer.may(Right::Define) {
+        let names = app
+            .handle
+            .channels()?
+            .channels
+            .into_iter()
+            .map(|it| it.name.to_string());
+        page_of.other_homes = names.filter(|name| *name != home.home).collect();
+    }
+    page_of.home = view.attributes.home.is_some().then_some(home.sentence);
     page(&page_of)
 }
 
@@ -226,6 +244,8 @@ fn about(frame: Frame, offers: Offers, view: &QueueView, explained: Explanation)
             .map(|condition| Condition::of(condition, reason))
             .collect(),
         chart: None,
+        home: None,
+        other_homes: Vec::new(),
         failures: None,
         next_run: view
             .next_scheduled

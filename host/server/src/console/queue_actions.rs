@@ -6,7 +6,8 @@ use axum::extract::{FromRequest, FromRequestParts as _, Request, State};
 use axum::response::Response;
 use oncue_core::code::Code;
 use oncue_core::definition::{QueuePatch, Raw};
-use oncue_core::names::QueueName;
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_manager::contract::home::MoveOrder;
 
 use super::form::{Form, back, confirmed, return_path};
 use super::format;
@@ -98,6 +99,23 @@ async fn alter(app: &App, queue: &QueueName, form: &Form) -> Result<String, Page
         .map_err(|faults| Problem::with_faults(Code::InvalidDefinition, faults))?;
     app.handle.alter_queue(queue.clone(), patch).await?;
     Ok(format!("{what} is {word} for \"{queue}\"."))
+}
+
+/// Begins a move to another home, or cancels one.
+pub(super) async fn move_home(it: OnQueue) -> Response {
+    let to = match ManagerName::new(it.form.text("to")) {
+        Ok(to) => to,
+        Err(error) => return it.back(Err(Problem::from(error))),
+    };
+    let audit_detail = crate::routes::homes::audit_detail(&it.queue, &to);
+    let order = MoveOrder {
+        to,
+        leave_state: it.asks_for("leave-state"),
+        force: false,
+    };
+    let done = it.app.handle.move_queue(it.queue.clone(), order).await;
+    audit_detail
+        .with(it.back(done.map(|view| format!("Queue \"{}\": {}.", view.queue, view.sentence))))
 }
 
 /// Removes all messages, once the queue's name is typed.

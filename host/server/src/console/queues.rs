@@ -106,6 +106,7 @@ pub(super) fn tone_of(reason: &str) -> &'static str {
         "trigger-off-by-operator"
         | "paused"
         | "get-disabled"
+        | "queue-moving"
         | "insufficient-memory"
         | "insufficient-fuel"
         | "no-task-slot"

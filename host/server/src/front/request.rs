@@ -57,7 +57,7 @@ impl Kind {
 }
 
 /// `None` also for a wait that the route will refuse.
-fn wait_of(uri: &Uri) -> Option<u64> {
+pub(crate) fn wait_of(uri: &Uri) -> Option<u64> {
     let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri).ok()?;
     let (_, wait) = pairs.iter().find(|(name, _)| name == "wait")?;
     parse_millis(wait).ok().filter(|wait| *wait <= MAX_WAIT)
@@ -114,7 +114,7 @@ impl Buffered {
 }
 
 /// Removes what speaks of one connection, not of the request or the answer.
-pub(super) fn remove_hop_headers(headers: &mut HeaderMap) {
+pub(crate) fn remove_hop_headers(headers: &mut HeaderMap) {
     for name in [
         header::CONNECTION,
         header::EXPECT,

@@ -84,6 +84,7 @@ fn of_body(method: &str, path: &str) -> Option<Value> {
             "process": { "route-orders": { "memory": "64MiB" } },
             "queue": { "orders": { "process": "route-orders", "max-tasks": 4 } },
         }),
+        ("POST", "/v1/queues/{queue}/move") => json!({ "to": "oncue" }),
         ("POST", "/v1/queues/{queue}/trigger") => json!({ "on": true }),
         ("POST", "/v1/queues/{queue}/redrive" | "/v1/queues/{queue}/discard") => {
             json!({ "from": "orders", "reason": "trapped", "max": 100 })

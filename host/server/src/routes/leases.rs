@@ -87,8 +87,9 @@ async fn get_messages(
     )?;
     let mut request = read_get(queue.clone(), &query)?;
     let holder = Holder::of(&identity);
+    let is_forwarded = crate::homes::is_forwarded(&headers);
     // A body that the list leaves out can only be fetched by browsing.
-    let may_browse = identity.may_on(Right::Browse, &queue);
+    let may_browse = identity.may_on(Right::Browse, &queue) && !is_forwarded;
     let max_bytes = if may_browse {
         u64::MAX
     } else {
@@ -118,18 +119,31 @@ async fn get_messages(
     };
     let response = match leased.as_slice() {
         [one] if !is_list => {
-            content::one(&app, holder, &one.message, place(&queue, one), &headers).await?
+            content::one(
+                &app,
+                holder,
+                &one.message,
+                place(&queue, one, is_forwarded),
+                &headers,
+            )
+            .await?
         }
-        several => list(&queue, several).respond(&app, holder).await?,
+        several => {
+            list(&queue, several, is_forwarded)
+                .respond(&app, holder)
+                .await?
+        }
     };
     unanswered.leased = &[];
     Ok(response)
 }
 
-fn list(queue: &QueueName, leased: &[Leased]) -> JsonAnswer {
+fn list(queue: &QueueName, leased: &[Leased], is_forwarded: bool) -> JsonAnswer {
     JsonAnswer::new(
         Shape::List,
-        leased.iter().map(|one| (&one.message, place(queue, one))),
+        leased
+            .iter()
+            .map(|one| (&one.message, place(queue, one, is_forwarded))),
     )
 }
 
@@ -161,12 +175,13 @@ pub(super) enum GotSchema {
     Several(Vec<MessageJson>),
 }
 
-fn place<'a>(queue: &'a QueueName, leased: &Leased) -> MessageContext<'a> {
+fn place<'a>(queue: &'a QueueName, leased: &Leased, is_forwarded: bool) -> MessageContext<'a> {
     let lease = Some((leased.token, leased.until));
     MessageContext {
         queue,
         state: None,
         lease,
+        is_forwarded,
     }
 }
 

@@ -119,6 +119,11 @@ pub(crate) async fn put_to(
     let (mut parts, body) = request.into_parts();
     let putter = Who::from_request_parts(&mut parts, app).await?.putter();
     let mut payload = Payload::read(app, &parts, body).await?;
+    if app.handle.has_homes()
+        && let Some(answer) = Box::pin(crate::homes::put(app, queue, &parts, &payload.bytes)).await
+    {
+        return answer;
+    }
     let (options, body) = if is_structured(&parts.headers)? {
         let (headers, bytes) = (parts.headers.clone(), payload.bytes.clone());
         let read = move || read_put(&headers, bytes, true);
@@ -344,6 +349,7 @@ async fn show_message(
         queue: &queue,
         state: Some(browsed.state),
         lease: None,
+        is_forwarded: false,
     };
     content::one(
         &app,

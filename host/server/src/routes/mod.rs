@@ -21,6 +21,7 @@ pub(crate) mod doctor;
 pub(crate) mod events;
 mod handover;
 pub(crate) mod health;
+pub(crate) mod homes;
 mod host;
 mod hosts;
 mod leases;
@@ -49,6 +50,7 @@ pub(crate) type RouteResult<T> = Result<T, Problem>;
 fn all() -> OpenApiRouter<App> {
     OpenApiRouter::with_openapi(crate::openapi::base())
         .merge(queues::routes())
+        .merge(homes::routes())
         .merge(definitions::routes())
         .merge(schedules::routes())
         .merge(messages::routes())

@@ -2,6 +2,7 @@
 
 use axum::Json;
 use axum::extract::State;
+use axum::http::request::Parts;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
 use oncue_manager::contract::status::VisibleQueues;
@@ -15,6 +16,7 @@ use crate::app::App;
 use crate::auth::Who;
 use crate::error::Problem;
 use crate::extract::{Fields, Query, QueuePath};
+use crate::homes;
 use crate::openapi::{Absent, Common, Conflict, WithBody};
 use crate::wire::fields::boolean;
 use crate::wire::schema::{ExplanationSchema, QueueSchema};
@@ -52,15 +54,20 @@ async fn explain_queue(
     Who(identity): Who,
     QueuePath(queue): QueuePath,
     query: Query,
+    parts: Parts,
 ) -> RouteResult<Json<Value>> {
     query.nothing()?;
     let channel = queue.manager().and_then(|to| app.handle.channel(&to).ok());
     let way_out = channel.map(|channel| channel.transmission_queue);
     let queue = way_out.filter(|it| identity.sees(it)).unwrap_or(queue);
+    let only = homes::is_forwarded(&parts.headers).then(|| queue.clone());
     let reader = std::sync::Arc::clone(&identity);
-    let seen = VisibleQueues::by(move |other| identity.sees(other));
+    let seen = VisibleQueues::by(move |other| {
+        identity.sees(other) && only.as_ref().is_none_or(|only| only == other)
+    });
     let explanation = app.handle.explain_to(queue, seen).await?;
-    json(&crate::auth::sight::explanation(&reader, explanation))
+    let explanation = crate::auth::sight::explanation(&reader, explanation);
+    homes::explain(&app, &reader, explanation, &parts).await
 }
 
 /// Turns a queue's trigger on or off. On also re-arms a trigger that is off by depth.

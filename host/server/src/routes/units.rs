@@ -1,5 +1,7 @@
 //! Units of work: puts to many queues, all or none.
 
+use std::collections::BTreeSet;
+
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::{Extension, Json};
@@ -52,6 +54,15 @@ async fn put_unit(
     for put in &puts {
         who.must(Right::Put, &put.queue)?;
     }
+    let mut transmitted = Vec::new();
+    if app.handle.has_homes() {
+        let queues = Vec::from_iter(BTreeSet::from_iter(
+            puts.iter().map(|put| put.queue.clone()),
+        ));
+        app.handle.wait_for_switch(&queues).await;
+        let at_home = |queue| Some(format!("{queue}@{}", app.handle.home_elsewhere(queue)?));
+        transmitted.extend(queues.iter().filter_map(at_home));
+    }
     let answers = match repeatable {
         Some(Extension(request)) => {
             app.handle
@@ -67,5 +78,8 @@ async fn put_unit(
             repeated: put.repeated,
         })
         .collect();
-    Ok((StatusCode::CREATED, Json(UnitAnswerJson { puts })))
+    Ok((
+        StatusCode::CREATED,
+        Json(UnitAnswerJson { puts, transmitted }),
+    ))
 }

@@ -1,5 +1,6 @@
 //! Lease tokens as text.
 
+use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::LeaseToken;
 
 /// Digits of a token.
@@ -10,11 +11,18 @@ pub(crate) fn write(token: LeaseToken) -> String {
     format!("{:032x}", token.0)
 }
 
+/// The queue that the token of a forwarded get names after a dot.
+pub(crate) fn queue_of(text: &str) -> Option<QueueName> {
+    QueueName::new(text.split_once('.')?.1).ok()
+}
+
 /// Reads a token.
 ///
 /// # Errors
 /// The fact and the cure.
 pub(crate) fn read(text: &str) -> Result<LeaseToken, String> {
+    let named = text.split_once('.').filter(|_| queue_of(text).is_some());
+    let text = named.map_or(text, |(digits, _)| digits);
     let plain = text.len() == DIGITS
         && text
             .bytes()

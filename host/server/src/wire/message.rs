@@ -26,6 +26,18 @@ pub(crate) struct MessageContext<'a> {
     pub(crate) state: Option<MessageState>,
     /// The lease under which it was got.
     pub(crate) lease: Option<(LeaseToken, Timestamp)>,
+    /// It was got by way of another manager.
+    pub(crate) is_forwarded: bool,
+}
+
+impl MessageContext<'_> {
+    /// A forwarded token names its queue, so that any manager can find the home.
+    fn token_text(&self, token: LeaseToken) -> String {
+        match self.is_forwarded {
+            true => format!("{}.{}", lease::write(token), self.queue),
+            false => lease::write(token),
+        }
+    }
 }
 
 /// A message. Times are milliseconds since the Unix epoch.
@@ -252,7 +264,7 @@ impl MessageJson {
             size: header.size,
             dead_letter: dead_letter.as_deref().map(DeadLetterJson::from),
             lease: place.lease.map(|(token, until)| LeaseJson {
-                token: lease::write(token),
+                token: place.token_text(token),
                 until: until.0,
             }),
             preview: None,
@@ -268,6 +280,7 @@ impl MessageJson {
             queue,
             state: Some(browsed.state),
             lease: None,
+            is_forwarded: false,
         };
         Self {
             preview,
@@ -336,7 +349,7 @@ pub(crate) fn headers(message: &Message, place: MessageContext<'_>) -> HeaderMap
     add(header::HOP_COUNT, Some(u16::from(header.hop_count).into()));
     add(header::PUT_BY, text(&header.put_by));
     if let Some((token, until)) = place.lease {
-        add(header::LEASE, Some(text::encode(&lease::write(token))));
+        add(header::LEASE, Some(text::encode(&place.token_text(token))));
         add(header::LEASE_UNTIL, Some(until.0.into()));
     }
     if let Some(record) = dead_letter {
@@ -409,6 +422,7 @@ mod tests {
             queue,
             state: None,
             lease: Some((LeaseToken(66), Timestamp(9_000))),
+            is_forwarded: false,
         }
     }
 

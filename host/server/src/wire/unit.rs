@@ -58,6 +58,11 @@ pub(crate) struct PutAnswerJson {
 #[serde(rename_all = "kebab-case")]
 #[schema(as = UnitAnswer)]
 pub(crate) struct UnitAnswerJson {
+    /// Queues whose home is elsewhere, as `QUEUE@HOME`. A unit never spans stores: their messages
+    /// are durable on a transmission queue, and arrive later under other ids.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schema(required = false)]
+    pub(crate) transmitted: Vec<String>,
     /// One for each put.
     pub(crate) puts: Vec<PutAnswerJson>,
 }

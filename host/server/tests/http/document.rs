@@ -6,13 +6,15 @@ use crate::harness::Server;
 use crate::schema::Document;
 
 /// Every route of the API. The order is that of the formats' table.
-pub(crate) const ROUTES: [&str; 86] = [
+pub(crate) const ROUTES: [&str; 88] = [
     "GET /v1/queues",
     "PUT /v1/queues/{queue}",
     "GET /v1/queues/{queue}",
     "PATCH /v1/queues/{queue}",
     "DELETE /v1/queues/{queue}",
     "POST /v1/queues/{queue}/clear",
+    "GET /v1/queues/{queue}/home",
+    "POST /v1/queues/{queue}/move",
     "GET /v1/schedules",
     "POST /v1/definitions",
     "POST /v1/definitions/changes",

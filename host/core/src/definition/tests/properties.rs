@@ -30,12 +30,8 @@ fn queue_attributes() -> impl Strategy<Value = QueueAttributes> {
         1..=1_000_000_u32,
         1..=255_u8,
     );
-    let times = (
-        1..=3_600_000_u64,
-        1..=3_600_000_u64,
-        0..=604_800_000_u64,
-        0..=100_u8,
-    );
+    let hour = || 1..=3_600_000_u64;
+    let times = (hour(), hour(), 0..=604_800_000_u64, 0..=100_u8);
     let names = (queue_name(), queue_name(), text(), text());
     let maybe = (
         proptest::option::of(1..=1_000_000_000_u64),

@@ -145,6 +145,13 @@ pub(super) const TABLE: &[Rule] = &[
         "queue-discard",
     ),
     look("/v1/queues/{queue}/explain", SeesQueue),
+    look("/v1/queues/{queue}/home", SeesQueue),
+    change(
+        "POST",
+        "/v1/queues/{queue}/move",
+        Everywhere(Define),
+        "queue-move",
+    ),
     change(
         "POST",
         "/v1/queues/{queue}/trigger",

@@ -1,0 +1,72 @@
+//! `queue home` and `queue move`.
+
+use std::time::Duration;
+
+use oncue_core::code::Code;
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::values::{at, plain};
+use serde_json::{Value, json};
+
+use super::{Context, done};
+use crate::args::home::MoveQueueArgs;
+use crate::client::Request;
+
+/// The time between two looks at a move doubles between these.
+const LOOKS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+
+/// Milliseconds beyond the timeout: the host asks the new home first.
+const CHECK_TIME: u64 = 60_000;
+
+fn sentence(view: &Value) -> String {
+    format!(
+        "queue \"{}\": {}",
+        plain(at(view, "queue")),
+        plain(at(view, "sentence"))
+    )
+}
+
+fn look(context: &Context, queue: &str) -> Result<Value, Failure> {
+    context.client.ask(Request::get(&["queues", queue, "home"]))
+}
+
+pub(super) fn show(context: &Context, queue: &str) -> Result<(), Failure> {
+    let view = look(context, queue)?;
+    match context.screen.is_json() {
+        true => context.screen.json(&view),
+        false => context.screen.text(&sentence(&view)),
+    }
+}
+
+pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), Failure> {
+    let (name, to) = (args.queue.as_str(), args.to.as_str());
+    if args.force {
+        let what = format!("changing the home of queue \"{name}\" without the other managers");
+        context.screen.confirm(&what, name, args.yes)?;
+    }
+    let order = json!({ "to": to, "leave-state": args.leave_state, "force": args.force });
+    let request = Request::post(&["queues", name, "move"])
+        .json(&order)
+        .wait(CHECK_TIME);
+    let mut view = context.client.ask(request)?;
+    if args.no_wait {
+        return done(context, &view, &sentence(&view));
+    }
+    let (mut said, mut pause) = (String::new(), LOOKS.0);
+    while !at(&view, "moving").is_null() {
+        if said != sentence(&view) {
+            said = sentence(&view);
+            context.screen.say(&said);
+        }
+        std::thread::sleep(pause);
+        pause = (pause * 2).min(LOOKS.1);
+        let goes_on = format!("the move goes on; see \"oncue queue home {name}\"");
+        view = look(context, name).inspect_err(|_| context.screen.say(&goes_on))?;
+    }
+    if at(&view, "home") != to {
+        let message = format!("somebody has ended the move; {}", sentence(&view));
+        return Err(Failure::coded(Code::MoveRefused, message));
+    }
+    let text =
+        format!("queue \"{name}\" has its home at \"{to}\"; say so in your definitions files");
+    done(context, &view, &text)
+}

@@ -1,0 +1,241 @@
+//! One request to a queue's home. It is sent at most once, so the client learns whether it may have
+//! been done.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use axum::response::Response;
+use bytes::Bytes;
+use oncue_core::code::Code;
+use oncue_core::definition::Fault;
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::quantity::format_millis;
+use oncue_core::time::Millis;
+use oncue_manager::ApiError;
+use oncue_manager::api::SWITCH_WAIT;
+use oncue_manager::contract::link::LinkError;
+use serde::Deserialize;
+
+use crate::app::App;
+use crate::error::Problem;
+use crate::front::remove_hop_headers;
+use crate::peer::Peer;
+use crate::routes::RouteResult;
+use crate::wire::header::{EVENT_PREFIX, PREFIX};
+
+/// One for each manager that has forwarded the request.
+pub(super) const VIA: HeaderName = HeaderName::from_static("x-oncue-via");
+
+/// Managers that may forward one request.
+const MAX_HOPS: usize = 8;
+
+const MAX_PROBLEM_BYTES: usize = 256 << 10;
+
+/// Headers that go along beside a message's own. A client's token and cookies never do.
+const PASSED: [&str; 7] = [
+    "accept",
+    "content-type",
+    "content-encoding",
+    "idempotency-key",
+    "traceparent",
+    "tracestate",
+    "x-oncue-via",
+];
+
+#[derive(Deserialize)]
+struct Refusal {
+    code: Code,
+    detail: String,
+    faults: Vec<RefusalFault>,
+}
+
+#[derive(Deserialize)]
+struct RefusalFault {
+    path: String,
+    message: String,
+}
+
+pub(super) struct Forward<'a> {
+    app: &'a App,
+    queue: &'a QueueName,
+    home: &'a ManagerName,
+    parts: &'a Parts,
+    pub(super) headers: HeaderMap,
+}
+
+impl<'a> Forward<'a> {
+    pub(super) fn new(
+        app: &'a App,
+        queue: &'a QueueName,
+        home: &'a ManagerName,
+        parts: &'a Parts,
+    ) -> Self {
+        let passes = |name: &str| {
+            name.starts_with(PREFIX) || name.starts_with(EVENT_PREFIX) || PASSED.contains(&name)
+        };
+        let passed = parts
+            .headers
+            .iter()
+            .filter(|(name, _)| passes(name.as_str()));
+        let headers = passed
+            .map(|(name, value)| (name.clone(), value.clone()))
+            .collect();
+        Self {
+            app,
+            queue,
+            home,
+            parts,
+            headers,
+        }
+    }
+
+    /// `wait` is how long the request asks to wait for a message.
+    pub(super) async fn send(mut self, body: &Bytes, wait: Millis) -> RouteResult<Response> {
+        self.add_hop()?;
+        let way = self
+            .app
+            .options
+            .peers
+            .as_ref()
+            .zip(self.app.handle.way_to(self.home));
+        let (peers, channel) = way.ok_or_else(|| {
+            self.not_done(format!(
+                "no channel leads there; see \"oncue channel define {}\"",
+                self.home
+            ))
+        })?;
+        let reach = peers
+            .reach(self.home, &channel)
+            .await
+            .map_err(|why| self.not_done(why))?;
+        if let Some(token) = &reach.token {
+            let value = HeaderValue::try_from(format!("Bearer {}", token.trim()));
+            let value = value.map_err(|_| self.not_done("the channel's token is not one line"))?;
+            self.headers.insert(header::AUTHORIZATION, value);
+        }
+        let this = &self;
+        let answer = async {
+            match reach
+                .ask(|peer: Peer| async move { peer.send(this.request(body)).await })
+                .await
+            {
+                Ok(answer) => this.read(answer).await,
+                Err(LinkError::NotSent(why)) => Err(this.not_done(why)),
+                Err(why) => Err(this.unknown(why)),
+            }
+        };
+        let limit = Duration::from_millis(channel.timeout + wait) + SWITCH_WAIT;
+        tokio::time::timeout(limit, answer)
+            .await
+            .unwrap_or_else(|_late| {
+                Err(this.unknown(format!(
+                    "it is more than {} late",
+                    format_millis(channel.timeout)
+                )))
+            })
+    }
+
+    fn add_hop(&mut self) -> Result<(), Problem> {
+        let own = self.app.handle.manager_name();
+        let lines = self
+            .parts
+            .headers
+            .get_all(VIA)
+            .iter()
+            .filter_map(|it| it.to_str().ok());
+        // A proxy may have joined the lines.
+        let via: Vec<_> = lines
+            .flat_map(|it| it.split(','))
+            .map(str::trim)
+            .take(MAX_HOPS)
+            .collect();
+        if via.contains(&own) || via.len() == MAX_HOPS {
+            let (queue, way) = (self.queue, via.join(" -> "));
+            let detail = format!(
+                "queue \"{queue}\" has no home that the managers agree on ({way} -> {own}); run \
+                 \"oncue queue move {queue} --to HOME --force\" at each"
+            );
+            return Err(Problem::new(Code::HomeDisputed, detail));
+        }
+        let own = HeaderValue::from_str(own).map_err(|why| self.not_done(why))?;
+        self.headers.append(VIA, own);
+        Ok(())
+    }
+
+    fn request(&self, body: &Bytes) -> Request {
+        let mut request = Request::new(Body::from(body.clone()));
+        // The answer to a HEAD would not say why it is a refusal.
+        if self.parts.method != Method::HEAD {
+            *request.method_mut() = self.parts.method.clone();
+        }
+        *request.uri_mut() = self.parts.uri.clone();
+        *request.headers_mut() = self.headers.clone();
+        request
+    }
+
+    async fn read(&self, mut answer: Response) -> RouteResult<Response> {
+        let status = answer.status();
+        if status.is_success()
+            && answer
+                .headers()
+                .contains_key(crate::wire::header::REQUEST_ID)
+        {
+            remove_hop_headers(answer.headers_mut());
+            answer.headers_mut().remove(header::SET_COOKIE);
+            return Ok(answer);
+        }
+        let body = to_bytes(answer.into_body(), MAX_PROBLEM_BYTES)
+            .await
+            .unwrap_or_default();
+        let Ok(Refusal {
+            code,
+            detail,
+            faults,
+        }) = serde_json::from_slice(&body)
+        else {
+            return Err(self.unknown(format!("something on the way said {status}")));
+        };
+        let (queue, home) = (self.queue, self.home);
+        Err(match code {
+            // Passed on as they are, these would seem to be about the client or this host.
+            Code::NotAuthorized | Code::NotPermitted | Code::ForeignOrigin => {
+                self.not_done(format!("it refuses this manager's channel: {detail}"))
+            }
+            Code::StoreMoved | Code::Draining | Code::Starting => self.not_done(detail),
+            Code::UnknownQueue => Problem::new(
+                Code::HomeDisputed,
+                format!("queue \"{queue}\" is not defined at its home \"{home}\"; define it there"),
+            ),
+            _ => Problem::from(ApiError {
+                code,
+                message: detail,
+                faults: faults
+                    .into_iter()
+                    .map(|it| Fault::new(&it.path, it.message))
+                    .collect(),
+            }),
+        })
+    }
+
+    fn not_done(&self, why: impl Display) -> Problem {
+        let (queue, home) = (self.queue, self.home);
+        let detail = format!("queue \"{queue}\": nothing was done at its home \"{home}\": {why}");
+        Problem::new(Code::HomeUnreachable, detail)
+    }
+
+    fn unknown(&self, why: impl Display) -> Problem {
+        if self.parts.method != Method::POST {
+            return self.not_done(why);
+        }
+        let (queue, home) = (self.queue, self.home);
+        let detail = format!(
+            "queue \"{queue}\": its home \"{home}\" may or may not have done it: {why}; repeat a \
+             put only under an idempotency key"
+        );
+        Problem::new(Code::CommitUnknown, detail)
+    }
+}

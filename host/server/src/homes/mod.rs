@@ -1,0 +1,190 @@
+//! Requests for the messages of a queue whose home is another manager. The caller's rights have
+//! been checked here; the home sees the channel's token.
+
+use std::pin::Pin;
+
+use axum::Router;
+use axum::body::to_bytes;
+use axum::extract::{FromRequestParts as _, Request};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
+use oncue_core::code::Code;
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_manager::api::Repeatable;
+use oncue_manager::contract::status::Explanation;
+use serde_json::Value;
+use tower::ServiceExt as _;
+
+use self::forward::{Forward, VIA};
+use crate::app::App;
+use crate::auth::identity::{Identity, Right};
+use crate::auth::{WaitingCaller, Who, rights, sight};
+use crate::console::PageError;
+use crate::error::Problem;
+use crate::extract::Payload;
+use crate::front::wait_of;
+use crate::guard::is_get;
+use crate::pool::Holder;
+use crate::routes::{RouteResult, json};
+use crate::wire::lease;
+
+mod forward;
+
+/// Bytes of a home's explanation.
+const MAX_EXPLANATION: usize = 256 << 10;
+
+/// Whether another manager asks for a client, whose rights are not known here. Anybody may claim
+/// it, since it only narrows what is answered.
+pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
+    headers.contains_key(VIA)
+}
+
+enum Way {
+    Forward(QueueName, ManagerName),
+    /// An operator's work, or a page: done at the home, under the operator's own name.
+    Refuse(Response),
+}
+
+/// `None` for what the routes answer. Those for puts and explanations forward by themselves.
+fn way_of(app: &App, request: &Request) -> Option<Way> {
+    let (method, path) = (request.method(), request.uri().path());
+    let found = rights::find(method, path)?;
+    let object = found.object.as_deref()?;
+    let forward = |queue: QueueName| {
+        let home = app.handle.home_elsewhere(&queue)?;
+        Some(Way::Forward(queue, home))
+    };
+    if found.rule.bears_a_token() && !found.is_page {
+        return forward(lease::queue_of(object)?);
+    }
+    let (_, rest) = path.split_once("/queues/")?;
+    let (queue, what) = (QueueName::new(object).ok()?, rest.split('/').nth(1)?);
+    match what {
+        "messages" if method == Method::POST && found.message.is_none() => None,
+        "messages" | "get" if !found.is_page && found.rule.action.is_none() => forward(queue),
+        "messages" | "clear" | "retry" | "redrive" | "discard" => {
+            let problem = Problem::from(app.handle.check_held_here(&queue).err()?);
+            Some(Way::Refuse(match found.is_page {
+                true => PageError::from(problem).into_response(),
+                false => problem.into_response(),
+            }))
+        }
+        _ => None,
+    }
+}
+
+/// Stands before the routes, once some queue has a home.
+pub(crate) fn route(
+    app: &App,
+    routes: Router,
+    request: Request,
+) -> Pin<Box<impl Future<Output = Response>>> {
+    Box::pin(async move {
+        match way_of(app, &request) {
+            None => routes.oneshot(request).await.into_response(),
+            Some(Way::Refuse(response)) => response,
+            Some(Way::Forward(queue, home)) => {
+                pass_on(app, &queue, &home, request).await.into_response()
+            }
+        }
+    })
+}
+
+async fn pass_on(
+    app: &App,
+    queue: &QueueName,
+    home: &ManagerName,
+    request: Request,
+) -> RouteResult<Response> {
+    let (mut parts, body) = request.into_parts();
+    let who = Who::from_request_parts(&mut parts, app).await?;
+    if parts.method == Method::POST {
+        who.must(Right::Get, queue)?;
+    }
+    let Ok(caller) = WaitingCaller::from_request_parts(&mut parts, app).await;
+    let payload = Payload::read(app, &parts, body).await?;
+    let forward = Forward::new(app, queue, home, &parts);
+    let wait = wait_of(&parts.uri).filter(|wait| *wait > 0 && is_get(parts.uri.path()));
+    let Some(wait) = wait else {
+        return forward.send(&payload.bytes, 0).await;
+    };
+    let _place = app.waiting.take_one(Holder::of(&who.0))?;
+    tokio::select! {
+        biased;
+        answer = forward.send(&payload.bytes, wait) => answer,
+        () = app.stopped() => Ok(StatusCode::NO_CONTENT.into_response()),
+        () = caller.lost() => Err(WaitingCaller::problem()),
+    }
+}
+
+/// The home's answer to a put, or `None` if it is to be made here. Asked once the body is whole,
+/// since the home may change while that arrives.
+pub(crate) async fn put(
+    app: &App,
+    queue: &QueueName,
+    parts: &Parts,
+    body: &Bytes,
+) -> Option<RouteResult<Response>> {
+    if app.handle.home_elsewhere(queue).is_none() {
+        app.handle
+            .wait_for_switch(std::slice::from_ref(queue))
+            .await;
+    }
+    let home = app.handle.home_elsewhere(queue)?;
+    let is_repeat = parts
+        .extensions
+        .get::<Repeatable>()
+        .is_some_and(|it| it.in_doubt_for.is_some());
+    if is_repeat && !parts.headers.contains_key("idempotency-key") {
+        let detail =
+            format!("the last owner of the store may have forwarded the put to \"{home}\"");
+        return Some(Err(Problem::new(Code::CommitUnknown, detail)));
+    }
+    let mut forward = Forward::new(app, queue, &home, parts);
+    if let Some(value) = forward.headers.get_mut("oncue-reply-to")
+        && let Ok(Ok(reply_to)) = value.to_str().map(QueueName::new)
+        && let Ok(abroad) = HeaderValue::from_str(app.handle.name_abroad(&reply_to).as_str())
+    {
+        *value = abroad;
+    }
+    Some(forward.send(body, 0).await)
+}
+
+/// The home's explanation, after a line on the way there; or `own`, with why the home gave none.
+pub(crate) async fn explain(
+    app: &App,
+    reader: &Identity,
+    mut own: Explanation,
+    parts: &Parts,
+) -> RouteResult<axum::Json<Value>> {
+    let Some(home) = app.handle.home_elsewhere(&own.queue) else {
+        return json(&own);
+    };
+    let body = match Forward::new(app, &own.queue, &home, parts)
+        .send(&Bytes::new(), 0)
+        .await
+    {
+        Ok(answer) => to_bytes(answer.into_body(), MAX_EXPLANATION)
+            .await
+            .unwrap_or_default(),
+        Err(problem) => {
+            own.sentence = problem.detail().to_owned();
+            return json(&own);
+        }
+    };
+    let mut theirs: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let Some(Value::String(sentence)) = theirs.get_mut("sentence") else {
+        return json(&own);
+    };
+    sight::last_failure(reader, &own.queue, sentence);
+    sentence.insert_str(0, &format!("at \"{home}\", "));
+    if let (Some(Value::Array(conditions)), Some(way)) =
+        (theirs.get_mut("conditions"), own.conditions.first_mut())
+    {
+        (way.name, way.holds, way.decides) = ("home-answers".to_owned(), true, false);
+        conditions.insert(0, json(way)?.0);
+    }
+    Ok(axum::Json(theirs))
+}

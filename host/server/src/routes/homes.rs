@@ -1,0 +1,151 @@
+//! A queue's home, and its move to another.
+
+use axum::Json;
+use axum::extract::State;
+use axum::response::{IntoResponse as _, Response};
+use oncue_core::code::Code;
+use oncue_core::definition::Fault;
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_manager::contract::home::MoveOrder;
+use serde_json::Value;
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::{RouteResult, json};
+use crate::app::App;
+use crate::audit::AuditDetail;
+use crate::error::Problem;
+use crate::extract::{Fields, Query, QueuePath};
+use crate::openapi::{Absent, Common, Conflict, WithBody};
+use crate::wire::fields::{boolean, text};
+
+pub(super) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::default()
+        .routes(routes!(show_home))
+        .routes(routes!(move_queue))
+}
+
+/// Where a queue lives, as this manager knows it.
+#[derive(ToSchema)]
+#[serde(rename_all = "kebab-case")]
+#[schema(as = Home)]
+#[expect(dead_code, reason = "only describes; the view is the manager's")]
+pub(super) struct HomeSchema {
+    /// The queue.
+    queue: String,
+    /// The manager that holds it; the old one until a move has ended.
+    home: String,
+    /// Whether that is this manager.
+    is_here: bool,
+    /// All of it in words.
+    sentence: String,
+    /// While it moves from or to this manager.
+    moving: Option<MoveSchema>,
+}
+
+/// How far a move is.
+#[derive(ToSchema)]
+#[schema(as = Move)]
+#[expect(dead_code, reason = "only describes; the view is the manager's")]
+pub(super) struct MoveSchema {
+    /// The new home.
+    to: String,
+    /// `copying`, `pausing`, `switching`, `opening` or `cancelling`; at the new home `receiving` or
+    /// `flushing`.
+    phase: String,
+    /// Messages that have arrived.
+    moved: u64,
+    /// Messages that have not; only the old home knows.
+    left: Option<u64>,
+    /// What it waits for, or why its last try failed.
+    hindrance: Option<String>,
+}
+
+/// Where a queue is to live.
+#[derive(ToSchema)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+#[schema(as = MoveOrder)]
+#[expect(dead_code, reason = "only describes; the reader works on Raw")]
+pub(super) struct OrderSchema {
+    /// The new home. The old home's own name cancels a move.
+    to: String,
+    /// Agrees that the state of the queue's plugin stays behind.
+    leave_state: Option<bool>,
+    /// Changes this manager alone, at once, and ends its side of any move. Order is not kept.
+    force: Option<bool>,
+}
+
+/// Where a queue lives, and how far its move is.
+#[utoipa::path(
+    get, path = "/v1/queues/{queue}/home", tag = "queues",
+    params(("queue" = String, Path, description = "The queue")),
+    responses((status = 200, description = "Its home", body = HomeSchema), Common, Absent)
+)]
+async fn show_home(
+    State(app): State<App>,
+    QueuePath(queue): QueuePath,
+    query: Query,
+) -> RouteResult<Json<Value>> {
+    query.nothing()?;
+    json(&app.handle.home(&queue)?)
+}
+
+/// Begins to move a queue with its messages from this manager to another. Repeating it is harmless.
+#[utoipa::path(
+    post, path = "/v1/queues/{queue}/move", tag = "queues",
+    params(("queue" = String, Path, description = "The queue")),
+    request_body = OrderSchema,
+    responses(
+        (status = 200, description = "The move goes on by itself", body = HomeSchema),
+        Common, Absent, Conflict, WithBody
+    )
+)]
+async fn move_queue(
+    State(app): State<App>,
+    QueuePath(queue): QueuePath,
+    query: Query,
+    fields: Fields,
+) -> RouteResult<Response> {
+    let read = fields.read(
+        query,
+        &["to", "leave-state", "force"],
+        |(to, leave_state, force): &mut (Option<ManagerName>, bool, bool), name, value| {
+            match name {
+                "to" => *to = Some(ManagerName::new(text(value)?).map_err(|it| it.to_string())?),
+                "force" => *force = boolean(value)?,
+                _ => *leave_state = boolean(value)?,
+            }
+            Ok(())
+        },
+    );
+    let (to, leave_state, force) = read.await?;
+    let to = to.ok_or_else(|| {
+        let fault = Fault::new(
+            "to",
+            "is missing; name the queue manager that is to be the home",
+        );
+        Problem::with_faults(Code::InvalidJson, vec![fault])
+    })?;
+    let detail = audit_detail(&queue, &to);
+    let view = app
+        .handle
+        .move_queue(
+            queue,
+            MoveOrder {
+                to,
+                leave_state,
+                force,
+            },
+        )
+        .await?;
+    Ok(detail.with(json(&view)?.into_response()))
+}
+
+/// The audit log says where the queue went.
+pub(crate) fn audit_detail(queue: &QueueName, to: &ManagerName) -> AuditDetail {
+    AuditDetail {
+        object: Some(format!("{queue}@{to}")),
+        ..AuditDetail::default()
+    }
+}

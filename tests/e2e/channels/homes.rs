@@ -1,0 +1,138 @@
+//! Clients at a manager that is not the home of their queue.
+
+use serde_json::json;
+
+use super::site::Site;
+use crate::auth::{ask, token};
+
+const MESSAGES: &str = "/v1/queues/orders/messages";
+
+/// Paris, and Berlin, which is the home of `orders`.
+fn pair() -> (Site, Site) {
+    let (paris, berlin) = (Site::start("paris"), Site::start("berlin"));
+    let rights = ["--transfer", "--put", "--get", "--browse"].map(|right| [right, "orders*"]);
+    for (site, other) in [(&paris, &berlin), (&berlin, &paris)] {
+        site.connect_with(other, &other.url, rights.as_flattened());
+        let file = "[queue.orders]\nhome = \"berlin\"\n[queue.private]\nhome = \"berlin\"\n";
+        std::fs::write(site.home.path().join("all.toml"), file).unwrap();
+        site.says("apply -f all.toml", 0, "");
+    }
+    (paris, berlin)
+}
+
+#[test]
+fn a_client_works_at_any_manager_within_its_own_rights() {
+    let (paris, berlin) = pair();
+    let headers = [
+        ("idempotency-key", "k"),
+        ("oncue-reply-to", "oncue.replies"),
+    ];
+    let id = paris.put_with("orders", &headers, b"one");
+    let stored = berlin.browse("orders").remove(0);
+    assert_eq!(
+        [&stored["id"], &stored["reply-to"]],
+        [id.as_str(), "oncue.replies@paris"]
+    );
+    assert_eq!(paris.bodies("orders"), ["one"]);
+    paris.says(
+        "explain orders",
+        0,
+        "at \"berlin\", queue \"orders\" is held",
+    );
+    paris.says("queue list", 0, "at berlin");
+    paris.post("/v1/queues/orders/clear", b"").expect(409);
+    paris.get("/queues/orders/messages").expect(409);
+    let bad = paris.post("/v1/queues/orders/get?max=0", b"").expect(400);
+    assert_eq!(bad.json()["faults"][0]["path"], "max");
+
+    let got = paris.post("/v1/queues/orders/get?wait=5s", b"").expect(200);
+    let lease = got.header("oncue-lease").unwrap();
+    let stranger = token(
+        &paris.home,
+        &[
+            "stranger",
+            "--role",
+            "application",
+            "--get",
+            "other",
+            "--define",
+            "orders",
+        ],
+    );
+    for path in [
+        MESSAGES,
+        "/v1/queues/orders/move?to=paris",
+        &format!("/v1/leases/{lease}/ack"),
+    ] {
+        ask(&paris, &stranger, "POST", path).expect(403);
+    }
+    paris.says(&format!("lease extend {lease}"), 0, "");
+    paris.says(&format!("lease ack {lease}"), 0, "acknowledged");
+    assert_eq!(berlin.depth("orders"), 0);
+
+    let unit = json!({ "puts": [{ "queue": "orders", "body": "two" }] });
+    let answer = paris.send_json("POST", "/v1/units", &unit).expect(201);
+    assert_eq!(answer.json()["transmitted"], json!(["orders@berlin"]));
+    berlin.wait_for_depth("orders", 1);
+}
+
+#[test]
+fn a_home_that_disagrees_refuses_or_is_gone_is_named() {
+    let (paris, mut berlin) = pair();
+    let code = |path, status| paris.post(path, b"m").expect(status).json()["code"].clone();
+    assert_eq!(code("/v1/queues/private/messages", 503), "home-unreachable");
+    paris.define("orders.new", json!({ "home": "berlin" }));
+    assert_eq!(code("/v1/queues/orders.new/messages", 409), "home-disputed");
+    berlin.define("orders.new", json!({ "home": "paris" }));
+    paris.says("explain orders.new", 0, "paris -> berlin -> paris");
+
+    std::thread::scope(|scope| {
+        let get = scope.spawn(|| paris.post("/v1/queues/orders/get?wait=20s", b""));
+        crate::wait::until("the get to arrive", || {
+            berlin.queue("orders")["waiting-inputs"] == 1
+        });
+        berlin.kill();
+        assert_eq!(
+            get.join().unwrap().expect(503).json()["code"],
+            "commit-unknown"
+        );
+    });
+    assert_eq!(code(MESSAGES, 503), "home-unreachable");
+}
+
+#[test]
+fn a_client_that_puts_notices_no_move_by_command_or_console() {
+    let (paris, berlin) = pair();
+    let mut count = 0;
+    std::thread::scope(|scope| {
+        let operator = scope.spawn(|| {
+            berlin.says(
+                "queue move orders --to paris",
+                0,
+                "has its home at \"paris\"",
+            );
+            berlin.says("apply -f all.toml", 2, "would be stranded");
+            let page = String::from_utf8(paris.get("/queues/orders").body).unwrap();
+            assert!(page.contains("<option>berlin</option>"));
+            let csrf = page.split("name=\"csrf\" value=\"").nth(1).unwrap();
+            let form = format!("to=berlin&csrf={}", csrf.split('"').next().unwrap());
+            let headers = [("content-type", "application/x-www-form-urlencoded")];
+            paris
+                .request("POST", "/queues/orders/move", &headers, form.as_bytes())
+                .unwrap();
+            crate::wait::until("the move back", || {
+                paris.reason("orders") == "home-elsewhere"
+            });
+        });
+        while !operator.is_finished() {
+            [&paris, &berlin][count % 2].put("orders", count.to_string().as_bytes());
+            count += 1;
+        }
+    });
+    assert_eq!(
+        berlin.bodies("orders"),
+        Vec::from_iter((0..count).map(|it| it.to_string()))
+    );
+    berlin.says("queue home orders", 0, "its home is this queue manager");
+    berlin.says("audit", 0, "orders@paris");
+}
