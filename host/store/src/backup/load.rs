@@ -39,6 +39,8 @@ pub(crate) struct Target<'a> {
     pub(crate) store: &'a dyn Store,
     /// Remembers keys, which no unit can do without a message. No commit is under way meanwhile.
     pub(crate) add_keys: &'a dyn Fn(Vec<Key>) -> Result<(), RestoreError>,
+    /// Writes what was submitted, if the store has no thread for that.
+    pub(crate) step: &'a dyn Fn(),
 }
 
 #[derive(Default)]
@@ -135,7 +137,7 @@ impl Batch {
             task: Some(task),
             ..Unit::default()
         });
-        commit(store, [definitions, self.unit].into_iter().chain(tasks))?;
+        commit(target, [definitions, self.unit].into_iter().chain(tasks))?;
         let mut settles = Unit {
             owner: Some(OWNER),
             ..Unit::default()
@@ -146,7 +148,7 @@ impl Batch {
                 .map_err(RestoreError::store)?;
             settles.settles.push(settle);
         }
-        commit(store, [settles])?;
+        commit(target, [settles])?;
         if self.keys.is_empty() {
             return Ok(());
         }
@@ -155,8 +157,12 @@ impl Batch {
 }
 
 /// Submits all before it waits for any, so that they share their syncs.
-fn commit(store: &dyn Store, units: impl IntoIterator<Item = Unit>) -> Result<(), RestoreError> {
-    let commits: Vec<_> = units.into_iter().map(|unit| store.commit(unit)).collect();
+fn commit(target: &Target<'_>, units: impl IntoIterator<Item = Unit>) -> Result<(), RestoreError> {
+    let commits: Vec<_> = units
+        .into_iter()
+        .map(|unit| target.store.commit(unit))
+        .collect();
+    (target.step)();
     for commit in commits {
         commit.wait().map_err(RestoreError::store)?;
     }

@@ -49,6 +49,7 @@ impl EmbeddedStore {
         let target = Target {
             store: &store,
             add_keys: &|keys| store.add_keys(keys),
+            step: &|| while store.step_committer() {},
         };
         load(reader, &target, progress)?;
         store.close();
