@@ -76,15 +76,6 @@ impl StopCause {
             Self::Gap => "gap",
         }
     }
-
-    /// Whether messages that wait here may have been sent in a past that this store has lost.
-    #[must_use]
-    pub const fn doubts_backlog(self) -> bool {
-        matches!(
-            self,
-            Self::SenderRestored | Self::OtherSender | Self::SenderBehind
-        )
-    }
 }
 
 /// A channel's stop.
@@ -167,6 +158,15 @@ impl Progress {
         Finding::Mismatch(cause)
     }
 
+    /// Whether messages that wait here may have been sent in a past that this store has lost. A
+    /// receiver that was restored itself can show that too.
+    #[must_use]
+    pub fn doubts_backlog(&self, cause: StopCause, theirs: &Standing) -> bool {
+        let last = theirs.last;
+        let is_known = last == self.confirmed || self.is_in_doubt(last);
+        cause == StopCause::SenderRestored || (!is_known && last.number >= self.confirmed.number)
+    }
+
     fn is_in_doubt(&self, position: Position) -> bool {
         self.in_doubt
             .as_ref()
@@ -212,7 +212,7 @@ impl Progress {
             true => format!("batches {} to {here} may be lost there, and ", there + 1),
             false => String::new(),
         };
-        let doubled = match cause.doubts_backlog() {
+        let doubled = match self.doubts_backlog(cause, theirs) {
             true => "messages from before this host's start",
             false => "a batch in doubt",
         };

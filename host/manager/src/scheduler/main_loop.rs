@@ -291,6 +291,7 @@ impl Manager {
         for entry in self.queues.iter().filter(|entry| !entry.is_idle()) {
             self.ready.push(&entry.name);
         }
+        self.sweep_channels();
     }
 
     /// The start of a task is over; answers the queue that is to be asked.

@@ -207,7 +207,7 @@ impl<'a> Sender<'a> {
                 let detail = progress.describe(cause, &channel.name, theirs);
                 let mut stop = Stop::new(cause, detail, self.shared.now());
                 stop.seen = Some(*theirs);
-                if cause.doubts_backlog() {
+                if progress.doubts_backlog(cause, theirs) {
                     stop.doubtful_below = channel.first_id.sequence;
                 }
                 self.stop(held, stop).await?;

@@ -117,6 +117,35 @@ fn a_restored_receiver_stops_the_channel_and_a_batch_that_it_has_is_not_resent()
 }
 
 #[test]
+fn a_restored_receiver_does_not_hide_that_the_sender_is_behind() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("one", &mut berlin);
+    paris.rig.put("orders@berlin", "two");
+    let (mut paris, mut copy) = paris.fork();
+    paris.send_to(&mut berlin);
+    let mut berlin = restored(&berlin);
+    copy.send_to(&mut berlin);
+    assert_stopped(&mut copy, "receiver-restored", "before this host's start");
+    assert_eq!(copy.reset(SetAside), 1);
+    copy.send_to(&mut berlin);
+    assert_eq!(berlin.rig.bodies("orders"), ["one", "two"]);
+}
+
+#[test]
+fn a_comparison_that_the_host_held_back_is_made_when_it_resumes() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("one", &mut berlin);
+    let mut paris = restored(&paris);
+    paris.cut();
+    let handle = paris.rig.handle.clone();
+    paris.rig.ask(handle.pause_host(true)).unwrap();
+    paris.rig.advance(1_000);
+    assert!(paris.request().is_none());
+    paris.rig.ask(handle.pause_host(false)).unwrap();
+    assert!(paris.request().is_some());
+}
+
+#[test]
 fn a_second_sender_of_a_name_is_stopped_by_its_identity_and_by_its_origin() {
     let (mut paris, mut berlin) = pair();
     berlin.rights.identity = Some("first".to_owned());
