@@ -1,6 +1,6 @@
 //! The faults that can be planted in the product. Search `host/` for a name to see what it does.
 
-/// Those for one host. A test holds the two lists equal to the names in the source.
+/// Those for one host. A test holds the lists equal to the names in the source.
 pub const CANARIES: &[&str] = &[
     // Triggering.
     "forget-step-66",
@@ -86,4 +86,38 @@ pub const SHARED_CANARIES: &[&str] = &[
     // High-water mark.
     "mark-never-written",
     "mark-checksum-ignored",
+];
+
+/// Those for a manager with workers.
+pub const WORKER_CANARIES: &[&str] = &[
+    // Placement.
+    "placement-ignores-token",
+    "drained-machine-gets-tasks",
+    // Running ahead.
+    "wrong-guess-accepted",
+    "void-result-accepted",
+    "worker-ids-drawn-early",
+    "network-call-guessed",
+    // Exchanges and losses.
+    "repeated-bytes-taken-again",
+    "worker-outlives-lease",
+    "lost-worker-suspects-nothing",
+];
+
+/// Those for several managers.
+pub const CHANNEL_CANARIES: &[&str] = &[
+    // Batches.
+    "channel-repeat-committed",
+    "channel-copies-race",
+    "channel-forgets-in-doubt",
+    "channel-unanswered-is-delivered",
+    "channel-ignores-cut",
+    "channel-sends-by-priority",
+    // Restores.
+    "channel-ignores-origins",
+    "channel-ignores-mismatch",
+    // Moves.
+    "move-part-taken-twice",
+    "move-skips-flush",
+    "move-leaves-keys",
 ];

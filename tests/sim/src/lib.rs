@@ -3,9 +3,11 @@
 //!
 //! | Part | Job |
 //! |---|---|
-//! | `plan` | what a seed stands for: a setup and a list of steps |
+//! | `mode`, `plan` | what a seed stands for: a setup and a list of steps |
 //! | `run`, `world`, `cluster` | carry a plan out, on one host or on three |
 //! | `database`, `fiber` | what those three share, and how they wait for it |
+//! | `fleet` | managers and workers on a network |
+//! | `spread`, `scale` | carry a plan out on a fleet and audit it; count what a large one costs |
 //! | `machine` | what outlives a process: disk, tables, clock |
 //! | `host` | one process: the product, with scripted handlers and clients |
 //! | `oracle` | predicts, without calling a rule of the product |
@@ -14,21 +16,27 @@
 
 #![cfg(feature = "canaries")]
 
+#[macro_use]
 mod auditor;
 pub mod canaries;
 mod cluster;
 mod database;
 mod fiber;
+mod fleet;
 mod host;
 mod machine;
+mod mode;
 mod oracle;
 mod plan;
 pub mod report;
 mod run;
+pub mod scale;
 mod shrink;
+mod spread;
 mod world;
 
 pub use auditor::{Finding, Promise};
+pub use mode::Mode;
 pub use plan::Plan;
 pub use run::{Run, run, run_traced};
 pub use shrink::shrink;

@@ -6,8 +6,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Parser;
-use oncue_sim::canaries::{CANARIES, SHARED_CANARIES};
-use oncue_sim::{Plan, report, run, run_traced};
+use oncue_sim::{Mode, Plan, report, run, run_traced, scale};
 
 /// Runs manager, core and store under seeded faults, and audits what they promise.
 #[derive(Parser)]
@@ -15,8 +14,19 @@ use oncue_sim::{Plan, report, run, run_traced};
 struct Args {
     /// One host with a store of its own, or three that share one [default: 1, or what the canary
     /// needs]
-    #[arg(long, value_parser = ["1", "3"])]
+    #[arg(long, value_parser = ["1", "3"], conflicts_with_all = ["managers", "workers"])]
     hosts: Option<String>,
+    /// So many queue managers, with channels between them
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=32))]
+    managers: Option<u8>,
+    /// So many workers, dealt out to the managers
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..=64))]
+    workers: Option<u8>,
+    /// Cause no faults: count what each manager holds, sends and asks with so many queues in all
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    #[arg(requires = "managers")]
+    #[arg(conflicts_with_all = ["hosts", "seed", "seeds", "seconds", "canary", "steps", "trace"])]
+    queues: Option<u32>,
     /// The first seed [default: a fresh one]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
@@ -38,7 +48,7 @@ struct Args {
 }
 
 fn canary(name: &str) -> Result<&'static str, String> {
-    let names = [CANARIES, SHARED_CANARIES].concat();
+    let names = Mode::BASIC.map(Mode::canaries).concat();
     let known = names.iter().chain(&["all"]).find(|known| **known == name);
     known
         .copied()
@@ -46,12 +56,22 @@ fn canary(name: &str) -> Result<&'static str, String> {
 }
 
 impl Args {
-    fn is_shared(&self) -> bool {
-        match &self.hosts {
-            Some(hosts) => hosts == "3",
-            None => self
-                .canary
-                .is_some_and(|name| name != "all" && !CANARIES.contains(&name)),
+    fn mode(&self) -> Mode {
+        match (self.hosts.as_deref(), self.managers, self.workers) {
+            (Some("3"), ..) => Mode::ThreeHosts,
+            (Some(_), ..) => Mode::OneHost,
+            (None, None, None) => {
+                let catches =
+                    |mode: &Mode| self.canary.is_some_and(|it| mode.canaries().contains(&it));
+                Mode::BASIC
+                    .into_iter()
+                    .find(catches)
+                    .unwrap_or(Mode::OneHost)
+            }
+            (None, managers, workers) => Mode::Spread {
+                managers: managers.unwrap_or(1).into(),
+                workers: workers.unwrap_or(0).into(),
+            },
         }
     }
 
@@ -65,14 +85,7 @@ impl Args {
                 self.seconds
                     .is_none_or(|most| began.elapsed().as_secs() < most)
             })
-            .map(move |offset| Plan::new(first.wrapping_add(offset), canary))
-            .map(|plan| {
-                if self.is_shared() {
-                    plan.shared()
-                } else {
-                    plan
-                }
-            })
+            .map(move |offset| self.mode().plan(first.wrapping_add(offset), canary))
             .map(|plan| match &self.steps {
                 Some(steps) => plan.only(steps),
                 None => plan,
@@ -137,12 +150,7 @@ fn try_canaries(args: &Args, first: u64, out: &mut impl Write) -> io::Result<Tal
         }
         seeds += 1;
     }
-    let canaries = if args.is_shared() {
-        SHARED_CANARIES
-    } else {
-        CANARIES
-    };
-    for canary in canaries {
+    for canary in args.mode().canaries() {
         let plans = args.plans(first, Some(canary)).take(seeds);
         let findings: Vec<_> = plans.map(|plan| run(&plan).finding).collect();
         let promises: BTreeSet<_> = findings.iter().flatten().map(|one| one.promise).collect();
@@ -159,6 +167,15 @@ fn try_canaries(args: &Args, first: u64, out: &mut impl Write) -> io::Result<Tal
 
 fn main() -> io::Result<ExitCode> {
     let (args, mut out) = (Args::parse(), io::stdout());
+    if let (Some(queues), Mode::Spread { managers, workers }) = (args.queues, args.mode()) {
+        let counted = scale::count(managers, workers, queues as usize);
+        writeln!(
+            out,
+            "{}",
+            counted.map_err(|error| io::Error::other(error.to_string()))?
+        )?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let first = args.seed.unwrap_or_else(|| fastrand::u32(..).into());
     writeln!(out, "seed {first}")?;
     if !args.trace {

@@ -9,10 +9,18 @@ pub fn command(plan: &Plan) -> String {
     if plan.sharing.is_some() {
         command += " --hosts 3";
     }
+    let mut whole = Plan::new(plan.seed, None);
+    if let Some(layout) = plan.layout {
+        whole = whole.spread(layout.managers, layout.workers);
+        command += &format!(
+            " --managers {} --workers {}",
+            layout.managers, layout.workers
+        );
+    }
     if let Some(canary) = plan.canary {
         command += &format!(" --canary {canary}");
     }
-    if plan.numbers() != Plan::new(plan.seed, None).numbers() {
+    if plan.numbers() != whole.numbers() {
         let numbers: Vec<_> = plan.numbers().iter().map(usize::to_string).collect();
         command += format!(" --steps {}", numbers.join(",")).trim_end();
     }

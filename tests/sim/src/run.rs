@@ -8,6 +8,7 @@ use std::sync::Arc;
 use crate::auditor::{Finding, Promise, SharedAuditor};
 use crate::cluster::Cluster;
 use crate::plan::Plan;
+use crate::spread::Spread;
 use crate::world::World;
 
 /// How a run went.
@@ -44,9 +45,10 @@ pub fn run_traced(plan: &Plan) -> Run {
 
 fn run_with(plan: &Plan, is_traced: bool) -> Run {
     // After a panic its destructors may panic again.
-    let mut scene = ManuallyDrop::<Box<dyn Scene>>::new(match plan.sharing {
-        Some(sharing) => Box::new(Cluster::new(plan, sharing, is_traced)),
-        None => Box::new(World::new(plan, is_traced)),
+    let mut scene = ManuallyDrop::<Box<dyn Scene>>::new(match (plan.layout, plan.sharing) {
+        (Some(layout), _) => Box::new(Spread::new(plan, layout, is_traced)),
+        (None, Some(sharing)) => Box::new(Cluster::new(plan, sharing, is_traced)),
+        (None, None) => Box::new(World::new(plan, is_traced)),
     });
     let auditor = Arc::clone(scene.auditor());
     oncue_core::canary::plant(plan.canary);

@@ -107,7 +107,7 @@ impl World {
             }
             Action::Restart(end) => self.restart(end)?,
             Action::Damage => self.damage()?,
-            Action::Fault(_) => unreachable!("only a shared store has these"),
+            Action::Fault(_) | Action::Spread(_) => unreachable!("these need several machines"),
         }
         for _ in 0..step.moves {
             if !self.make_a_move(DiskIs::Answering)? {

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::process::Command;
 
-use oncue_sim::canaries::{CANARIES, SHARED_CANARIES};
-use oncue_sim::{Plan, Run, report, run, run_traced};
+use oncue_sim::canaries::CANARIES;
+use oncue_sim::{Mode, Plan, Run, report, run, run_traced, scale};
 
 const FIXED_SEEDS: Range<u64> = 0..100;
 
@@ -53,14 +53,34 @@ const SHARED_SITUATIONS: [&str; 16] = [
     "resumed",
 ];
 
-/// From a seed and a canary to a plan.
-type Hosts = fn(u64, Option<&'static str>) -> Plan;
+const WORKER_SITUATIONS: [&str; 8] = [
+    "answer lost",
+    "body cut short",
+    "call interrupted",
+    "handled on a worker",
+    "machine drained",
+    "request lost",
+    "request repeated",
+    "wrong guess",
+];
 
-const ONE_HOST: Hosts = Plan::new;
-const THREE_HOSTS: Hosts = |seed, canary| Plan::new(seed, canary).shared();
+const CHANNEL_SITUATIONS: [&str; 12] = [
+    "doubled by a reset",
+    "gap",
+    "handled on a worker",
+    "in-doubt",
+    "lost by a restore",
+    "move cancelled",
+    "operator",
+    "order kept over a move",
+    "receiver-restored",
+    "sender-behind",
+    "sender-restored",
+    "undeliverable",
+];
 
-fn pass(hosts: Hosts, seed: u64) -> Run {
-    let plan = hosts(seed, None);
+fn pass(mode: Mode, seed: u64) -> Run {
+    let plan = mode.plan(seed, None);
     let run = run(&plan);
     if let Some(finding) = &run.finding {
         panic!(
@@ -72,9 +92,14 @@ fn pass(hosts: Hosts, seed: u64) -> Run {
     run
 }
 
-fn first_to_catch(hosts: Hosts, canary: &'static str) -> Option<u64> {
-    let mut seeds = CANARY_SEEDS;
-    seeds.find(|seed| run(&hosts(*seed, Some(canary))).finding.is_some())
+fn first_to_catch(mode: Mode, canary: &'static str) -> Option<u64> {
+    // A fleet's runs are slow, so the search begins where it is short.
+    let mut seeds = CANARY_SEEDS.skip(match mode {
+        Mode::WORKERS => 14,
+        Mode::CHANNELS => 9,
+        _ => 0,
+    });
+    seeds.find(|seed| run(&mode.plan(*seed, Some(canary))).finding.is_some())
 }
 
 /// The exit code of `cargo sim`, and what it prints.
@@ -90,9 +115,9 @@ fn sim(arguments: &str) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8_lossy(&text).into())
 }
 
-fn pass_and_reach(hosts: Hosts, seeds: Range<u64>, situations: &[&str]) {
+fn pass_and_reach(mode: Mode, seeds: Range<u64>, situations: &[&str]) {
     let reached: BTreeSet<_> = seeds
-        .flat_map(|seed| pass(hosts, seed).reached.into_keys())
+        .flat_map(|seed| pass(mode, seed).reached.into_keys())
         .collect();
     let missed: Vec<_> = situations
         .iter()
@@ -103,12 +128,26 @@ fn pass_and_reach(hosts: Hosts, seeds: Range<u64>, situations: &[&str]) {
 
 #[test]
 fn the_fixed_seeds_pass_and_reach_the_hard_situations() {
-    pass_and_reach(ONE_HOST, FIXED_SEEDS, &SITUATIONS);
+    pass_and_reach(Mode::OneHost, FIXED_SEEDS, &SITUATIONS);
 }
 
 #[test]
 fn three_hosts_pass_the_fixed_seeds_and_reach_the_hard_situations() {
-    pass_and_reach(THREE_HOSTS, FIXED_SHARED_SEEDS, &SHARED_SITUATIONS);
+    pass_and_reach(Mode::ThreeHosts, FIXED_SHARED_SEEDS, &SHARED_SITUATIONS);
+}
+
+#[test]
+fn workers_pass_the_fixed_seeds_and_reach_the_hard_situations() {
+    pass_and_reach(Mode::WORKERS, 0..8, &WORKER_SITUATIONS);
+}
+
+#[test]
+fn three_managers_pass_the_fixed_seeds_and_reach_the_hard_situations() {
+    let mode = Mode::Spread {
+        managers: 3,
+        workers: 1,
+    };
+    pass_and_reach(mode, 0..16, &CHANNEL_SITUATIONS);
 }
 
 #[test]
@@ -116,30 +155,44 @@ fn the_seeds_that_once_failed_pass() {
     let lines = include_str!("../failed-seeds.txt").lines();
     for line in lines.filter(|line| !line.starts_with('#')) {
         let (seed, fault) = line.split_once(' ').expect("a seed and its fault");
-        let hosts = match fault.starts_with("--hosts 3") {
-            true => THREE_HOSTS,
-            false => ONE_HOST,
-        };
-        pass(hosts, seed.parse().expect("a seed"));
+        let flags = fault.split_once(':').filter(|_| fault.starts_with("--"));
+        let flags = flags.map_or("--hosts 1", |(flags, _)| flags);
+        let (code, text) = sim(&format!("--seed {seed} {flags}"));
+        assert_eq!(code, Some(0), "{text}");
     }
 }
 
-fn catch_all(hosts: Hosts, canaries: &[&'static str]) {
+fn catch_all(mode: Mode) {
     let catch =
-        |canary| first_to_catch(hosts, canary).unwrap_or_else(|| panic!("{canary} survives"));
-    for seed in canaries.iter().copied().map(catch).collect::<BTreeSet<_>>() {
-        pass(hosts, seed);
+        |canary| first_to_catch(mode, canary).unwrap_or_else(|| panic!("{canary} survives"));
+    for seed in mode
+        .canaries()
+        .into_iter()
+        .map(catch)
+        .collect::<BTreeSet<_>>()
+    {
+        pass(mode, seed);
     }
 }
 
 #[test]
 fn every_canary_is_caught_by_a_seed_that_passes_without_it() {
-    catch_all(ONE_HOST, CANARIES);
+    catch_all(Mode::OneHost);
 }
 
 #[test]
 fn three_hosts_catch_every_canary_of_the_shared_store() {
-    catch_all(THREE_HOSTS, SHARED_CANARIES);
+    catch_all(Mode::ThreeHosts);
+}
+
+#[test]
+fn every_canary_of_workers_is_caught() {
+    catch_all(Mode::WORKERS);
+}
+
+#[test]
+fn every_canary_of_channels_and_moves_is_caught() {
+    catch_all(Mode::CHANNELS);
 }
 
 #[test]
@@ -153,7 +206,7 @@ fn the_canaries_in_the_source_are_those_of_the_list() {
         .collect();
     let mut listed: BTreeSet<_> = CANARIES.iter().copied().collect();
     assert!(listed.len() >= 30 && listed.len() == CANARIES.len());
-    listed.extend(SHARED_CANARIES);
+    listed.extend(Mode::BASIC.into_iter().flat_map(Mode::canaries));
     let odd: Vec<_> = planted.symmetric_difference(&listed).collect();
     assert!(odd.is_empty(), "planted or listed, but not both: {odd:?}");
 }
@@ -168,7 +221,7 @@ fn a_seed_repeats_exactly_and_another_differs() {
 
 #[test]
 fn a_failure_of_three_hosts_repeats_exactly_by_its_command() {
-    let seed = first_to_catch(THREE_HOSTS, "lost-lease-renewed").expect("it is caught");
+    let seed = first_to_catch(Mode::ThreeHosts, "lost-lease-renewed").expect("it is caught");
     let (code, text) = sim(&format!(
         "--seed {seed} --canary lost-lease-renewed --trace"
     ));
@@ -181,9 +234,51 @@ fn a_failure_of_three_hosts_repeats_exactly_by_its_command() {
 }
 
 #[test]
+fn a_failure_of_managers_with_workers_repeats_exactly_by_its_command() {
+    let (mode, canary) = (
+        Mode::Spread {
+            managers: 2,
+            workers: 2,
+        },
+        "channel-repeat-committed",
+    );
+    let plan = mode.plan(
+        first_to_catch(mode, canary).expect("it is caught"),
+        Some(canary),
+    );
+    let (code, text) = sim(&report::command(&plan).replace("cargo sim", "--trace"));
+    assert_eq!(code, Some(1), "{text}");
+    assert!(text.contains(&run_traced(&plan).trace.join("\n")));
+}
+
+#[test]
+fn a_manager_pays_for_its_messages_and_nothing_for_idle_queues() {
+    let counted = scale::count(3, 0, 1_203).expect("the queues are defined");
+    // 401 homes are two pages, for each of two peers.
+    assert!(
+        counted.comparing.iter().all(|it| it.requests == 4),
+        "{counted}"
+    );
+    let is_silent = |it: &scale::Counts| it.requests + it.bytes + it.asked == 0;
+    assert!(counted.idle.iter().all(is_silent), "{counted}");
+    let puts = 2 * scale::RATE;
+    assert_eq!(
+        counted.loaded.iter().map(|it| it.handled).sum::<u64>(),
+        3 * puts
+    );
+    for counts in &counted.loaded {
+        assert!((puts / 2..puts).contains(&counts.requests), "{counted}");
+        assert!(
+            counts.syncs <= 5 * puts && counts.asked <= 7 * puts,
+            "{counted}"
+        );
+    }
+}
+
+#[test]
 fn a_failure_is_shrunk_and_its_command_replays_it() {
     let canary = "failed-call-keeps-puts";
-    let seed = first_to_catch(ONE_HOST, canary).expect("it is caught");
+    let seed = first_to_catch(Mode::OneHost, canary).expect("it is caught");
     let (code, text) = sim(&format!("--seed {seed} --canary {canary}"));
     assert_eq!(code, Some(1), "{text}");
     assert!(text.starts_with(&format!("seed {seed}\n")), "{text}");
@@ -213,5 +308,12 @@ fn the_command_counts_seeds_and_refuses_what_would_test_nothing() {
     let (code, text) = sim("--canary parrot");
     assert!(code == Some(2) && text.contains(CANARIES[0]), "{text}");
     assert_eq!(sim("--hosts 2").0, Some(2));
-    assert_eq!(sim("--seeds 0").0, Some(2));
+    for arguments in [
+        "--seeds 0",
+        "--managers 0",
+        "--hosts 3 --workers 1",
+        "--queues 5",
+    ] {
+        assert_eq!(sim(arguments).0, Some(2), "{arguments}");
+    }
 }

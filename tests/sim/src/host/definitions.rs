@@ -13,14 +13,14 @@ use crate::plan::{
     TRIGGER_DEPTH, TRIGGER_MAX_WAIT, TRIGGER_STYLE, WITH_BACKOUT_QUEUE, name,
 };
 
-fn pairs(flags: &str) -> Vec<(String, String)> {
+pub(crate) fn pairs(flags: &str) -> Vec<(String, String)> {
     let pairs = flags.split(' ').filter_map(|flag| flag.split_once('='));
     pairs
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect()
 }
 
-fn patch(flags: &str) -> QueuePatch {
+pub(crate) fn patch(flags: &str) -> QueuePatch {
     QueuePatch::parse_flags(&pairs(flags)).expect("valid attributes")
 }
 

@@ -21,6 +21,7 @@ use oncue_store::Store;
 use oncue_store::embedded::EmbeddedStore;
 use tokio::runtime::Runtime;
 
+pub(crate) use self::definitions::{pairs, patch};
 use self::handlers::Starter;
 pub(crate) use self::moves::DiskIs;
 pub(crate) use self::witness::Witness;
@@ -50,7 +51,7 @@ pub(crate) struct Host {
 }
 
 /// Polls `future` to its end, with a `round` of other work in between.
-fn drive<T>(future: impl Future<Output = T>, mut round: impl FnMut()) -> T {
+pub(crate) fn drive<T>(future: impl Future<Output = T>, mut round: impl FnMut()) -> T {
     let mut future = pin!(future);
     for _ in 0..MAX_ROUNDS {
         if let Poll::Ready(done) = future

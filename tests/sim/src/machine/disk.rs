@@ -35,7 +35,7 @@ pub(super) fn take_time() {
 #[derive(Clone, Debug)]
 pub(crate) struct SimulatedDisk(Arc<Mutex<DiskState>>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct DiskState {
     pub(crate) rng: Rng,
     /// No file can grow.
@@ -68,6 +68,10 @@ impl SimulatedDisk {
             names: BTreeMap::new(),
             durable_names: BTreeMap::new(),
         })))
+    }
+
+    pub(super) fn copy(&self) -> Self {
+        Self(Arc::new(self.state().clone().into()))
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, DiskState> {

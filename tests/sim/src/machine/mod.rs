@@ -13,6 +13,7 @@ use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 use oncue_manager::{Clock, ManualClock};
+use oncue_store::backup::{Reader, RestoreError};
 use oncue_store::cluster::Member;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, Follower, OpenError};
 use oncue_store::random::Random;
@@ -99,6 +100,43 @@ impl Machine {
             clock: Arc::clone(&self.clock),
             ..Self::new(seed)
         };
+    }
+
+    /// The same machine with a snapshot of its disk and tables.
+    pub(crate) fn copy(&self) -> Self {
+        let (disk, map) = (self.disk.copy(), self.tables.map.clone());
+        let tables = Arc::new(SimulatedTables {
+            map,
+            disk: disk.clone(),
+        });
+        Self {
+            disk,
+            tables,
+            ..self.clone()
+        }
+    }
+
+    /// Fills a new disk from a backup.
+    pub(crate) fn restore(
+        &mut self,
+        file: &[u8],
+        setup: &Setup,
+        seed: u64,
+    ) -> Result<(), RestoreError> {
+        self.replace_disk(seed);
+        EmbeddedStore::restore_into(
+            || self.open_store(setup, seed),
+            &mut Reader::open(file)?,
+            |_| {},
+        )
+    }
+
+    /// Bytes of the keys and rows in the tables.
+    pub(crate) fn table_bytes(&self) -> u64 {
+        let scan = |space| self.tables.scan(space, &[], &[u8::MAX; 32]).flatten();
+        let rows = Space::ALL.into_iter().flat_map(scan);
+        rows.map(|(key, row)| (key.len() + row.map_or(0, |row| row.len())) as u64)
+            .sum()
     }
 
     /// One keyspace is as if it had never been written.

@@ -55,6 +55,7 @@ impl Plan {
             canary,
             setup,
             sharing: None,
+            layout: None,
             steps,
         }
     }

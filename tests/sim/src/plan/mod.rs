@@ -3,6 +3,8 @@
 
 mod draw;
 mod faults;
+mod spread;
+mod spread_draw;
 
 use std::fmt;
 
@@ -12,6 +14,10 @@ use oncue_core::time::Millis;
 
 pub(crate) use self::faults::{
     Fault, HOSTS, Harm, Mishap, STORE_LEASE, Sharing, Statement, Trap, Whom,
+};
+pub(crate) use self::spread::{
+    Address, Conduct, Event, HANDLED, HOMED, Layout, MISSING, Medium, ONLINE, Parcel, RECEIPTS,
+    Trouble, UNRESTRICTED, WORKER_TIMEOUT, Weather,
 };
 
 /// By how much the clock advances at once. Every length of time in a plan is a multiple.
@@ -63,6 +69,8 @@ pub struct Plan {
     pub(crate) setup: Setup,
     /// `None` for one host.
     pub(crate) sharing: Option<Sharing>,
+    /// `None` without channels and workers.
+    pub(crate) layout: Option<Layout>,
     pub(crate) steps: Vec<Step>,
 }
 
@@ -152,6 +160,7 @@ pub(crate) enum Action {
     /// A bit of a file flips, or its end is lost, while the host is down.
     Damage,
     Fault(Fault),
+    Spread(Event),
 }
 
 #[derive(Clone, Debug)]

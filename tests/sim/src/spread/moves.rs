@@ -1,0 +1,102 @@
+//! An operator who moves a queue as the manual says.
+
+use oncue_manager::contract::home::{HomeView, MoveOrder};
+
+use super::Spread;
+use super::definitions::manager_name;
+use crate::host::patch;
+use crate::plan::{Address, HOMED, name};
+use crate::run::Checked;
+
+impl Spread {
+    fn home_view(&mut self, at: Address) -> Option<HomeView> {
+        self.fleet.nodes[at]
+            .manager()?
+            .handle
+            .home(&name(HOMED))
+            .ok()
+    }
+
+    /// The managers that say that they are the home.
+    fn homes(&mut self) -> Vec<Address> {
+        let managers = self.layout.managers();
+        managers
+            .filter(|at| self.home_view(*at).is_some_and(|view| view.is_here))
+            .collect()
+    }
+
+    /// Why the queue has not come to rest at one home.
+    pub(super) fn unfinished_move(&mut self) -> Option<String> {
+        let homes = self.homes();
+        let mut views = self.layout.managers().filter_map(|at| self.home_view(at));
+        let moving = views
+            .find(|view| view.moving.is_some())
+            .map(|view| view.sentence);
+        moving.or_else(|| (homes.len() != 1).then(|| format!("{HOMED} has the homes {homes:?}")))
+    }
+
+    pub(super) fn move_queue(&mut self, to: Address) -> Checked {
+        let Some(home) = self.homes().pop() else {
+            return Ok(());
+        };
+        let (to, home_name) = (
+            (to + usize::from(to == home)) % self.layout.managers,
+            self.layout.name(home),
+        );
+        if self
+            .home_view(to)
+            .is_some_and(|view| view.home != home_name)
+            && self.is_idle()?
+        {
+            let home = patch(&format!("home={home_name}"));
+            let told = self
+                .fleet
+                .manager(to)
+                .ask(async |it| it.alter_queue(name(HOMED), home).await);
+            self.ledger
+                .lock()
+                .note(to, format_args!("is told the home: {:?}", told.map(drop)));
+        }
+        self.order_move(home, to);
+        Ok(())
+    }
+
+    /// Only then may a manager be told of a newer home, or its puts would overtake.
+    fn is_idle(&mut self) -> Checked<bool> {
+        let homes = self.homes();
+        self.come_to_rest()?;
+        let mut channels = self.layout.channels();
+        Ok(self.layout.managers().all(|at| self.is_sound(at))
+            && self.homes() == homes
+            && self.unfinished_move().is_none()
+            && channels.all(|(from, to)| self.channel(from, to).is_some_and(|it| it.depth == 0)))
+    }
+
+    pub(super) fn cancel_move(&mut self) {
+        for home in self.homes() {
+            self.ledger.lock().has_cancelled_a_move = true;
+            self.order_move(home, home);
+        }
+    }
+
+    fn order_move(&mut self, home: Address, to: Address) {
+        let order = MoveOrder {
+            to: manager_name(self.layout, to),
+            leave_state: true,
+            force: false,
+        };
+        self.visit(home, |handle, ledger| async move {
+            let view = handle.move_queue(name(HOMED), order).await?;
+            let ledger = ledger.lock();
+            ledger.note(home, format_args!("{}", view.sentence));
+            if view.moving.is_some() {
+                ledger.reach(if to == home {
+                    "move cancelled"
+                } else {
+                    "move begun"
+                });
+            }
+            Ok(())
+        });
+    }
+}

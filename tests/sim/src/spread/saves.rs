@@ -1,0 +1,79 @@
+//! Backups and copies of a manager's store, and going back to them.
+
+use oncue_manager::{ApiError, Handle};
+
+use super::Spread;
+use crate::machine::Machine;
+use crate::plan::{Address, End, Medium};
+use crate::run::Checked;
+
+pub(super) enum Save {
+    Backup(Vec<u8>),
+    Copy(Machine),
+}
+
+fn back_up(handle: &Handle) -> Result<Vec<u8>, ApiError> {
+    let (id, mut file) = (handle.begin_backup()?.id, Vec::new());
+    loop {
+        let piece = handle.read_backup(&id, file.len() as u64)?;
+        if piece.is_empty() {
+            return handle.end_backup(&id).map(|()| file);
+        }
+        file.extend_from_slice(&piece);
+    }
+}
+
+impl Spread {
+    pub(super) fn save(&mut self, at: Address, medium: Medium) -> Checked {
+        if !self.is_sound(at) {
+            return Ok(());
+        }
+        // So that all which the ledger has seen submitted is in it.
+        while self.fleet.manager(at).store().step_committer() {}
+        let save = match medium {
+            Medium::Backup => back_up(&self.fleet.manager(at).handle).map(Save::Backup),
+            Medium::Copy => Ok(Save::Copy(self.fleet.nodes[at].machine.copy())),
+        };
+        let (save, waiting) = (self.expect(at, save)?, self.waiting_at(at)?);
+        self.saves.insert(at, save);
+        self.ledger.lock().saved(at, &waiting);
+        Ok(())
+    }
+
+    pub(super) fn restore(&mut self, at: Address) -> Checked {
+        if !self.saves.contains_key(&at) {
+            return Ok(());
+        }
+        self.end(at, End::Kill);
+        self.ledger.lock().restored(at);
+        let machine = &mut self.fleet.nodes[at].machine;
+        match &self.saves[&at] {
+            Save::Copy(copy) => {
+                *machine = copy.copy();
+                self.start(at)
+            }
+            Save::Backup(file) => {
+                let restored = machine.restore(file, &self.setup, self.fleet.chance.u64(..));
+                self.expect(at, restored)?;
+                self.start(at)?;
+                self.note_new_origin(at);
+                Ok(())
+            }
+        }
+    }
+
+    fn note_new_origin(&mut self, at: Address) {
+        for (from, to) in self
+            .layout
+            .peers(at)
+            .flat_map(|peer| [(at, peer), (peer, at)])
+        {
+            if self
+                .channel(from, to)
+                .is_some_and(|view| view.last_batch > 0)
+            {
+                self.ledger.lock().origin_changes((from, to));
+            }
+        }
+    }
+}
