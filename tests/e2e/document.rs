@@ -28,8 +28,6 @@ fn program() -> PathBuf {
     root().join("target/schemathesis/bin/schemathesis")
 }
 
-/// What is put is JSON and says so: the tool may come upon the messages by their ids, and holds a
-/// body without a type to be wrong.
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];
 
 /// A host with something of everything. Tokens come after: with one, every request needs it.
@@ -43,6 +41,8 @@ fn stocked(home: &Dirs) -> Host {
     }
     for queue in ["replies", "invoices"] {
         host.define_plain(queue);
+        // The tool may put such a message itself, and come upon it by its id.
+        host.put_with(queue, &[], b"\xff has no type");
         host.put_with(queue, &JSON, b"\"hello\"");
     }
     host.put_with("traps", &JSON, b"\"x\"");
@@ -65,7 +65,7 @@ fn try_document(host: &Host, flags: &[&str]) {
         .arg(root().join("tests/document/schemathesis.toml"))
         .args(["run", &format!("{}/openapi.json", host.url)])
         .args(["--phases", "examples,coverage,fuzzing,stateful"])
-        .args(["--checks", "all", "--continue-on-failure", "--no-color"])
+        .args(["--continue-on-failure", "--no-color"])
         .args(["--max-examples", &setting(CASES), "--seed", &setting(SEED)])
         // A host answers 429 to whoever fails to name itself again and again, which the check of
         // ignored tokens takes for a fault; the tests of http ask every route without one.
@@ -108,5 +108,7 @@ fn the_document_is_true_of_a_host_with_tokens() {
         host.get("/v1/status").status == 401
     });
     let header = format!("Authorization: Bearer {admin}");
-    try_document(&host, &["--header", &header]);
+    // Messages come as our own JSON, so the checks that the tool's file turns off apply.
+    let as_json = ["--header", "Accept: application/json", "--checks", "all"];
+    try_document(&host, &[&["--header", &header], &as_json[..]].concat());
 }
