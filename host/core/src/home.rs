@@ -154,6 +154,8 @@ pub struct HomeChange<'a> {
     pub depth: u64,
     /// A channel leads to the home before.
     pub is_connected: bool,
+    /// The queue has named this manager as its home, and a channel leads to the home after.
+    pub could_move: bool,
     /// Puts to the queue may wait for that channel.
     pub has_puts_under_way: bool,
 }
@@ -169,6 +171,10 @@ impl HomeChange<'_> {
             (None, Some(after)) if self.depth > 0 => format!(
                 "would strand {} here; use \"oncue queue move {queue} --to {after}\"",
                 number_of(self.depth, "message")
+            ),
+            (None, Some(after)) if self.could_move => format!(
+                "is \"{own}\", and \"{after}\" would send its messages back here; keep that, or \
+                 use \"oncue queue move {queue} --to {after}\""
             ),
             (Some(before), None) if self.is_connected => format!(
                 "is \"{before}\", where messages would be stranded; keep that, or run \"oncue \

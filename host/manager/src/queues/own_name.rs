@@ -1,5 +1,6 @@
-//! A manager's name belongs to its store from the first batch on. Others keep their numbers under
-//! it, so it must not change with a forgotten flag, or with the owner of a shared store.
+//! A manager's name belongs to its store from the first batch on, or once a queue has its home
+//! there. Numbers and homes go by it, so it must not change with a forgotten flag, or with the
+//! owner of a shared store.
 
 use oncue_core::unit_of_work::StateWrite;
 use oncue_store::{Store, StoreError};

@@ -38,6 +38,11 @@ impl Manager {
         ] {
             unmet.extend(lacks.then(|| cure.to_owned()));
         }
+        // The switch waits for it, and holds handlers and puts meanwhile.
+        let way_back = self.shared.channels.get(from);
+        if way_back.is_some_and(|it| it.status.lock().progress.stop.is_some()) {
+            unmet.push(format!("start the channel \"{from}\""));
+        }
         match unmet.is_empty() {
             true => HomeAnswer::Fits(row.turn),
             false => HomeAnswer::Refused(unmet.join("; ")),
@@ -68,7 +73,16 @@ impl Manager {
     ) -> Staged<HomeAnswer> {
         let mut row = self.homes.row(queue);
         let Some(mut mine) = self.side_of(queue, &row, &theirs) else {
+            let home = self.shared.home_elsewhere(queue);
             return at_once(match step {
+                // Else each would name the other.
+                MoveStep::Open if home.as_ref() == Some(&theirs.other) => {
+                    HomeAnswer::Refused(format!(
+                        "the move was given up; run \"oncue queue move {queue} --to {0} --force\" at \
+                     \"{0}\"",
+                        theirs.other
+                    ))
+                }
                 MoveStep::Open if row.turn > theirs.turn => HomeAnswer::Done,
                 MoveStep::Cancel => HomeAnswer::Taken(row.last),
                 _ => HomeAnswer::Refused("this move is not known; cancel it".to_owned()),

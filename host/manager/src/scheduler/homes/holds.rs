@@ -139,6 +139,9 @@ impl Manager {
             is_moving: self.shared.homes.move_of(queue).is_some(),
             depth: self.shared.queue_state(queue)?.depth(),
             is_connected: channel.is_some(),
+            could_move: before.home.is_some()
+                && (after.home.as_ref())
+                    .is_some_and(|home| self.shared.channels.get(home).is_some()),
             has_puts_under_way: channel.is_some_and(|it| self.may_carry(&it.queue, queue)),
         };
         Some(Fault::new("home", change.refusal(queue, own)?))

@@ -11,7 +11,7 @@ use oncue_core::home::Move;
 use oncue_core::message::Sequence;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::{Millis, Timestamp};
-use oncue_core::unit_of_work::{RecordChange, RecordKind};
+use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_store::Recovered;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +22,7 @@ use super::staged::Staged;
 use crate::contract::error::ApiError;
 use crate::contract::home::{HomeOrder, Shipped};
 use crate::queues::homes::Moving;
+use crate::queues::own_name;
 
 mod arriving;
 mod claims;
@@ -57,6 +58,8 @@ pub(crate) struct HomeTable {
     /// Of a queue in its flush: every put to it has a lower sequence.
     flush_ends: BTreeMap<QueueName, Sequence>,
     claims: claims::Claims,
+    /// The store has been asked to keep this manager's name.
+    is_name_kept: bool,
 }
 
 impl HomeTable {
@@ -187,8 +190,27 @@ impl Manager {
             Some(entry) if entry.attributes.home.is_some() => {
                 self.shared.homes.used.store(true, Ordering::Release);
                 self.homes.claims.look_soon(now);
+                if entry.attributes.home_elsewhere(&self.shared.name).is_none() {
+                    self.keep_name();
+                }
             }
             Some(_) => {}
+        }
+    }
+
+    /// Under another name this manager would take the messages of its own queues for strays.
+    fn keep_name(&mut self) {
+        if !std::mem::replace(&mut self.homes.is_name_kept, true)
+            && let Some(write) = own_name::keep(&self.shared)
+        {
+            let writes = vec![write];
+            self.submit(
+                Unit {
+                    writes,
+                    ..Unit::default()
+                },
+                None,
+            );
         }
     }
 

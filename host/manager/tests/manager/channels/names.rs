@@ -20,3 +20,12 @@ fn a_manager_can_be_renamed_until_its_first_batch_at_either_end() {
         assert_eq!(start_as(&site, "forgotten").rig.handle.manager_name(), name);
     }
 }
+
+#[test]
+fn a_manager_that_is_a_home_keeps_its_name() {
+    let mut berlin = Site::new("berlin");
+    berlin.rig.define("orders", &[("home", "berlin")]);
+    berlin.rig.put("orders", "m");
+    let again = start_as(&berlin, "forgotten");
+    assert_eq!(again.rig.handle.manager_name(), "berlin");
+}

@@ -114,7 +114,14 @@ fn no_definition_strands_messages_and_no_manifest_sets_a_home() {
 #[test]
 fn a_put_between_managers_that_name_each_other_becomes_a_dead_letter() {
     let mut net = Net::new();
-    net.at[A].define("q", &[("home", "b")]);
+    net.order(
+        A,
+        MoveOrder {
+            force: true,
+            ..to(B)
+        },
+    )
+    .unwrap();
     net.at[A].put_with("q", "m", keyed("k"));
     net.finish();
     assert_eq!(net.at[A].depth(DEAD) + net.at[B].depth(DEAD), 1);

@@ -290,3 +290,48 @@ fn a_cancelled_move_brings_each_message_back_once() {
     assert_eq!((net.at[A].bodies("q"), net.at[B].depth("q")), (bodies, 0));
     assert_eq!([A, B].map(|site| net.phase(site)), [None; 2]);
 }
+
+#[test]
+fn the_file_from_before_a_move_is_refused_at_both_ends() {
+    let mut net = Net::new();
+    net.order(A, to(B)).unwrap();
+    net.finish();
+    for site in [A, B] {
+        refused(
+            net.at[site].try_define("q", &[("home", "a")]),
+            "oncue queue move q --to a",
+        );
+    }
+}
+
+#[test]
+fn the_old_home_does_not_give_a_queue_to_one_that_was_forced_to_give_it_back() {
+    let mut net = Net::new();
+    let bodies = net.fill(2);
+    net.order(A, to(B)).unwrap();
+    net.until(|net| net.phase(A) == Some(MovePhase::Opening));
+    net.cut = Some((A, B));
+    let back = MoveOrder {
+        force: true,
+        ..to(A)
+    };
+    net.order(B, back.clone()).unwrap();
+    net.cut = None;
+    net.run(20);
+    assert!(
+        net.home(A).sentence.contains("--force"),
+        "{:?}",
+        net.home(A)
+    );
+    net.order(A, back).unwrap();
+    net.finish();
+    assert_eq!(net.at[A].bodies("q"), bodies);
+}
+
+#[test]
+fn no_move_begins_whose_switch_would_wait_for_a_stopped_channel() {
+    let mut net = Net::new();
+    let handle = net.at[B].handle.clone();
+    net.at[B].ask(handle.stop_channel(to(A).to)).unwrap();
+    refused(net.order(A, to(B)), "start the channel \"a\"");
+}
