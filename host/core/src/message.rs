@@ -212,6 +212,8 @@ pub enum DeadLetterReason {
     Undeliverable,
     /// The reset of a channel set it aside: it may have been delivered.
     InDoubt,
+    /// A channel brought it for a queue that its token does not cover.
+    NotPermitted,
 }
 
 impl DeadLetterReason {
@@ -226,6 +228,7 @@ impl DeadLetterReason {
             Self::HopLimit => ("hop-limit", None),
             Self::Undeliverable => ("undeliverable", None),
             Self::InDoubt => ("in-doubt", None),
+            Self::NotPermitted => ("not-permitted", None),
         }
     }
 
@@ -239,6 +242,7 @@ impl DeadLetterReason {
             Self::HopLimit,
             Self::Undeliverable,
             Self::InDoubt,
+            Self::NotPermitted,
         ];
         let failures = Outcome::ALL
             .into_iter()

@@ -288,7 +288,8 @@ fn redrive_by(context: &Context, queue: &str, filter: &Value) -> Result<(), Fail
     stayed(
         context,
         &answer,
-        "their queue is gone or being cleared, or somebody has them in hand",
+        "their queue is gone or being cleared, or somebody has them in hand, or they need \
+         --reason not-permitted",
     );
     for plugin in items(at(&answer, "compiling")) {
         context.screen.say(&still_compiling(&plain(plugin)));

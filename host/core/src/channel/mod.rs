@@ -4,6 +4,7 @@
 //! that it does. It always answers where it stands, and the sender alone judges that.
 
 pub mod envelope;
+pub mod pace;
 
 use serde::{Deserialize, Serialize};
 
@@ -29,7 +30,7 @@ pub struct Standing {
     pub origin: u32,
     /// The last batch that it committed.
     pub last: Position,
-    /// From this member on it took nothing of that batch, because a target was full.
+    /// From this member on it took nothing of that batch: a target was full, or no more was sent.
     pub cut_at: Option<MessageId>,
 }
 

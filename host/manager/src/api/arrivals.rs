@@ -22,6 +22,8 @@ enum Obstacle {
     /// It is there already, under its idempotency key.
     Repeat,
     Full(String),
+    /// It is full of this batch's messages, so it is being drained and gets its retries again.
+    Filled,
     Lasting(DeadLetterReason, String),
 }
 
@@ -72,14 +74,10 @@ impl<'a> Arrivals<'a> {
             match self.direct(&mut put) {
                 Ok(()) => {}
                 Err(Obstacle::Repeat) => continue,
-                // A target that has taken some is being drained: it gets its retries again.
-                Err(Obstacle::Full(why))
-                    if batch.overflow.as_ref() == Some(&carried.to)
-                        && !self.added.contains_key(&put.queue) =>
-                {
+                Err(Obstacle::Full(why)) if batch.overflow.contains(&carried.to) => {
                     self.turn_away(&mut put, DeadLetterReason::Undeliverable, why);
                 }
-                Err(Obstacle::Full(_)) => return Ok(Some(carried.id)),
+                Err(Obstacle::Full(_) | Obstacle::Filled) => return Ok(Some(carried.id)),
                 Err(Obstacle::Lasting(reason, why)) => self.turn_away(&mut put, reason, why),
             }
             self.puts.push(put);
@@ -128,7 +126,7 @@ impl<'a> Arrivals<'a> {
                  [not-permitted]",
                 self.from
             );
-            return Err(Obstacle::Lasting(DeadLetterReason::Undeliverable, why));
+            return Err(Obstacle::Lasting(DeadLetterReason::NotPermitted, why));
         }
         let route = self.shared.route(target).map_err(|error| *error)?;
         if route.remote().is_none() {
@@ -144,9 +142,10 @@ impl<'a> Arrivals<'a> {
         let depth = route.queue.depth() + self.added.get(&queue).unwrap_or(&0);
         if depth >= max {
             self.shared.refused_for_room(&queue);
-            return Err(Obstacle::Full(
-                CommitError::QueueFull { queue, depth, max }.to_string(),
-            ));
+            return Err(match self.added.contains_key(&queue) {
+                true => Obstacle::Filled,
+                false => Obstacle::Full(CommitError::QueueFull { queue, depth, max }.to_string()),
+            });
         }
         *self.added.entry(queue).or_default() += 1;
         put.header.hop_count += u8::from(is_relayed);

@@ -116,7 +116,7 @@ impl Handle {
             .await
     }
 
-    /// Tries link, token, name and numbers, and changes nothing.
+    /// Tries link, token, name and numbers. If those disagree, the channel compares them and stops.
     ///
     /// # Errors
     /// `unknown-channel`, or `channel-failed` with the reason.
@@ -137,6 +137,15 @@ impl Handle {
             )),
             _ => None,
         };
+        if mismatch.is_some() {
+            // Only a stopped channel can be reset.
+            let mut status = channel.status.lock();
+            (status.is_in_step, status.wants_check) = (false, true);
+            drop(status);
+            if let Some(queue) = self.shared.queue_state(&channel.queue) {
+                self.shared.mark(&queue);
+            }
+        }
         let round_trip = self.shared.now().since(began);
         Ok(PingView {
             name,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::cause::fingerprint;
-use oncue_core::message::{Attempts, DeadLetter, MessageId};
+use oncue_core::message::{Attempts, DeadLetter, DeadLetterReason, MessageId};
 use oncue_core::names::{PluginName, QueueName};
 use oncue_core::unit_of_work::Disposition;
 use oncue_store::Browsed;
@@ -62,6 +62,14 @@ impl DeadLetterFilter {
                 .is_none_or(|text| record.detail.contains(text))
     }
 
+    /// Whether a redrive may take one that is meant. What a sender was forbidden to put must not
+    /// reach that queue with a redrive of something else.
+    fn frees(&self, record: &DeadLetter) -> bool {
+        record.reason != DeadLetterReason::NotPermitted
+            || self.reason.is_some()
+            || !self.ids.is_empty()
+    }
+
     fn max(&self) -> usize {
         match self.max {
             0 => MAX_REDRIVE,
@@ -75,7 +83,8 @@ impl DeadLetterFilter {
 pub struct DeadLettersDone {
     /// Redriven, or discarded.
     pub done: u64,
-    /// Still there: the queue they came from is gone or being cleared, or somebody holds them.
+    /// Still there: the queue they came from is gone or being cleared, somebody holds them, or
+    /// they are `not-permitted`.
     pub stayed: u64,
     /// Plugins of the queues to which messages went back, of which a next version is being
     /// compiled that came during the redrive: until it is ready, the version before it gets them.
@@ -140,7 +149,7 @@ impl Handle {
     ///
     /// # Errors
     /// `unknown-queue`, `plugin-loading`, or a store that does not write. Those whose queue is gone
-    /// or being cleared stay.
+    /// or being cleared stay; so do those that are `not-permitted`, unless reason or id names them.
     pub async fn redrive(
         &self,
         queue: &QueueName,
@@ -157,7 +166,7 @@ impl Handle {
                     .map(|route| route.queue)
             };
             let origin = local.or_else(|| record.queue.is_remote().then(routed)?)?;
-            if is_being_cleared(&origin) {
+            if is_being_cleared(&origin) || !filter.frees(record) {
                 return None;
             }
             if !origins.contains(&record.queue) {

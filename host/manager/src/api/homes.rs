@@ -9,8 +9,8 @@ use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Adopted, Past, Unit, UsedKey};
 
+use super::Handle;
 use super::arrivals::Arrivals;
-use super::{Handle, MAX_UNIT_PUTS};
 use crate::contract::channel::SenderRights;
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
@@ -186,9 +186,6 @@ impl Handle {
         queue: &QueueName,
         cargo: Cargo,
     ) -> Result<Box<Unit>, ApiError> {
-        if cargo.messages.len() + cargo.keys.len() > MAX_UNIT_PUTS {
-            return Err(malformed());
-        }
         let (now, mut puts, mut adopted) = (self.shared.now(), Vec::new(), Adopted::default());
         for moved in cargo.messages {
             let mut put = arrivals.put_of(&moved.message)?;

@@ -14,8 +14,8 @@ use oncue_core::unit_of_work::{Revision, StateRead, Unit};
 use oncue_store::CommitError;
 use serde::{Deserialize, Serialize};
 
+use super::Handle;
 use super::arrivals::Arrivals;
-use super::{Handle, MAX_UNIT_PUTS};
 use crate::contract::channel::{MAX_CHANNELS, SenderRights, SenderView};
 use crate::contract::error::ApiError;
 use crate::contract::link::{decode, encode};
@@ -61,6 +61,16 @@ fn unit_after(sender: &ManagerName, revision: Option<Revision>) -> Unit {
     }
 }
 
+/// For when the memory for non-persistent messages is used up, which would hold back all that
+/// follows. False if there is none.
+fn make_persistent(batch: &mut Batch) -> bool {
+    let has_some = batch.messages.iter().any(|it| !it.persistent);
+    for message in &mut batch.messages {
+        message.persistent = true;
+    }
+    has_some
+}
+
 impl Handle {
     /// This queue manager's name.
     #[must_use]
@@ -78,18 +88,9 @@ impl Handle {
         request: Bytes,
     ) -> Result<Bytes, ApiError> {
         let invalid = |why| ApiError::new(Code::InvalidMessage, format!("the batch {why}"));
-        let transfer: Transfer =
+        let mut transfer: Transfer =
             decode(&request).map_err(|error| invalid(format!("cannot be read: {error}")))?;
         drop(request);
-        if transfer
-            .batch
-            .as_ref()
-            .is_some_and(|batch| batch.messages.len() > MAX_UNIT_PUTS)
-        {
-            return Err(invalid(format!(
-                "has more than {MAX_UNIT_PUTS} messages; split it"
-            )));
-        }
         // It would be the next one again each time that it came.
         if matches!(&transfer.batch, Some(batch) if batch.position == batch.after) {
             return Err(invalid(
@@ -99,6 +100,11 @@ impl Handle {
         for _ in 0..PLANS {
             self.check_owner()?;
             let answer = self.try_receive(&rights, &transfer).await;
+            if matches!(&answer, Err(error) if error.code == Code::StoreFull)
+                && transfer.batch.as_mut().is_some_and(make_persistent)
+            {
+                continue;
+            }
             if let Some(answer) = answer.map_err(|error| self.refusal(error))? {
                 return encode(&answer).map_err(|error| ApiError::new(Code::Internal, error));
             }
@@ -149,6 +155,7 @@ impl Handle {
             {
                 return Ok(Some(TransferAnswer::Full(first.to.clone())));
             }
+            row.cut_at = row.cut_at.or(batch.cut_at);
             unit.puts = std::mem::take(&mut arrivals.puts);
             row.identity = row.identity.or_else(|| rights.identity.clone());
             (row.last, row.at) = (batch.position, shared.now());

@@ -6,11 +6,18 @@ use oncue_core::message::MessageId;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Unit, Wait};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::command::Answer;
 use super::error::ApiError;
-use super::transfer::{Carried, CarriedKey};
+use super::transfer::{Carried, CarriedKey, list, list_of};
+
+/// Idempotency keys of one request.
+pub(crate) const PART_KEYS: usize = 5_000;
+
+fn keys<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<(CarriedKey, MessageId)>, D::Error> {
+    list_of(PART_KEYS, from)
+}
 
 /// An operator's order to give a queue another home.
 #[derive(Clone, Debug)]
@@ -50,7 +57,7 @@ pub struct MoveView {
 #[serde(rename_all = "kebab-case")]
 pub enum HomeRequest {
     /// The sender is the home of these queues.
-    Claims(Vec<QueueName>),
+    Claims(#[serde(deserialize_with = "list")] Vec<QueueName>),
     /// Whether a queue could come. Nothing is written.
     Check(QueueName, Needs),
     /// With the move as the sender has it.
@@ -62,7 +69,7 @@ pub enum HomeRequest {
 #[serde(rename_all = "kebab-case")]
 pub enum MoveStep<C> {
     /// The next messages. The first part begins the move.
-    Part(Vec<Shipped>, C),
+    Part(#[serde(deserialize_with = "list")] Vec<Shipped>, C),
     Flush,
     Keys(C),
     Open,
@@ -71,7 +78,9 @@ pub enum MoveStep<C> {
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Cargo {
+    #[serde(deserialize_with = "list")]
     pub messages: Vec<Moved>,
+    #[serde(deserialize_with = "keys")]
     pub keys: Vec<(CarriedKey, MessageId)>,
 }
 

@@ -269,7 +269,8 @@ pub struct DeadLettersView {
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct DeadLetterGroup {
-    /// `backout`, `rejected`, `consumer`, `deferred`, `hop-limit`, `undeliverable` or `in-doubt`.
+    /// `backout`, `rejected`, `consumer`, `deferred`, `hop-limit`, `undeliverable`, `in-doubt` or
+    /// `not-permitted`.
     pub reason: &'static str,
     /// How the last attempt ended, for `backout`.
     pub outcome: Option<&'static str>,

@@ -1,17 +1,61 @@
 //! What a channel sends and is answered. Names are permanent, and a new field needs a default.
 
+use std::fmt;
+use std::marker::PhantomData;
+
 use bytes::Bytes;
 use oncue_core::channel::envelope::Envelope;
 use oncue_core::channel::{Position, Standing};
+use oncue_core::definition::limits::MAX_BATCH;
 use oncue_core::message::{DeadLetter, Header, MessageId};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::IdempotencyKey;
-use serde::{Deserialize, Serialize};
+use serde::de::{Error as _, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::home::{HomeAnswer, HomeRequest};
 use super::port::PutOptions;
 use super::put::MAX_TEXT;
+
+/// Reads a list that is no longer than a batch.
+pub(super) fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    from: D,
+) -> Result<Vec<T>, D::Error> {
+    list_of(MAX_BATCH as usize, from)
+}
+
+/// Gives up at `most` items, since one takes many times more memory than bytes on the wire.
+pub(super) fn list_of<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    most: usize,
+    from: D,
+) -> Result<Vec<T>, D::Error> {
+    struct AtMost<T>(usize, PhantomData<T>);
+
+    impl<'de, T: Deserialize<'de>> Visitor<'de> for AtMost<T> {
+        type Value = Vec<T>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("a list")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Vec<T>, A::Error> {
+            let mut list = Vec::new();
+            while let Some(item) = items.next_element()? {
+                if list.len() == self.0 {
+                    return Err(A::Error::custom(format!(
+                        "a list has more than {} items",
+                        self.0
+                    )));
+                }
+                list.push(item);
+            }
+            Ok(list)
+        }
+    }
+
+    from.deserialize_seq(AtMost(most, PhantomData))
+}
 
 /// A request. Without a batch it only asks where the receiver stands.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -31,9 +75,13 @@ pub struct Batch {
     /// Where that store must stand.
     pub after: Position,
     pub position: Position,
-    /// A target whose retries are used up: what does not fit there becomes a dead letter.
-    pub overflow: Option<QueueName>,
+    /// Targets whose retries are used up: what does not fit there becomes a dead letter.
+    #[serde(default, deserialize_with = "list")]
+    pub overflow: Vec<QueueName>,
+    #[serde(deserialize_with = "list")]
     pub messages: Vec<Carried>,
+    /// The first member that this copy leaves out.
+    pub cut_at: Option<MessageId>,
 }
 
 /// A message on its way. Its times are lengths, since two machines' clocks differ.
@@ -50,6 +98,7 @@ pub struct Carried {
     pub priority: u8,
     pub persistent: bool,
     pub content_type: Option<String>,
+    #[serde(deserialize_with = "list")]
     pub properties: Vec<(String, String)>,
     pub hop_count: u8,
     pub age: Millis,

@@ -56,7 +56,7 @@ pub struct Messages {
 
 /// Why messages were moved to a backout or dead-letter queue, in the order of
 /// [`Metrics::dead_lettered`].
-pub const DEAD_LETTER_REASONS: [&str; 7] = [
+pub const DEAD_LETTER_REASONS: [&str; 8] = [
     "backout",
     "rejected",
     "consumer",
@@ -64,6 +64,7 @@ pub const DEAD_LETTER_REASONS: [&str; 7] = [
     "hop-limit",
     "undeliverable",
     "in-doubt",
+    "not-permitted",
 ];
 
 /// All of it.
@@ -147,6 +148,7 @@ impl Metrics {
             DeadLetterReason::HopLimit => 4,
             DeadLetterReason::Undeliverable => 5,
             DeadLetterReason::InDoubt => 6,
+            DeadLetterReason::NotPermitted => 7,
         };
         if let Some(count) = self.dead_lettered.get(place) {
             count.add(messages);

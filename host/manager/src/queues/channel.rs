@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use oncue_core::canary::canary;
 use oncue_core::channel::Progress;
+use oncue_core::channel::pace::{BatchSize, FullTargets};
 use oncue_core::code::Code;
 use oncue_core::definition::{CHANNEL_ATTRIBUTES, ChannelAttributes, ChannelDefinition, Origin};
 use oncue_core::message::{Message, MessageId};
@@ -96,8 +97,8 @@ pub(crate) struct Status {
     /// How many messages are held, and when the first was put.
     held: (usize, Option<Timestamp>),
     pub(crate) outage: Option<Outage>,
-    /// The target that holds the next message back, and how often it was found full.
-    pub(crate) full: Option<(QueueName, u32)>,
+    pub(crate) full: FullTargets,
+    pub(crate) size: BatchSize,
     /// The last answer fitted. Until one does, no batch is made or sent.
     pub(crate) is_in_step: bool,
     /// The two ends are to be compared even if nothing waits.
@@ -240,12 +241,18 @@ impl Channel {
                 self.name
             )
         });
+        let is_held = (depth > 0 && !status.may_send)
+            .then(|| format!("its queue is held; see \"oncue explain {}\"", self.queue));
         let names = CHANNEL_ATTRIBUTES.iter().map(|attribute| attribute.name);
         ChannelView {
             name: self.name.clone(),
             state: status.word(),
             cause: stop.map(|stop| stop.cause),
-            detail: facts.hold.map(|hold| hold.to_string()).or(unused),
+            detail: facts
+                .hold
+                .map(|hold| hold.to_string())
+                .or(unused)
+                .or(is_held),
             since: shared.to_wall(since),
             next_try: shared.to_wall(facts.until),
             transmission_queue: self.queue.clone(),

@@ -12,9 +12,11 @@ use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::trigger::channel::{self, ChannelFacts};
-use oncue_core::trigger::{End, Explanation, HoldReason, Step, TaskEnd, TaskId, Verdict};
+use oncue_core::trigger::{End, Explanation, Facts, HoldReason, Step, TaskEnd, TaskId, Verdict};
+use oncue_store::StopReason;
 
 use super::main_loop::Manager;
+use super::store_state::StoreState;
 use crate::contract::channel::{ChannelAction, ChannelTask};
 use crate::contract::command::Answer;
 use crate::contract::error::ApiError;
@@ -31,6 +33,12 @@ const NO_CHANNEL: ChannelFacts = ChannelFacts {
     until: None,
     is_owed: false,
 };
+
+/// A full disk refuses only puts, and sending may be all that can free it.
+fn for_sending<'a>(mut facts: Facts<'a>, store: &StoreState) -> Facts<'a> {
+    facts.store_stopped &= store.stopped != Some(StopReason::Full);
+    facts
+}
 
 /// What only the loop knows of channels.
 #[derive(Default)]
@@ -73,7 +81,7 @@ impl Manager {
         };
         let (shared, task) = (&self.shared, self.next_task);
         let channel = self.transmissions.by_queue.get(queue);
-        let facts = entry.facts(&self.host, &self.processes);
+        let facts = for_sending(entry.facts(&self.host, &self.processes), &self.store_state);
         let of_channel = channel.map_or(NO_CHANNEL, |channel| {
             channel.status.lock().may_send = channel::may_send(&facts);
             channel.facts()
@@ -234,7 +242,7 @@ impl Manager {
                 (facts, state)
             }
         };
-        let facts = entry.facts(&self.host, &self.processes);
+        let facts = for_sending(entry.facts(&self.host, &self.processes), &self.store_state);
         Some(channel::explain(&facts, &of_channel, state, now))
     }
 }

@@ -223,7 +223,8 @@ async fn reset_channel(
     Ok((Extension(audit_detail), json(&view)?))
 }
 
-/// Tries address, certificate, token, name and numbers. It sends no message and changes nothing.
+/// Tries address, certificate, token, name and numbers. It sends no message. Numbers that disagree
+/// stop the channel.
 #[utoipa::path(
     post, path = "/v1/channels/{channel}/ping", tag = "channels",
     params(("channel" = String, Path, description = "The queue manager that it reaches")),

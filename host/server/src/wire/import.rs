@@ -232,6 +232,7 @@ fn record(mut fields: Reader<'_, '_>) -> Option<DeadLetter> {
         HopLimit,
         DeadLetterReason::Undeliverable,
         DeadLetterReason::InDoubt,
+        DeadLetterReason::NotPermitted,
     ];
     let reason = match fields.required("reason", |raw| word(raw, reasons, |it| it.words().0)) {
         Some(Backout(_)) => fields

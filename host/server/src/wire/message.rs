@@ -145,7 +145,8 @@ pub(crate) struct LeaseJson {
 #[serde(rename_all = "kebab-case")]
 #[schema(as = DeadLetter)]
 pub(crate) struct DeadLetterJson {
-    /// `backout`, `rejected`, `consumer`, `deferred`, `hop-limit`, `undeliverable` or `in-doubt`.
+    /// `backout`, `rejected`, `consumer`, `deferred`, `hop-limit`, `undeliverable`, `in-doubt` or
+    /// `not-permitted`.
     reason: &'static str,
     /// How the last attempt ended, for `backout`.
     #[serde(skip_serializing_if = "Option::is_none")]

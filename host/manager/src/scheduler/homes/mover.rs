@@ -15,14 +15,13 @@ use tokio::sync::oneshot;
 use crate::contract::channel::BATCH_BYTES;
 use crate::contract::command::{Answer, Command};
 use crate::contract::error::ApiError;
-use crate::contract::home::{Cargo, HomeAnswer, HomeOrder, HomeRequest, MoveStep, Moved, Shipped};
+use crate::contract::home::{
+    Cargo, HomeAnswer, HomeOrder, HomeRequest, MoveStep, Moved, PART_KEYS, Shipped,
+};
 use crate::contract::put::property_bytes;
 use crate::contract::transfer::{Carried, CarriedKey, TransferAnswer};
 use crate::queues::{ManagerState, Phase};
 use crate::tasks::channel::Sender;
-
-/// Idempotency keys of one request.
-const PART_KEYS: usize = 5_000;
 
 /// The pause after a hindrance doubles between these.
 const PAUSES: (Millis, Millis) = (5, 1_000);

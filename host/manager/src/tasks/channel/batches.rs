@@ -17,14 +17,20 @@ use crate::queues::channel::{SENT, read_row, write_row};
 use crate::queues::own_name;
 
 impl Sender<'_> {
-    /// The batch in doubt as it travels.
+    fn limit(&self) -> usize {
+        let most = self.channel.attributes().batch;
+        self.channel.status.lock().size.limit(most)
+    }
+
+    /// The batch in doubt as it travels, or as much of it as the way carries.
     pub(super) fn batch(&self, held: &[Message]) -> Result<Option<Batch>, ApiError> {
         let progress = self.channel.progress();
         let Some((batch, origins)) = progress.in_doubt.zip(progress.origins) else {
             return Ok(None);
         };
-        let (mut messages, now) = (Vec::with_capacity(held.len()), self.shared.now());
-        for message in held {
+        let (sent, rest) = held.split_at(self.limit().min(held.len()));
+        let (mut messages, now) = (Vec::with_capacity(sent.len()), self.shared.now());
+        for message in sent {
             let mut header = message.header.clone();
             envelope::keep_correlation(&mut header);
             let body = self.shared.store.read_body(&message.body, 0, header.size)?;
@@ -34,16 +40,28 @@ impl Sender<'_> {
             }));
         }
         let retries = self.channel.attributes().full_retries;
-        let full = self.channel.status.lock().full.clone();
+        let overflow = held.first().map(|first| {
+            let status = self.channel.status.lock();
+            status.full.used_up(first.header.id.sequence, retries)
+        });
         Ok(Some(Batch {
             receiver: origins.receiver,
             after: progress.confirmed,
             position: batch.position,
-            overflow: full
-                .filter(|(_, times)| *times >= retries)
-                .map(|(queue, _)| queue),
+            overflow: overflow.unwrap_or_default(),
             messages,
+            cut_at: rest.first().map(|first| first.header.id),
         }))
+    }
+
+    /// The target of the first held message is full.
+    pub(super) fn found_full(&self, held: &[Message]) {
+        if let Some((first, last)) = held.first().zip(held.last())
+            && let Some(target) = envelope::target(&first.header)
+        {
+            let (first, last) = (first.header.id.sequence, last.header.id.sequence);
+            self.channel.status.lock().full.found(target, first, last);
+        }
     }
 
     /// Removes what the receiver has confirmed, and begins the next batch. False if there was
@@ -107,11 +125,23 @@ impl Sender<'_> {
         self.shared
             .metrics
             .dead_letters(DeadLetterReason::Undeliverable, strays.len() as u64);
-        let mut status = channel.status.lock();
-        status.sent_batches += u64::from(confirmed.is_some());
-        status.sent_messages += done.len() as u64;
+        if confirmed.is_some() {
+            self.delivered(done, rest);
+        }
         *held = next;
         Ok(true)
+    }
+
+    fn delivered(&self, done: &[Message], rest: &[Message]) {
+        let cut_at = rest.first().and_then(|it| envelope::target(&it.header));
+        let attributes = self.channel.attributes();
+        let mut status = self.channel.status.lock();
+        status.sent_batches += 1;
+        status.sent_messages += done.len() as u64;
+        status.size.delivered(attributes.batch);
+        status
+            .full
+            .delivered(cut_at.as_ref(), attributes.full_retries);
     }
 
     /// Takes what fits one batch. By arrival: a priority would reorder a group.
@@ -120,7 +150,7 @@ impl Sender<'_> {
             queue: self.channel.queue.clone(),
             owner: self.channel.owner,
             select: Select::Next,
-            max: self.channel.attributes().batch as usize,
+            max: self.limit(),
             fifo: !canary("channel-sends-by-priority"),
             skip_suspects: false,
             now: self.shared.now(),

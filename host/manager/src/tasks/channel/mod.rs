@@ -14,7 +14,7 @@ use oncue_core::canary::canary;
 use oncue_core::channel::{Finding, Origins, Standing, Stop, StopCause};
 use oncue_core::definition::Retry;
 use oncue_core::message::Message;
-use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::names::ManagerName;
 use oncue_core::quantity::format_millis;
 
 use crate::contract::error::ApiError;
@@ -33,7 +33,7 @@ const MAX_REASON: usize = 500;
 /// Why a try has failed. No message is charged for it.
 enum Failed {
     Fault(String),
-    Full(QueueName, String),
+    Full(String),
 }
 
 impl From<ApiError> for Failed {
@@ -90,11 +90,15 @@ impl<'a> Sender<'a> {
             last: batch.position,
             cut_at: None,
         });
+        let count = batch.as_ref().map_or(0, |batch| batch.messages.len());
         let answer = tokio::select! {
             biased;
             answer = self.exchange(batch) => answer,
             () = self.shared.reached(Phase::Draining) => return Ok(Break(())),
         };
+        if let (Err(_), Some(sent)) = (&answer, &sent) {
+            self.channel.status.lock().size.failed(sent.last, count);
+        }
         let assumed = sent.filter(|_| canary("channel-unanswered-is-delivered"));
         let answer = answer.or_else(|why| assumed.map(TransferAnswer::Stands).ok_or(why));
         self.heed(answer.map_err(Failed::Fault)?, sent.is_some())
@@ -170,7 +174,10 @@ impl<'a> Sender<'a> {
                     _ => Ok(()),
                 };
             }
-            TransferAnswer::Full(queue) => return Err(Failed::Full(queue, why)),
+            TransferAnswer::Full(_) => {
+                self.found_full(&held);
+                return Err(Failed::Full(why));
+            }
             TransferAnswer::WrongManager(_) => StopCause::WrongManager,
             TransferAnswer::NameTaken => StopCause::NameTaken,
         };
@@ -221,7 +228,6 @@ impl<'a> Sender<'a> {
 
     fn recovered(&self) {
         let mut status = self.channel.status.lock();
-        status.full = None;
         if status.outage.take().is_some() {
             tracing::info!(channel = %self.channel.name, "the channel works again");
         }
@@ -239,11 +245,7 @@ impl<'a> Sender<'a> {
                     before.as_ref().map_or(1, |it| it.tries.saturating_add(1)),
                 )
             }
-            Failed::Full(queue, why) => {
-                let same = status.full.take().filter(|(known, _)| *known == queue);
-                status.full = Some((queue, same.map_or(1, |(_, times)| times.saturating_add(1))));
-                (why, 1)
-            }
+            Failed::Full(why) => (why, 1),
         };
         if before.is_none() {
             tracing::warn!(channel = %self.channel.name, why, "the channel is retrying");

@@ -188,6 +188,8 @@ fn a74_a_stopped_channel_is_not_started_and_explain_says_so() {
     paris.start();
     paris.rig.trigger("to.berlin", false);
     assert!(paris.request().is_none());
+    let detail = paris.channel().detail.unwrap();
+    assert!(detail.contains("oncue explain to.berlin"), "{detail}");
     paris.rig.trigger("to.berlin", true);
     paris.send_to(&mut berlin);
     assert_eq!(berlin.rig.bodies("orders"), ["one"]);

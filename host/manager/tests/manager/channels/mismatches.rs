@@ -232,3 +232,16 @@ fn one_identity_cannot_use_up_the_names_of_senders() {
     });
     assert_eq!(refused, Some(100));
 }
+
+#[test]
+fn a_ping_that_finds_a_mismatch_stops_an_idle_channel_for_its_reset() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("one", &mut berlin);
+    let (mut berlin, handle) = (restored(&berlin), paris.rig.handle.clone());
+    let mut ping = Box::pin(handle.ping_channel(super::berlin()));
+    assert!(paris.rig.poll(&mut ping).is_none());
+    paris.send_to(&mut berlin);
+    assert!(paris.rig.drive(ping).unwrap().mismatch.is_some());
+    paris.send_to(&mut berlin);
+    assert_stopped(&mut paris, "receiver-restored", "new origin");
+}

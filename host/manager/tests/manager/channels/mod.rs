@@ -4,6 +4,7 @@ mod definitions;
 mod delivery;
 mod mismatches;
 mod names;
+mod shortages;
 mod targets;
 
 use std::path::Path;

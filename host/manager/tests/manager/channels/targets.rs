@@ -1,5 +1,6 @@
 //! Targets that do not take what a channel brings.
 
+use oncue_manager::api::DeadLetterFilter;
 use oncue_manager::contract::status::VisibleQueues;
 
 use super::{DEAD, Site, URL, define, pair};
@@ -80,7 +81,14 @@ fn what_a_target_refuses_is_a_dead_letter_with_the_reason_and_can_be_redriven() 
     assert_eq!(berlin.rig.bodies("orders"), ["behind"]);
     let letters = berlin.rig.browse(DEAD);
     berlin.rig.define("missing", &[]);
-    assert_eq!(berlin.redrive(), 4);
+    assert_eq!(berlin.redrive(), 3);
+    assert_eq!(berlin.rig.depth("secret"), 0, "only when it is named");
+    let named = DeadLetterFilter {
+        reason: Some("not-permitted".to_owned()),
+        ..DeadLetterFilter::default()
+    };
+    let handle = berlin.rig.handle.clone();
+    berlin.rig.ask(handle.redrive(&name(DEAD), &named)).unwrap();
     for (letter, (queue, code)) in letters.into_iter().zip(cases) {
         assert!(letter.message.dead_letter.unwrap().detail.contains(code));
         assert_eq!(berlin.rig.bodies(queue), [queue]);
@@ -104,4 +112,42 @@ fn a_message_without_a_target_is_a_dead_letter_at_the_sender() {
         [paris.rig.bodies(DEAD), berlin.rig.bodies("orders")],
         [["stray"], ["behind"]]
     );
+}
+
+#[test]
+fn full_targets_that_alternate_use_up_their_retries_once_for_a_batch() {
+    let (mut paris, mut berlin) = pair();
+    define(&mut paris.rig, "berlin", &[("full-retries", "2")]).unwrap();
+    for queue in ["x", "y"] {
+        berlin.rig.define(queue, &[("max-depth", "1")]);
+        berlin.rig.put(queue, "fills it");
+    }
+    for queue in ["x@berlin", "y@berlin"].repeat(10) {
+        paris.rig.put(queue, "overflows");
+    }
+    paris.order("behind", &mut berlin);
+    for _ in 0..4 {
+        paris.rig.advance(1000);
+        paris.send_to(&mut berlin);
+    }
+    assert_eq!(berlin.rig.bodies("orders"), ["behind"]);
+    paris.rig.put("x@berlin", "is retried again");
+    paris.send_to(&mut berlin);
+    assert_eq!((berlin.rig.depth(DEAD), paris.channel().depth), (20, 1));
+}
+
+#[test]
+fn a_relay_that_has_taken_some_gets_its_retries_again() {
+    let (mut paris, mut berlin) = pair();
+    define(&mut paris.rig, "berlin", &[("full-retries", "1")]).unwrap();
+    define(&mut berlin.rig, "rome", &[URL]).unwrap();
+    berlin.rig.define("to.rome", &[("max-depth", "1")]);
+    berlin.rig.define("orders", &[("home", "rome")]);
+    berlin.rig.put("orders", "fills it");
+    paris.rig.put("orders@berlin", "fits");
+    paris.order("waits", &mut berlin);
+    berlin.rig.define("to.rome", &[("max-depth", "2")]);
+    paris.rig.advance(1000);
+    paris.send_to(&mut berlin);
+    assert_eq!((berlin.rig.depth(DEAD), paris.channel().depth), (0, 1));
 }

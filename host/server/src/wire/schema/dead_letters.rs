@@ -26,7 +26,8 @@ pub(crate) struct DeadLettersSchema {
 #[serde(rename_all = "kebab-case")]
 #[schema(as = DeadLetterGroup)]
 pub(crate) struct DeadLetterGroupSchema {
-    /// `backout`, `rejected`, `consumer`, `deferred`, `hop-limit`, `undeliverable` or `in-doubt`.
+    /// `backout`, `rejected`, `consumer`, `deferred`, `hop-limit`, `undeliverable`, `in-doubt` or
+    /// `not-permitted`.
     reason: String,
     /// How the last attempt ended, for `backout`.
     outcome: Option<String>,
