@@ -8,6 +8,7 @@
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use oncue_core::definition::TriggerType;
 use oncue_core::message::Message;
@@ -414,14 +415,31 @@ impl<H: Handler> Drain<'_, H> {
             }
             return Ok(Settled::Well);
         }
+        let is_cut_short = self.is_cut_short(index, &report, took);
         // It failed after units that are not yet durable: only if they are does it count, and only
         // if its message is.
         session.caught_up().await?;
         if is_blamed(&report.end) {
             session.in_flight_is_durable().await?;
         }
-        let report = session.excused(&report).unwrap_or(report);
+        let mut report = session.excused(&report).unwrap_or(report);
+        if is_cut_short {
+            let why = "task-deadline ended a call before its deadline; not charged";
+            report.end = CallEnd::HostFailed(why.to_owned());
+        }
         Ok(failed_call(session, &delivered, &savepoint, &report))
+    }
+
+    /// Under a backlog `task-deadline` meets some call, whose time earlier messages have used up.
+    /// As the first of the next task it has all of it.
+    #[cold]
+    fn is_cut_short(&self, index: usize, report: &CallReport, took: Duration) -> bool {
+        let (session, limits) = (self.session, &self.session.spec.attributes);
+        session.outcome(&report.end) == Outcome::PastDeadline
+            && (index > 0 || session.served.load(Ordering::Relaxed) > 0)
+            && self.handler.last_call_time().unwrap_or(took)
+                < Duration::from_millis(limits.deadline)
+            && session.shared.now().since(session.started) >= limits.task_deadline
     }
 }
 
