@@ -9,7 +9,7 @@ mod settings;
 use std::io::{self, Write as _};
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use oncue_core::names::WorkerName;
@@ -34,8 +34,8 @@ use crate::args::Globals;
 use crate::args::worker::WorkerArgs;
 use crate::config::Config;
 
-/// How often the service manager is asked for more time while no host answers.
-const REMINDER: Duration = Duration::from_secs(20);
+/// How long the service manager's start waits for a host. A boot or an upgrade waits with it.
+const START_TIME: Duration = Duration::from_secs(20);
 
 /// For each step after the deadline: telling the owner, and ending the compiler.
 const LAST_STEP: Duration = Duration::from_secs(1);
@@ -192,16 +192,21 @@ impl Parts {
     }
 
     async fn first_join(&self) -> Result<(), Failure> {
-        let mut standing = self.worker.standing();
+        let (mut standing, begun) = (self.worker.standing(), Instant::now());
         loop {
-            match &*standing.borrow_and_update() {
+            let status = match &*standing.borrow_and_update() {
                 Standing::Joined { .. } => return Ok(()),
-                Standing::Failed(why) => notify::waiting(&format!("waiting: {why}")),
-                _ => notify::waiting("joining"),
+                Standing::Failed(why) => format!("waiting: {why}"),
+                _ => "joining".to_owned(),
+            };
+            match begun.elapsed() < START_TIME {
+                true => notify::waiting(&status),
+                false => notify::ready_as(&status),
             }
+            // Each join that fails is a change, and none takes long.
             tokio::select! {
                 (code, why) = self.owner.shut_out() => return Err(Failure::coded(code, why)),
-                _ = timeout(REMINDER, standing.changed()) => {}
+                _ = standing.changed() => {}
             }
         }
     }
