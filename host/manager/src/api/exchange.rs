@@ -115,7 +115,7 @@ impl Handle {
                 == (incarnation, &identity, &offer.name)
         };
         if let Some((seat, earlier)) = members.iter().find(|(_, member)| is_same(member)) {
-            if term == earlier.term && earlier.line.renew() {
+            if term == earlier.term && earlier.line.renew(&rights) {
                 return Ok(joined(*seat));
             }
             if term <= earlier.term {

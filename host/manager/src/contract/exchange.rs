@@ -7,6 +7,7 @@ use oncue_core::names::WorkerName;
 use oncue_core::time::Millis;
 use serde::{Deserialize, Serialize};
 
+use self::stream::{FIRST_SEGMENT_BYTES, SEGMENT_BYTES};
 use super::worker::Offer;
 
 pub mod frames;
@@ -61,7 +62,17 @@ pub struct Poll {
     pub number: u64,
     /// The owner may hold it until there is something to send.
     pub may_wait: bool,
+    /// The longest segment that its link is known to carry in time, either way.
+    pub max_bytes: Option<usize>,
     pub segment: Segment,
+}
+
+impl Poll {
+    /// The longest segment of the response, in bytes.
+    pub(crate) fn segment_bytes(&self) -> usize {
+        let wanted = self.max_bytes.unwrap_or(SEGMENT_BYTES);
+        wanted.clamp(FIRST_SEGMENT_BYTES, SEGMENT_BYTES)
+    }
 }
 
 /// A part of the sender's stream, and how much it has of the other one.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
@@ -60,7 +61,7 @@ impl FutureSet {
         self.woken.wake_caller();
     }
 
-    /// Polls them until none is left.
+    /// Polls them until none is left. One that panics is dropped, and the others go on.
     pub(crate) async fn run(&self) {
         let (mut running, mut count) = (BTreeMap::new(), 0);
         poll_fn(|context| {
@@ -73,12 +74,11 @@ impl FutureSet {
                 woken.insert(count);
             }
             for number in woken {
-                if let Some((future, waker)) = running.get_mut(&number)
-                    && future
-                        .as_mut()
-                        .poll(&mut Context::from_waker(waker))
-                        .is_ready()
-                {
+                let Some((future, waker)) = running.get_mut(&number) else {
+                    continue;
+                };
+                let poll = || future.as_mut().poll(&mut Context::from_waker(waker));
+                if !matches!(catch_unwind(AssertUnwindSafe(poll)), Ok(Poll::Pending)) {
                     running.remove(&number);
                 }
             }

@@ -11,7 +11,7 @@ use oncue_core::time::Millis;
 
 use super::Worker;
 use crate::contract::exchange::frames::{Down, Order, Up};
-use crate::contract::exchange::stream::{SEGMENT_BYTES, Violation};
+use crate::contract::exchange::stream::{FIRST_SEGMENT_BYTES, SEGMENT_BYTES, Violation};
 use crate::contract::exchange::{Poll, Request, Response, Segment, longest_hold};
 use crate::contract::link::LinkError;
 use crate::contract::task::TaskId;
@@ -20,8 +20,11 @@ use crate::tasks::shadow::{Shadow, Uplink};
 /// Requests that are open at a time: one that the owner holds, and one that relieves it.
 const MAX_OPEN: usize = 2;
 
-/// A request above so many bytes is not held, and awaited: the next one would repeat its bytes.
+/// Bytes above which a request is [large](is_large).
 const LARGE_BYTES: usize = 64 << 10;
+
+/// By this factor at most a segment is longer than the last.
+const MAX_GROWTH: usize = 4;
 
 /// After work has come, so many milliseconds are left for its result to go with the next request.
 const LINGER: Millis = 2;
@@ -38,8 +41,15 @@ type Outcome = Result<Response, LinkError>;
 struct Open<'a> {
     number: u64,
     sent: Millis,
-    is_large: bool,
+    /// The longest segment either way, and the length of its own.
+    max_bytes: usize,
+    bytes: usize,
     response: Pin<Box<dyn Future<Output = Outcome> + Send + 'a>>,
+}
+
+/// Such a request is not held, and awaited: the next one would repeat its bytes.
+fn is_large(bytes: usize, max_bytes: usize) -> bool {
+    bytes > LARGE_BYTES || bytes == max_bytes
 }
 
 /// Times are by `Clock::ran`. Dropping it stops its tasks.
@@ -55,6 +65,8 @@ pub(super) struct Term<'a> {
     poll_at: Option<Millis>,
     /// Failed requests in a row.
     failures: u32,
+    /// The longest segment. One that takes longer than a request may would never arrive.
+    max_bytes: usize,
     waiting: BTreeSet<TaskId>,
     waiting_at: Millis,
 }
@@ -74,6 +86,7 @@ impl<'a> Term<'a> {
             number: 0,
             poll_at: Some(0),
             failures: 0,
+            max_bytes: FIRST_SEGMENT_BYTES,
             waiting: BTreeSet::new(),
             waiting_at: 0,
         }
@@ -109,7 +122,8 @@ impl<'a> Term<'a> {
     }
 
     fn next_request(&self) -> Millis {
-        if self.open.len() >= MAX_OPEN || self.open.iter().any(|request| request.is_large) {
+        let is_awaited = |request: &Open<'_>| is_large(request.bytes, request.max_bytes);
+        if self.open.len() >= MAX_OPEN || self.open.iter().any(is_awaited) {
             return Millis::MAX;
         }
         let send_at = self
@@ -134,19 +148,21 @@ impl<'a> Term<'a> {
                 self.uplink.send(&Up::Waiting(waiting), false);
             }
         }
+        let max_bytes = self.max_bytes;
         let segment = {
             let mut outbox = self.uplink.state.lock();
-            outbox.send_at = (outbox.stream.backlog() > SEGMENT_BYTES).then_some(now);
-            outbox.stream.segment()
+            outbox.send_at = (outbox.stream.backlog() > max_bytes).then_some(now);
+            outbox.stream.segment_of(max_bytes)
         };
         (self.number, self.poll_at) = (self.number + 1, None);
-        let (number, is_large) = (self.number, segment.bytes.len() > LARGE_BYTES);
+        let (number, bytes) = (self.number, segment.bytes.len());
         // After a failure the lease is short, and only an answer renews it.
-        let may_wait = !is_large && self.failures == 0;
+        let may_wait = !is_large(bytes, max_bytes) && self.failures == 0;
         let request = Request::Poll(Poll {
             seat: self.seat,
             number,
             may_wait,
+            max_bytes: Some(max_bytes),
             segment,
         });
         let response = Box::pin(
@@ -156,7 +172,8 @@ impl<'a> Term<'a> {
         self.open.push(Open {
             number,
             sent: now,
-            is_large,
+            max_bytes,
+            bytes,
             response,
         });
     }
@@ -164,6 +181,7 @@ impl<'a> Term<'a> {
     /// A request has ended. An error ends the term.
     fn done(&mut self, request: &Open<'_>, outcome: Outcome) -> Result<(), String> {
         let is_latest = request.number == self.number;
+        self.resize_segments(request, &outcome);
         let pause = match outcome {
             // Tasks may have stopped for the lapse, so it is final.
             _ if self.uplink.has_lapsed() => return Ok(()),
@@ -172,7 +190,7 @@ impl<'a> Term<'a> {
                 self.failures = 0;
                 self.receive(&segment)
                     .map_err(|why| format!("the host is at fault: {why}"))?;
-                if (1..SEGMENT_BYTES).contains(&segment.bytes.len()) {
+                if (1..request.max_bytes).contains(&segment.bytes.len()) {
                     LINGER
                 } else {
                     0
@@ -196,6 +214,22 @@ impl<'a> Term<'a> {
             self.poll_at = Some(self.uplink.clock.ran() + pause);
         }
         Ok(())
+    }
+
+    /// Segments grow while they would cross in half of a request's time; after a failure anew.
+    fn resize_segments(&mut self, request: &Open<'_>, outcome: &Outcome) {
+        let Ok(Response::Segment(segment)) = outcome else {
+            self.max_bytes = FIRST_SEGMENT_BYTES;
+            return;
+        };
+        let carried = request.bytes.max(segment.bytes.len());
+        // A few bytes may pass at once where many are throttled.
+        if carried * MAX_GROWTH >= self.max_bytes {
+            let took = self.uplink.clock.ran().saturating_sub(request.sent).max(1);
+            let possible = (carried as u64).saturating_mul(longest_hold(self.timeout)) / took;
+            let most = SEGMENT_BYTES.min(MAX_GROWTH * self.max_bytes);
+            self.max_bytes = (possible as usize).clamp(self.max_bytes, most);
+        }
     }
 
     fn receive(&mut self, segment: &Segment) -> Result<(), Violation> {

@@ -99,6 +99,7 @@ async fn a_waiting_exchange_is_held_to_its_token_as_that_changes() {
                 seat,
                 number,
                 may_wait: true,
+                max_bytes: None,
                 segment,
             }),
         )

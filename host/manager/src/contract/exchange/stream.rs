@@ -13,6 +13,9 @@ use super::{MAX_EXCHANGE_BYTES, Segment};
 /// Bytes of a stream in one exchange.
 pub(crate) const SEGMENT_BYTES: usize = MAX_EXCHANGE_BYTES / 2;
 
+/// The same until a link has shown that it carries more in time.
+pub(crate) const FIRST_SEGMENT_BYTES: usize = 64 << 10;
+
 /// Levels of nesting in a frame.
 const MAX_DEPTH: usize = 32;
 
@@ -55,7 +58,11 @@ impl Stream {
     /// What to send next.
     #[must_use]
     pub fn segment(&self) -> Segment {
-        let length = self.backlog().min(SEGMENT_BYTES);
+        self.segment_of(SEGMENT_BYTES)
+    }
+
+    pub(crate) fn segment_of(&self, max_bytes: usize) -> Segment {
+        let length = self.backlog().min(max_bytes);
         Segment {
             bytes: Bytes::copy_from_slice(&self.outgoing[..length]),
             ..self.receipt()

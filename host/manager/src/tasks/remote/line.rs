@@ -10,6 +10,7 @@ use oncue_core::time::Millis;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::listening::Listening;
 use super::mailbox::Mailbox;
 use crate::contract::clock::Clock;
 use crate::contract::exchange::frames::{Down, FRAME_OVERHEAD, Step, Up, WINDOW_BYTES};
@@ -30,12 +31,15 @@ pub(super) enum Loss {
     Survived,
 }
 
-/// One seat's streams.
+/// One seat's streams. Times are by [`Self::now`].
 pub(crate) struct Line {
     pub(crate) name: WorkerName,
     timeout: Millis,
     clock: Arc<dyn Clock>,
+    listening: Listening,
     state: Mutex<State>,
+    /// Held by whoever waits for room, so that tasks get it in turn.
+    turn: tokio::sync::Mutex<()>,
     /// Bytes were written or acknowledged, a request came, or the line closed.
     traffic: Notify,
     /// The offer has changed, the last task has ended, or the line closed.
@@ -53,6 +57,8 @@ struct State {
     /// The highest number of a request, and when it came.
     number: u64,
     heard: Millis,
+    /// When a segment was last too short for what there was to send, either way.
+    congested: Option<Millis>,
     tasks: BTreeMap<TaskId, Arc<Mailbox>>,
     waiting: BTreeSet<TaskId>,
     /// The longest frame that any of its tasks could need, in bytes.
@@ -64,12 +70,15 @@ impl Line {
         Self {
             name,
             timeout,
+            listening: Listening::new(Arc::clone(&clock), longest_hold(timeout)),
+            turn: tokio::sync::Mutex::default(),
             state: Mutex::new(State {
                 stream: Stream::default(),
                 seat: None,
                 is_leaving: false,
                 number: 0,
-                heard: clock.ran(),
+                heard: 0,
+                congested: None,
                 tasks: BTreeMap::new(),
                 waiting: BTreeSet::new(),
                 max_frame: MAX_EXCHANGE_BYTES as u64,
@@ -112,6 +121,7 @@ impl Line {
             let Some(left) = self.time_left(shared.phase() != Phase::Running) else {
                 return;
             };
+            let left = left.min(longest_hold(self.timeout));
             tokio::select! {
                 biased;
                 () = changed => {}
@@ -132,10 +142,13 @@ impl Line {
         let Some(seat) = state.seat.clone().filter(|_| poll.number > state.number) else {
             return;
         };
-        (state.number, state.heard) = (poll.number, self.clock.ran());
+        (state.number, state.heard) = (poll.number, self.now());
         seat.count_exchange();
         let taken = state.stream.accept(&poll.segment);
         let taken = taken.and_then(|()| self.dispatch(&mut state, &seat, rights));
+        if poll.segment.bytes.len().max(state.stream.backlog()) >= poll.segment_bytes() {
+            state.congested = Some(state.heard);
+        }
         drop(state);
         if let Err(violation) = taken {
             self.expel(&violation);
@@ -187,7 +200,7 @@ impl Line {
         match self.closed.get() {
             Some(why) => Response::NoSeat(why.clone()),
             None if state.number > poll.number => Response::Segment(state.stream.receipt()),
-            None => Response::Segment(state.stream.segment()),
+            None => Response::Segment(state.stream.segment_of(poll.segment_bytes())),
         }
     }
 
@@ -202,22 +215,28 @@ impl Line {
     /// Resolves when the worker has taken most of what was sent.
     pub(super) async fn room(&self) {
         let has_room = || (self.state.lock().stream.backlog() as u64 <= WINDOW_BYTES).then_some(());
-        let patience = Duration::from_millis(self.grace());
-        loop {
-            let before = self.state.lock().stream.acknowledged();
-            if self
-                .clock
-                .timeout(patience, until(&self.traffic, has_room))
-                .await
-                .is_some()
-            {
-                return;
-            }
-            let after = self.state.lock().stream.acknowledged();
-            if after == before {
+        let patience = Duration::from_millis(self.timeout);
+        let _turn = self.turn.lock().await;
+        let acknowledged = || self.state.lock().stream.acknowledged();
+        let (mut before, mut since) = (acknowledged(), self.now());
+        let room = || self.clock.timeout(patience, until(&self.traffic, has_room));
+        while room().await.is_none() {
+            if acknowledged() != before {
+                (before, since) = (acknowledged(), self.now());
+            } else if self.now() - since >= self.grace() {
                 self.expel(&Violation("it does not take what it is sent"));
             }
         }
+    }
+
+    /// See [`Listening`].
+    pub(super) fn now(&self) -> Millis {
+        self.listening.now()
+    }
+
+    /// When bytes last had to wait for the link.
+    pub(super) fn congested(&self) -> Option<Millis> {
+        self.state.lock().congested
     }
 
     /// How much later than expected something may come: the link may stall once each way.
@@ -226,10 +245,11 @@ impl Line {
     }
 
     /// Counts a repeated join as a sign of life. False if it comes too late.
-    pub(crate) fn renew(&self) -> bool {
+    pub(crate) fn renew(&self, rights: &WorkerRights) -> bool {
         let mut state = self.state.lock();
-        if !self.is_closed() {
-            state.heard = self.clock.ran();
+        if let Some(seat) = &state.seat {
+            seat.set_rights(rights);
+            state.heard = self.now();
         }
         !self.is_closed()
     }
@@ -241,7 +261,7 @@ impl Line {
         let left = state
             .heard
             .saturating_add(self.timeout)
-            .saturating_sub(self.clock.ran());
+            .saturating_sub(self.now());
         if state.tasks.is_empty() && (state.is_leaving || is_stopping || self.is_closed()) {
             let why = if is_stopping {
                 "the host is stopping"

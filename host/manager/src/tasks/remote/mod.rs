@@ -4,12 +4,14 @@
 //! | Module | What |
 //! |---|---|
 //! | `line` | one worker's streams |
+//! | `listening` | the time by which it is judged |
 //! | `mailbox` | what has come for one task |
 //! | `window` | the handler: messages and ids that are sent ahead |
 //! | `play` | a call's steps, made on the session |
 //! | `loss` | what becomes of the messages of a lost worker |
 
 use std::future::pending;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -24,9 +26,10 @@ use self::window::Ahead;
 use super::{TaskSession, drain, trigger_style};
 use crate::contract::exchange::frames::{Down, Order, Start, Step};
 use crate::contract::exchange::stream::Violation;
-use crate::contract::task::TaskCost;
+use crate::contract::task::{TaskCost, TaskId};
 
 mod line;
+mod listening;
 mod loss;
 mod mailbox;
 mod play;
@@ -47,10 +50,14 @@ struct RemoteTask<'a> {
     has_started: bool,
     /// The number of the call that is played.
     call: u64,
-    /// When that call is overdue, by `Clock::ran`.
+    /// When that call is overdue, by [`Line::now`].
     due: Millis,
     /// The worker has asked something during that call, so it got that far.
     has_asked: bool,
+    /// An answer has ended that call, for a reason of the owner's.
+    was_cancelled: bool,
+    /// Why the worker could not make the last call, if the cause lies with it or its link.
+    inability: Option<String>,
     /// For each HTTP request of the guest, how many recorded calls came before it.
     request_places: Vec<usize>,
     ahead: Ahead,
@@ -60,8 +67,21 @@ struct RemoteTask<'a> {
 /// The id that a worker has told its guest for the next put. Set up for remote tasks only.
 pub(super) type PromisedId = OnceLock<Box<parking_lot::Mutex<Option<MessageId>>>>;
 
+/// Takes a task off its line, also after a panic.
+struct OnLine<'a>(&'a Line, TaskId);
+
+impl Drop for OnLine<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.0.send(&Down::Task(self.1, Order::End));
+        }
+        self.0.forget(self.1);
+    }
+}
+
 /// Runs a task to its end and finishes its session.
 async fn run(session: Arc<TaskSession>, line: Arc<Line>, mailbox: Arc<Mailbox>) {
+    let _on_line = OnLine(&line, session.spec.id);
     session.promised_id.get_or_init(Box::default);
     let broken_off = Notify::new();
     let mut task = RemoteTask {
@@ -73,6 +93,8 @@ async fn run(session: Arc<TaskSession>, line: Arc<Line>, mailbox: Arc<Mailbox>) 
         call: 0,
         due: 0,
         has_asked: false,
+        was_cancelled: false,
+        inability: None,
         request_places: Vec::new(),
         ahead: Ahead::default(),
         cost: TaskCost::default(),
@@ -88,7 +110,6 @@ async fn run(session: Arc<TaskSession>, line: Arc<Line>, mailbox: Arc<Mailbox>) 
         task.send(Order::End);
     }
     session.finish(task.cost);
-    line.forget(session.spec.id);
 }
 
 impl RemoteTask<'_> {
@@ -139,6 +160,12 @@ impl RemoteTask<'_> {
         if !self.has_started {
             return;
         }
+        // As after any start that fails, the next task goes to another machine.
+        if let Some(why) = &self.inability
+            && session.served.load(Ordering::Relaxed) == 0
+        {
+            self.fail(Outcome::StartFailed, why);
+        }
         self.send(Order::End);
         self.expect_within(spec.attributes.deadline);
         loop {
@@ -153,15 +180,28 @@ impl RemoteTask<'_> {
     }
 
     fn expect_within(&mut self, time: Millis) {
-        self.due = (self.session.shared.clock.ran() + time).saturating_add(self.line.grace());
+        self.due = (self.line.now() + time).saturating_add(self.line.grace());
+    }
+
+    /// How long the next step may yet take. The message or the result may be queued on a slow link,
+    /// which excuses a worker for up to `task-deadline`.
+    fn patience(&self) -> Duration {
+        let limits = &self.session.spec.attributes;
+        let after = |congested| congested + limits.deadline + self.line.grace();
+        let excused = self.line.congested().map_or(0, after);
+        let due = excused.clamp(self.due, self.due.saturating_add(limits.task_deadline));
+        Duration::from_millis(due.saturating_sub(self.line.now()))
     }
 
     async fn next_step(&self) -> (u64, Step) {
         let clock = &self.session.shared.clock;
-        let left = Duration::from_millis(self.due.saturating_sub(clock.ran()));
-        match clock.timeout(left, self.mailbox.next()).await {
-            Some(step) => step,
-            None => self.expel("it did not end a call at its deadline").await,
+        loop {
+            if let Some(step) = clock.timeout(self.patience(), self.mailbox.next()).await {
+                return step;
+            }
+            if self.patience().is_zero() {
+                return self.expel("it did not end a call at its deadline").await;
+            }
         }
     }
 

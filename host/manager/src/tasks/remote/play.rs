@@ -25,6 +25,7 @@ impl RemoteTask<'_> {
         self.expect_within(self.session.spec.attributes.deadline);
         self.request_places.clear();
         self.ahead.call_puts = 0;
+        (self.was_cancelled, self.inability) = (false, None);
         loop {
             let (call, step) = self.next_step().await;
             match step {
@@ -53,7 +54,11 @@ impl RemoteTask<'_> {
                 }
                 Step::Observed(observed) => self.note(*observed),
                 Step::Report(report, micros) => {
-                    return Some((self.bounded(report), micros.min(MAX_TASK_DEADLINE * 1000)));
+                    let report = self.bounded(report);
+                    if let (CallEnd::HostFailed(why), false) = (&report.end, self.was_cancelled) {
+                        self.inability = Some(why.clone());
+                    }
+                    return Some((report, micros.min(MAX_TASK_DEADLINE * 1000)));
                 }
             }
         }
@@ -66,6 +71,10 @@ impl RemoteTask<'_> {
             self.ahead.cut();
         }
         let result = self.perform(operation).await;
+        self.was_cancelled |= matches!(
+            result,
+            Err(PortError::Cancelled(_) | PortError::Conflict(_) | PortError::Stopping)
+        );
         self.line.room().await;
         let ids = self.draw_ids(self.ahead.recent_puts * GROWTH);
         self.send(Order::Answer(Answer {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oncue_core::canary::canary;
-use oncue_core::message::MessageId;
+use oncue_core::message::{Message, MessageId};
 use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_core::rollout::Side;
 
@@ -155,6 +155,15 @@ fn not_made(why: String) -> CallReport {
     }
 }
 
+/// Bytes of all in a message that may be long.
+fn parcel_bytes(message: &Message) -> u64 {
+    let record = message.dead_letter.as_ref().map_or(0, |record| {
+        let texts = record.backtrace.iter().chain(&record.log_tail);
+        record.detail.len() + texts.map(String::len).sum::<usize>()
+    });
+    message.header.size + property_bytes(&message.header.properties) + record as u64
+}
+
 impl RemoteTask<'_> {
     /// During a rollout each call depends on how the last one ended.
     fn max_window(&self) -> usize {
@@ -174,7 +183,7 @@ impl RemoteTask<'_> {
     fn note_call(&mut self, message: &Delivered, report: &CallReport, micros: u64) {
         let ahead = &mut self.ahead;
         ahead.careful_calls = ahead.careful_calls.saturating_sub(1);
-        (ahead.last_bytes, ahead.last_micros) = (message.message.header.size, micros);
+        (ahead.last_bytes, ahead.last_micros) = (parcel_bytes(&message.message), micros);
         ahead.played += 1;
         ahead.played_micros += micros;
         if report.end != CallEnd::Ok {
@@ -188,12 +197,13 @@ impl RemoteTask<'_> {
     async fn send_window(&mut self, first: &Delivered) -> Result<(), PortError> {
         self.start();
         self.ahead.void();
+        self.line.room().await;
         let mut messages = VecDeque::from([self.pack(first).await?]);
-        let mut bytes = first.message.header.size;
+        let mut bytes = parcel_bytes(&first.message);
         let is_suspect = |one: &Delivered| one.message.attempts.interrupted_count > 0;
         for next in self.messages_after(first) {
             let header = &next.message.header;
-            bytes += header.size + property_bytes(&header.properties);
+            bytes += parcel_bytes(&next.message);
             let fits = bytes <= WINDOW_BYTES && header.size <= PIECE_BYTES;
             if !fits || is_suspect(first) || is_suspect(&next) {
                 break;
@@ -237,15 +247,14 @@ impl RemoteTask<'_> {
     pub(super) async fn pack(&self, delivered: &Delivered) -> Result<Parcel, PortError> {
         let (session, message) = (self.session, &delivered.message);
         let size = message.body.len();
-        self.line.room().await;
         let mut body = None;
         if size <= PIECE_BYTES {
             body = Some(session.read_body(delivered, 0, size)?);
         } else {
             for offset in (0..size).step_by(PIECE_BYTES as usize) {
+                self.line.room().await;
                 let bytes = session.read_body(delivered, offset, PIECE_BYTES)?;
                 self.send(Order::Piece { offset, bytes });
-                self.line.room().await;
             }
         }
         Ok(Parcel {

@@ -8,7 +8,8 @@ use oncue_manager::contract::port::GetOptions;
 use oncue_manager::contract::worker::WorkerRights;
 use oncue_manager::worker::Standing;
 
-use super::world::{Call, REMOTE, TIMEOUT, World, echo};
+use super::world::{Call, FIRST_TASK, REMOTE, TIMEOUT, World, echo};
+use crate::values::plain;
 
 /// Logs the end of a call, also one that is dropped.
 struct Running(Call);
@@ -233,4 +234,104 @@ fn a_start_that_fails_on_the_worker_says_why_and_charges_nothing() {
     assert_eq!(record.outcome, Some(Outcome::StartFailed));
     assert_eq!(record.detail.as_deref(), Some("on worker \"a\": no secret"));
     assert_eq!(world.rig.attempts("in"), (0, 0));
+}
+
+#[test]
+fn a_large_body_crosses_a_link_that_takes_longer_than_timeout_and_deadline() {
+    let mut world = World::new(echo);
+    world.serve(&[("deadline", "100ms")], &[]);
+    world.worker("a").1.lock().bytes_per_milli = Some(1_000);
+    let bodies = ["x".repeat(1_500_000)];
+    world.rig.put_all(vec![plain("in", &bodies[0])]).unwrap();
+    assert!(world.finish() == bodies && world.log() == bodies);
+}
+
+#[test]
+fn a_large_body_does_not_hold_up_the_other_tasks_of_its_worker() {
+    let mut world = World::new(|call| async move {
+        call.log(call.body.len());
+        CallEnd::Ok
+    });
+    world
+        .rig
+        .plugin("p", REMOTE, &[("in", &[]), ("quick", &[])]);
+    world.worker("a").1.lock().bytes_per_milli = Some(40_000);
+    let large = plain("in", &"x".repeat(12_000_000));
+    world.rig.put_all(vec![large]).unwrap();
+    world.pass(20);
+    world.rig.put_all(vec![plain("quick", "x")]).unwrap();
+    world.finish();
+    assert_eq!(world.log(), ["1", "12000000"]);
+}
+
+#[test]
+fn an_owner_that_stood_still_suspects_no_message() {
+    let mut world = World::new(hangs_on_a);
+    world.serve(&[("deadline", "1s")], &[]);
+    world.worker("a");
+    world.put_numbers(1);
+    world.pass(50);
+    world.rig.clock.advance(10 * TIMEOUT);
+    world.until(|world| world.log().len() == 3);
+    assert_eq!(world.rig.attempts("in"), (0, 0));
+}
+
+#[test]
+fn a_worker_that_cannot_make_its_calls_is_passed_over() {
+    let mut world = World::new(|call| async move {
+        match call.machine {
+            "a" => CallEnd::HostFailed("no memory for an instance".to_owned()),
+            _ => echo(call).await,
+        }
+    });
+    world.serve(&[], &[]);
+    world.worker("a");
+    world.worker("b");
+    world.pass(10);
+    assert_eq!(world.put_numbers(2), world.finish());
+}
+
+#[test]
+fn a_panic_of_the_owner_in_one_task_ends_only_that() {
+    let mut world = World::new(|call| async move {
+        if call.task.spec().id == FIRST_TASK {
+            drop(call.task.state_get_async("", "panic").await);
+            return CallEnd::Ok;
+        }
+        echo(call).await
+    });
+    world.serve(&[], &[]);
+    let (worker, _) = world.worker("a");
+    assert_eq!(world.put_numbers(1), world.finish());
+    worker.leave();
+    world.pass(10);
+    assert!(matches!(*worker.standing().borrow(), Standing::Left));
+}
+
+#[test]
+fn a_call_that_had_only_the_rest_of_the_task_deadline_is_not_charged() {
+    for runs_on in ["host", "worker"] {
+        let mut world = World::new(|call| async move {
+            call.takes(80).await;
+            if call.body == "1" && call.task.spec().id == FIRST_TASK {
+                let (outcome, detail) = (Outcome::PastDeadline, String::new());
+                return CallEnd::Stopped {
+                    outcome,
+                    detail,
+                    backtrace: None,
+                };
+            }
+            echo(call).await
+        });
+        let process = [
+            ("runs-on", runs_on),
+            ("grants.put", "out"),
+            ("deadline", "100ms"),
+            ("task-deadline", "150ms"),
+        ];
+        let queue = [("backout-threshold", "1")];
+        world.rig.plugin("p", &process, &[("in", &queue)]);
+        world.worker("a");
+        assert_eq!(world.put_numbers(2), world.finish(), "{runs_on}");
+    }
 }

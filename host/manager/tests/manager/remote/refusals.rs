@@ -9,14 +9,10 @@ use oncue_manager::contract::exchange::{
     Join, MAX_EXCHANGE_BYTES, PROTOCOL, Poll, Request, Response, Segment,
 };
 use oncue_manager::contract::link::{decode, encode};
-use oncue_manager::contract::task::TaskId;
 use oncue_manager::contract::worker::WorkerRights;
 
-use super::world::{TIMEOUT, World, echo, offer};
+use super::world::{FIRST_TASK, TIMEOUT, World, echo, offer};
 use crate::values::{at_once, plain, report};
-
-/// Task ids begin at the clock's time in microseconds.
-const FIRST_TASK: TaskId = TaskId(1_000_000_001);
 
 fn send(world: &mut World, identity: &str, request: &Request) -> Result<Response, ApiError> {
     let bytes = encode(request).expect("a request");
@@ -51,6 +47,7 @@ fn poll(seat: u64, number: u64, segment: Segment) -> Request {
         seat,
         number,
         may_wait: false,
+        max_bytes: None,
         segment,
     })
 }
@@ -174,4 +171,23 @@ fn a_request_of_another_protocol_or_too_large_is_refused() {
             Code::InvalidWorker
         );
     }
+}
+
+#[test]
+fn a_worker_cannot_keep_its_rights_by_repeating_its_join() {
+    let mut world = World::new(echo);
+    world.serve(&[], &[]);
+    seat(&mut world, "a");
+    let narrowed = WorkerRights {
+        queues: Vec::new(),
+        ..WorkerRights::all("a")
+    };
+    let again = encode(&join("a", PROTOCOL)).unwrap();
+    at_once(world.rig.handle.exchange(narrowed, again)).unwrap();
+    world.settle();
+    world.put_numbers(1);
+    world.settle();
+    let owner = world.rig.handle.clone();
+    let view = world.rig.ask(owner.workers()).unwrap();
+    assert_eq!(view.workers[1].running, 0);
 }

@@ -15,8 +15,10 @@ use oncue_core::rollout::Side;
 use oncue_core::time::Timestamp;
 use oncue_manager::contract::exchange::Entrance;
 use oncue_manager::contract::link::{LinkError, Reply};
+use oncue_manager::contract::port::PortError;
+use oncue_manager::contract::probe::{Probe, SessionCall};
 use oncue_manager::contract::random::Random;
-use oncue_manager::contract::task::{CallReport, Delivered, TaskCost};
+use oncue_manager::contract::task::{CallReport, Delivered, TaskCost, TaskId};
 use oncue_manager::contract::worker::{Offer, WorkerRights};
 use oncue_manager::tasks::{Handler, TaskSession, drain, trigger_style};
 use oncue_manager::worker::{OwnerLink, Worker};
@@ -29,6 +31,9 @@ use crate::values::{Pairs, plain, report, text};
 
 /// The worker timeout.
 pub(super) const TIMEOUT: u64 = 500;
+
+/// Task ids begin at the clock's time in microseconds.
+pub(super) const FIRST_TASK: TaskId = TaskId(1_000_000_001);
 
 pub(super) const REMOTE: Pairs<'_> = &[("runs-on", "worker"), ("grants.put", "out")];
 
@@ -130,10 +135,12 @@ pub(super) struct Wire {
     pub(super) is_cut: bool,
     /// Loses one in so many requests and as many responses.
     pub(super) loses_one_in: Option<usize>,
+    /// How much it carries each way, if that is limited.
+    pub(super) bytes_per_milli: Option<usize>,
     pub(super) requests: Vec<Bytes>,
 }
 
-struct Link(Arc<Mutex<Wire>>);
+struct Link(Arc<Mutex<Wire>>, Arc<ManualClock>);
 
 impl OwnerLink for Link {
     fn exchange(&self, request: Bytes) -> Reply<'_> {
@@ -149,11 +156,15 @@ impl OwnerLink for Link {
                 _ => Ok(()),
             }
         };
+        let speed = wire.bytes_per_milli.unwrap_or(usize::MAX);
+        let carry = move |bytes: usize| self.1.sleep(Duration::from_millis((bytes / speed) as u64));
         Box::pin(async move {
+            carry(request.len()).await;
             cross(fate == Some(3)).await?;
             let response = owner
                 .exchange_by(Some(Arc::new(Sesame)), rights, request)
                 .await;
+            carry(response.as_ref().map_or(0, Bytes::len)).await;
             cross(fate == Some(1)).await?;
             response.map_err(|error| LinkError::Refused {
                 code: error.code.as_str().to_owned(),
@@ -181,9 +192,20 @@ pub(super) struct World {
     futures: Vec<(&'static str, Arc<Woken>, Boxed<()>)>,
 }
 
+/// A bug of the owner's: it panics when the state key `panic` is read.
+struct Bug;
+
+impl Probe for Bug {
+    fn before(&self, call: SessionCall<'_>) -> Result<(), PortError> {
+        assert_ne!(call, SessionCall::StateRead("panic"));
+        Ok(())
+    }
+}
+
 fn config() -> ManagerConfig {
     ManagerConfig {
         worker_timeout: TIMEOUT,
+        probe: Some(Arc::new(Bug)),
         ..ManagerConfig::default()
     }
 }
@@ -243,11 +265,12 @@ impl World {
             rights: WorkerRights::all("tester"),
             is_cut: false,
             loses_one_in: None,
+            bytes_per_milli: None,
             requests: Vec::new(),
         }));
         let (host, link) = (
             Arc::new(ScriptedHost::default()),
-            Arc::new(Link(wire.clone())),
+            Arc::new(Link(wire.clone(), self.rig.clock.clone())),
         );
         let offer = offer(machine.split('/').next().unwrap_or(machine));
         let random = Random::new(Some(self.hosts.len() as u64));

@@ -98,6 +98,7 @@ impl Worker<'_> {
             seat,
             number,
             may_wait,
+            max_bytes: None,
             segment,
         });
         match self.send(&json!(poll)).await? {
