@@ -109,7 +109,7 @@ impl Default for ManagerConfig {
             fuel: 10_000_000_000,
         };
         Self {
-            name: "oncue".to_owned(),
+            name: crate::contract::channel::DEFAULT_NAME.to_owned(),
             build: BuildView::default(),
             capacity: Resources {
                 slots: 1000,

@@ -161,7 +161,12 @@ impl Peer {
         let sent = connection.0.try_send_request(request).await;
         let answer = sent.map_err(|mut error| match error.take_message() {
             Some(_unsent) => self.not_sent(error.into_error()),
-            None => self.unanswered(error.into_error()),
+            None => match error.into_error() {
+                error if error.is_parse() && self.0.url.scheme_str() == Some("http") => {
+                    self.unanswered(format!("{error}; if it speaks TLS, write https://"))
+                }
+                error => self.unanswered(error),
+            },
         })?;
         Ok(answer.map(|body| {
             Body::new(Answer {

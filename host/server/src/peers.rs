@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use axum::http::Method;
 use bytes::Bytes;
+use oncue_core::code::Code;
 use oncue_core::definition::ChannelAttributes;
 use oncue_core::names::ManagerName;
 use oncue_manager::contract::channel::{ChannelLink, ChannelTask, MAX_ANSWER_BYTES};
@@ -176,7 +177,7 @@ impl Drop for StoreOnDrop<'_> {
 impl ChannelLink for Peers {
     fn send(&self, to: &ManagerName, attributes: &ChannelAttributes, batch: Bytes) -> Reply<'_> {
         let (to, attributes) = (to.clone(), attributes.clone());
-        Box::pin(async move { transfer(self.reach(&to, &attributes).await?, batch).await })
+        Box::pin(async move { transfer(&to, self.reach(&to, &attributes).await?, batch).await })
     }
 
     fn spawn(&self, task: ChannelTask) {
@@ -184,17 +185,40 @@ impl ChannelLink for Peers {
     }
 }
 
-async fn transfer(reach: Reach, batch: Bytes) -> Result<Bytes, LinkError> {
+async fn transfer(to: &ManagerName, reach: Reach, batch: Bytes) -> Result<Bytes, LinkError> {
     let (token, batch) = (reach.token.as_deref(), &batch);
+    let secret = reach.hosts.attributes.token_secret.as_str();
     let post = |peer: Peer| async move {
-        peer.call(
+        let answer = peer.call(
             Method::POST,
             transfers::PATH,
             token,
             batch.clone(),
             MAX_ANSWER_BYTES,
-        )
-        .await
+        );
+        answer
+            .await
+            .map_err(|error| as_read_here(error, peer.url(), to, secret))
     };
     reach.ask(post).await
+}
+
+/// A refusal speaks of "this host" and "the token", which a reader here takes for their own.
+fn as_read_here(error: LinkError, url: &str, to: &ManagerName, secret: &str) -> LinkError {
+    let LinkError::Refused { code, message } = error else {
+        return error;
+    };
+    let of_token = [Code::NotAuthorized, Code::NotPermitted].map(Code::as_str);
+    let message = match of_token.contains(&code.as_str()) {
+        true if secret.is_empty() => format!(
+            "{url} needs a token; create one there with --transfer, and name its secret with \
+             \"oncue channel alter {to} --token-secret NAME\""
+        ),
+        true => format!(
+            "{url} refuses the token in secret \"{secret}\"; check the URL, or create one there \
+             with --transfer; it says: {message}"
+        ),
+        false => format!("{url} says: {message}"),
+    };
+    LinkError::Refused { code, message }
 }

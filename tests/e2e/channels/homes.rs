@@ -40,6 +40,7 @@ fn a_client_works_at_any_manager_within_its_own_rights() {
         "at \"berlin\", queue \"orders\" is held",
     );
     paris.says("queue list", 0, "at berlin");
+    paris.says("check queue orders", 3, "check it there");
     paris.post("/v1/queues/orders/clear", b"").expect(409);
     paris.get("/queues/orders/messages").expect(409);
     let bad = paris.post("/v1/queues/orders/get?max=0", b"").expect(400);
@@ -77,10 +78,49 @@ fn a_client_works_at_any_manager_within_its_own_rights() {
 }
 
 #[test]
+fn a_consumer_elsewhere_is_told_whose_queue_wants_the_reply() {
+    let (paris, berlin) = pair();
+    for (site, reply_to, told) in [
+        (&berlin, "answers", "answers@berlin"),
+        (&berlin, "private", "private"),
+        (&paris, "answers", "answers"),
+    ] {
+        site.put_with("orders", &[("oncue-reply-to", reply_to)], b"m");
+        assert_eq!(paris.browse("orders")[0]["reply-to"], told);
+        let got = paris.post("/v1/queues/orders/get", b"").expect(200);
+        assert_eq!(got.header("oncue-reply-to").unwrap(), told);
+    }
+}
+
+/// A proxy before the home may resolve dots and escapes, and the channel's token goes along.
+#[test]
+fn a_path_with_a_malformed_id_or_lease_is_not_forwarded() {
+    let (paris, mut berlin) = pair();
+    berlin.kill();
+    for answer in [
+        paris.get(&format!("{MESSAGES}/..%2F..%2Fprivate%2Fmessages")),
+        paris.post("/v1/leases/x%2Fy.orders/ack", b""),
+    ] {
+        assert!((400..500).contains(&answer.status), "{}", answer.status);
+    }
+}
+
+#[test]
 fn a_home_that_disagrees_refuses_or_is_gone_is_named() {
     let (paris, mut berlin) = pair();
     let code = |path, status| paris.post(path, b"m").expect(status).json()["code"].clone();
     assert_eq!(code("/v1/queues/private/messages", 503), "home-unreachable");
+    paris.says(
+        "channel define paris --to https://localhost --token-secret none",
+        0,
+        "",
+    );
+    paris.define("typo", json!({ "home": "berln" }));
+    let (_, found, _) = paris.oncue("doctor");
+    assert!(
+        found.contains("did you mean \"berlin\"") && !found.contains("channel paris"),
+        "{found}"
+    );
     paris.define("orders.new", json!({ "home": "berlin" }));
     assert_eq!(code("/v1/queues/orders.new/messages", 409), "home-disputed");
     berlin.define("orders.new", json!({ "home": "paris" }));

@@ -26,6 +26,12 @@ pub(super) fn run(context: &Context, command: &ChannelCommand) -> Result<(), Fai
         ChannelCommand::Alter(args) => {
             let name = args.definition.channel.as_str();
             let patch = patch(&args.definition, &args.reset)?;
+            // --url, --ca-file and --timeout look like attributes, and are this command's own.
+            if patch.as_object().is_some_and(|patch| patch.is_empty()) {
+                let message = "no attribute is given; write --to URL, ca-file=FILE, timeout=TIME \
+                               or another NAME=VALUE";
+                return Err(Failure::new(Exit::Usage, message));
+            }
             (name, Request::patch(&["channels", name], &patch), "altered")
         }
         ChannelCommand::Delete(args) => {
@@ -71,11 +77,13 @@ fn headline(view: &Value) -> String {
     }
 }
 
-/// A sentence for each channel of the list that is stopped or retrying.
+/// A sentence for each channel of the list that is stopped, retrying or held.
 pub(super) fn troubles(list: &Value) -> impl Iterator<Item = String> {
     let channels = items(at(list, "channels")).iter();
     channels
-        .filter(|view| matches!(at(view, "state").as_str(), Some("stopped" | "retrying")))
+        .filter(|view| {
+            !at(view, "detail").is_null() && (at(view, "state") != "idle" || at(view, "depth") != 0)
+        })
         .map(headline)
 }
 

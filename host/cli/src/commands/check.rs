@@ -200,6 +200,14 @@ fn queue(context: &Context, args: &CheckQueueArgs) -> Verdict {
 }
 
 fn judge(view: &Value, args: &CheckQueueArgs) -> Verdict {
+    if at(view, "reason") == "home-elsewhere" {
+        let (name, why) = (plain(at(view, "name")), plain(at(view, "reason-text")));
+        return Verdict {
+            state: CheckState::Unknown,
+            text: format!("queue {name}: {why}; check it there"),
+            data: Vec::new(),
+        };
+    }
     let whole = |number: Option<u64>| number.map(|number| number as f64);
     let seconds = |millis: Option<u64>| millis.map(|millis| millis as f64 / 1_000.0);
     let depth = at(view, "depth").as_u64().unwrap_or_default();

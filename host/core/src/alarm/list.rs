@@ -98,10 +98,11 @@ alarms! {
         "oncue explain {name} says why; its messages wait, and it goes on by itself";
     /// A move to another home has not got on for a minute.
     MoveStalled = "move-stalled",
-        "ask oncue queue home {name} at the old home; mend what it names, or cancel the move";
-    /// Another queue manager holds a queue whose home is this one.
+        "ask oncue queue home {name} at the old home; mend what it names, or cancel the move; \
+         if it knows of none, end it here with --force";
+    /// Two queue managers hold a queue, or each names the other as its home.
     HomeDisputed = "home-disputed",
-        "choose one home, and run oncue queue move {name} --to HOME --force at the other";
+        "choose one home, and run oncue queue move {name} --to HOME --force at each";
     /// The owner of a shared store cannot reach its database.
     DatabaseUnreachable = "database-unreachable",
         "check the database and the network; hosts go on by themselves when it answers";
@@ -189,7 +190,7 @@ impl Alarm {
             Self::HomeDisputed => 1 << 13,
             Self::NoWorker => 1 << 10,
             Self::ChannelStopped => 1 << 11,
-            Self::ChannelRetrying => 1 << 12,
+            Self::ChannelRetrying => 1 << 14,
         }
     }
 }

@@ -210,7 +210,11 @@ impl Progress {
             }
         };
         let lost = match there < here {
-            true => format!("batches {} to {here} may be lost there, and ", there + 1),
+            true => format!(
+                "batches {} to {here} may be lost there (all since the time that its \"oncue \
+                 channel list\" shows), and ",
+                there + 1
+            ),
             false => String::new(),
         };
         let doubled = match self.doubts_backlog(cause, theirs) {

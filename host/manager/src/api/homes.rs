@@ -1,5 +1,6 @@
 //! Homes for operators and doors, and what other managers ask about them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use oncue_core::code::Code;
@@ -41,6 +42,25 @@ impl Handle {
     #[must_use]
     pub fn way_to(&self, manager: &ManagerName) -> Option<ChannelAttributes> {
         Some(self.shared.channels.get(manager)?.attributes())
+    }
+
+    /// Fact and cure for a manager to which no channel leads.
+    #[must_use]
+    pub fn no_way_to(&self, manager: &ManagerName) -> String {
+        self.shared.no_channel(manager)
+    }
+
+    /// The homes to which no channel leads, each with one of its queues.
+    #[must_use]
+    pub fn homes_without_a_way(&self) -> BTreeMap<ManagerName, QueueName> {
+        let mut homes = BTreeMap::new();
+        self.shared.each_queue_state(|queue| {
+            if let Some(home) = queue.attributes.load().home_elsewhere(&self.shared.name) {
+                homes.insert(home.clone(), queue.name.clone());
+            }
+        });
+        homes.retain(|home, _| self.shared.channels.get(home).is_none());
+        homes
     }
 
     /// What other managers call a queue that a client names here.
@@ -145,6 +165,12 @@ impl Handle {
                         && shared.queue_state(queue).is_some()
                         && shared.check_no_move(queue).is_ok()
                         && shared.home_elsewhere(queue).is_none()
+                });
+                Ok(HomeAnswer::Disputed(queues))
+            }
+            HomeRequest::Given(mut queues) => {
+                queues.retain(|queue| {
+                    rights.queues.has(queue) && shared.home_elsewhere(queue).as_ref() == Some(from)
                 });
                 Ok(HomeAnswer::Disputed(queues))
             }

@@ -186,6 +186,10 @@ impl Handle {
                  shows what came of it",
                 end.kind.as_str()
             ),
+            _ if self.has_homes() => format!(
+                "message {id} is on no queue that you may browse here; it was settled, or is at \
+                 another queue manager"
+            ),
             _ => format!(
                 "message {id} is on no queue that you may browse; it was settled, or was never on \
                  this host"

@@ -167,7 +167,7 @@ impl Handle {
     fn route(&self, queue: &QueueName) -> Result<Route, ApiError> {
         self.check_owner()?;
         self.shared.route(queue).map_err(|error| match error.code {
-            Code::UnknownQueue if !queue.is_remote() => {
+            Code::UnknownQueue if !queue.is_remote() && !self.shared.has_home(queue) => {
                 self.refusal(self.shared.unknown_queue(queue))
             }
             _ => self.refusal(*error),

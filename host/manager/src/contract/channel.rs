@@ -16,6 +16,9 @@ use super::error::ApiError;
 use super::link::Reply;
 use super::status::VisibleQueues;
 
+/// The name of a manager that was given none.
+pub const DEFAULT_NAME: &str = "oncue";
+
 /// Channels of one manager, and managers that it receives from, each.
 pub const MAX_CHANNELS: usize = 1_000;
 

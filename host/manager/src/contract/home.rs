@@ -58,6 +58,8 @@ pub struct MoveView {
 pub enum HomeRequest {
     /// The sender is the home of these queues.
     Claims(#[serde(deserialize_with = "list")] Vec<QueueName>),
+    /// The sender has given these queues to the receiver.
+    Given(#[serde(deserialize_with = "list")] Vec<QueueName>),
     /// Whether a queue could come. Nothing is written.
     Check(QueueName, Needs),
     /// With the move as the sender has it.
@@ -104,7 +106,8 @@ pub struct Moved {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum HomeAnswer {
-    /// Those of the claimed queues that the receiver holds itself.
+    /// Those of the claimed queues that the receiver holds itself, or of the given ones whose home
+    /// it takes the sender for.
     Disputed(Vec<QueueName>),
     /// With the turn for the move.
     Fits(u64),

@@ -153,7 +153,7 @@ impl ManagerState {
 
     fn way_to(&self, home: &ManagerName) -> String {
         let Some(channel) = self.channels.get(home) else {
-            return format!("no channel leads there, see \"oncue channel define {home}\"");
+            return self.no_channel(home);
         };
         let depth = self.queue_state(&channel.queue).map_or(0, |it| it.depth());
         let state = channel.status.lock().word();

@@ -6,6 +6,7 @@ use oncue_core::unit_of_work::StateWrite;
 use oncue_store::{Store, StoreError};
 
 use super::ManagerState;
+use crate::contract::channel::DEFAULT_NAME;
 
 /// No plugin can have this namespace of state.
 const NAMESPACE: &str = "oncue/manager";
@@ -26,10 +27,11 @@ pub(crate) fn settle(store: &dyn Store, setting: &str) -> Result<String, StoreEr
     Ok(kept)
 }
 
-/// What the unit of a batch must write, unless an earlier one has.
+/// What the unit of a batch must write, unless an earlier one has. The default is nobody's choice,
+/// so it is not kept.
 pub(crate) fn keep(shared: &ManagerState) -> Option<StateWrite> {
     let is_kept = matches!(shared.store.state(NAMESPACE, KEY), Ok(Some(_)));
-    (!is_kept).then(|| StateWrite {
+    (!is_kept && shared.name != DEFAULT_NAME).then(|| StateWrite {
         namespace: NAMESPACE.to_owned(),
         key: KEY.to_owned(),
         value: Some(shared.name.clone().into_bytes().into()),

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use arc_swap::Guard;
 use oncue_core::channel::envelope;
 use oncue_core::code::Code;
-use oncue_core::definition::{QueueAttributes, Usage};
+use oncue_core::definition::{QueueAttributes, Usage, nearest};
 use oncue_core::message::Message;
-use oncue_core::names::QueueName;
+use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::unit_of_work::{IdempotencyKey, Put};
 
 use super::{ManagerState, QueueState};
@@ -132,8 +132,8 @@ impl ManagerState {
         let queue = channel.and_then(|channel| self.queue_state(&channel.queue));
         let queue = queue.ok_or_else(|| {
             let text = format!(
-                "queue \"{name}\" cannot be reached: no channel leads to \"{manager}\"; define \
-                 one with \"oncue channel define {manager}\""
+                "queue \"{name}\" cannot be reached: {}",
+                self.no_channel(&manager)
             );
             ApiError::new(Code::UnknownQueue, text)
         })?;
@@ -141,6 +141,18 @@ impl ManagerState {
             to: Some(Box::new(name.clone())),
             ..Route::onto(queue)
         })
+    }
+
+    /// Fact and cure for a manager that has no channel.
+    pub(crate) fn no_channel(&self, to: &ManagerName) -> String {
+        let channels = self.channels.by_name.read();
+        let names = channels.keys().map(ManagerName::as_str);
+        let meant = nearest(to.as_str(), names.chain([self.name.as_str()]));
+        let meant = meant.map(|meant| format!("did you mean \"{meant}\"? else "));
+        format!(
+            "no channel leads to \"{to}\"; {}define one with \"oncue channel define {to}\"",
+            meant.unwrap_or_default()
+        )
     }
 
     /// A name without its manager, if that is this one.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
 use oncue_core::code::Code;
@@ -102,12 +102,8 @@ impl<'a> Forward<'a> {
             .peers
             .as_ref()
             .zip(self.app.handle.way_to(self.home));
-        let (peers, channel) = way.ok_or_else(|| {
-            self.not_done(format!(
-                "no channel leads there; see \"oncue channel define {}\"",
-                self.home
-            ))
-        })?;
+        let (peers, channel) =
+            way.ok_or_else(|| self.not_done(self.app.handle.no_way_to(self.home)))?;
         let reach = peers
             .reach(self.home, &channel)
             .await
@@ -187,6 +183,14 @@ impl<'a> Forward<'a> {
             remove_hop_headers(answer.headers_mut());
             answer.headers_mut().remove(header::SET_COOKIE);
             return Ok(answer);
+        }
+        if status == StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE {
+            let detail = format!(
+                "the request has too many headers to be forwarded to \"{}\"; send properties in \
+                 the one header oncue-properties",
+                self.home
+            );
+            return Err(Problem::new(Code::InvalidMessage, detail));
         }
         let body = to_bytes(answer.into_body(), MAX_PROBLEM_BYTES)
             .await

@@ -11,6 +11,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use oncue_core::code::Code;
+use oncue_core::message::{Header, MessageId};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_manager::api::Repeatable;
 use oncue_manager::contract::status::Explanation;
@@ -41,6 +42,20 @@ pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
     headers.contains_key(VIA)
 }
 
+/// Names a message's reply-to as the client of a forwarded request must: it replies at the manager
+/// that it asked.
+pub(crate) fn name_reply_for(app: &App, request: &HeaderMap, header: &mut Header) {
+    if let Some(queue) = &mut header.reply_to
+        && let Some(Ok(via)) = request.get(VIA).map(HeaderValue::to_str)
+    {
+        let (abroad, asked) = (app.handle.name_abroad(queue), via.split(',').next());
+        let is_there = abroad
+            .manager()
+            .is_some_and(|it| Some(it.as_str()) == asked);
+        *queue = if is_there { abroad.local() } else { abroad };
+    }
+}
+
 enum Way {
     Forward(QueueName, ManagerName),
     /// An operator's work, or a page: done at the home, under the operator's own name.
@@ -56,7 +71,12 @@ fn way_of(app: &App, request: &Request) -> Option<Way> {
         let home = app.handle.home_elsewhere(&queue)?;
         Some(Way::Forward(queue, home))
     };
+    // No free text goes into a path under the channel's token: a proxy may resolve its dots.
+    if let Some(id) = &found.message {
+        id.parse::<MessageId>().ok()?;
+    }
     if found.rule.bears_a_token() && !found.is_page {
+        lease::read(object).ok()?;
         return forward(lease::queue_of(object)?);
     }
     let (_, rest) = path.split_once("/queues/")?;

@@ -103,7 +103,7 @@ async fn get_messages(
         // Only the waiting is refused: a message that is there is handed out.
         request.wait = 0;
     }
-    let leased = tokio::select! {
+    let mut leased = tokio::select! {
         // First, so that messages that are already leased are not dropped for a stop.
         biased;
         leased = handle.get_within(request, max_bytes) => leased?,
@@ -112,6 +112,9 @@ async fn get_messages(
     };
     if leased.is_empty() {
         return waiting.map(|_place| StatusCode::NO_CONTENT.into_response());
+    }
+    for one in &mut leased {
+        crate::homes::name_reply_for(&app, &headers, &mut one.message.header);
     }
     let mut unanswered = Unanswered {
         handle: &handle,

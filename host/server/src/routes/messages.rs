@@ -274,6 +274,7 @@ async fn browse_messages(
     QueuePath(queue): QueuePath,
     Who(identity): Who,
     query: Query,
+    headers: HeaderMap,
 ) -> RouteResult<Json<PageJson>> {
     let mut search = Search {
         text: None,
@@ -307,10 +308,10 @@ async fn browse_messages(
             next: page.next,
         }
     };
-    let messages = page
-        .messages
-        .into_iter()
-        .map(|(browsed, preview)| MessageJson::listed(&queue, &browsed, preview));
+    let messages = page.messages.into_iter().map(|(mut browsed, preview)| {
+        crate::homes::name_reply_for(&app, &headers, &mut browsed.message.header);
+        MessageJson::listed(&queue, &browsed, preview)
+    });
     Ok(Json(PageJson {
         messages: messages.collect(),
         scanned: reads_bodies.then_some(page.scanned),
@@ -344,7 +345,8 @@ async fn show_message(
 ) -> RouteResult<Response> {
     query.nothing()?;
     let (handle, name) = (app.handle.clone(), queue.clone());
-    let browsed = content::off_the_loop(move || handle.message(&name, id)).await??;
+    let mut browsed = content::off_the_loop(move || handle.message(&name, id)).await??;
+    crate::homes::name_reply_for(&app, &headers, &mut browsed.message.header);
     let place = MessageContext {
         queue: &queue,
         state: Some(browsed.state),

@@ -12,6 +12,15 @@ use crate::contract::home::{HomeAnswer, MoveStep};
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::staged::Staged;
 
+/// For an old home that goes on with a move although the queue has another home, as after a restore.
+fn has_left(queue: &QueueName, from: &ManagerName, home: &str) -> String {
+    format!(
+        "its home is \"{home}\" already, where the messages that \"{from}\" has may have been \
+         served; at \"{from}\" run \"oncue queue move {queue} --to {home} --force\", which sends \
+         them again unless you stop the channel first and remove them"
+    )
+}
+
 impl Manager {
     pub(super) fn check_arrival(
         &self,
@@ -84,6 +93,11 @@ impl Manager {
                     ))
                 }
                 MoveStep::Open if row.turn > theirs.turn => HomeAnswer::Done,
+                // A cancel would make two homes.
+                _ if self.queues.get(queue).is_some() && home.as_ref() != Some(&theirs.other) => {
+                    let home = home.map_or(self.shared.name.clone(), |home| home.to_string());
+                    HomeAnswer::Refused(has_left(queue, &theirs.other, &home))
+                }
                 MoveStep::Cancel => HomeAnswer::Taken(row.last),
                 _ => HomeAnswer::Refused("this move is not known; cancel it".to_owned()),
             });
@@ -102,7 +116,8 @@ impl Manager {
             _ if mine.parts != theirs.parts => {
                 return at_once(HomeAnswer::Refused(format!(
                     "{} messages have arrived and {} have left, so one store has gone back in \
-                     time; cancel the move",
+                     time and the difference is lost or doubled; end the move with \"oncue queue \
+                     move {queue} --to HOME --force\" at both",
                     mine.messages, theirs.messages
                 )));
             }

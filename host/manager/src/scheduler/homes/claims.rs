@@ -1,7 +1,9 @@
 //! Two managers that both hold a queue forward nothing, so no request would reveal it. Therefore
 //! each tells the others now and then whose home it is, and raises an alarm where one disagrees.
+//! So it does for queues that it has given away, which a restore of their new home would undo.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::repeat;
 use std::sync::{Arc, Weak};
 
 use oncue_core::alarm::Alarm;
@@ -38,10 +40,20 @@ impl Claims {
     }
 }
 
-async fn compare(shared: Arc<ManagerState>, with: ManagerName, claims: Arc<Vec<QueueName>>) {
+async fn compare(
+    shared: Arc<ManagerState>,
+    with: ManagerName,
+    claims: Arc<Vec<QueueName>>,
+    given: Vec<QueueName>,
+) {
     let mut disputed = Vec::new();
-    for page in claims.chunks(PAGE) {
-        let answer = call(&shared, &with, HomeRequest::Claims(page.to_vec())).await;
+    let (claims, given) = (claims.chunks(PAGE), given.chunks(PAGE));
+    for (page, is_given) in claims.zip(repeat(false)).chain(given.zip(repeat(true))) {
+        let request = match is_given {
+            true => HomeRequest::Given(page.to_vec()),
+            false => HomeRequest::Claims(page.to_vec()),
+        };
+        let answer = call(&shared, &with, request).await;
         // What it said last stands until it is reached.
         let Ok(HomeAnswer::Disputed(queues)) = answer else {
             return;
@@ -63,6 +75,12 @@ impl Manager {
             && self.shared.homes.move_of(&entry.name).is_none()
     }
 
+    /// The home to which a move or an operator's force has given the queue.
+    fn given_to(&self, queue: &QueueName) -> Option<ManagerName> {
+        let has_ended = self.homes.rows.get(queue)?.current.is_none();
+        self.shared.home_elsewhere(queue).filter(|_| has_ended)
+    }
+
     pub(super) fn compare_claims(&mut self, now: Timestamp) {
         let state = &self.homes.claims;
         if state.next.is_none_or(|next| now < next) || state.asking.strong_count() > 0 {
@@ -79,12 +97,19 @@ impl Manager {
         let claims = Arc::new(Vec::from_iter(claimed.map(|entry| entry.name.clone())));
         self.homes.claims.asking = Arc::downgrade(&claims);
         self.homes.claims.next = Some(now.after(PERIOD));
+        let mut given = BTreeMap::<_, Vec<_>>::new();
+        for queue in self.homes.rows.keys() {
+            if let Some(home) = self.given_to(queue) {
+                given.entry(home).or_default().push(queue.clone());
+            }
+        }
         for channel in self.shared.channels.all() {
             if channel.name.as_str() != self.shared.name {
                 let work = compare(
                     Arc::clone(&self.shared),
                     channel.name.clone(),
                     Arc::clone(&claims),
+                    given.remove(&channel.name).unwrap_or_default(),
                 );
                 beside_loop(&self.shared, work);
             }
@@ -101,6 +126,7 @@ impl Manager {
             self.queues
                 .get(queue)
                 .is_some_and(|entry| self.claims(entry))
+                || self.given_to(queue).as_ref() == Some(&by)
         });
         let state = &mut self.homes.claims;
         let before = state.disputed.remove(&by).unwrap_or_default();
@@ -110,11 +136,17 @@ impl Manager {
         }
         for queue in before.iter().chain(&queues) {
             let mut disputes = self.homes.claims.disputed.iter();
-            let text = disputes
-                .find(|(_, queues)| queues.contains(queue))
-                .map(|(by, _)| {
-                    format!("queue \"{queue}\" has its home here, but \"{by}\" holds it too")
-                });
+            let text = disputes.find(|(_, queues)| queues.contains(queue)).map(
+                |(by, _)| match self.given_to(queue) {
+                    None => {
+                        format!("queue \"{queue}\" has its home here, but \"{by}\" holds it too")
+                    }
+                    Some(_) => format!(
+                        "queue \"{queue}\" was given to \"{by}\", which names this manager as its \
+                         home; if \"{by}\" was restored, messages that had moved may be lost"
+                    ),
+                },
+            );
             self.turn_alarm(queue, Alarm::HomeDisputed, text, now);
         }
     }

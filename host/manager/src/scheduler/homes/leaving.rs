@@ -62,7 +62,10 @@ impl Manager {
             Some(it) => {
                 return Err(refused(
                     queue,
-                    format!("its move to \"{}\" must end first", it.other),
+                    format!(
+                        "its move to \"{}\" must end first; if it cannot, use --force at both",
+                        it.other
+                    ),
                 ));
             }
             None => {

@@ -116,8 +116,8 @@ impl Sender<'_> {
             let mut put = self.shared.replacement(message, QueueName::dead_letter())?;
             let to = envelope::open(&mut put.header).map_or(channel.queue.clone(), |it| it.to);
             let detail = format!(
-                "channel \"{}\" was reset ({}), and message {} may have arrived; redrive it if it \
-                 has not",
+                "channel \"{}\" was reset ({}), and message {} may have arrived, under another \
+                 id; look for its content or its effect there before you redrive it",
                 channel.name,
                 stop.cause.as_str(),
                 message.header.id

@@ -29,3 +29,16 @@ fn a_manager_that_is_a_home_keeps_its_name() {
     let again = start_as(&berlin, "forgotten");
     assert_eq!(again.rig.handle.manager_name(), "berlin");
 }
+
+#[test]
+fn a_manager_that_has_sent_without_a_name_can_be_given_one() {
+    let (paris, mut berlin) = pair();
+    let mut nameless = start_as(&paris, "oncue");
+    nameless.order("one", &mut berlin);
+    let mut rome = start_as(&nameless, "rome");
+    rome.order("two", &mut berlin);
+    assert!(rome.channel().detail.unwrap().contains("renamed"));
+    rome.reset(super::ResetChoice::Resend);
+    rome.send_to(&mut berlin);
+    assert_eq!(berlin.rig.bodies("orders"), ["one", "two"]);
+}

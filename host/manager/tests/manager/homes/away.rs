@@ -152,3 +152,13 @@ fn two_homes_raise_an_alarm_until_one_gives_way() {
     net.until(|net| alarms(net) == [false; 2]);
     assert_eq!(net.at[A].bodies("q"), ["m"]);
 }
+
+#[test]
+fn a_put_for_a_home_without_a_channel_names_the_nearest_one() {
+    let mut rig = crate::channels::held("channel-stopped");
+    rig.define("typo", &[("home", "berln")]);
+    refused(
+        rig.put_all(vec![plain("typo", "m")]),
+        "no channel leads to \"berln\"; did you mean \"berlin\"?",
+    );
+}

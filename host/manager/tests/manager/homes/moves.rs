@@ -335,3 +335,47 @@ fn no_move_begins_whose_switch_would_wait_for_a_stopped_channel() {
     net.at[B].ask(handle.stop_channel(to(A).to)).unwrap();
     refused(net.order(A, to(B)), "start the channel \"a\"");
 }
+
+#[test]
+fn a_move_to_a_manager_that_holds_the_queue_is_not_cancelled_into_two_homes() {
+    let mut net = Net::new();
+    net.fill(PART_MESSAGES + 2);
+    net.order(A, to(B)).unwrap();
+    net.order(
+        B,
+        MoveOrder {
+            force: true,
+            ..to(B)
+        },
+    )
+    .unwrap();
+    net.order(A, to(A)).unwrap();
+    net.run(5);
+    refused(net.get(A), "[queue-moving]");
+    assert!(
+        net.home(A)
+            .sentence
+            .contains("oncue queue move q --to b --force")
+    );
+}
+
+#[test]
+fn a_new_home_that_has_forgotten_its_queue_raises_an_alarm_at_the_old_one() {
+    let mut net = Net::new();
+    net.order(A, to(B)).unwrap();
+    net.finish();
+    net.run(12);
+    assert!(net.at[A].alarm("home-disputed").is_none());
+    net.at[B] = Net::new().at.remove(B);
+    net.at[A].advance(300_000);
+    net.until(|net| net.at[A].alarm("home-disputed").is_some());
+    net.order(
+        A,
+        MoveOrder {
+            force: true,
+            ..to(A)
+        },
+    )
+    .unwrap();
+    net.until(|net| net.at[A].alarm("home-disputed").is_none());
+}
