@@ -53,7 +53,10 @@ impl Dialer {
         }
         let name = ServerName::try_from(host.to_owned())?;
         let stream = self.0.connect(name, stream).await.map_err(|error| {
-            format!("{error}; its certificate must name {host}, and ca-file must vouch for it")
+            format!(
+                "{error}; its certificate must be current and name {host}, and ca-file must \
+                 vouch for it"
+            )
         })?;
         speak_http(stream).await
     }

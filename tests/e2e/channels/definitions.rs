@@ -40,7 +40,7 @@ fn a_sender_channel_of_mqsc_carries_messages() {
         berlin.url.rsplit(':').next().unwrap()
     );
     let define = format!(
-        "DEFINE CHANNEL(BERLIN) CHLTYPE(SDR) {address} XMITQ(OUT) TRPTYPE(TCP) +\n\
+        "DEFINE CHANNEL(PARIS.TO.BERLIN) CHLTYPE(SDR) {address} XMITQ(OUT) TRPTYPE(TCP) +\n\
          SHORTRTY(10) SHORTTMR(60) MSGEXIT(' ') REPLACE"
     );
     mqsc(
@@ -50,7 +50,7 @@ fn a_sender_channel_of_mqsc_carries_messages() {
     );
     mqsc(&define, 0, "--token-secret");
     mqsc(
-        "PING CHANNEL(BERLIN)\nSTOP CHL(BERLIN)",
+        "PING CHANNEL(BERLIN)\nSTOP CHL(TO.BERLIN) MODE(FORCE)",
         4,
         "1 commands done",
     );

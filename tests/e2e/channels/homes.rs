@@ -176,3 +176,17 @@ fn a_client_that_puts_notices_no_move_by_command_or_console() {
     berlin.says("queue home orders", 0, "its home is this queue manager");
     berlin.says("audit", 0, "orders@paris");
 }
+
+#[test]
+fn a_brake_away_from_the_home_holds_for_clients_or_says_that_it_does_not() {
+    let (paris, berlin) = pair();
+    berlin.put("orders", b"m");
+    let got = berlin.post("/v1/queues/orders/get", b"").expect(200);
+    paris.says("pause --queue orders", 0, "holds here only");
+    paris.says("trigger off orders", 0, "holds here only");
+    paris.says("queue alter orders put=disabled get=disabled", 0, "");
+    paris.says("put orders m", 4, "[put-disabled]");
+    paris.says("get orders", 4, "[get-disabled]");
+    let lease = got.header("oncue-lease").unwrap();
+    paris.says(&format!("lease ack {lease}"), 0, "acknowledged");
+}

@@ -96,4 +96,9 @@ fn a_message_above_the_body_limit_arrives_past_a_closed_and_a_silent_address() {
     paris.put("orders@berlin", body.as_bytes());
     berlin.wait_for_depth("orders", 1);
     assert!(berlin.bodies("orders") == [body]);
+    paris.says(
+        "channel ping berlin",
+        4,
+        &format!("but {closed} cannot be reached"),
+    );
 }

@@ -218,23 +218,24 @@ fn define(context: &Context, args: &DefineArgs) -> Result<(), Failure> {
     done(context, &view, &sentence)
 }
 
-/// The answer, and a sentence. Fails also if the two ends disagree.
+/// The answer, and a sentence. Fails also if the two ends disagree, or one address fails.
 pub(super) fn ping(context: &Context, name: &str) -> Result<(Value, String), Failure> {
     let view = look(context, name).unwrap_or_default();
     let wait = parse_millis(&plain(at(&view, "attributes.timeout"))).unwrap_or_default();
-    let request = Request::post(&["channels", name, "ping"]).wait(wait);
+    let tries = 1 + items(at(&view, "attributes.url")).len() as u64;
+    let request = Request::post(&["channels", name, "ping"]).wait(wait * tries);
     let answer = context.client.ask(request)?;
     let answered = format!(
         "channel \"{name}\" was answered in {} ms",
         at(&answer, "round-trip")
     );
-    match at(&answer, "mismatch").as_str() {
-        Some(why) => Err(Failure::coded(
-            Code::ChannelFailed,
-            format!("{answered}, but {why}"),
-        )),
-        None => Ok((answer, answered)),
+    let faults = std::iter::once(at(&answer, "mismatch")).chain(items(at(&answer, "failing")));
+    let faults: Vec<_> = faults.filter_map(Value::as_str).collect();
+    if faults.is_empty() {
+        return Ok((answer, answered));
     }
+    let message = format!("{answered}, but {}", faults.join("; and "));
+    Err(Failure::coded(Code::ChannelFailed, message))
 }
 
 fn reset(context: &Context, args: &ResetArgs) -> Result<(), Failure> {

@@ -1,6 +1,8 @@
 //! `trigger`, `pause` and `resume`.
 
 use oncue_terminal::exit::Failure;
+use oncue_terminal::render::values::{at, plain};
+use serde_json::Value;
 
 use super::{Context, done};
 use crate::args::operations::{OnOff, PauseArgs, TriggerArgs};
@@ -18,7 +20,7 @@ pub(super) fn run(context: &Context, args: &TriggerArgs) -> Result<(), Failure> 
     done(
         context,
         &answer,
-        &format!("queue \"{name}\": trigger is {word}"),
+        &format!("queue \"{name}\": trigger is {word}{}", only_here(&answer)),
     )
 }
 
@@ -41,5 +43,20 @@ pub(super) fn pause(context: &Context, args: &PauseArgs, verb: &str) -> Result<(
     } else {
         "is resumed"
     };
-    done(context, &answer, &format!("{what} {state}"))
+    done(
+        context,
+        &answer,
+        &format!("{what} {state}{}", only_here(&answer)),
+    )
+}
+
+/// For a queue whose tasks run at another manager, where nothing has changed.
+fn only_here(queue: &Value) -> String {
+    match at(queue, "reason").as_str() {
+        Some("home-elsewhere") => format!(
+            "; that holds here only, and its tasks run at \"{}\"",
+            plain(at(queue, "attributes.home"))
+        ),
+        _ => String::new(),
+    }
 }

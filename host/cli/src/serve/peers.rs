@@ -23,7 +23,12 @@ pub(super) fn of(config: &Config, io: runtime::Handle) -> Peers {
 /// The present value of a secret.
 pub(crate) fn secret(config: &Config, name: &str) -> Result<String, String> {
     let secrets = Secrets::new(config.optional("secrets-dir").map(PathBuf::from));
-    secrets.find(name).map_err(|why| without_code(&why))
+    let whose = config
+        .optional("store")
+        .map(|_| " (at the store's owner; each host needs it)");
+    secrets
+        .find(name)
+        .map_err(|why| without_code(&why) + whose.unwrap_or_default())
 }
 
 /// The authorities of a channel's `ca-file`; if that is empty, the host's.

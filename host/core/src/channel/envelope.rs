@@ -12,6 +12,7 @@ const GROUP: &str = "oncue-transmit-group";
 /// Milliseconds from the put time.
 const DELAY: &str = "oncue-transmit-delay";
 const KEY: &str = "oncue-transmit-key";
+const STRAY: &str = "oncue-transmit-stray";
 
 /// What an envelope says beside the header.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,6 +22,8 @@ pub struct Envelope {
     pub due: Option<Timestamp>,
     /// The idempotency key, if the target is to know it.
     pub key: Option<String>,
+    /// It stood on its queue already, at a manager that is not the home.
+    pub is_stray: bool,
 }
 
 /// Addresses a put to a queue of another manager.
@@ -51,6 +54,13 @@ pub fn enclose_key(put: &mut Put) {
     put.header.properties.extend(key);
 }
 
+/// Marks a sealed put; see [`Envelope::is_stray`].
+pub fn mark_stray(put: &mut Put) {
+    put.header
+        .properties
+        .push((STRAY.to_owned(), String::new()));
+}
+
 /// Where a message on a transmission queue goes, if it has an envelope.
 #[must_use]
 pub fn target(header: &Header) -> Option<QueueName> {
@@ -69,10 +79,12 @@ pub fn open(header: &mut Header) -> Option<Envelope> {
         to: parts.next()?.1.parse().ok()?,
         due: None,
         key: None,
+        is_stray: false,
     };
     for (name, value) in parts {
         match name.as_str() {
             KEY => envelope.key = Some(value),
+            STRAY => envelope.is_stray = true,
             GROUP => header.group = Some(value),
             DELAY => envelope.due = value.parse().ok().map(|delay| header.put_time.after(delay)),
             _ => {}

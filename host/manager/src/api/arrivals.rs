@@ -16,6 +16,7 @@ use crate::contract::port::PutRequest;
 use crate::contract::put;
 use crate::contract::transfer::{Batch, Carried};
 use crate::queues::ManagerState;
+use crate::queues::homes::moving;
 
 /// Why a message does not reach its target.
 enum Obstacle {
@@ -70,8 +71,9 @@ impl<'a> Arrivals<'a> {
                 continue;
             }
             self.shared.check_no_switch(&carried.to)?;
+            self.check_no_return(&carried.to)?;
             let mut put = self.put_of(carried)?;
-            match self.direct(&mut put) {
+            match self.direct(&mut put, carried.is_stray) {
                 Ok(()) => {}
                 Err(Obstacle::Repeat) => continue,
                 Err(Obstacle::Full(why)) if batch.overflow.contains(&carried.to) => {
@@ -117,8 +119,18 @@ impl<'a> Arrivals<'a> {
         Ok(put)
     }
 
+    /// An old home that was forced to give a queue up sends the rest before this manager knows. It
+    /// must wait, or it would go back and forth until it is dead.
+    fn check_no_return(&self, queue: &QueueName) -> Result<(), ApiError> {
+        let (homes, queue) = (&self.shared.homes, self.shared.localized(queue));
+        match homes.is_used().then(|| homes.move_of(&queue)).flatten() {
+            Some(it) if it.phase.is_arriving() && it.other == *self.from => Err(moving(&queue)),
+            _ => Ok(()),
+        }
+    }
+
     /// Routes a put, if nothing stands in its way.
-    fn direct(&mut self, put: &mut Put) -> Result<(), Obstacle> {
+    fn direct(&mut self, put: &mut Put, is_stray: bool) -> Result<(), Obstacle> {
         let target = &put.queue;
         if !self.rights.queues.has(target) {
             let why = format!(
@@ -132,8 +144,17 @@ impl<'a> Arrivals<'a> {
         if route.remote().is_none() {
             self.check_key(put)?;
         }
-        check_takes(&route, &route.attributes, put.header.size)?;
         let is_relayed = route.remote().is_some();
+        if is_stray
+            && !is_relayed
+            && self.shared.homes.shipped_to.read().get(target) == Some(self.from)
+        {
+            // Back from a move that was given up. The queue had taken it, so no limit holds.
+            *self.added.entry(target.clone()).or_default() += 1;
+            put.key = None;
+            return Ok(());
+        }
+        check_takes(&route, &route.attributes, put.header.size)?;
         if is_relayed && put.header.hop_count >= route.attributes.hop_limit {
             let why = format!("queue managers have passed it on too often, towards \"{target}\"");
             return Err(Obstacle::Lasting(DeadLetterReason::HopLimit, why));

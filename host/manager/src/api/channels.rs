@@ -152,6 +152,7 @@ impl Handle {
             round_trip,
             last_batch: theirs.last.number,
             mismatch,
+            failing: sender.failing_addresses().await,
         })
     }
 }

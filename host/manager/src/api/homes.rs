@@ -1,10 +1,11 @@
 //! Homes for operators and doors, and what other managers ask about them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use oncue_core::code::Code;
-use oncue_core::definition::ChannelAttributes;
+use oncue_core::definition::{ChannelAttributes, QueueAttributes};
 use oncue_core::message::Attempts;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::Timestamp;
@@ -36,6 +37,13 @@ impl Handle {
     #[must_use]
     pub fn home_elsewhere(&self, queue: &QueueName) -> Option<ManagerName> {
         self.shared.home_elsewhere(queue)
+    }
+
+    /// The attributes of a queue that has a `home`, as this manager has them.
+    #[must_use]
+    pub fn queue_with_home(&self, queue: &QueueName) -> Option<Arc<QueueAttributes>> {
+        let attributes = self.shared.look_up(queue, |it| it.attributes.load_full());
+        attributes.filter(|it| it.home.is_some())
     }
 
     /// The definition of the channel to a manager.
@@ -180,6 +188,12 @@ impl Handle {
                 let cure =
                     format!("give the token of \"{from}\" the right \"transfer\" on the queue");
                 Ok(HomeAnswer::Refused(cure))
+            }
+            HomeRequest::Check(queue, _) if !rights.forwards.has(&queue) => {
+                Ok(HomeAnswer::Refused(format!(
+                    "give the token of \"{from}\" the rights \"put\", \"get\" and \"browse\" on the \
+                     queue, with which its clients are forwarded"
+                )))
             }
             HomeRequest::Check(queue, needs) => {
                 let order = |answer| HomeOrder::Check(queue, from.clone(), needs, answer);

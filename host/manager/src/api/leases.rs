@@ -165,9 +165,10 @@ impl Handle {
     ) -> Result<Option<(ClaimedMessages<'_>, Vec<Message>)>, ApiError> {
         self.check_owner()?;
         let attributes = queue_state.attributes.load();
-        self.shared.check_home(&queue_state.name, &attributes)?;
-        self.shared.check_no_move(&queue_state.name)?;
-        if !attributes.get {
+        if attributes.get {
+            self.shared.check_home(&queue_state.name, &attributes)?;
+            self.shared.check_no_move(&queue_state.name)?;
+        } else {
             return Err(ApiError::new(
                 Code::GetDisabled,
                 format!(

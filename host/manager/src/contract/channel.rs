@@ -52,6 +52,8 @@ pub struct SenderRights {
     pub identity: Option<String>,
     /// Where it may put. Messages for other queues become dead letters.
     pub queues: VisibleQueues,
+    /// Where it may put, get and browse for its clients, as the old home of a queue must.
+    pub forwards: VisibleQueues,
 }
 
 /// What a reset does with messages that may have been delivered already.
@@ -162,4 +164,6 @@ pub struct PingView {
     pub last_batch: u64,
     /// Why the channel would stop if it sent now.
     pub mismatch: Option<String>,
+    /// For each of several addresses that does not answer so, why.
+    pub failing: Vec<String>,
 }

@@ -110,6 +110,9 @@ pub struct Carried {
     /// The idempotency key of a put to a queue with a home.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
+    /// See [`Envelope::is_stray`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stray: bool,
     /// With its age.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter: Option<(Box<DeadLetter>, Millis)>,
@@ -161,6 +164,7 @@ impl Carried {
             expiry: header.expires.map(|end| end.since(now)),
             body,
             key: envelope.key.clone(),
+            is_stray: envelope.is_stray,
             dead_letter: None,
         }
     }

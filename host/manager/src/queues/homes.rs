@@ -31,6 +31,8 @@ pub(crate) struct Homes {
     /// Some queue has had a `home` since the start. One that moves always has.
     pub(crate) used: AtomicBool,
     pub(crate) moves: RwLock<BTreeMap<QueueName, Moving>>,
+    /// Where a queue's last move from here went, or was to go.
+    pub(crate) shipped_to: RwLock<BTreeMap<QueueName, ManagerName>>,
     /// Told when a move changes its phase or ends.
     pub(crate) changed: Notify,
 }
@@ -54,7 +56,7 @@ impl Homes {
 pub(crate) fn moving(queue: &QueueName) -> ApiError {
     let text = format!(
         "queue \"{queue}\" is moving to another home, and nothing was done; try again, or see \
-         \"oncue queue home {queue}\""
+         \"oncue queue home {queue}\" at its home"
     );
     ApiError::new(Code::QueueMoving, text)
 }
@@ -177,5 +179,10 @@ fn progress(from: &str, moving: &MoveView) -> String {
     );
     text.extend(moving.left.map(|left| format!(", {left} left")));
     text.extend(moving.hindrance.as_ref().map(|why| format!("; {why}")));
+    if moving.hindrance.is_some()
+        && matches!(moving.phase, MovePhase::Cancelling | MovePhase::Opening)
+    {
+        text.push_str("; if a manager is lost, \"oncue queue move\" with --force ends it");
+    }
     text
 }

@@ -105,7 +105,7 @@ async fn start(State(app): State<App>, name: Named, _form: Form) -> PageResult {
 async fn ping(State(app): State<App>, name: Named, _form: Form) -> PageResult {
     let said = channels::ping(&app, name?.0).await.and_then(|view| {
         let answered = format!("\"{}\" answered in {} ms", view.name, view.round_trip);
-        match view.mismatch {
+        match view.mismatch.as_ref().or(view.failing.first()) {
             None => Ok(answered + "."),
             Some(why) => Err(Problem::new(
                 Code::ChannelFailed,

@@ -430,7 +430,7 @@ async fn write(
                 queue: &asked.queue,
                 state: Some(row.state),
                 lease: None,
-                is_forwarded: false,
+                names_queue: false,
             };
             let line = JsonAnswer::new(Shape::Line, [(&row.message, place)]);
             let line = line.encode(app, holder).await?;

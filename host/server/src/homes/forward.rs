@@ -210,6 +210,10 @@ impl<'a> Forward<'a> {
                 self.not_done(format!("it refuses this manager's channel: {detail}"))
             }
             Code::StoreMoved | Code::Draining | Code::Starting => self.not_done(detail),
+            Code::TooManyRequests | Code::RateLimited | Code::BodyTooLarge => Problem::new(
+                code,
+                format!("the home \"{home}\" says to this manager's channel: {detail}"),
+            ),
             Code::UnknownQueue => Problem::new(
                 Code::HomeDisputed,
                 format!("queue \"{queue}\" is not defined at its home \"{home}\"; define it there"),

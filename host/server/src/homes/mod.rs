@@ -83,6 +83,7 @@ fn way_of(app: &App, request: &Request) -> Option<Way> {
     let (queue, what) = (QueueName::new(object).ok()?, rest.split('/').nth(1)?);
     match what {
         "messages" if method == Method::POST && found.message.is_none() => None,
+        "get" if app.handle.queue_with_home(&queue).is_some_and(|it| !it.get) => None,
         "messages" | "get" if !found.is_page && found.rule.action.is_none() => forward(queue),
         "messages" | "clear" | "retry" | "redrive" | "discard" => {
             let problem = Problem::from(app.handle.check_held_here(&queue).err()?);
@@ -130,7 +131,9 @@ async fn pass_on(
     let Some(wait) = wait else {
         return forward.send(&payload.bytes, 0).await;
     };
-    let _place = app.waiting.take_one(Holder::of(&who.0))?;
+    // Two places: at the home all clients share the channel's, and one must not be able to fill them.
+    let place = || app.waiting.take_one(Holder::of(&who.0));
+    let _places = (place()?, place()?);
     tokio::select! {
         biased;
         answer = forward.send(&payload.bytes, wait) => answer,
@@ -153,6 +156,8 @@ pub(crate) async fn put(
             .await;
     }
     let home = app.handle.home_elsewhere(queue)?;
+    // One that is disabled here is refused here.
+    app.handle.queue_with_home(queue).filter(|it| it.put)?;
     let is_repeat = parts
         .extensions
         .get::<Repeatable>()

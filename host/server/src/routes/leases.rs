@@ -116,6 +116,9 @@ async fn get_messages(
     for one in &mut leased {
         crate::homes::name_reply_for(&app, &headers, &mut one.message.header);
     }
+    // So that any manager can pass its ack on.
+    let names_queue =
+        is_forwarded || (app.handle.has_homes() && app.handle.queue_with_home(&queue).is_some());
     let mut unanswered = Unanswered {
         handle: &handle,
         leased: &leased,
@@ -126,13 +129,13 @@ async fn get_messages(
                 &app,
                 holder,
                 &one.message,
-                place(&queue, one, is_forwarded),
+                place(&queue, one, names_queue),
                 &headers,
             )
             .await?
         }
         several => {
-            list(&queue, several, is_forwarded)
+            list(&queue, several, names_queue)
                 .respond(&app, holder)
                 .await?
         }
@@ -141,12 +144,12 @@ async fn get_messages(
     Ok(response)
 }
 
-fn list(queue: &QueueName, leased: &[Leased], is_forwarded: bool) -> JsonAnswer {
+fn list(queue: &QueueName, leased: &[Leased], names_queue: bool) -> JsonAnswer {
     JsonAnswer::new(
         Shape::List,
         leased
             .iter()
-            .map(|one| (&one.message, place(queue, one, is_forwarded))),
+            .map(|one| (&one.message, place(queue, one, names_queue))),
     )
 }
 
@@ -178,13 +181,13 @@ pub(super) enum GotSchema {
     Several(Vec<MessageJson>),
 }
 
-fn place<'a>(queue: &'a QueueName, leased: &Leased, is_forwarded: bool) -> MessageContext<'a> {
+fn place<'a>(queue: &'a QueueName, leased: &Leased, names_queue: bool) -> MessageContext<'a> {
     let lease = Some((leased.token, leased.until));
     MessageContext {
         queue,
         state: None,
         lease,
-        is_forwarded,
+        names_queue,
     }
 }
 

@@ -351,7 +351,7 @@ async fn show_message(
         queue: &queue,
         state: Some(browsed.state),
         lease: None,
-        is_forwarded: false,
+        names_queue: false,
     };
     content::one(
         &app,

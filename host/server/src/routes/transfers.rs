@@ -70,8 +70,12 @@ async fn receive_batch(
     } else {
         Payload::read(&app, &parts, body).await?
     };
+    let (sender, of_clients) = (Arc::clone(&who.0), [Right::Put, Right::Get, Right::Browse]);
     let rights = SenderRights {
         identity: who.putter(),
+        forwards: VisibleQueues::by(move |queue| {
+            of_clients.iter().all(|right| sender.may_on(*right, queue))
+        }),
         queues: VisibleQueues::by(move |queue| who.0.may_on(Right::Transfer, queue)),
     };
     let answer = app

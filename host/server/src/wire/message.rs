@@ -26,14 +26,14 @@ pub(crate) struct MessageContext<'a> {
     pub(crate) state: Option<MessageState>,
     /// The lease under which it was got.
     pub(crate) lease: Option<(LeaseToken, Timestamp)>,
-    /// It was got by way of another manager.
-    pub(crate) is_forwarded: bool,
+    /// Its lease names the queue, by which another manager finds the home.
+    pub(crate) names_queue: bool,
 }
 
 impl MessageContext<'_> {
     /// A forwarded token names its queue, so that any manager can find the home.
     fn token_text(&self, token: LeaseToken) -> String {
-        match self.is_forwarded {
+        match self.names_queue {
             true => format!("{}.{}", lease::write(token), self.queue),
             false => lease::write(token),
         }
@@ -281,7 +281,7 @@ impl MessageJson {
             queue,
             state: Some(browsed.state),
             lease: None,
-            is_forwarded: false,
+            names_queue: false,
         };
         Self {
             preview,
@@ -423,7 +423,7 @@ mod tests {
             queue,
             state: None,
             lease: Some((LeaseToken(66), Timestamp(9_000))),
-            is_forwarded: false,
+            names_queue: false,
         }
     }
 

@@ -98,6 +98,13 @@ fn urls(connections: &str) -> Option<String> {
     Some(urls?.join(","))
 }
 
+/// The manager that a channel reaches: MQ's are mostly named `FROM.TO.NAME` or `TO.NAME`.
+pub(super) fn manager_of(name: &str) -> &str {
+    let after = name.rsplit_once(".TO.").map(|(_, after)| after);
+    let after = after.or_else(|| name.strip_prefix("TO."));
+    after.filter(|it| !it.is_empty()).unwrap_or(name)
+}
+
 /// What a script cannot say of a channel that it defines.
 pub(super) fn assumed(name: &str) -> AttributeReport {
     AttributeReport {
@@ -136,7 +143,9 @@ pub(super) fn operate(
         let given = (it.keyword.as_str(), it.text());
         matches!(
             given,
-            ("MODE", "QUIESCE") | ("STATUS", "STOPPED") | ("IGNSTATE", "YES")
+            ("MODE", "QUIESCE" | "FORCE" | "TERMINATE")
+                | ("STATUS", "STOPPED")
+                | ("IGNSTATE", "YES")
         )
     };
     if let Some(other) = command.parameters.iter().find(|it| !is_usual(it)) {

@@ -178,6 +178,10 @@ pub(super) fn command(text: &str) -> Result<Parsed, String> {
         let (kind, why) = (object.word().to_owned(), why.to_owned());
         return Ok(Parsed::Foreign { kind, why });
     }
+    let name = match object {
+        Object::Channel => channels::manager_of(&name).to_owned(),
+        _ => name,
+    };
     let filter = match rest.iter().position(|one| one.keyword == "WHERE") {
         Some(_) if verb != Verb::Display => {
             return Err("WHERE goes with DISPLAY only; leave it out".to_owned());

@@ -209,6 +209,14 @@ impl Manager {
 
     fn delete_channel(&self, name: ManagerName, now: Timestamp) -> Result<Staged<()>, ApiError> {
         let queue = self.shared.channels.named(&name)?.queue.clone();
+        let moves = self.shared.homes.moves.read().clone();
+        if let Some((moving, _)) = moves.iter().find(|(_, it)| it.record.other == name) {
+            let text = format!(
+                "the move of queue \"{moving}\" needs channel \"{name}\"; let it end, or end it \
+                 with --force"
+            );
+            return Err(ApiError::new(Code::QueueInUse, text));
+        }
         let mut staged = match self.queues.get(&queue) {
             Some(entry) if entry.gate.running() > 0 => {
                 let text = format!("channel \"{name}\" awaits an answer; stop it, then try again");

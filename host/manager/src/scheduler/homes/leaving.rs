@@ -73,6 +73,7 @@ impl Manager {
                 let Some(turn) = turn else {
                     return Ok(at_once(Some(needs)));
                 };
+                row.shipped_to = Some(order.to.clone());
                 row.current = Some(Move {
                     id: self.random.u64(..),
                     other: order.to,

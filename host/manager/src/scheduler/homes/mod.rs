@@ -50,6 +50,8 @@ struct MoveRow {
     turn: u64,
     /// The last part that has arrived, while the sender may still have it too.
     last: Vec<Shipped>,
+    /// Where the last move went, if it was one from here.
+    shipped_to: Option<ManagerName>,
 }
 
 #[derive(Default)]
@@ -133,6 +135,7 @@ impl Manager {
 
     fn move_in_force(&mut self, queue: &QueueName, new: MoveRow, now: Timestamp) {
         let current = new.current.clone();
+        self.note_shipment(queue, new.shipped_to.clone());
         self.homes.rows.insert(queue.clone(), new);
         let moving = |record| Moving {
             record,
@@ -171,6 +174,14 @@ impl Manager {
         }
     }
 
+    fn note_shipment(&self, queue: &QueueName, to: Option<ManagerName>) {
+        let mut shipped_to = self.shared.homes.shipped_to.write();
+        match to {
+            Some(to) => shipped_to.insert(queue.clone(), to),
+            None => shipped_to.remove(queue),
+        };
+    }
+
     pub(super) fn recover_moves(&mut self, recovered: &Recovered) -> Result<(), ApiError> {
         for (kind, name, bytes) in &recovered.records {
             if *kind == RecordKind::Host
@@ -186,7 +197,7 @@ impl Manager {
     /// A queue was defined, altered or deleted.
     pub(super) fn update_home_of(&mut self, queue: &QueueName, now: Timestamp) {
         match self.queues.get(queue) {
-            None => drop(self.homes.rows.remove(queue)),
+            None if self.homes.rows.remove(queue).is_some() => self.note_shipment(queue, None),
             Some(entry) if entry.attributes.home.is_some() => {
                 self.shared.homes.used.store(true, Ordering::Release);
                 self.homes.claims.look_soon(now);
@@ -194,7 +205,7 @@ impl Manager {
                     self.keep_name();
                 }
             }
-            Some(_) => {}
+            _ => {}
         }
     }
 

@@ -226,6 +226,7 @@ impl Mover {
             to: self.queue.clone(),
             due,
             key: None,
+            is_stray: false,
         };
         Ok(Moved {
             put_by: message.header.put_by.take(),

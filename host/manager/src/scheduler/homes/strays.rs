@@ -1,6 +1,7 @@
 //! Sends on what lands on a queue whose home is elsewhere: messages that were backed out to it,
 //! alarms, a put that crossed the change of home, the rest of a cancelled move.
 
+use oncue_core::channel::envelope;
 use oncue_core::home::PART_MESSAGES;
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::Unit;
@@ -41,6 +42,7 @@ impl Manager {
                 }
                 put.dead_letter = found.message.dead_letter;
                 route.address(&mut put);
+                envelope::mark_stray(&mut put);
                 held.push((queue.clone(), id.sequence));
                 puts.push(put);
             }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use oncue_core::backout::retry_delay;
 use oncue_core::canary::canary;
 use oncue_core::channel::{Finding, Origins, Standing, Stop, StopCause};
-use oncue_core::definition::Retry;
+use oncue_core::definition::{ChannelAttributes, Retry};
 use oncue_core::message::Message;
 use oncue_core::names::ManagerName;
 use oncue_core::quantity::format_millis;
@@ -116,6 +116,38 @@ impl<'a> Sender<'a> {
         batch: Option<Batch>,
         home: Option<HomeRequest>,
     ) -> Result<TransferAnswer, String> {
+        self.request_by(self.channel.attributes(), batch, home)
+            .await
+    }
+
+    /// Why each address that does not lead to the receiver fails, if there are several.
+    pub(crate) async fn failing_addresses(&self) -> Vec<String> {
+        let (attributes, mut failures) = (self.channel.attributes(), Vec::new());
+        for url in attributes.url.iter().filter(|_| attributes.url.len() > 1) {
+            let only = ChannelAttributes {
+                url: vec![url.clone()],
+                ..attributes.clone()
+            };
+            let why = match self.request_by(only, None, None).await {
+                Ok(TransferAnswer::Stands(_)) => continue,
+                Ok(refusal) => self.describe(&refusal),
+                Err(why) => why,
+            };
+            failures.push(if why.starts_with(url) {
+                why
+            } else {
+                format!("{url}: {why}")
+            });
+        }
+        failures
+    }
+
+    async fn request_by(
+        &self,
+        attributes: ChannelAttributes,
+        batch: Option<Batch>,
+        home: Option<HomeRequest>,
+    ) -> Result<TransferAnswer, String> {
         let (shared, to) = (self.shared, &self.channel.name);
         let link = shared
             .channels
@@ -130,7 +162,6 @@ impl<'a> Sender<'a> {
             home,
         })
         .map_err(|error| error.0)?;
-        let attributes = self.channel.attributes();
         let limit = attributes.timeout + request.len() as u64 / SLOWEST_LINE * 1_000;
         let reply = link.send(to, &attributes, request);
         let answer = shared

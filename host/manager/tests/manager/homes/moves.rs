@@ -258,6 +258,8 @@ fn everything_that_the_new_home_lacks_is_said_before_the_move() {
     let cures = "set its home to \"a\"; raise max-depth to 2; raise max-message-length to 16 MiB; \
                  install its plugin";
     refused(net.order(A, order.clone()), cures);
+    net.rights.forwards = VisibleQueues::by(|_| false);
+    refused(net.order(A, order.clone()), "its clients are forwarded");
     net.rights.queues = VisibleQueues::by(|_| false);
     refused(net.order(A, order), "the right \"transfer\"");
     assert_eq!(net.phase(A), None);
@@ -378,4 +380,59 @@ fn a_new_home_that_has_forgotten_its_queue_raises_an_alarm_at_the_old_one() {
     )
     .unwrap();
     net.until(|net| net.at[A].alarm("home-disputed").is_none());
+}
+
+/// A move to B whose line is cut once its first part has left A.
+fn stalled(count: usize) -> (Net, Vec<String>) {
+    let mut net = Net::new();
+    let bodies = net.fill(count);
+    net.order(A, to(B)).unwrap();
+    net.until(|net| net.at[A].depth("q") < count as u64);
+    net.cut = Some((A, B));
+    (net, bodies)
+}
+
+#[test]
+fn what_a_cancel_brings_back_passes_the_limits_of_its_queue_and_nothing_else_does() {
+    for limit in [("max-depth", "1"), ("put", "disabled")] {
+        let (mut net, bodies) = stalled(PART_MESSAGES + 2);
+        net.at[A].define("q", &[limit]);
+        net.order(A, to(A)).unwrap();
+        net.cut = None;
+        net.run(5);
+        net.crash(A);
+        net.at[B].put("q", "new");
+        net.finish();
+        assert_eq!(net.at[A].depth("q"), bodies.len() as u64);
+        assert_eq!(net.at[A].bodies(DEAD), ["new"]);
+    }
+}
+
+#[test]
+fn a_force_at_the_old_home_first_makes_no_dead_letters() {
+    let (mut net, bodies) = stalled(2 * PART_MESSAGES + 2);
+    let force = MoveOrder {
+        force: true,
+        ..to(B)
+    };
+    net.order(A, force.clone()).unwrap();
+    net.cut = None;
+    net.run(30);
+    net.order(B, force).unwrap();
+    net.finish();
+    assert_eq!(net.at[A].depth(DEAD) + net.at[B].depth(DEAD), 0);
+    assert!(net.at[B].depth("q") >= bodies.len() as u64);
+}
+
+#[test]
+fn a_move_keeps_its_channel_and_a_cancel_that_hangs_names_the_way_out() {
+    let (mut net, _) = stalled(PART_MESSAGES + 2);
+    net.order(A, to(A)).unwrap();
+    net.run(1);
+    assert!(net.home(A).sentence.contains("--force"));
+    let handle = net.at[A].handle.clone();
+    refused(
+        net.at[A].ask(handle.delete_channel(to(B).to)),
+        "the move of queue \"q\"",
+    );
 }

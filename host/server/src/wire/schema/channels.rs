@@ -112,4 +112,6 @@ pub(crate) struct PingSchema {
     last_batch: u64,
     /// Why the channel would stop if it sent now.
     mismatch: Option<String>,
+    /// For each of several addresses that does not answer so, why.
+    failing: Vec<String>,
 }

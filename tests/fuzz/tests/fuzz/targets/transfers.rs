@@ -39,6 +39,7 @@ fn receive(content: &[u8]) -> Answer {
     let rights = SenderRights {
         identity: Some("paris".to_owned()),
         queues: VisibleQueues::by(|queue| queue.as_str() != "closed"),
+        ..SenderRights::default()
     };
     let request = [content, &crc32c::crc32c(content).to_le_bytes()].concat();
     let send = || {
