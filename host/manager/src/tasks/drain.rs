@@ -8,7 +8,6 @@
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use oncue_core::definition::TriggerType;
 use oncue_core::message::Message;
@@ -415,7 +414,7 @@ impl<H: Handler> Drain<'_, H> {
             }
             return Ok(Settled::Well);
         }
-        let is_cut_short = self.is_cut_short(index, &report, took);
+        let is_cut_short = self.is_cut_short(index, &report);
         // It failed after units that are not yet durable: only if they are does it count, and only
         // if its message is.
         session.caught_up().await?;
@@ -424,7 +423,7 @@ impl<H: Handler> Drain<'_, H> {
         }
         let mut report = session.excused(&report).unwrap_or(report);
         if is_cut_short {
-            let why = "task-deadline ended a call before its deadline; not charged";
+            let why = "task-deadline was over in the midst of a call; not charged";
             report.end = CallEnd::HostFailed(why.to_owned());
         }
         Ok(failed_call(session, &delivered, &savepoint, &report))
@@ -433,12 +432,10 @@ impl<H: Handler> Drain<'_, H> {
     /// Under a backlog `task-deadline` meets some call, whose time earlier messages have used up.
     /// As the first of the next task it has all of it.
     #[cold]
-    fn is_cut_short(&self, index: usize, report: &CallReport, took: Duration) -> bool {
+    fn is_cut_short(&self, index: usize, report: &CallReport) -> bool {
         let (session, limits) = (self.session, &self.session.spec.attributes);
         session.outcome(&report.end) == Outcome::PastDeadline
             && (index > 0 || session.served.load(Ordering::Relaxed) > 0)
-            && self.handler.last_call_time().unwrap_or(took)
-                < Duration::from_millis(limits.deadline)
             && session.shared.now().since(session.started) >= limits.task_deadline
     }
 }

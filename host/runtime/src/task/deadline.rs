@@ -8,7 +8,7 @@
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -24,6 +24,9 @@ pub(crate) struct Deadline {
     task: Instant,
     each: Duration,
     unit: Mutex<Instant>,
+    /// On a worker: milliseconds of this message or unit that went to round trips. They move its
+    /// end, and not the task's.
+    round_trips: Option<Arc<AtomicU64>>,
     meter: Arc<Meter>,
     /// The guest has just given way, and goes on when it is polled again.
     gave_way: AtomicBool,
@@ -42,8 +45,16 @@ impl Deadline {
             task: now + task,
             each,
             unit: Mutex::new(now + each),
+            round_trips: None,
             meter,
             gave_way: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn without(self, round_trips: Option<Arc<AtomicU64>>) -> Self {
+        Self {
+            round_trips,
+            ..self
         }
     }
 
@@ -51,12 +62,16 @@ impl Deadline {
     pub(crate) fn renew(&self) {
         self.meter.begin_message();
         *self.unit.lock() = Instant::now() + self.each;
+        if let Some(millis) = &self.round_trips {
+            millis.store(0, Ordering::Relaxed);
+        }
     }
 
     /// One with a later end of the task, if this one would cut short a call that begins now.
     pub(crate) fn prolonged(&self) -> Option<Self> {
         let is_short = self.task < Instant::now() + self.each;
-        is_short.then(|| Self::metered(self.each, 2 * self.each, Arc::clone(&self.meter)))
+        let longer = || Self::metered(self.each, 2 * self.each, Arc::clone(&self.meter));
+        is_short.then(|| longer().without(self.round_trips.clone()))
     }
 
     /// The guest gives way and wants to go on at once.
@@ -66,7 +81,15 @@ impl Deadline {
 
     /// When the guest is ended.
     pub(crate) fn ends(&self) -> Instant {
-        (*self.unit.lock()).min(self.task)
+        self.unit_ends().min(self.task)
+    }
+
+    fn unit_ends(&self) -> Instant {
+        let unit = *self.unit.lock();
+        match &self.round_trips {
+            Some(millis) => unit + Duration::from_millis(millis.load(Ordering::Relaxed)),
+            None => unit,
+        }
     }
 
     /// How long that is from now.
@@ -76,7 +99,7 @@ impl Deadline {
 
     /// True when the task's own end is the one that bites.
     pub(crate) fn is_task(&self) -> bool {
-        self.task <= *self.unit.lock()
+        self.task <= self.unit_ends()
     }
 }
 
@@ -207,6 +230,19 @@ mod tests {
     fn a_call_that_returns_is_not_ended() {
         let deadline = Deadline::new(Duration::ZERO, Duration::ZERO);
         assert_eq!(run(within(ready(7), &deadline, ready(()))), Ended::Done(7));
+    }
+
+    #[test]
+    fn round_trips_move_the_end_of_one_message_and_not_that_of_the_task() {
+        let millis = Arc::new(AtomicU64::new(0));
+        let deadline = Deadline::new(LONG, 3 * LONG).without(Some(Arc::clone(&millis)));
+        let first = deadline.ends();
+        millis.store(7, Ordering::Relaxed);
+        assert_eq!(deadline.ends(), first + Duration::from_millis(7));
+        millis.store(u32::MAX.into(), Ordering::Relaxed);
+        assert!(deadline.is_task() && deadline.ends() == first + 2 * LONG);
+        deadline.renew();
+        assert!(!deadline.is_task());
     }
 
     #[test]

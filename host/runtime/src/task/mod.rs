@@ -83,7 +83,8 @@ impl Run {
     ) -> Self {
         let limits = Limits::new(&session.spec().attributes);
         let meter = Arc::clone(meter);
-        let deadline = Deadline::metered(limits.deadline, limits.task_deadline, meter);
+        let deadline = Deadline::metered(limits.deadline, limits.task_deadline, meter)
+            .without(session.round_trip_millis());
         Self {
             log: Log::new(limits.log).without(given),
             deadline: Arc::new(deadline),

@@ -82,6 +82,13 @@ impl RemoteTask<'_> {
             result,
             ids,
         }));
+        self.ahead.careful = self.ahead.careful.saturating_sub(1);
+        // Round trips put the guest's deadline off, as far as the task's; a rollout prolongs that.
+        let (session, limits) = (self.session, &self.session.spec.attributes);
+        let ran = session.shared.now().since(session.started);
+        if let Some(left) = (limits.task_deadline + 2 * limits.deadline).checked_sub(ran) {
+            self.expect_within(limits.deadline.min(left));
+        }
     }
 
     /// Performs an operation; true if the session answers what the guest was told.
@@ -171,17 +178,10 @@ impl RemoteTask<'_> {
         }
     }
 
-    async fn hand_out(&mut self, message: Arc<Delivered>) -> Result<Value, PortError> {
+    async fn hand_out(&self, message: Arc<Delivered>) -> Result<Value, PortError> {
         let parcel = self.pack(&message).await.map_err(|error| {
             PortError::Cancelled(format!("the body of a message cannot be read: {error}"))
         })?;
-        let (session, limits) = (self.session, &self.session.spec.attributes);
-        if message.fresh && session.spec.component.style.works_the_queue() {
-            let ran = session.shared.now().since(session.started);
-            if let Some(left) = limits.task_deadline.checked_sub(ran) {
-                self.expect_within(limits.deadline.min(left));
-            }
-        }
         Ok(Value::Message(Box::new(parcel)))
     }
 

@@ -32,8 +32,8 @@ pub(super) const GROWTH: usize = 4;
 const SPARE_IDS: usize = 8;
 const MAX_IDS: usize = 4096;
 
-/// Calls without guesses after a wrong one.
-const CAREFUL_CALLS: u32 = 64;
+/// After a wrong guess nothing is guessed for so many calls and questions together.
+const CAREFUL_STEPS: u32 = 64;
 
 /// A body above so many bytes goes in pieces of that size.
 const PIECE_BYTES: u64 = SEGMENT_BYTES as u64;
@@ -60,7 +60,10 @@ pub(super) struct Ahead {
     numbered: u64,
     /// Messages that the next window may have, as far as waste goes.
     size: usize,
-    careful_calls: u32,
+    /// What is left of [`CAREFUL_STEPS`].
+    pub(super) careful: u32,
+    /// This call is made again, and must not rest on a guess once more.
+    is_repeat: bool,
     has_void_calls: bool,
     last_bytes: u64,
     last_micros: u64,
@@ -113,9 +116,10 @@ impl Handler for RemoteTask<'_> {
             begin_call(session, &mut unit, message);
             unit.trace.clone_from(&trace);
             self.ahead.cut();
-            (self.ahead.has_void_calls, self.ahead.careful_calls) = (true, CAREFUL_CALLS);
+            (self.ahead.has_void_calls, self.ahead.is_repeat) = (true, true);
+            self.ahead.careful = CAREFUL_STEPS;
         };
-        self.ahead.current = None;
+        (self.ahead.current, self.ahead.is_repeat) = (None, false);
         report
     }
 
@@ -182,7 +186,7 @@ impl RemoteTask<'_> {
 
     fn note_call(&mut self, message: &Delivered, report: &CallReport, micros: u64) {
         let ahead = &mut self.ahead;
-        ahead.careful_calls = ahead.careful_calls.saturating_sub(1);
+        ahead.careful = ahead.careful.saturating_sub(1);
         (ahead.last_bytes, ahead.last_micros) = (parcel_bytes(&message.message), micros);
         ahead.played += 1;
         ahead.played_micros += micros;
@@ -285,7 +289,8 @@ impl RemoteTask<'_> {
         if (reaches_out && !canary("network-call-guessed"))
             || spec.component.style.works_the_queue()
             || ahead.is_final
-            || ahead.careful_calls > 0
+            || ahead.is_repeat
+            || ahead.careful > 0
         {
             return None;
         }

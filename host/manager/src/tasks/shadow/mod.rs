@@ -9,6 +9,7 @@
 //! | `calls` | the session's calls, as questions |
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use oncue_core::message::Message;
 use oncue_core::queue::Counts;
@@ -40,6 +41,8 @@ pub(crate) struct Shadow {
     /// Something is in the inbox.
     arrived: Notify,
     running: Mutex<Running>,
+    /// See [`TaskSession::round_trip_millis`].
+    round_trip_millis: Arc<AtomicU64>,
 }
 
 /// What has come from the owner.
@@ -99,6 +102,7 @@ impl Shadow {
             inbox: Mutex::default(),
             arrived: Notify::new(),
             running: Mutex::default(),
+            round_trip_millis: Arc::default(),
         });
         session.shadow.get_or_init(|| Arc::clone(&shadow));
         (session, shadow)

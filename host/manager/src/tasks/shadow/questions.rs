@@ -1,6 +1,7 @@
 //! Gets a guest its answer: from the owner, or by a guess that the owner checks afterwards.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use oncue_core::names::QueueName;
@@ -73,6 +74,8 @@ struct Wait<'a> {
 impl Drop for Wait<'_> {
     fn drop(&mut self) {
         let delay = self.shadow.uplink.clock.ran().saturating_sub(self.due);
+        let total = &self.shadow.round_trip_millis;
+        total.fetch_add(delay, Ordering::Relaxed);
         let mut running = self.shadow.running.lock();
         running.longest_delay = running.longest_delay.max(delay);
     }

@@ -1,6 +1,7 @@
 //! Stands for the drain on a worker: makes the calls that the owner sends, and reports their ends.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_core::quantity::format_millis;
@@ -102,6 +103,14 @@ impl Shadow {
                 format_millis(delay)
             ));
         }
+        let waited = self.round_trip_millis.load(Ordering::Relaxed);
+        if let CallEnd::Stopped { detail, .. } = &mut report.end
+            && is_late
+            && waited > session.spec.attributes.deadline / 2
+        {
+            let waited = format_millis(waited);
+            *detail += &format!(", or set runs-on = [\"host\"]: round trips took {waited}");
+        }
         self.send_observed(session, has_failed);
         self.send(Step::Report(report, micros), is_last);
     }
@@ -133,6 +142,13 @@ fn observed(session: &TaskSession, with_inputs: bool) -> Option<Observed> {
 }
 
 impl TaskSession {
+    /// On a worker: milliseconds that the guest has waited for the owner, beyond what it chose to.
+    /// The sandbox leaves them out of `deadline`, and sets them to 0 when that begins anew.
+    #[must_use]
+    pub fn round_trip_millis(&self) -> Option<Arc<AtomicU64>> {
+        Some(Arc::clone(&self.shadow.get()?.round_trip_millis))
+    }
+
     /// Finishes a task that its host has accepted and cannot begin. No message is charged.
     pub fn fail_start(&self, why: String) {
         self.progress

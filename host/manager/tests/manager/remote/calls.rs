@@ -1,5 +1,7 @@
 //! A handler on a worker gets the results that it gets on the host, in few exchanges.
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use oncue_core::definition::Style;
 use oncue_core::outcome::{CallEnd, Failure};
@@ -10,7 +12,7 @@ use oncue_manager::contract::port::{GetOptions, Got, PutOptions};
 use oncue_manager::contract::recording::{self, Answer, Blob, BodyEnd, GuestClock, HttpResponse};
 use oncue_manager::contract::rollout::NextVersion;
 
-use super::world::{Call, REMOTE, World, echo};
+use super::world::{Call, REMOTE, TIMEOUT, World, echo};
 use crate::values::{Pairs, name, plain, ready, request, text, trapped, update};
 
 #[test]
@@ -353,4 +355,29 @@ fn a_forward_keeps_the_trace_and_the_end_of_life() {
     let out = world.rig.browse("out");
     assert_eq!(out[0].message.header.expires, input.expires);
     assert_eq!(out[1].message.header.properties, input.properties);
+}
+
+#[test]
+fn round_trips_beyond_the_deadline_cost_no_seat_and_later_calls_guess_again() {
+    let mut world = World::new(|call| async move {
+        call.log(&call.body);
+        if call.body == "0" {
+            drop(call.task.put_async(plain("undefined", "")).await);
+        }
+        for _ in 0..100 {
+            call.put("x").await;
+        }
+        if call.body == "0" {
+            let waited = call.task.round_trip_millis().expect("a worker");
+            assert!(waited.load(Ordering::Relaxed) > 2 * TIMEOUT + 100);
+        }
+        CallEnd::Ok
+    });
+    world.serve(&[("deadline", "100ms"), ("output", "undefined")], &[]);
+    let (_, wire) = world.worker("a");
+    wire.lock().delay = 10;
+    world.put_numbers(2);
+    world.until(|world| world.rig.depth("in") == 0);
+    assert_eq!(world.log(), ["0", "0", "1"]);
+    assert!(wire.lock().requests.len() < 200);
 }

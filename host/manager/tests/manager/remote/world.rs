@@ -137,6 +137,8 @@ pub(super) struct Wire {
     pub(super) loses_one_in: Option<usize>,
     /// How much it carries each way, if that is limited.
     pub(super) bytes_per_milli: Option<usize>,
+    /// Milliseconds each way.
+    pub(super) delay: usize,
     pub(super) requests: Vec<Bytes>,
 }
 
@@ -156,8 +158,9 @@ impl OwnerLink for Link {
                 _ => Ok(()),
             }
         };
-        let speed = wire.bytes_per_milli.unwrap_or(usize::MAX);
-        let carry = move |bytes: usize| self.1.sleep(Duration::from_millis((bytes / speed) as u64));
+        let (speed, delay) = (wire.bytes_per_milli.unwrap_or(usize::MAX), wire.delay);
+        let time = move |bytes: usize| Duration::from_millis((delay + bytes / speed) as u64);
+        let carry = move |bytes| self.1.sleep(time(bytes));
         Box::pin(async move {
             carry(request.len()).await;
             cross(fate == Some(3)).await?;
@@ -266,6 +269,7 @@ impl World {
             is_cut: false,
             loses_one_in: None,
             bytes_per_milli: None,
+            delay: 0,
             requests: Vec::new(),
         }));
         let (host, link) = (
