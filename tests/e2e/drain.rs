@@ -34,6 +34,10 @@ fn a_drain_of_the_host_waits_for_its_task_and_outlives_a_restart() {
     says(host, "workers", 0, "drained");
     says(host, "drain host", 0, "no machine is left");
     says(host, "explain sleeps", 0, "the host is drained");
+    for command in ["explain sleeps", "status"] {
+        says(host, command, 0, "oncue drain host --undo");
+    }
+    assert!(oncue(host, &["doctor"]).1.contains("\"host\" is drained"));
     says(host, "drain hos", 3, "[unknown-machine]");
     says(host, "drain host --undo", 0, "taken back in");
     says(host, "workers", 0, "eu, gpu");

@@ -214,6 +214,9 @@ fn a_drained_host_hands_over_and_owns_again_only_when_no_other_can() {
     says(&a, "drain a", 0, "can be switched off");
     assert!(is_owner(&b));
     says(&a, "workers", 0, "host \"a\" is drained");
+    until("the drain in the list of hosts", || {
+        oncue(&b, &["hosts"]).1.contains("drained; ")
+    });
     until("a fit follower", || {
         oncue(&b, &["handover"]).2.contains("host \"a\" is drained")
     });

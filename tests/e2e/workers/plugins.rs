@@ -7,6 +7,7 @@ use serde_json::json;
 use super::process::Worker;
 use super::{ON_WORKERS, QUICK, drop_for_workers, handled, shared_cache, wait_for_text};
 use crate::auth::run;
+use crate::drain::says;
 use crate::host::Dirs;
 use crate::plugins::guarded::{pair, sign};
 use crate::plugins::{MANIFEST, digest, version};
@@ -30,6 +31,10 @@ fn plugins_of_every_style_run_unchanged_on_a_worker() {
         host.wait_for_plugin(name, "ready");
     }
     let _worker = Worker::start(&host.url, "w", &["--cache", shared_cache(&home)]);
+    wait_for_text(&host, "/v1/workers", "\"digest\"");
+    says(&host, "plugin wait --timeout 5m", 0, "ready");
+    let view = host.get("/v1/workers").json().to_string();
+    assert!(!view.contains("loading"), "{view}");
     for (queue, output, wanted) in [
         ("drain", "drained", "tea"),
         ("upper-core", "upper-core.out", "TEA from upper-core"),
@@ -86,6 +91,7 @@ fn a_worker_loads_only_what_has_its_digest_and_a_signature_that_it_trusts() {
     wait_for_text(&host, "/v1/workers", "another digest");
     fs::remove_file(kept).unwrap();
     wait_for_text(&host, "/v1/workers", "[signature-missing]");
+    says(&host, "plugin wait p", 0, "worker \"w\" refuses");
     sign(&ours, &file);
     handled(&host, "p", b"tea");
     assert!(worker.log().contains("compiled=true"));

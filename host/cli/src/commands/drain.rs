@@ -11,9 +11,6 @@ use super::{Context, done, workers};
 use crate::args::drain::DrainArgs;
 use crate::client::Request;
 
-/// The time between two looks.
-const PAUSE: Duration = Duration::from_millis(250);
-
 pub(super) fn run(context: &Context, args: &DrainArgs) -> Result<(), Failure> {
     let name = args.machine.as_str();
     let path = ["machines", name, "drain"];
@@ -57,7 +54,7 @@ fn wait(context: &Context, name: &str, limit: Duration) -> Result<Value, Failure
             context.screen.say(&format!("waiting: {obstacle}"));
             said = obstacle;
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(workers::PAUSE);
     }
 }
 

@@ -1,5 +1,7 @@
 //! `hosts`: the owner of the store, its followers, and the last take-overs.
 
+use std::time::Duration;
+
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
 use oncue_terminal::render::time::{duration_cell, format_duration};
@@ -11,6 +13,9 @@ use crate::client::Request;
 
 /// Take-overs in the table; `-o json` has the rest.
 const TAKEOVERS: usize = 10;
+
+/// How long the owner, which alone knows of drains, is waited for. It may be what has failed.
+const OWNER_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) fn run(context: &Context) -> Result<(), Failure> {
     let (view, screen) = (
@@ -27,7 +32,13 @@ pub(super) fn run(context: &Context) -> Result<(), Failure> {
     if at(&view, "database-error").is_string() {
         screen.line("as it was seen last:")?;
     }
-    screen.table(&hosts(&view), "no host is known")?;
+    let machines = at(&view, "owner").as_str().and_then(|_| {
+        let client = context.client.waiting(OWNER_WAIT);
+        client.ask(Request::get(&["workers"])).ok()
+    });
+    let machines = machines.unwrap_or_default();
+    let drained = items(at(&machines, "drained-hosts"));
+    screen.table(&hosts(&view, drained), "no host is known")?;
     for why in items(at(&view, "unreached")) {
         screen.line(&plain(why))?;
     }
@@ -35,10 +46,17 @@ pub(super) fn run(context: &Context) -> Result<(), Failure> {
     screen.table(&takeovers(&view), "no take-over is known")
 }
 
-fn hosts(view: &Value) -> Table {
+fn hosts(view: &Value, drained: &[Value]) -> Table {
     let mut table = Table::new(&["HOST", "ROLE", ">LAG", ">CLOCK", "VERSION", "URL", "STATE"]);
     for host in items(at(view, "hosts")) {
-        let (tone, state) = state(host);
+        let (mut tone, mut state) = state(host);
+        if drained.contains(at(host, "name")) {
+            state = match tone {
+                Tone::Good => "drained; takes over only when no other can".to_owned(),
+                _ => format!("drained; {state}"),
+            };
+            tone = Tone::Warn;
+        }
         let offset = at(host, "clock-offset").as_i64().unwrap_or_default();
         let sign = if offset < 0 { '-' } else { '+' };
         table.row(vec![

@@ -1,5 +1,7 @@
 //! `plugin`: what the host serves; with no host, what a component is and whether it would load.
 
+use std::time::{Duration, Instant};
+
 use oncue_core::quantity::number_of;
 use oncue_manager::contract::plugin::NEXT_VERSION;
 use oncue_terminal::exit::{Exit, Failure};
@@ -8,7 +10,7 @@ use oncue_terminal::render::text::NEXT_FAULT;
 use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
 
-use super::{Context, done, failures, rollout, short_digest};
+use super::{Context, done, failures, rollout, short_digest, workers};
 use crate::args::millis;
 use crate::args::operations::{PluginArg, PluginCommand, WaitArgs};
 use crate::client::Request;
@@ -189,6 +191,7 @@ fn show(context: &Context, args: &PluginArg) -> Result<(), Failure> {
 fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
     let time = args.timeout.as_deref().unwrap_or(USUAL_WAIT);
     let limit = millis(time).map_err(|why| Failure::new(Exit::Usage, why))?;
+    let end = Instant::now() + Duration::from_millis(limit);
     let waited = |path: &[&str]| {
         let request = Request::get(path).query("wait", Some(time));
         context.client.ask(request.wait(limit))
@@ -199,6 +202,7 @@ fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
     if let Some(name) = &args.plugin {
         let plugin = waited(&["plugins", name])?;
         demand_ready(std::slice::from_ref(&plugin))?;
+        workers::await_loading(context, Some(name), end)?;
         let digest = short_digest(&plain(at(&plugin, "digest")));
         let facts = items(at(&plugin, "facts"));
         let is_pinned = facts
@@ -219,6 +223,7 @@ fn wait(context: &Context, args: &WaitArgs) -> Result<(), Failure> {
     waited(&["plugins"])?;
     let all = context.client.list("plugins", &[], None)?;
     demand_ready(items(&all))?;
+    workers::await_loading(context, None, end)?;
     let count = number_of(items(&all).len() as u64, "plugin");
     done(context, &all, &format!("{count} ready"))
 }

@@ -6,7 +6,7 @@ use oncue_terminal::render::time::{bytes_cell, format_duration, format_number};
 use oncue_terminal::render::values::{at, fields, items, plain};
 use serde_json::Value;
 
-use super::{Context, channel, failures};
+use super::{Context, channel, failures, workers};
 use crate::client::Request;
 
 /// Queues with failures that are named; `queue list` has the rest.
@@ -36,6 +36,13 @@ pub(super) fn run(context: &Context) -> Result<(), Failure> {
     let channels = context.client.ask(Request::get(&["channels"]));
     for line in channel::troubles(&channels.unwrap_or_default()).take(NAMED_QUEUES) {
         context.screen.text(&line)?;
+    }
+    let machines = context.client.ask(Request::get(&["workers"]));
+    for (fact, cure) in workers::troubles(&machines.unwrap_or_default())
+        .iter()
+        .take(NAMED_QUEUES)
+    {
+        context.screen.text(&format!("{fact}; {cure}"))?;
     }
     context.screen.table(
         &fields(&status, &["name", "version", "phase", "paused", "now"]),

@@ -1,6 +1,8 @@
 //! `workers`: the machines that run tasks, their room, and what they run.
 
-use oncue_terminal::exit::Failure;
+use std::time::{Duration, Instant};
+
+use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::table::{Cell, Table, Tone};
 use oncue_terminal::render::time::{format_bytes, format_duration};
 use oncue_terminal::render::values::{at, cell, items, plain};
@@ -8,6 +10,9 @@ use serde_json::Value;
 
 use super::Context;
 use crate::client::Request;
+
+/// The time between two looks at the machines.
+pub(super) const PAUSE: Duration = Duration::from_millis(250);
 
 pub(super) fn run(context: &Context) -> Result<(), Failure> {
     let (view, screen) = (
@@ -34,6 +39,75 @@ pub(super) fn run(context: &Context) -> Result<(), Failure> {
         ))?;
     }
     Ok(())
+}
+
+/// Machines that run less than they could: what is the matter, and what to do.
+pub(super) fn troubles(view: &Value) -> Vec<(String, String)> {
+    let drained = |name: String| {
+        let cure = format!("\"oncue drain {name} --undo\" takes it back in");
+        (format!("machine \"{name}\" is drained"), cure)
+    };
+    let of_worker = |worker: &Value| {
+        let (name, said) = (plain(at(worker, "name")), items(at(worker, "troubles")));
+        let (fact, cure) = match at(worker, "state").as_str()? {
+            "lost" => (
+                "is lost".to_owned(),
+                "start it again, or drain it if it is gone for good",
+            ),
+            // To drain is how one that is gone is given up.
+            "drained" if at(worker, "connected") == true => return Some(drained(name)),
+            "ready" => (
+                format!("has trouble: {}", plain(said.first()?)),
+                "see \"oncue workers\"",
+            ),
+            _ => return None,
+        };
+        Some((format!("machine \"{name}\" {fact}"), cure.to_owned()))
+    };
+    let hosts = items(at(view, "drained-hosts")).iter().map(plain);
+    let workers = items(at(view, "workers")).iter().filter_map(of_worker);
+    workers.chain(hosts.map(drained)).collect()
+}
+
+/// Waits until the workers have compiled a plugin, or all, and says which refuse it. Whoever may not
+/// see them does not wait.
+pub(super) fn await_loading(
+    context: &Context,
+    plugin: Option<&str>,
+    end: Instant,
+) -> Result<(), Failure> {
+    loop {
+        let view = context
+            .client
+            .ask(Request::get(&["workers"]))
+            .unwrap_or_default();
+        let names_where = |state: &str| -> Vec<String> {
+            let is_meant = |it: &Value| {
+                at(it, "state") == state && plugin.is_none_or(|name| at(it, "plugin") == name)
+            };
+            let ready = items(at(&view, "workers"))
+                .iter()
+                .filter(|it| at(it, "state") == "ready");
+            let found = ready.filter(|it| items(at(it, "components")).iter().any(is_meant));
+            found.map(|it| plain(at(it, "name"))).collect()
+        };
+        let Some(late) = names_where("loading").pop() else {
+            for name in names_where("refused") {
+                context.screen.say(&format!(
+                    "worker \"{name}\" refuses a plugin; see \"oncue workers\""
+                ));
+            }
+            return Ok(());
+        };
+        if Instant::now() >= end {
+            let fact = format!("worker \"{late}\" is still loading; wait again, or drain it");
+            return Err(Failure::new(Exit::Failed, fact));
+        }
+        context
+            .screen
+            .progress(|| format!("waiting for worker \"{late}\" ..."));
+        std::thread::sleep(PAUSE);
+    }
 }
 
 fn table(workers: &[Value]) -> Table {

@@ -40,6 +40,8 @@ pub(crate) struct Seat {
     pub(crate) messages: AtomicU64,
     /// When it was heard last, in steady time.
     pub(crate) heard: AtomicU64,
+    /// When another last asked for its name, in steady time; 0 if none has.
+    pub(crate) contested: AtomicU64,
     pub(crate) orders: ArcSwap<Orders>,
     has_unread_orders: AtomicBool,
     new_orders: Notify,
@@ -92,7 +94,8 @@ impl Seats {
         let name = offer.name.clone();
         let mut list = self.list.lock();
         list.open.retain(|seat| seat.is_open());
-        if list.open.iter().any(|seat| seat.name == name) {
+        if let Some(holder) = list.open.iter().find(|seat| seat.name == name) {
+            holder.contested.store(shared.now().0, Ordering::Relaxed);
             let fact =
                 format!("worker \"{name}\" is connected already; give this one another name");
             return Err(ApiError::new(Code::WorkerNameTaken, fact));
@@ -114,6 +117,7 @@ impl Seats {
             exchanges: AtomicU64::new(0),
             messages: AtomicU64::new(0),
             heard: AtomicU64::new(shared.now().0),
+            contested: AtomicU64::new(0),
             orders: ArcSwap::default(),
             has_unread_orders: AtomicBool::new(false),
             new_orders: Notify::new(),

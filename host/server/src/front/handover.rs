@@ -91,7 +91,10 @@ impl Front {
                 .filter(|host| is_wanted(&host.identity.name))
             {
                 if drained.contains(&host.identity.name) {
-                    reasons.push(format!("host \"{}\" is drained", host.identity.name));
+                    let name = &host.identity.name;
+                    reasons.push(format!(
+                        "host \"{name}\" is drained, until \"oncue drain {name} --undo\""
+                    ));
                     continue;
                 }
                 match self.check_successor(&(*host).into()).await {

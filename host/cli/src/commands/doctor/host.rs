@@ -10,13 +10,13 @@ use serde_json::Value;
 
 use super::{Line, Of};
 use crate::client::Request;
-use crate::commands::Context;
+use crate::commands::{Context, workers};
 use crate::config::Config;
 
 /// How long an answer is waited for: whether a host runs is one question of many.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Plugins whose names are said.
+/// Plugins, queues and machines whose names are said.
 const NAMED: usize = 5;
 
 const NO_OWNER: &str =
@@ -48,6 +48,9 @@ pub(super) fn check(context: &Context, config: &Config) -> (Vec<Line>, bool) {
             if let Ok(queues) = context.client.list("queues", &[], None) {
                 lines.push(judge_queues(items(&queues)));
             }
+            let machines = client.ask(Request::get(&["workers"])).unwrap_or_default();
+            let troubles = workers::troubles(&machines).into_iter().take(NAMED);
+            lines.extend(troubles.map(|(fact, cure)| Line::warn("machines", fact, cure)));
             (lines.into_iter().map(of_host).collect(), true)
         }
         Err(failure) if failure.exit == Exit::Unreachable && view.is_some() => {
@@ -160,6 +163,7 @@ fn judge_queues(queues: &[Value]) -> Line {
         "component-missing",
         "component-quarantined",
         "start-failed",
+        "no-worker",
     ];
     let bad = queues
         .iter()

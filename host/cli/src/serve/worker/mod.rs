@@ -66,6 +66,7 @@ fn run_worker(config: &Config, args: &WorkerArgs, reload: &impl Fn()) -> Result<
         ));
     }
     runtime.spawn(log_joins(parts.worker.clone()));
+    runtime.spawn(log_drains(parts.worker.clone(), parts.name.clone()));
     runtime.spawn(notify::alive(|| None));
     let done = runtime.block_on(parts.work(config, signals, reload));
     parts.plugins.cancel();
@@ -90,6 +91,16 @@ async fn log_joins(worker: Worker) {
                 said.truncate(MAX_REASONS);
             }
             _ => {}
+        }
+    }
+}
+
+async fn log_drains(worker: Worker, name: WorkerName) {
+    let mut orders = worker.orders();
+    while orders.wait_for(|it| it.is_draining).await.is_ok() {
+        tracing::warn!("drained: it gets no tasks until \"oncue drain {name} --undo\"");
+        if orders.wait_for(|it| !it.is_draining).await.is_ok() {
+            tracing::info!("taken back in");
         }
     }
 }

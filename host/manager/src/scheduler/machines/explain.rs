@@ -2,7 +2,7 @@
 
 use oncue_core::definition::TriggerType;
 use oncue_core::names::{ProcessName, QueueName};
-use oncue_core::placement::{Machine, Need, Unfit};
+use oncue_core::placement::{HOST, Machine, Need, Unfit};
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::HoldReason;
@@ -67,15 +67,25 @@ impl Manager {
             };
             machine.lacks(need.labels).is_none() && terms.rights.covers_queue(need.queue)
         };
-        let missed: Vec<_> = self.machines.departures.iter().filter(was_meant).collect();
-        let present = self.candidates(process, need, now);
-        if !missed.is_empty() {
-            format!("{}, {present}", listed(missed, Departure::sentence))
-        } else if self.machines.connected().next().is_none() {
-            format!("{present}, and no worker is connected")
-        } else {
-            present
-        }
+        let missed = self.machines.departures.iter().filter(was_meant);
+        let (lost, left): (Vec<_>, Vec<_>) = missed.partition(|it| it.lost.is_some());
+        let is_alone =
+            lost.is_empty() && left.is_empty() && self.machines.connected().next().is_none();
+        let mut parts = vec![
+            listed(lost, Departure::sentence),
+            self.candidates(process, need, now),
+            listed(left, Departure::sentence),
+        ];
+        parts.retain(|part| !part.is_empty());
+        parts.extend(is_alone.then(|| "and no worker is connected".to_owned()));
+        let mut machines = self.places().map(|it| self.machine(it));
+        let cure = machines
+            .find(|it| it.unfit(need) == Some(Unfit::Drained))
+            .map(|it| {
+                let name = it.worker.map_or(HOST, |_| it.name);
+                format!("; \"oncue drain {name} --undo\" takes one back in")
+            });
+        parts.join(", ") + &cure.unwrap_or_default()
     }
 
     /// The machines of a queue that lacks room or fails to start, where there are several.

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use oncue_core::admission::{Ledger, RefusalCounts, Resources};
 use oncue_core::placement::HOST;
-use oncue_core::time::Timestamp;
+use oncue_core::time::{Millis, Timestamp};
 
 use super::Place;
 use crate::contract::status::{LedgerView, RefusalsView, ResourcesView};
@@ -15,6 +15,9 @@ use crate::tasks::seats::Seat;
 
 /// Troubles that are listed of one machine.
 const MAX_TROUBLES: usize = 20;
+
+/// How long a refused namesake is shown, in milliseconds. It asks again far sooner.
+const CONTESTED: Millis = 10_000;
 
 impl Manager {
     pub(in crate::scheduler) fn workers_view(&self, now: Timestamp) -> WorkersView {
@@ -140,7 +143,11 @@ impl Manager {
 /// What is known of a worker whether it is there or not.
 fn view_of(seat: &Seat, now: Timestamp) -> WorkerView {
     let terms = seat.terms.load();
+    let contested = Timestamp(seat.contested.load(Ordering::Relaxed));
+    let namesake = (contested.0 > 0 && now.since(contested) < CONTESTED)
+        .then_some("a second worker asks for this name; unless it replaces the first, rename it");
     WorkerView {
+        troubles: namesake.into_iter().map(str::to_owned).collect(),
         name: seat.name.to_string(),
         version: Some(terms.offer.version.clone()),
         identity: Some(terms.rights.identity.clone()),

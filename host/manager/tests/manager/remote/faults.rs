@@ -218,6 +218,9 @@ fn a_second_worker_of_one_name_waits_until_the_first_is_gone() {
         panic!("it is refused");
     };
     assert_eq!(code, "worker-name-taken");
+    let owner = world.rig.handle.clone();
+    let view = world.rig.ask(owner.workers()).unwrap();
+    assert!(view.workers[1].troubles[0].contains("a second worker"));
     world.kill("a/1");
     world.until(|_| matches!(*standing.borrow(), Standing::Joined { .. }));
 }
