@@ -1,6 +1,9 @@
 //! A channel in trouble, as an operator meets it.
 
 use super::site::Site;
+use crate::host::Dirs;
+use crate::mount::Disk;
+use crate::wait::until;
 use crate::work::DEAD_LETTERS;
 
 #[track_caller]
@@ -88,4 +91,30 @@ fn after_a_restore_reset_shows_what_is_at_stake_and_acts_only_on_a_choice() {
     paris.wait_for_depth("to.berlin", 0);
     assert_eq!(berlin.bodies("orders"), ["sent after the backup", "new"]);
     assert_eq!(paris.bodies(DEAD_LETTERS), ["sent after the backup"]);
+}
+
+#[test]
+fn a_sender_whose_disk_is_full_sends_its_backlog() {
+    let Some(disk) = Disk::mount(1024) else {
+        return;
+    };
+    let homes = [Dirs::within(&disk.path()), Dirs::new()];
+    let flags = ["--store-reserve", "16 MiB", "--store-ballast", "4 MiB"];
+    let paris = homes[0].start_with(&flags, &[]);
+    let berlin = homes[1].start_with(&["--name", "berlin"], &[]);
+    berlin.define_plain("orders");
+    let url = serde_json::json!({ "url": berlin.url });
+    paris
+        .send_json("PUT", "/v1/channels/berlin", &url)
+        .expect(201);
+    paris.post("/v1/channels/berlin/stop", b"").expect(200);
+    paris.put("orders@berlin", b"m");
+    let _filler = disk.fill_but(8 << 20);
+    until("a full store", || {
+        paris.post("/v1/queues/orders@berlin/messages", b"m").status == 503
+    });
+    let backlog = paris.depth("to.berlin");
+    paris.post("/v1/channels/berlin/start", b"").expect(200);
+    paris.wait_for_depth("to.berlin", 0);
+    assert_eq!(berlin.depth("orders"), backlog);
 }

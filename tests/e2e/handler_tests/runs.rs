@@ -204,3 +204,26 @@ fn a_run_is_kept_as_a_case() {
     );
     cases.test("running-total", &[]).is(0, &["1 case passed"]);
 }
+
+#[test]
+fn a_run_shows_a_put_to_another_manager() {
+    let (echo, folder) = (sample("echo"), Cases::new());
+    let plugin = folder.path("echo.wasm");
+    std::fs::copy(echo.component, &plugin).unwrap();
+    folder.write(
+        "echo.toml",
+        "[process.grants]\nput = [\"*@paris\"]\n[queue.echo]\n",
+    );
+    let run = [
+        "run",
+        plugin.to_str().unwrap(),
+        "--text",
+        "m",
+        "--reply-to",
+        "r@paris",
+        "-o",
+        "json",
+    ];
+    let told = oncue(&run).json();
+    assert_eq!(told["puts"][0]["queue"], "r@paris", "{told}");
+}

@@ -191,8 +191,8 @@ impl Handle {
             }
             HomeRequest::Check(queue, _) if !rights.forwards.has(&queue) => {
                 Ok(HomeAnswer::Refused(format!(
-                    "give the token of \"{from}\" the rights \"put\", \"get\" and \"browse\" on the \
-                     queue, with which its clients are forwarded"
+                    "give the token of \"{from}\" the rights \"put\", \"get\" and \"browse\" on \
+                     the queue, with which its clients are forwarded"
                 )))
             }
             HomeRequest::Check(queue, needs) => {

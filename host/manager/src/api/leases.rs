@@ -335,6 +335,24 @@ impl Handle {
         Ok(self.shared.to_wall(until))
     }
 
+    /// Whether a lease is this manager's although its queue has another home, as after a force.
+    pub async fn holds_lease(&self, queue: &QueueName, token: LeaseToken) -> bool {
+        if self
+            .shared
+            .queue_state(queue)
+            .is_none_or(|it| it.depth() == 0)
+        {
+            return false;
+        }
+        let (store, owner) = (&self.shared.store, self.shared.new_owner());
+        let _lock = self.lease_locks.lock(token).await;
+        let taken = store.take_leased(owner, token);
+        taken.is_ok_and(|(queue, message)| {
+            store.release(owner, &[(queue, message.header.id.sequence)]);
+            true
+        })
+    }
+
     async fn settle_lease(
         &self,
         token: LeaseToken,

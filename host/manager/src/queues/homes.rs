@@ -141,6 +141,12 @@ impl ManagerState {
         );
         let sentence = match (&moving, &other) {
             (Some(moving), _) => progress(&home, moving),
+            (None, Some(other)) if queue.depth() > 0 => format!(
+                "its home is \"{home}\", but it has {} here, to be sent there once no lease holds \
+                 them and the disk has room; {}",
+                number_of(queue.depth(), "message"),
+                self.way_to(other)
+            ),
             (None, Some(other)) => format!("its home is \"{home}\"; {}", self.way_to(other)),
             (None, None) => format!("its home is this queue manager, \"{home}\""),
         };

@@ -2,6 +2,7 @@
 //! been checked here; the home sees the channel's token.
 
 use std::pin::Pin;
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::to_bytes;
@@ -13,6 +14,7 @@ use bytes::Bytes;
 use oncue_core::code::Code;
 use oncue_core::message::{Header, MessageId};
 use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::unit_of_work::LeaseToken;
 use oncue_manager::api::Repeatable;
 use oncue_manager::contract::status::Explanation;
 use serde_json::Value;
@@ -36,6 +38,9 @@ mod forward;
 /// Bytes of a home's explanation.
 const MAX_EXPLANATION: usize = 256 << 10;
 
+/// How long it is waited for: longer than connecting takes, and well within a client's patience.
+const EXPLAIN_TIME: Duration = Duration::from_secs(8);
+
 /// Whether another manager asks for a client, whose rights are not known here. Anybody may claim
 /// it, since it only narrows what is answered.
 pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
@@ -57,7 +62,8 @@ pub(crate) fn name_reply_for(app: &App, request: &HeaderMap, header: &mut Header
 }
 
 enum Way {
-    Forward(QueueName, ManagerName),
+    /// With the lease that it is about.
+    Forward(QueueName, ManagerName, Option<LeaseToken>),
     /// An operator's work, or a page: done at the home, under the operator's own name.
     Refuse(Response),
 }
@@ -67,24 +73,23 @@ fn way_of(app: &App, request: &Request) -> Option<Way> {
     let (method, path) = (request.method(), request.uri().path());
     let found = rights::find(method, path)?;
     let object = found.object.as_deref()?;
-    let forward = |queue: QueueName| {
+    let forward = |queue: QueueName, lease| {
         let home = app.handle.home_elsewhere(&queue)?;
-        Some(Way::Forward(queue, home))
+        Some(Way::Forward(queue, home, lease))
     };
     // No free text goes into a path under the channel's token: a proxy may resolve its dots.
     if let Some(id) = &found.message {
         id.parse::<MessageId>().ok()?;
     }
     if found.rule.bears_a_token() && !found.is_page {
-        lease::read(object).ok()?;
-        return forward(lease::queue_of(object)?);
+        return forward(lease::queue_of(object)?, Some(lease::read(object).ok()?));
     }
     let (_, rest) = path.split_once("/queues/")?;
     let (queue, what) = (QueueName::new(object).ok()?, rest.split('/').nth(1)?);
     match what {
         "messages" if method == Method::POST && found.message.is_none() => None,
         "get" if app.handle.queue_with_home(&queue).is_some_and(|it| !it.get) => None,
-        "messages" | "get" if !found.is_page && found.rule.action.is_none() => forward(queue),
+        "messages" | "get" if !found.is_page && found.rule.action.is_none() => forward(queue, None),
         "messages" | "clear" | "retry" | "redrive" | "discard" => {
             let problem = Problem::from(app.handle.check_held_here(&queue).err()?);
             Some(Way::Refuse(match found.is_page {
@@ -106,7 +111,12 @@ pub(crate) fn route(
         match way_of(app, &request) {
             None => routes.oneshot(request).await.into_response(),
             Some(Way::Refuse(response)) => response,
-            Some(Way::Forward(queue, home)) => {
+            Some(Way::Forward(queue, home, lease)) => {
+                if let Some(lease) = lease
+                    && app.handle.holds_lease(&queue, lease).await
+                {
+                    return routes.oneshot(request).await.into_response();
+                }
                 pass_on(app, &queue, &home, request).await.into_response()
             }
         }
@@ -131,7 +141,7 @@ async fn pass_on(
     let Some(wait) = wait else {
         return forward.send(&payload.bytes, 0).await;
     };
-    // Two places: at the home all clients share the channel's, and one must not be able to fill them.
+    // Two places: at the home all clients share the channel's, and one must not fill them.
     let place = || app.waiting.take_one(Holder::of(&who.0));
     let _places = (place()?, place()?);
     tokio::select! {
@@ -187,15 +197,26 @@ pub(crate) async fn explain(
     let Some(home) = app.handle.home_elsewhere(&own.queue) else {
         return json(&own);
     };
-    let body = match Forward::new(app, &own.queue, &home, parts)
-        .send(&Bytes::new(), 0)
-        .await
-    {
-        Ok(answer) => to_bytes(answer.into_body(), MAX_EXPLANATION)
-            .await
-            .unwrap_or_default(),
-        Err(problem) => {
-            own.sentence = problem.detail().to_owned();
+    let asked = async {
+        let answer = Forward::new(app, &own.queue, &home, parts)
+            .send(&Bytes::new(), 0)
+            .await;
+        let body = answer
+            .map_err(|problem| problem.detail().to_owned())?
+            .into_body();
+        Ok(to_bytes(body, MAX_EXPLANATION).await.unwrap_or_default())
+    };
+    let answer = tokio::time::timeout(EXPLAIN_TIME, asked).await;
+    let silent = |_late| {
+        Err(format!(
+            "queue \"{}\": its home \"{home}\" does not answer",
+            own.queue
+        ))
+    };
+    let body = match answer.unwrap_or_else(silent) {
+        Ok(body) => body,
+        Err(why) => {
+            own.sentence = why;
             return json(&own);
         }
     };

@@ -125,14 +125,8 @@ async fn get_messages(
     };
     let response = match leased.as_slice() {
         [one] if !is_list => {
-            content::one(
-                &app,
-                holder,
-                &one.message,
-                place(&queue, one, names_queue),
-                &headers,
-            )
-            .await?
+            let place = place(&queue, one, names_queue);
+            content::one(&app, holder, &one.message, place, &headers).await?
         }
         several => {
             list(&queue, several, names_queue)

@@ -12,7 +12,7 @@ use crate::contract::home::{HomeAnswer, MoveStep};
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::staged::Staged;
 
-/// For an old home that goes on with a move although the queue has another home, as after a restore.
+/// For an old home that goes on with a move although the queue has left, as after a restore.
 fn has_left(queue: &QueueName, from: &ManagerName, home: &str) -> String {
     format!(
         "its home is \"{home}\" already, where the messages that \"{from}\" has may have been \
@@ -87,8 +87,8 @@ impl Manager {
                 // Else each would name the other.
                 MoveStep::Open if home.as_ref() == Some(&theirs.other) => {
                     HomeAnswer::Refused(format!(
-                        "the move was given up; run \"oncue queue move {queue} --to {0} --force\" at \
-                     \"{0}\"",
+                        "the move was given up; run \"oncue queue move {queue} --to {0} \
+                         --force\" at \"{0}\"",
                         theirs.other
                     ))
                 }

@@ -1,6 +1,8 @@
 //! Sends on what lands on a queue whose home is elsewhere: messages that were backed out to it,
 //! alarms, a put that crossed the change of home, the rest of a cancelled move.
 
+use std::collections::BTreeSet;
+
 use oncue_core::channel::envelope;
 use oncue_core::home::PART_MESSAGES;
 use oncue_core::names::QueueName;
@@ -29,13 +31,18 @@ impl Manager {
         }
         let (owner, mut held, mut puts) = (shared.new_owner(), Vec::new(), Vec::new());
         let mut gather = || -> Result<(), ApiError> {
+            // One that is in use holds back only its group.
+            let mut groups_in_use = BTreeSet::new();
             for found in shared.store.earliest(queue, PART_MESSAGES, BATCH_BYTES)? {
                 let id = found.message.header.id;
+                let group = &found.message.header.group;
                 let mut put = shared.replacement(&found.message, queue.clone())?;
                 if matches!(found.state, MessageState::Leased(_))
+                    || group.as_ref().is_some_and(|it| groups_in_use.contains(it))
                     || shared.store.take_any(owner, queue, id)?.is_none()
                 {
-                    break;
+                    groups_in_use.extend(group.clone());
+                    continue;
                 }
                 if let MessageState::Waiting(_, until) = found.state {
                     put.due = Some(until);

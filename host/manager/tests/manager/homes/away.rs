@@ -162,3 +162,37 @@ fn a_put_for_a_home_without_a_channel_names_the_nearest_one() {
         "no channel leads to \"berln\"; did you mean \"berlin\"?",
     );
 }
+
+#[test]
+fn a_lease_holds_back_only_its_group_after_a_force_and_is_settled_where_it_was_given() {
+    let mut net = Net::new();
+    for (body, group) in [("leased", "g"), ("behind it", "g"), ("free", "h")] {
+        let group = Some(group.to_owned());
+        net.at[A].put_with(
+            "q",
+            body,
+            PutOptions {
+                group,
+                ..PutOptions::default()
+            },
+        );
+    }
+    let (handle, token) = (net.at[A].handle.clone(), net.get(A).unwrap()[0].token);
+    for site in [B, A] {
+        net.order(
+            site,
+            MoveOrder {
+                force: true,
+                ..to(B)
+            },
+        )
+        .unwrap();
+    }
+    net.run(5);
+    assert_eq!(net.at[B].bodies("q"), ["free"]);
+    assert!(net.home(A).sentence.contains("it has 2 messages here"));
+    assert!(net.at[A].ask(handle.holds_lease(&name("q"), token)));
+    net.at[A].ask(handle.ack(token)).unwrap();
+    net.run(5);
+    assert_eq!(net.at[B].bodies("q"), ["free", "behind it"]);
+}
