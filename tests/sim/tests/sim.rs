@@ -147,7 +147,7 @@ fn three_managers_pass_the_fixed_seeds_and_reach_the_hard_situations() {
         managers: 3,
         workers: 1,
     };
-    pass_and_reach(mode, 0..16, &CHANNEL_SITUATIONS);
+    pass_and_reach(mode, 0..48, &CHANNEL_SITUATIONS);
 }
 
 #[test]

@@ -194,7 +194,8 @@ impl Progress {
         let fact = match cause {
             StopCause::SenderRestored => "this store has a new origin: it was restored or repaired",
             StopCause::ReceiverRestored => {
-                "the receiving store has a new origin: it was restored, repaired or made anew"
+                "the receiving store has a new origin: it was restored, made anew, or repaired, \
+                 which may have dropped any batch"
             }
             StopCause::OtherSender => {
                 "a store of another origin has sent under this name: this one is new, or two \

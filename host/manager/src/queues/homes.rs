@@ -1,17 +1,20 @@
 //! Where each queue lives and which ones move, as any thread sees it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use oncue_core::code::Code;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::home::{Move, MovePhase};
+use oncue_core::message::MessageId;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::quantity::number_of;
 use oncue_core::time::Timestamp;
+use oncue_store::StoreError;
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 
+use super::route::scoped_key;
 use super::{ManagerState, QueueState};
 use crate::contract::error::ApiError;
 use crate::contract::home::{HomeView, MoveView};
@@ -24,6 +27,8 @@ pub(crate) struct Moving {
     pub(crate) hindrance: Option<String>,
     /// When it last got on.
     pub(crate) since: Timestamp,
+    /// Queues whose handlers have sent it a request, which nobody answers until it has moved.
+    pub(crate) askers: BTreeSet<QueueName>,
 }
 
 #[derive(Default)]
@@ -101,6 +106,35 @@ impl ManagerState {
         attributes
             .home_elsewhere(&self.name)
             .map_or(Ok(()), |home| Err(elsewhere(queue, home)))
+    }
+
+    /// Holds the queue `asker` until `target` has moved. False if that does not move.
+    pub(crate) fn hold_asker(&self, target: &QueueName, asker: &QueueName) -> bool {
+        if !self.homes.is_used() {
+            return false;
+        }
+        let (target, mut moves) = (self.localized(target), self.homes.moves.write());
+        let moving = moves.get_mut(&target.local());
+        let moving = moving.filter(|it| target.manager().is_none_or(|at| at == it.record.other));
+        moving.map(|it| it.askers.insert(asker.clone())).is_some()
+    }
+
+    /// What a key for a queue with a home stands for on any way that a put from here has taken.
+    pub(crate) fn key_on_any_way(
+        &self,
+        queue: &QueueName,
+        key: &str,
+    ) -> Result<Option<MessageId>, StoreError> {
+        let channels = self.channels.all();
+        let abroad = channels
+            .iter()
+            .map(|it| (&it.queue, scoped_key(&queue.at(&it.name), key)));
+        for (holder, key) in std::iter::once((queue, key.to_owned())).chain(abroad) {
+            if let Some(known) = self.store.key(holder, &key, self.now())? {
+                return Ok(Some(known.id));
+            }
+        }
+        Ok(None)
     }
 
     /// This manager's name for what `from` calls `queue`. One with a home is the same everywhere.

@@ -55,7 +55,7 @@ impl Route {
     /// An idempotency key as `queue` keeps it: targets share a transmission queue, but no keys.
     pub(crate) fn key<'a>(&self, key: &'a str) -> Cow<'a, str> {
         self.remote()
-            .map_or(key.into(), |to| format!("{to}/{key}").into())
+            .map_or(key.into(), |to| scoped_key(to, key).into())
     }
 
     /// The same for a whole key.
@@ -178,6 +178,10 @@ impl ManagerState {
             max_depth: None,
         })
     }
+}
+
+pub(super) fn scoped_key(to: &QueueName, key: &str) -> String {
+    format!("{to}/{key}")
 }
 
 #[cold]

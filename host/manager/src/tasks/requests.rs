@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::time::Millis;
 use oncue_core::unit_of_work::{IdempotencyKey, Put, Unit};
@@ -26,6 +27,12 @@ use crate::queues::route::Route;
 /// How long a request's key is remembered: far beyond any retry of its input, in milliseconds (7
 /// days).
 const REQUEST_KEY_LIFE: Millis = 7 * 24 * 3_600_000;
+
+enum Question {
+    Put(Box<Put>, Option<Sending>),
+    /// An earlier attempt has put it.
+    Known(MessageId),
+}
 
 /// A slot lent to others while a request waits. Dropped before the task has it back (the call was
 /// ended), it asks for it without waiting.
@@ -70,7 +77,8 @@ impl TaskSession {
     ///
     /// # Errors
     /// As a put; [`PortError::NoReply`] when no answer came within `wait` milliseconds;
-    /// [`PortError::Cancelled`] when the handler that should answer cannot start beside this task.
+    /// [`PortError::Cancelled`] when the handler that should answer cannot start beside this task,
+    /// or its queue moves.
     pub(super) async fn request_live(
         &self,
         request: PutRequest,
@@ -88,32 +96,7 @@ impl TaskSession {
             ))
         })?;
         let asked = request.options.correlation_id.clone();
-        let (put, sending) = self.build_request(&route, request)?;
-        let span = sending.map(|sending| self.asking(sending, &put));
-        let unit = Unit {
-            puts: vec![put],
-            ..Unit::default()
-        };
-        let receipt = self
-            .shared
-            .store
-            .commit(unit)
-            .await
-            .inspect_err(|error| self.shared.note_refusal(error))
-            .map_err(|error| match error {
-                CommitError::QueueFull { .. } | CommitError::Full => {
-                    PortError::Full(error.to_string())
-                }
-                error => PortError::Other(error.to_string()),
-            })?;
-        self.shared.metrics.handlers.put.add(1);
-        let id = receipt
-            .puts
-            .first()
-            .map(|answer| answer.id)
-            .ok_or(PortError::Stopping)?;
-        self.shared.history.confirm(id);
-        self.emit_request_span(span, id);
+        let id = self.ask(&route, request).await?;
         let asked = asked.unwrap_or_else(|| id.to_string());
         // A request that was made before may have its answer already.
         if let Some(found) = self.take_reply(&reply_state, &target, &asked)? {
@@ -140,13 +123,43 @@ impl TaskSession {
         }
     }
 
+    /// Makes a request durable, unless an earlier attempt has; answers its id.
+    async fn ask(&self, route: &Route, request: PutRequest) -> Result<MessageId, PortError> {
+        let (put, sending) = match self.build_request(route, request)? {
+            Question::Put(put, sending) => (*put, sending),
+            Question::Known(id) => return Ok(id),
+        };
+        let span = sending.map(|sending| self.asking(sending, &put));
+        let unit = Unit {
+            puts: vec![put],
+            ..Unit::default()
+        };
+        let receipt = self
+            .shared
+            .store
+            .commit(unit)
+            .await
+            .inspect_err(|error| self.shared.note_refusal(error))
+            .map_err(|error| match error {
+                CommitError::QueueFull { .. } | CommitError::Full => {
+                    PortError::Full(error.to_string())
+                }
+                error => PortError::Other(error.to_string()),
+            })?;
+        self.shared.metrics.handlers.put.add(1);
+        let id = receipt
+            .puts
+            .first()
+            .map(|answer| answer.id)
+            .ok_or(PortError::Stopping)?;
+        self.shared.history.confirm(id);
+        self.emit_request_span(span, id);
+        Ok(id)
+    }
+
     /// The put of a request: under the key of the message in flight and the call's ordinal, outside
     /// the unit.
-    fn build_request(
-        &self,
-        route: &Route,
-        mut request: PutRequest,
-    ) -> Result<(Put, Option<Sending>), PortError> {
+    fn build_request(&self, route: &Route, mut request: PutRequest) -> Result<Question, PortError> {
         let (queue_state, attributes) = (&route.queue, &route.attributes);
         request.options.reply_to = Some(QueueName::replies());
         request.options.idempotency_key = None;
@@ -170,6 +183,14 @@ impl TaskSession {
                 format!("request/task/{}/{ordinal}", self.spec.id)
             }
         };
+        // A move changes the way, and a key stays on the queue that took the put.
+        let target = route.target().local();
+        if self.shared.homes.is_used() && self.shared.has_home(&target) {
+            let known = self.shared.key_on_any_way(&target, &key);
+            if let Some(id) = known.map_err(|error| PortError::Other(error.to_string()))? {
+                return Ok(Question::Known(id));
+            }
+        }
         let key = route.key(&key).into_owned();
         if let Err(refusal) = takes(route, attributes, put.header.size) {
             // An earlier attempt may have made it before the queue was altered.
@@ -183,7 +204,7 @@ impl TaskSession {
         });
         // Past the hop limit it is a dead letter, for which there is always room.
         put.max_depth = (put.queue == queue_state.name).then_some(attributes.max_depth);
-        Ok((put, sending))
+        Ok(Question::Put(Box::new(put), sending))
     }
 
     fn take_reply(
@@ -212,6 +233,8 @@ impl TaskSession {
             let mut arrival = std::pin::pin!(queue_state.arrivals.notified());
             let mut way = std::pin::pin!(self.boundary().notified());
             let mut stop = std::pin::pin!(self.shared.stop.notified());
+            let mut moved = std::pin::pin!(self.shared.homes.changed.notified());
+            moved.as_mut().enable();
             arrival.as_mut().enable();
             way.as_mut().enable();
             stop.as_mut().enable();
@@ -228,9 +251,17 @@ impl TaskSession {
                         .to_owned(),
                 ));
             }
+            // The move waits for this task, and the answer for the move.
+            if self.shared.hold_asker(target, &self.spec.queue) {
+                return Err(PortError::Cancelled(format!(
+                    "queue \"{target}\" is moving; the message is tried again afterwards \
+                     [queue-moving]"
+                )));
+            }
             tokio::select! {
                 biased;
                 () = arrival => {}
+                () = moved => {}
                 () = way => {}
                 () = stop => {}
             }

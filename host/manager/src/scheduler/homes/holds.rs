@@ -37,9 +37,9 @@ impl Manager {
             .processes
             .get(entry.attributes.process.as_ref()?)?
             .attributes;
-        let is_held = moves
-            .iter()
-            .any(|(queue, it)| it.record.phase.holds_process(process, queue));
+        let is_held = moves.iter().any(|(queue, it)| {
+            it.record.phase.holds_process(process, queue) || it.askers.contains(&entry.name)
+        });
         is_held.then_some(HoldReason::UsesMovingQueue)
     }
 

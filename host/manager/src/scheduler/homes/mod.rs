@@ -137,20 +137,19 @@ impl Manager {
         let current = new.current.clone();
         self.note_shipment(queue, new.shipped_to.clone());
         self.homes.rows.insert(queue.clone(), new);
-        let moving = |record| Moving {
-            record,
-            hindrance: None,
-            since: now,
-        };
-        let before = match current.clone() {
-            Some(record) => self
-                .shared
-                .homes
-                .moves
-                .write()
-                .insert(queue.clone(), moving(record)),
-            None => self.shared.homes.moves.write().remove(queue),
-        };
+        let mut moves = self.shared.homes.moves.write();
+        let mut before = moves.remove(queue);
+        if let Some(record) = current.clone() {
+            let askers = before.as_mut().map(|it| std::mem::take(&mut it.askers));
+            let moving = Moving {
+                record,
+                hindrance: None,
+                since: now,
+                askers: askers.unwrap_or_default(),
+            };
+            moves.insert(queue.clone(), moving);
+        }
+        drop(moves);
         self.turn_alarm(queue, Alarm::MoveStalled, None, now);
         let phase = current.as_ref().map(|it| it.phase);
         if phase == before.as_ref().map(|it| it.record.phase) {

@@ -2,6 +2,7 @@
 
 mod away;
 mod moves;
+mod requests;
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};

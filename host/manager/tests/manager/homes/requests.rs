@@ -1,0 +1,66 @@
+//! A handler's request to a queue that moves.
+
+use oncue_core::outcome::{CallEnd, Outcome};
+use oncue_manager::contract::port::PortError;
+
+use super::{A, B, C, Net, to};
+use crate::values::plain;
+
+fn with_asker(site: usize) -> Net {
+    let mut net = Net::new();
+    net.at[site].trigger_plugin("p", &[("grants.put", "q")], &[("in", &[])]);
+    net.at[site].put("in", "m");
+    net
+}
+
+/// One attempt, which gets no answer; how it ends, once `meanwhile` has been done.
+fn attempt(net: &mut Net, site: usize, meanwhile: impl FnOnce(&mut Net)) -> PortError {
+    let task = net.at[site].task_of("in");
+    net.at[site].got(&task);
+    let mut asking = Box::pin(task.request(plain("q", "question"), 3_000));
+    assert!(net.at[site].poll(&mut asking).is_none());
+    meanwhile(net);
+    let mut ended = None;
+    net.until(|net| {
+        ended = net.at[site].poll(&mut asking);
+        ended.is_some()
+    });
+    drop(asking);
+    let cancelled = CallEnd::Stopped {
+        outcome: Outcome::Cancelled,
+        detail: String::new(),
+        backtrace: None,
+    };
+    net.at[site].end(&task, cancelled);
+    ended.unwrap().unwrap_err()
+}
+
+#[test]
+fn a_later_attempt_meets_its_first_question_wherever_the_queue_lives() {
+    for site in [A, B, C] {
+        let mut net = with_asker(site);
+        attempt(&mut net, site, |net| net.at[site].trigger("in", false));
+        net.order(A, to(B)).unwrap();
+        net.finish();
+        net.at[C].define("q", &[("home", "b")]);
+        net.at[site].trigger("in", true);
+        net.run(5);
+        attempt(&mut net, site, |_| {});
+        net.finish();
+        assert_eq!(net.at[B].bodies("q"), ["question"], "asked at {site}");
+    }
+}
+
+#[test]
+fn a_move_ends_a_wait_for_an_answer_uncharged_and_holds_the_asker() {
+    for site in [A, B] {
+        let mut net = with_asker(site);
+        net.fill(1_200);
+        let end = attempt(&mut net, site, |net| drop(net.order(A, to(B)).unwrap()));
+        assert!(matches!(end, PortError::Cancelled(_)), "{end}");
+        assert_eq!(net.at[site].reason("in"), Some("queue-moving"));
+        net.finish();
+        net.run(5);
+        net.at[site].task_of("in");
+    }
+}
