@@ -38,9 +38,6 @@ const FETCH_MILLIS: Millis = 1;
 /// is then told to the handler; only a race can refuse the unit once more.
 const FULL_AGAIN_MAX: u32 = 8;
 
-/// Bytes of puts and state at which a batch is committed early; the rest is taken again.
-const BATCH_BYTES: u64 = 16 << 20;
-
 /// What the drain does next.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Next {
@@ -280,8 +277,7 @@ impl<H: Handler> Drain<'_, H> {
         let mut calls = Calls::default();
         for index in 0..count {
             if index > 0 {
-                // No message is to fail for what those before it in the batch have written.
-                if self.session.unit.lock().output_bytes >= BATCH_BYTES {
+                if self.session.is_batch_full(index) {
                     calls.failed = true;
                     break;
                 }
@@ -414,7 +410,7 @@ impl<H: Handler> Drain<'_, H> {
             }
             return Ok(Settled::Well);
         }
-        let is_cut_short = self.is_cut_short(index, &report);
+        let used_up = session.used_up_by_others(index, &report);
         // It failed after units that are not yet durable: only if they are does it count, and only
         // if its message is.
         session.caught_up().await?;
@@ -422,21 +418,10 @@ impl<H: Handler> Drain<'_, H> {
             session.in_flight_is_durable().await?;
         }
         let mut report = session.excused(&report).unwrap_or(report);
-        if is_cut_short {
-            let why = "task-deadline was over in the midst of a call; not charged";
+        if let Some(why) = used_up {
             report.end = CallEnd::HostFailed(why.to_owned());
         }
         Ok(failed_call(session, &delivered, &savepoint, &report))
-    }
-
-    /// Under a backlog `task-deadline` meets some call, whose time earlier messages have used up.
-    /// As the first of the next task it has all of it.
-    #[cold]
-    fn is_cut_short(&self, index: usize, report: &CallReport) -> bool {
-        let (session, limits) = (self.session, &self.session.spec.attributes);
-        session.outcome(&report.end) == Outcome::PastDeadline
-            && (index > 0 || session.served.load(Ordering::Relaxed) > 0)
-            && session.shared.now().since(session.started) >= limits.task_deadline
     }
 }
 

@@ -36,6 +36,7 @@ pub mod seen;
 pub mod session;
 pub mod settle;
 pub(crate) mod shadow;
+mod shared_limits;
 pub mod state;
 pub(crate) mod target;
 mod traced;

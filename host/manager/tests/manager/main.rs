@@ -47,6 +47,7 @@ mod rollouts;
 mod scheduler;
 mod schedules;
 mod shared;
+mod shared_limits;
 mod steps;
 mod stored_data;
 mod targets;

@@ -1,0 +1,61 @@
+//! The calls of a batch share the limits of one unit, and none is charged for what others used.
+
+use bytes::Bytes;
+use oncue_core::outcome::{CallEnd, Outcome};
+use oncue_manager::contract::port::PortError;
+use oncue_manager::tasks::TaskSession;
+use oncue_manager::tasks::state::MAX_KEYS;
+
+use crate::rig::Rig;
+use crate::values::plain;
+
+/// Each message says how often `step` is taken for it. Answers the calls, and the dead letters.
+fn run(counts: &[usize], step: fn(&TaskSession, String) -> Result<(), PortError>) -> [String; 2] {
+    let mut rig = Rig::new();
+    let process = [("batch", "9"), ("max-puts", "4"), ("grants.put", "out")];
+    rig.define("out", &[("trigger", "none")]);
+    rig.plugin("batch", &process, &[("in", &[("backout-threshold", "1")])]);
+    let puts = counts.iter().map(|count| plain("in", &count.to_string()));
+    rig.put_all(puts.collect()).unwrap();
+    let mut called = Vec::new();
+    while rig.depth("in") > 0 {
+        let task = rig.next_task();
+        called.extend(rig.run_session(&task, |task, body| {
+            let mut steps = 0..body.parse().unwrap();
+            match steps.try_for_each(|number: usize| step(task, format!("{body}.{number}"))) {
+                Ok(()) => CallEnd::Ok,
+                Err(error) => CallEnd::Stopped {
+                    outcome: match error {
+                        PortError::OutputLimit(_) => Outcome::OutputLimit,
+                        _ => Outcome::Trapped,
+                    },
+                    detail: error.to_string(),
+                    backtrace: None,
+                },
+            }
+        }));
+    }
+    [called.join(" "), rig.bodies("oncue.dead-letter").join(" ")]
+}
+
+fn put(task: &TaskSession, body: String) -> Result<(), PortError> {
+    task.put(plain("out", &body)).map(drop)
+}
+
+#[test]
+fn a_batch_ends_before_calls_like_its_last_would_pass_max_puts() {
+    assert_eq!(run(&[2, 2, 2, 3, 3], put)[1], "");
+    assert_eq!(run(&[2, 2, 2, 2, 2], put), ["2 2 2 2 2", ""]);
+}
+
+#[test]
+fn only_a_call_that_passes_max_puts_alone_is_charged() {
+    assert_eq!(run(&[1, 4, 1, 5], put), ["1 4 4 1 5 5", "5"]);
+}
+
+#[test]
+fn a_call_is_not_charged_for_the_state_keys_of_others() {
+    let counts = [MAX_KEYS / 5, MAX_KEYS * 9 / 10];
+    let [_, dead] = run(&counts, |task, key| task.state_set("", &key, Bytes::new()));
+    assert_eq!(dead, "");
+}
