@@ -43,11 +43,16 @@ pub(super) fn read_list<T>(
     (reader.count() == before).then_some(items)
 }
 
-/// A list as a text of the command line: parts between commas.
+/// A list as a text of the command line: parts between commas, or as a manifest has it.
 pub(super) fn list_from_flag(text: &str) -> Raw {
+    let inner = text.trim().strip_prefix('[');
+    let (text, quotes): (_, &[char]) = match inner.and_then(|it| it.strip_suffix(']')) {
+        Some(inner) => (inner, &['"', '\'']),
+        None => (text, &[]),
+    };
     let parts = text
         .split(',')
-        .map(str::trim)
+        .map(|part| part.trim().trim_matches(quotes))
         .filter(|part| !part.is_empty());
     Raw::List(parts.map(Raw::text).collect())
 }

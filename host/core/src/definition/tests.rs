@@ -471,6 +471,11 @@ fn flags_are_read_by_the_kind_of_the_attribute() {
     );
     assert_eq!(ProcessPatch::parse_flags(&given), Ok(wanted));
 
+    for list in [r#"["a", "b.*"]"#, "['a','b.*',]", " [a, b.*] "] {
+        let given = ProcessPatch::parse_flags(&flags(&[("grants.put", list)]));
+        assert_eq!(given, Ok(process(r#"{"grants": {"put": ["a", "b.*"]}}"#)));
+    }
+
     check(
         QueuePatch::parse_flags(&flags(&[("trigger-depth", "five"), ("nothing", "1")])),
         &[
