@@ -90,6 +90,17 @@ pub(super) fn instead_of(queue: &QueueName, viewer: &Viewer) -> Option<Response>
     Some(Redirect::to(&format!("{PATH}#c-{manager}")).into_response())
 }
 
+/// The name of the channel whose transmission queue this is.
+pub(super) fn emptying(
+    app: &App,
+    queue: &QueueName,
+    viewer: &Viewer,
+) -> Result<Option<String>, Problem> {
+    let mut channels = app.handle.channels()?.channels.into_iter();
+    let found = channels.find(|it| it.transmission_queue == *queue && viewer.may_open(PATH));
+    Ok(found.map(|it| it.name.to_string()))
+}
+
 async fn stop(State(app): State<App>, name: Named, _form: Form) -> PageResult {
     let done = app.handle.stop_channel(name?.0).await;
     let said = done.map(|it| format!("Channel \"{}\" is stopped; its messages wait.", it.name));

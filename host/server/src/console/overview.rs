@@ -53,6 +53,9 @@ impl Alarm {
         let place = match (&view.queue, &view.plugin) {
             (Some(queue), _) => Some((format!("/queues/{queue}"), queue.to_string())),
             (None, Some(plugin)) => Some((format!("/plugins/{plugin}"), plugin.clone())),
+            (None, None) if view.alarm == "worker-lost" => {
+                Some(("/workers".to_owned(), "workers".to_owned()))
+            }
             (None, None) => None,
         };
         let (address, about) = place.unzip();

@@ -160,6 +160,11 @@ struct QueuePage {
     has_retries: bool,
     /// Where it lives, if it has a `home`.
     home: Option<String>,
+    /// Its home is another manager, so depth and trigger here say nothing of it.
+    is_away: bool,
+    is_transmission: bool,
+    /// The channel that empties it, if the viewer may see that.
+    channel: Option<String>,
     /// The managers that the viewer may move it to.
     other_homes: Vec<String>,
     attributes: Attributes,
@@ -215,6 +220,11 @@ pub(super) async fn show(
             .map(|it| it.name.to_string());
         page_of.other_homes = names.filter(|name| *name != home.home).collect();
     }
+    if page_of.is_transmission {
+        page_of.offers.put = false;
+        page_of.channel = super::channels::emptying(&app, &queue, &viewer)?;
+    }
+    page_of.is_away = !home.is_here;
     page_of.home = view.attributes.home.is_some().then_some(home.sentence);
     page(&page_of)
 }
@@ -245,6 +255,9 @@ fn about(frame: Frame, offers: Offers, view: &QueueView, explained: Explanation)
             .collect(),
         chart: None,
         home: None,
+        is_away: false,
+        is_transmission: view.attributes.usage == Usage::Transmission,
+        channel: None,
         other_homes: Vec::new(),
         failures: None,
         next_run: view

@@ -94,6 +94,24 @@ async fn a_reset_needs_a_choice_and_shows_no_attributes_without_the_right_to_obs
 }
 
 #[tokio::test]
+async fn the_console_offers_only_what_a_transmission_queue_or_one_away_from_home_takes() {
+    let (host, admin, _) = with_channel(Role::Observer, Grants::default()).await;
+    host.page(&admin, "/queues/to.berlin")
+        .await
+        .has("/channels#c-berlin")
+        .has_not("Put a message")
+        .has_not(">Schedule<");
+    host.json(&admin, "PUT", "/v1/queues/far", json!({"home": "berlin"}))
+        .await
+        .is(201);
+    host.page(&admin, "/queues/far")
+        .await
+        .has("Here, not at its home")
+        .has_not("Clear the queue")
+        .has_not(">Pause<");
+}
+
+#[tokio::test]
 async fn the_console_starts_a_channel_for_those_who_may_operate() {
     let (host, admin, observer) = with_channel(Role::Observer, Grants::default()).await;
     let start = "/channels/berlin/start";

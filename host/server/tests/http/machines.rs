@@ -48,6 +48,7 @@ async fn workers_and_a_lost_one_are_in_the_list_the_metrics_and_the_console() {
         ("/workers", "256 in 1 exchange"),
         ("/workers", "gone: it was &#60;silent"),
         ("/v1/alarms", "worker-lost"),
+        ("/", r#"worker-lost</span> <a href="/workers">"#),
     ] {
         let body = server.get(path).await.is(200).body;
         let text = String::from_utf8_lossy(&body);
