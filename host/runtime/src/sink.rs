@@ -134,6 +134,13 @@ impl Log {
         kept.tail.write(b"\n");
     }
 
+    /// Adds a line of the host's own, unless the guest has written nothing.
+    pub(crate) fn remark(&self, line: &str) {
+        if !self.0.lock().tail.bytes.is_empty() {
+            self.line(line);
+        }
+    }
+
     /// The tail with a mark where something was cut, and how many bytes were.
     pub(crate) fn tail(&self) -> (String, u64) {
         let kept = self.0.lock();

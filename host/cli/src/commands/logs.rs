@@ -177,6 +177,9 @@ fn headline(record: &Value) -> String {
     if plugin != queue {
         line.push_str(&format!(", plugin {plugin}"));
     }
+    if let Some(worker) = at(record, "worker").as_str() {
+        line.push_str(&format!(", on {worker}"));
+    }
     line.push_str(&format!(": {}", text("outcome")));
     let detail = text("detail");
     if !detail.is_empty() {

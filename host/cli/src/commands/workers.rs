@@ -69,8 +69,8 @@ pub(super) fn troubles(view: &Value) -> Vec<(String, String)> {
     workers.chain(hosts.map(drained)).collect()
 }
 
-/// Waits until the workers have compiled a plugin, or all, and says which refuse it. Whoever may not
-/// see them does not wait.
+/// Waits until the workers have compiled a plugin, or all, and says which refuse it. Whoever may
+/// not see them does not wait.
 pub(super) fn await_loading(
     context: &Context,
     plugin: Option<&str>,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use oncue_core::admission::Resources;
+use oncue_core::quantity::format_bytes;
 use oncue_manager::ManagerConfig;
 use oncue_runtime::engine::pools;
 use oncue_runtime::plugin::SharedPlugins;
@@ -105,5 +106,10 @@ fn capacity(config: &Config, folder: &Path, sandbox: &Sandbox) -> Resources {
         memory: memory_capacity(config),
         fuel,
     };
-    wanted.at_least(ManagerConfig::default().default_demand)
+    let raised = wanted.at_least(ManagerConfig::default().default_demand);
+    if raised.memory > wanted.memory {
+        let memory = format_bytes(raised.memory);
+        tracing::warn!("memory for tasks is raised to {memory}, so that one usual task fits");
+    }
+    raised
 }

@@ -86,9 +86,11 @@ impl TaskSession {
         }
         let queue_state = queue_state.or_else(|| self.replay_queue(queue));
         queue_state.ok_or_else(|| {
-            PortError::UnknownQueue(format!(
-                "queue \"{queue}\" is not defined; define it first [unknown-queue]"
-            ))
+            let fact = match queue.is_remote() {
+                true => "is another manager's, and takes only puts from here",
+                false => "is not defined; define it first",
+            };
+            PortError::UnknownQueue(format!("queue \"{queue}\" {fact} [unknown-queue]"))
         })
     }
 

@@ -180,6 +180,8 @@ impl Handler for EachMessage<'_> {
     }
 
     fn discard_instance(&mut self) {
+        let remark = "[the last calls above ran ahead on this worker and do not count]";
+        self.run.log.remark(remark);
         self.live = None;
     }
 

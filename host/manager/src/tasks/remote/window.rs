@@ -95,6 +95,7 @@ impl Handler for RemoteTask<'_> {
             let unit = session.unit.lock();
             (unit.savepoint(), unit.trace.clone())
         };
+        let refusals = session.refusals.lock().clone();
         self.ahead.current = Some(id);
         let report = loop {
             (self.has_asked, self.ahead.is_final) = (false, false);
@@ -112,6 +113,7 @@ impl Handler for RemoteTask<'_> {
                 break report;
             }
             undo_call(session, &savepoint, &not_made(String::new()));
+            session.refusals.lock().clone_from(&refusals);
             let mut unit = session.unit.lock();
             begin_call(session, &mut unit, message);
             unit.trace.clone_from(&trace);

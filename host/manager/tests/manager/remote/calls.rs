@@ -381,3 +381,23 @@ fn round_trips_beyond_the_deadline_cost_no_seat_and_later_calls_guess_again() {
     assert_eq!(world.log(), ["0", "0", "1"]);
     assert!(wire.lock().requests.len() < 200);
 }
+
+#[test]
+fn a_refusal_counts_once_though_its_call_runs_twice() {
+    let mut world = World::new(|call| async move {
+        for queue in ["forbidden", "undefined"] {
+            drop(call.task.put_async(plain(queue, "")).await);
+        }
+        let remote = call.task.depth(&name("q@berlin")).await;
+        assert!(format!("{remote:?}").contains("only puts"), "{remote:?}");
+        CallEnd::Ok
+    });
+    world.serve(
+        &[("output", "undefined"), ("grants.browse", "q@berlin")],
+        &[],
+    );
+    world.worker("a");
+    world.put_numbers(1);
+    world.finish();
+    assert_eq!(world.rig.records()[0].cost.refused[0].times, 1);
+}
