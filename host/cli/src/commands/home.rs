@@ -41,6 +41,9 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
     let (name, to) = (args.queue.as_str(), args.to.as_str());
     if args.force {
         let what = format!("changing the home of queue \"{name}\" without the other managers");
+        context.screen.say(&format!(
+            "force \"{to}\" first, then the others; order, leases and idempotency keys are not kept"
+        ));
         context.screen.confirm(&what, name, args.yes)?;
     }
     let order = json!({ "to": to, "leave-state": args.leave_state, "force": args.force });

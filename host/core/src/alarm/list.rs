@@ -102,7 +102,8 @@ alarms! {
          if it knows of none, end it here with --force";
     /// Two queue managers hold a queue, or each names the other as its home.
     HomeDisputed = "home-disputed",
-        "choose one home, and name it to oncue queue move {name} --force at each manager";
+        "choose one home, and name it to oncue queue move {name} --force at each, that one \
+         first";
     /// The owner of a shared store cannot reach its database.
     DatabaseUnreachable = "database-unreachable",
         "check the database and the network; hosts go on by themselves when it answers";

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use oncue_core::code::Code;
-use oncue_core::definition::QueueAttributes;
+use oncue_core::definition::{ProcessAttributes, QueueAttributes};
 use oncue_core::home::{Move, MovePhase};
 use oncue_core::message::MessageId;
 use oncue_core::names::{ManagerName, QueueName};
@@ -117,6 +117,12 @@ impl ManagerState {
         let moving = moves.get_mut(&target.local());
         let moving = moving.filter(|it| target.manager().is_none_or(|at| at == it.record.other));
         moving.map(|it| it.askers.insert(asker.clone())).is_some()
+    }
+
+    /// Whether a move waits for the tasks of that process.
+    pub(crate) fn move_waits_for(&self, process: &ProcessAttributes) -> bool {
+        let holds = |(queue, it): (_, &Moving)| it.record.phase.holds_process(process, queue);
+        self.homes.is_used() && self.homes.moves.read().iter().any(holds)
     }
 
     /// What a key for a queue with a home stands for on any way that a put from here has taken.

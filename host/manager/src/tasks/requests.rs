@@ -251,12 +251,15 @@ impl TaskSession {
                         .to_owned(),
                 ));
             }
-            // The move waits for this task, and the answer for the move.
-            if self.shared.hold_asker(target, &self.spec.queue) {
-                return Err(PortError::Cancelled(format!(
-                    "queue \"{target}\" is moving; the message is tried again afterwards \
-                     [queue-moving]"
-                )));
+            // A move waits for this task, and may hold whoever would answer.
+            if self.shared.hold_asker(target, &self.spec.queue)
+                || self.shared.move_waits_for(&self.spec.attributes)
+            {
+                return Err(PortError::Cancelled(
+                    "a queue that this handler uses is moving; the message is tried again \
+                     afterwards [queue-moving]"
+                        .to_owned(),
+                ));
             }
             tokio::select! {
                 biased;

@@ -64,3 +64,22 @@ fn a_move_ends_a_wait_for_an_answer_uncharged_and_holds_the_asker() {
         net.at[site].task_of("in");
     }
 }
+
+#[test]
+fn a_switch_ends_a_wait_for_another_queue_too() {
+    let mut net = Net::new();
+    net.at[A].define("service", &[]);
+    net.at[A].trigger_plugin("p", &[("grants.put", "*")], &[("in", &[])]);
+    net.at[A].put("in", "m");
+    let task = net.at[A].task_of("in");
+    net.at[A].got(&task);
+    let mut asking = Box::pin(task.request(plain("service", "question"), 60_000));
+    assert!(net.at[A].poll(&mut asking).is_none());
+    net.order(A, to(B)).unwrap();
+    let mut ended = None;
+    net.until(|net| {
+        ended = net.at[A].poll(&mut asking);
+        ended.is_some()
+    });
+    assert!(matches!(ended, Some(Err(PortError::Cancelled(_)))));
+}
