@@ -31,6 +31,7 @@ pub(crate) mod remote;
 pub mod replay;
 pub mod requests;
 pub(crate) mod rollout;
+mod round_trips;
 pub(crate) mod seats;
 pub mod seen;
 pub mod session;
@@ -42,6 +43,7 @@ pub(crate) mod target;
 mod traced;
 pub mod trigger_style;
 
+pub use round_trips::RoundTrips;
 pub use seats::WorkerSeat;
 pub use session::TaskSession;
 

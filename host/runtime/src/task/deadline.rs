@@ -8,10 +8,11 @@
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use oncue_manager::tasks::RoundTrips;
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until};
 
@@ -24,9 +25,8 @@ pub(crate) struct Deadline {
     task: Instant,
     each: Duration,
     unit: Mutex<Instant>,
-    /// On a worker: milliseconds of this message or unit that went to round trips. They move its
-    /// end, and not the task's.
-    round_trips: Option<Arc<AtomicU64>>,
+    /// On a worker. They move the end of the message or unit, and not the task's.
+    round_trips: Option<Arc<RoundTrips>>,
     meter: Arc<Meter>,
     /// The guest has just given way, and goes on when it is polled again.
     gave_way: AtomicBool,
@@ -51,7 +51,7 @@ impl Deadline {
         }
     }
 
-    pub(crate) fn without(self, round_trips: Option<Arc<AtomicU64>>) -> Self {
+    pub(crate) fn without(self, round_trips: Option<Arc<RoundTrips>>) -> Self {
         Self {
             round_trips,
             ..self
@@ -62,8 +62,8 @@ impl Deadline {
     pub(crate) fn renew(&self) {
         self.meter.begin_message();
         *self.unit.lock() = Instant::now() + self.each;
-        if let Some(millis) = &self.round_trips {
-            millis.store(0, Ordering::Relaxed);
+        if let Some(round_trips) = &self.round_trips {
+            round_trips.reset();
         }
     }
 
@@ -87,7 +87,7 @@ impl Deadline {
     fn unit_ends(&self) -> Instant {
         let unit = *self.unit.lock();
         match &self.round_trips {
-            Some(millis) => unit + Duration::from_millis(millis.load(Ordering::Relaxed)),
+            Some(round_trips) => unit + Duration::from_millis(round_trips.millis()),
             None => unit,
         }
     }
@@ -234,12 +234,15 @@ mod tests {
 
     #[test]
     fn round_trips_move_the_end_of_one_message_and_not_that_of_the_task() {
-        let millis = Arc::new(AtomicU64::new(0));
-        let deadline = Deadline::new(LONG, 3 * LONG).without(Some(Arc::clone(&millis)));
+        let clock = Arc::new(oncue_manager::ManualClock::new(Default::default()));
+        let round_trips = Arc::new(RoundTrips::new(clock.clone()));
+        let deadline = Deadline::new(LONG, 3 * LONG).without(Some(Arc::clone(&round_trips)));
         let first = deadline.ends();
-        millis.store(7, Ordering::Relaxed);
+        round_trips.begin(3);
+        clock.advance(10);
         assert_eq!(deadline.ends(), first + Duration::from_millis(7));
-        millis.store(u32::MAX.into(), Ordering::Relaxed);
+        clock.advance(u32::MAX.into());
+        round_trips.end();
         assert!(deadline.is_task() && deadline.ends() == first + 2 * LONG);
         deadline.renew();
         assert!(!deadline.is_task());

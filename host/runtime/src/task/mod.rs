@@ -84,7 +84,7 @@ impl Run {
         let limits = Limits::new(&session.spec().attributes);
         let meter = Arc::clone(meter);
         let deadline = Deadline::metered(limits.deadline, limits.task_deadline, meter)
-            .without(session.round_trip_millis());
+            .without(session.round_trips());
         Self {
             log: Log::new(limits.log).without(given),
             deadline: Arc::new(deadline),

@@ -41,13 +41,7 @@ impl Shadow {
         options: GetOptions,
     ) -> Result<Got, PortError> {
         match self.ask(session, Operation::Get(options)).await? {
-            Value::Message(parcel) => {
-                if parcel.fresh && session.spec.component.style.works_the_queue() {
-                    // The deadline begins anew.
-                    self.running.lock().longest_delay = 0;
-                }
-                Ok(Got::Message(unpack(*parcel)))
-            }
+            Value::Message(parcel) => Ok(Got::Message(unpack(*parcel))),
             Value::Empty => Ok(Got::Empty),
             Value::Stop => Ok(Got::Stop),
             _ => mismatch(),

@@ -9,7 +9,6 @@
 //! | `calls` | the session's calls, as questions |
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 use oncue_core::message::Message;
 use oncue_core::queue::Counts;
@@ -18,8 +17,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use self::questions::Guesses;
-use super::TaskSession;
 use super::rollout::Rollout;
+use super::{RoundTrips, TaskSession};
 use crate::contract::exchange::frames::{Answer, Order, Parcel, Start, Step, Up, Value, Window};
 use crate::contract::task::{Delivered, TaskId, TaskSpec};
 use crate::contract::waiting::until;
@@ -41,8 +40,7 @@ pub(crate) struct Shadow {
     /// Something is in the inbox.
     arrived: Notify,
     running: Mutex<Running>,
-    /// See [`TaskSession::round_trip_millis`].
-    round_trip_millis: Arc<AtomicU64>,
+    round_trips: Arc<RoundTrips>,
 }
 
 /// What has come from the owner.
@@ -63,8 +61,8 @@ struct Running {
     window: Window,
     guesses: Guesses,
     max_output: Option<u64>,
-    /// The longest that an answer took beyond what the guest chose to wait.
-    longest_delay: Millis,
+    /// For how long the guest had waited on a silent link when it was ended.
+    unanswered: Millis,
 }
 
 impl Shadow {
@@ -102,7 +100,7 @@ impl Shadow {
             inbox: Mutex::default(),
             arrived: Notify::new(),
             running: Mutex::default(),
-            round_trip_millis: Arc::default(),
+            round_trips: Arc::new(RoundTrips::new(Arc::clone(&uplink.clock))),
         });
         session.shadow.get_or_init(|| Arc::clone(&shadow));
         (session, shadow)

@@ -1,11 +1,9 @@
 //! Gets a guest its answer: from the owner, or by a guess that the owner checks afterwards.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use oncue_core::names::QueueName;
-use oncue_core::time::Millis;
 
 use super::Shadow;
 use crate::contract::exchange::frames::{
@@ -65,19 +63,13 @@ impl Guesses {
     }
 }
 
-/// Notes how late an answer was, also when the deadline ends the wait.
-struct Wait<'a> {
-    shadow: &'a Shadow,
-    due: Millis,
-}
+/// Ends a wait, also when the guest is ended in its midst.
+struct Wait<'a>(&'a Shadow);
 
 impl Drop for Wait<'_> {
     fn drop(&mut self) {
-        let delay = self.shadow.uplink.clock.ran().saturating_sub(self.due);
-        let total = &self.shadow.round_trip_millis;
-        total.fetch_add(delay, Ordering::Relaxed);
-        let mut running = self.shadow.running.lock();
-        running.longest_delay = running.longest_delay.max(delay);
+        let delay = self.0.round_trips.end().min(self.0.uplink.silence());
+        self.0.running.lock().unanswered = delay;
     }
 }
 
@@ -110,10 +102,8 @@ impl Shadow {
             running.question += 1;
             running.question
         };
-        let _wait = Wait {
-            shadow: self,
-            due: self.uplink.clock.ran() + operation.wait(),
-        };
+        self.round_trips.begin(operation.wait());
+        let _wait = Wait(self);
         let requests = session.recorder.lock().count();
         self.send(
             Step::Ask {
@@ -133,6 +123,7 @@ impl Shadow {
                 .map(Ok),
         };
         let answer = until(&self.arrived, answered).await?;
+        self.round_trips.end();
         self.running.lock().guesses.allow(answer.ids);
         answer.result
     }

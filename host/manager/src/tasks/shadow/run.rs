@@ -1,7 +1,6 @@
 //! Stands for the drain on a worker: makes the calls that the owner sends, and reports their ends.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_core::quantity::format_millis;
@@ -13,7 +12,7 @@ use crate::contract::exchange::frames::{Observed, Operation, Step};
 use crate::contract::task::{CallReport, Delivered, TaskCost};
 use crate::contract::waiting::until;
 use crate::tasks::about_to_poll::give_way;
-use crate::tasks::{Handler, TaskSession};
+use crate::tasks::{Handler, RoundTrips, TaskSession};
 
 struct NextCall {
     message: Arc<Delivered>,
@@ -76,7 +75,7 @@ impl Shadow {
         if is_suspect && self.ask(session, Operation::Begin).await.is_err() {
             return;
         }
-        self.running.lock().longest_delay = 0;
+        self.running.lock().unanswered = 0;
         let begun = session.shared.micros();
         let report = handler.call(message).await;
         self.report(
@@ -93,20 +92,21 @@ impl Shadow {
         if has_failed {
             running.window.messages.clear();
         }
-        let (is_last, delay) = (running.window.messages.is_empty(), running.longest_delay);
+        let (is_last, delay) = (running.window.messages.is_empty(), running.unanswered);
         drop(running);
         let is_late = session.outcome(&report.end) == Outcome::PastDeadline;
-        if is_late && delay > session.spec.attributes.deadline / 2 {
+        // A link that is only slow is no excuse: its handler may be what floods it.
+        if is_late && delay > session.spec.attributes.task_deadline / 2 {
             report.end = CallEnd::HostFailed(format!(
-                "ran past its deadline after a worker waited {} for the host; not charged; check \
-                 the network, or raise deadline",
+                "ran past task-deadline while a worker waited {} for the host; not charged; check \
+                 the network, or raise task-deadline",
                 format_millis(delay)
             ));
         }
-        let waited = self.round_trip_millis.load(Ordering::Relaxed);
+        let waited = self.round_trips.millis();
         if let CallEnd::Stopped { detail, .. } = &mut report.end
             && is_late
-            && waited > session.spec.attributes.deadline / 2
+            && waited > session.spec.attributes.task_deadline / 2
         {
             let waited = format_millis(waited);
             *detail += &format!(", or set runs-on = [\"host\"]: round trips took {waited}");
@@ -142,11 +142,10 @@ fn observed(session: &TaskSession, with_inputs: bool) -> Option<Observed> {
 }
 
 impl TaskSession {
-    /// On a worker: milliseconds that the guest has waited for the owner, beyond what it chose to.
-    /// The sandbox leaves them out of `deadline`, and sets them to 0 when that begins anew.
+    /// On a worker: the guest's waits for the owner.
     #[must_use]
-    pub fn round_trip_millis(&self) -> Option<Arc<AtomicU64>> {
-        Some(Arc::clone(&self.shadow.get()?.round_trip_millis))
+    pub fn round_trips(&self) -> Option<Arc<RoundTrips>> {
+        Some(Arc::clone(&self.shadow.get()?.round_trips))
     }
 
     /// Finishes a task that its host has accepted and cannot begin. No message is charged.

@@ -22,6 +22,8 @@ pub(crate) struct Uplink {
     pub(crate) changed: Notify,
     /// Until then the owner gives no message of these tasks to another, by `Clock::ran`.
     lease: AtomicU64,
+    /// When a request was last answered.
+    heard: AtomicU64,
 }
 
 #[derive(Default)]
@@ -38,6 +40,7 @@ impl Uplink {
             state: Mutex::default(),
             changed: Notify::new(),
             lease: AtomicU64::new(0),
+            heard: AtomicU64::new(0),
         }
     }
 
@@ -64,6 +67,13 @@ impl Uplink {
         };
         self.lease
             .fetch_max(sent.saturating_add(length), Ordering::SeqCst);
+        self.heard.store(self.clock.ran(), Ordering::Relaxed);
+    }
+
+    /// For how long no request was answered.
+    pub(super) fn silence(&self) -> Millis {
+        let heard = self.heard.load(Ordering::Relaxed);
+        self.clock.ran().saturating_sub(heard)
     }
 
     pub(crate) fn lease_end(&self) -> Millis {

@@ -1,7 +1,5 @@
 //! A handler on a worker gets the results that it gets on the host, in few exchanges.
 
-use std::sync::atomic::Ordering;
-
 use bytes::Bytes;
 use oncue_core::definition::Style;
 use oncue_core::outcome::{CallEnd, Failure};
@@ -368,8 +366,8 @@ fn round_trips_beyond_the_deadline_cost_no_seat_and_later_calls_guess_again() {
             call.put("x").await;
         }
         if call.body == "0" {
-            let waited = call.task.round_trip_millis().expect("a worker");
-            assert!(waited.load(Ordering::Relaxed) > 2 * TIMEOUT + 100);
+            let waited = call.task.round_trips().expect("a worker");
+            assert!(waited.millis() > 2 * TIMEOUT + 100);
         }
         CallEnd::Ok
     });

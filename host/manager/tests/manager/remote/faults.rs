@@ -160,7 +160,8 @@ fn a_deadline_that_the_link_has_used_up_is_not_charged() {
             () = call.takes(80) => CallEnd::Stopped { outcome, detail, backtrace: None },
         }
     });
-    world.serve(&[("deadline", "100ms")], &[("backout-threshold", "1")]);
+    let limits = [("deadline", "100ms"), ("task-deadline", "100ms")];
+    world.serve(&limits, &[("backout-threshold", "1")]);
     let (_, wire) = world.worker("a");
     world.put_numbers(1);
     world.pass(10);
@@ -337,4 +338,22 @@ fn a_call_that_had_only_the_rest_of_the_task_deadline_is_not_charged() {
         world.worker("a");
         assert_eq!(world.put_numbers(2), world.finish(), "{runs_on}");
     }
+}
+
+#[test]
+fn a_slow_answer_does_not_excuse_a_handler_that_hangs() {
+    let mut world = World::new(|call| async move {
+        drop(call.task.state_get_async("", "key").await);
+        call.takes(100).await;
+        let (outcome, detail) = (Outcome::PastDeadline, String::new());
+        CallEnd::Stopped {
+            outcome,
+            detail,
+            backtrace: None,
+        }
+    });
+    let queue = [("backout-threshold", "1"), ("backout-queue", "out")];
+    world.serve(&[("deadline", "100ms"), ("task-deadline", "100ms")], &queue);
+    world.worker("a").1.lock().delay = 30;
+    assert_eq!(world.put_numbers(1), world.finish());
 }
