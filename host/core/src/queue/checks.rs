@@ -122,22 +122,25 @@ pub fn check_unit<'a, L: Lookup>(
 }
 
 fn check_fence(lookup: &mut impl Lookup, unit: &Unit) -> Result<(), RefusedUnit> {
-    let mut seen = BTreeSet::new();
-    let is_one = unit.settles.len() == 1;
-    for settle in &unit.settles {
-        let held = unit.owner.is_some_and(|owner| lookup.holds(owner, settle));
-        if !held || !(is_one || seen.insert(settle.sequence)) {
-            return Err(RefusedUnit::Fenced);
+    let mut holds = |settle| unit.owner.is_some_and(|owner| lookup.holds(owner, settle));
+    let is_held_once = match &unit.settles[..] {
+        [] => true,
+        [settle] => holds(settle),
+        settles => {
+            let mut seen = BTreeSet::new();
+            settles
+                .iter()
+                .all(|settle| holds(settle) && seen.insert(settle.sequence))
         }
-    }
-    Ok(())
+    };
+    is_held_once.then_some(()).ok_or(RefusedUnit::Fenced)
 }
 
-fn check_queues<'a>(
+/// The queues that a unit defines (true) or deletes.
+fn changed_queues<'a>(
     lookup: &impl Lookup,
     unit: &'a Unit,
-    puts: impl Iterator<Item = PutView<'a>>,
-) -> Result<(), RefusedUnit> {
+) -> Result<BTreeMap<&'a str, bool>, RefusedUnit> {
     let mut changed: BTreeMap<&str, bool> = BTreeMap::new();
     for change in &unit.records {
         if change.kind == RecordKind::Queue {
@@ -152,6 +155,18 @@ fn check_queues<'a>(
             return Err(RefusedUnit::QueueNotEmpty(queue));
         }
     }
+    Ok(changed)
+}
+
+fn check_queues<'a>(
+    lookup: &impl Lookup,
+    unit: &'a Unit,
+    puts: impl Iterator<Item = PutView<'a>>,
+) -> Result<(), RefusedUnit> {
+    let changed = match unit.records.is_empty() {
+        true => None,
+        false => Some(changed_queues(lookup, unit)?),
+    };
     let moves = unit
         .settles
         .iter()
@@ -160,8 +175,8 @@ fn check_queues<'a>(
             _ => None,
         });
     for queue in puts.map(|put| put.queue).chain(moves) {
-        let before = || lookup.has_queue(queue);
-        if !changed.get(queue.as_str()).copied().unwrap_or_else(before) {
+        let change = changed.as_ref().and_then(|it| it.get(queue.as_str()));
+        if !change.copied().unwrap_or_else(|| lookup.has_queue(queue)) {
             return Err(RefusedUnit::UnknownQueue(queue.clone()));
         }
     }

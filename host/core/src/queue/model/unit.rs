@@ -51,6 +51,13 @@ impl Lookup for &Model {
     }
 }
 
+/// Most lists of a unit are empty, and even then a drain has to be dropped.
+fn drain<T>(list: &mut Vec<T>, each: impl FnMut(T)) {
+    if !list.is_empty() {
+        list.drain(..).for_each(each);
+    }
+}
+
 impl Model {
     /// Applies a unit, all or nothing.
     ///
@@ -79,12 +86,10 @@ impl Model {
         self.check_room(laid)?;
 
         self.commit += 1;
-        for change in laid.unit.records.drain(..) {
-            self.change_record(change);
-        }
-        for settle in laid.unit.settles.drain(..) {
+        drain(&mut laid.unit.records, |change| self.change_record(change));
+        drain(&mut laid.unit.settles, |settle| {
             laid.gone.extend(self.settle(settle));
-        }
+        });
         if let Some(adopted) = laid.unit.adopted.take() {
             self.adopt(*adopted, &mut laid.puts);
         }
@@ -93,9 +98,7 @@ impl Model {
                 self.store(put);
             }
         }
-        for write in laid.unit.writes.drain(..) {
-            self.write_state(write);
-        }
+        drain(&mut laid.unit.writes, |write| self.write_state(write));
         if let Some(row) = laid.unit.task.take() {
             self.keep_task(row);
         }
