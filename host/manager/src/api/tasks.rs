@@ -13,7 +13,7 @@ use crate::contract::command::Command;
 use crate::contract::error::ApiError;
 use crate::contract::status::VisibleQueues;
 use crate::contract::task::TaskId;
-use crate::contract::task_record::TaskRecord;
+use crate::contract::task_record::{RunningTasks, TaskRecord};
 
 /// Task records of one answer.
 pub const MAX_TASKS: usize = 1000;
@@ -65,28 +65,33 @@ impl Handle {
     /// A failed read.
     pub async fn tasks(&self, filter: TaskFilter) -> Result<Vec<TaskRecord>, ApiError> {
         let max = filter.max();
-        let running = self.ask(Command::Running).await?;
+        let running = self.running_tasks().await?;
+        // A failure's own commit stores a first record, without what only the task's end tells.
+        let unended: Vec<TaskId> = running.records.iter().map(|record| record.id).collect();
         let recent = self.shared.records.newest_first();
-        let known = running.into_iter().map(Arc::new).chain(recent);
+        let known = running.records.into_iter().map(Arc::new).chain(recent);
         // By their ids: tasks do not end in the order in which they were started.
         let mut found = BTreeMap::new();
         for record in known.filter(|record| filter.wants(record)) {
             found.insert(Reverse(record.id), record);
         }
-        let mut before = filter.before.map(|id| id.0);
+        let mut before = filter
+            .before
+            .map_or(running.next, |id| id.min(running.next))
+            .0;
         // What memory no longer has: only failures were kept. They may lie between others.
         loop {
             let floor = found.keys().nth(max - 1).map(|Reverse(id)| id.0);
-            if before.is_some_and(|before| floor.is_some_and(|floor| before <= floor)) {
+            if floor.is_some_and(|floor| before <= floor) {
                 break;
             }
-            let rows = self.shared.store.tasks(before, ROWS)?;
+            let rows = self.shared.store.tasks(Some(before), ROWS)?;
             let Some((last, _)) = rows.last() else {
                 break;
             };
-            before = Some(*last);
+            before = *last;
             for record in rows.iter().filter_map(|(_, row)| read(row)) {
-                if filter.wants(&record) {
+                if filter.wants(&record) && unended.binary_search(&record.id).is_err() {
                     found.entry(Reverse(record.id)).or_insert(Arc::new(record));
                 }
             }
@@ -107,12 +112,22 @@ impl Handle {
         Ok(self.shared.to_wall(record))
     }
 
-    async fn find_task(&self, id: TaskId) -> Result<TaskRecord, ApiError> {
-        if let Some(record) = self.shared.records.find(id) {
-            return Ok((*record).clone());
-        }
+    /// Each task that was started before is among these, or has its record among the recent ones.
+    async fn running_tasks(&self) -> Result<RunningTasks, ApiError> {
         let running = self.ask(Command::Running).await?;
-        if let Some(record) = running.into_iter().find(|record| record.id == id) {
+        if running.is_any_ending {
+            self.ask(Command::Running).await?;
+        }
+        Ok(running)
+    }
+
+    async fn find_task(&self, id: TaskId) -> Result<TaskRecord, ApiError> {
+        let recent = || self.shared.records.find(id).map(Arc::unwrap_or_clone);
+        if let Some(record) = recent() {
+            return Ok(record);
+        }
+        let mut running = self.running_tasks().await?.records.into_iter();
+        if let Some(record) = recent().or_else(|| running.find(|record| record.id == id)) {
             return Ok(record);
         }
         let row = self

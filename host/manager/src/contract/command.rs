@@ -18,7 +18,7 @@ use super::status::{
 };
 use super::target::{CircuitAction, TargetView, TargetsView};
 use super::task::ComponentVersion;
-use super::task_record::TaskRecord;
+use super::task_record::RunningTasks;
 use super::worker::{WorkerRights, WorkersView};
 
 /// Where an answer goes. Dropped unanswered when the manager has ended.
@@ -89,8 +89,7 @@ pub enum Command {
     PluginOne(PluginName, Answer<Result<PluginView, ApiError>>),
     /// Who would handle messages of these queues; of any queue, if none are named.
     Handlers(Option<BTreeSet<QueueName>>, Answer<Handlers>),
-    /// Tasks that run now, oldest first.
-    Running(Answer<Vec<TaskRecord>>),
+    Running(Answer<RunningTasks>),
     /// The host in numbers.
     Status(Answer<StatusView>),
     Ledger(Answer<LedgerView>),

@@ -28,6 +28,17 @@ pub struct PutCount {
     pub messages: u64,
 }
 
+/// The tasks of one moment.
+#[derive(Debug)]
+pub struct RunningTasks {
+    /// Of those that run, oldest first.
+    pub records: Vec<TaskRecord>,
+    /// Others have ended, and the loop will have their records before it answers again.
+    pub is_any_ending: bool,
+    /// No task has this id yet, or a higher one.
+    pub next: TaskId,
+}
+
 /// A task, running or ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

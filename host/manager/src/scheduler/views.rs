@@ -21,7 +21,7 @@ use crate::contract::status::{
     ConditionView, Explanation, ProcessView, QueueFilter, QueuePage, QueuePlace, QueueSort,
     QueueView, StatusView, VisibleQueues,
 };
-use crate::contract::task_record::TaskRecord;
+use crate::contract::task_record::{RunningTasks, TaskRecord};
 use crate::queues::Phase;
 
 impl Manager {
@@ -72,7 +72,7 @@ impl Manager {
             Command::Handlers(queues, answer) => {
                 let _ = answer.send(self.handlers(queues.as_ref()));
             }
-            Command::Running(answer) => drop(answer.send(self.running_records())),
+            Command::Running(answer) => drop(answer.send(self.running_tasks())),
             Command::Status(answer) => drop(answer.send(self.status_view(now))),
             Command::Ledger(answer) => drop(answer.send(self.ledger_view())),
             Command::Metrics(answer) => {
@@ -343,6 +343,15 @@ impl Manager {
             " (task {task} was the last to fail, {outcome}{shown}; \"oncue task show {task}\" has \
              the rest)"
         ))
+    }
+
+    fn running_tasks(&self) -> RunningTasks {
+        let records = self.running_records();
+        RunningTasks {
+            is_any_ending: records.len() < self.running.len(),
+            records,
+            next: self.next_task,
+        }
     }
 
     /// Records of the tasks in process, oldest first.

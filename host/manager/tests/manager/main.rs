@@ -51,6 +51,7 @@ mod shared_limits;
 mod steps;
 mod stored_data;
 mod targets;
+mod task_records;
 mod threads;
 mod trigger_types;
 mod uncommitted;

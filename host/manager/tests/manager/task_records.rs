@@ -1,0 +1,94 @@
+//! A task is told as running or with its whole record, at whatever moment somebody asks.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
+
+use oncue_manager::api::TaskFilter;
+use oncue_manager::contract::task::TaskCost;
+use oncue_manager::tasks::{TaskSession, trigger_style};
+use parking_lot::Mutex;
+
+use crate::rig::Rig;
+use crate::values::{report, trapped};
+
+const PEAK: u64 = 5 << 20;
+
+/// A task whose failure is committed, and which has not ended.
+fn failed_task() -> (Rig, Arc<TaskSession>) {
+    let mut rig = Rig::new();
+    rig.trigger_plugin("q", &[], &[("q", &[("backout-threshold", "1")])]);
+    rig.put("q", "poison");
+    let session = rig.next_task();
+    rig.got(&session);
+    rig.drive(trigger_style::end(&session, report(trapped())));
+    (rig, session)
+}
+
+/// Goes on at the moment at which it is woken, as a thread beside the loop may.
+struct Eager(Mutex<Option<Pin<Box<dyn Future<Output = ()> + Send>>>>);
+
+impl Wake for Eager {
+    fn wake(self: Arc<Self>) {
+        let waker = Waker::from(Arc::clone(&self));
+        if let Some(mut future) = self.0.try_lock() {
+            let mut context = Context::from_waker(&waker);
+            future.take_if(|future| future.as_mut().poll(&mut context).is_ready());
+        }
+    }
+}
+
+/// The task ends after the question is put, and before the loop hears of either.
+fn ask_while_it_ends<T: Send + 'static>(
+    rig: &mut Rig,
+    session: Arc<TaskSession>,
+    question: impl Future<Output = T> + Send + 'static,
+) -> T {
+    let (sender, answer) = std::sync::mpsc::channel();
+    let asked = Box::pin(async move { drop(sender.send(question.await)) });
+    let asker = Waker::from(Arc::new(Eager(Mutex::new(Some(asked)))));
+    asker.wake_by_ref();
+    session.finish(TaskCost {
+        peak_memory: PEAK,
+        ..TaskCost::default()
+    });
+    drop(session);
+    rig.settle();
+    // It has given way after reading stored records.
+    asker.wake_by_ref();
+    answer.try_recv().expect("it is answered")
+}
+
+#[test]
+fn a_task_that_is_just_ending_is_listed_with_its_cost() {
+    let (mut rig, session) = failed_task();
+    let handle = rig.handle.clone();
+    let question = async move { handle.tasks(TaskFilter::default()).await };
+    let records = ask_while_it_ends(&mut rig, session, question).expect("the records");
+    let peaks: Vec<u64> = records.iter().map(|it| it.cost.peak_memory).collect();
+    assert_eq!(peaks, [PEAK]);
+}
+
+#[test]
+fn a_task_that_is_just_ending_is_shown_with_its_cost() {
+    let (mut rig, session) = failed_task();
+    let (handle, id) = (rig.handle.clone(), session.spec().id);
+    let record = ask_while_it_ends(&mut rig, session, async move { handle.task(id).await });
+    assert_eq!(record.expect("its record").cost.peak_memory, PEAK);
+}
+
+#[test]
+fn a_task_is_not_among_the_failed_before_its_end() {
+    let (mut rig, _session) = failed_task();
+    let handle = rig.handle.clone();
+    let failed = TaskFilter {
+        failed: true,
+        ..TaskFilter::default()
+    };
+    assert!(
+        rig.ask(handle.tasks(failed))
+            .expect("the records")
+            .is_empty()
+    );
+    assert_eq!(rig.records().len(), 1);
+}
