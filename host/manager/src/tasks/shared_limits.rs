@@ -1,4 +1,4 @@
-//! The calls of a batch share the limits of one unit, and those of a task its `task-deadline`.
+//! The calls of a batch share the limits of one unit, and the units of a task its `task-deadline`.
 //! No message is charged for what those before it have used.
 
 use std::sync::atomic::Ordering;

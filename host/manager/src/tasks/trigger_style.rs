@@ -54,7 +54,7 @@ impl TaskSession {
 
 /// Ends the unit of work of a trigger-style call: committed when it returned ok, else undone. The
 /// caller then finishes the session.
-pub async fn end(session: &Arc<TaskSession>, report: CallReport) {
+pub async fn end(session: &Arc<TaskSession>, mut report: CallReport) {
     if let Some(mut player) = session.player() {
         return player.ended(&report.end);
     }
@@ -66,6 +66,9 @@ pub async fn end(session: &Arc<TaskSession>, report: CallReport) {
     let time = session.shared.now().since(session.started);
     session.called(&report, Duration::from_millis(time));
     if report.end != CallEnd::Ok {
+        if let Some(why) = session.used_up_by_others(0, &report) {
+            report.end = CallEnd::HostFailed(why.to_owned());
+        }
         session.undo_unit(&report).await;
         return;
     }

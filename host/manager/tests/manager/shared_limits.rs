@@ -59,3 +59,32 @@ fn a_call_is_not_charged_for_the_state_keys_of_others() {
     let [_, dead] = run(&counts, |task, key| task.state_set("", &key, Bytes::new()));
     assert_eq!(dead, "");
 }
+
+/// A trigger-style task commits `before` messages, and `task-deadline` ends it amid the next.
+/// Answers how often that one was charged.
+fn charged_at_the_task_deadline(before: usize) -> u32 {
+    let mut rig = Rig::new();
+    let process = [("deadline", "1s"), ("task-deadline", "1s")];
+    rig.trigger_plugin("loop", &process, &[("in", &[])]);
+    rig.put_all((0..=before).map(|_| plain("in", "x")).collect())
+        .unwrap();
+    let task = rig.next_task();
+    for _ in 0..before {
+        rig.got(&task);
+        rig.drive(task.commit()).unwrap();
+    }
+    rig.got(&task);
+    rig.advance(1_000);
+    let end = CallEnd::Stopped {
+        outcome: Outcome::PastDeadline,
+        detail: "ran past its task-deadline".to_owned(),
+        backtrace: None,
+    };
+    rig.end(&task, end);
+    rig.attempts("in").0
+}
+
+#[test]
+fn a_trigger_style_unit_is_charged_for_the_task_deadline_only_if_it_had_all_of_it() {
+    assert_eq!([0, 2].map(charged_at_the_task_deadline), [1, 0]);
+}
