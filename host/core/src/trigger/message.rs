@@ -33,7 +33,7 @@ pub struct TriggerMessage {
     pub trigger_type: TriggerType,
     /// The queue's own text for its handler.
     pub trigger_data: String,
-    /// Component name and digest: `route-orders.wasm@sha256:...`.
+    /// Component name and digest: `route-orders.wasm@3f9a...`.
     pub application_id: String,
     /// The process definition's text.
     pub environment_data: String,

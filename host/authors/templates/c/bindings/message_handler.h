@@ -211,7 +211,7 @@ typedef struct oncue_handler_types_trigger_message_t {
   oncue_handler_types_trigger_type_t   trigger_type;
   // The queue's `trigger-data`, for the operator to tell queues of one process apart.
   message_handler_string_t   trigger_data;
-  // The component's name and digest, as `NAME@sha256:HEX`.
+  // The component's file and its SHA-256, as `NAME.wasm@HEX`.
   message_handler_string_t   application_id;
   // The process definition's `environment-data`.
   message_handler_string_t   environment_data;
