@@ -24,8 +24,12 @@ pub(super) const SEQUENCE_BITS: u32 = 40;
 /// Openings that are passed over after a loss, which may have taken the count of some with it.
 pub(super) const LOST_OPENINGS_MAX: u32 = 256;
 
-/// Files of the log that make up a layer, about. Only whole files are cut.
+/// Files of the log that make up a layer, at least. Only whole files are cut.
 const FILES_PER_LAYER: u64 = 2;
+
+/// No file of the log goes on past so many bytes. Syncs wait while one is deleted: on a disk that
+/// is told of freed blocks, about a millisecond for each MiB.
+const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// An open store, before its threads run.
 pub(super) struct Opened {
@@ -115,7 +119,10 @@ fn file_log(dir: &DataDir, salt: u32, options: &EmbeddedOptions) -> FileLog {
     FileLog::new(
         dir.disk.clone(),
         salt,
-        options.layer_bytes.div_ceil(FILES_PER_LAYER).max(1),
+        options
+            .layer_bytes
+            .div_ceil(FILES_PER_LAYER)
+            .clamp(1, FILE_BYTES_MAX),
     )
 }
 

@@ -50,6 +50,22 @@ fn a_backlog_leaves_a_short_log_and_is_all_there_after_a_restart() {
     assert_eq!(messages(&open(&home)), puts);
 }
 
+#[test]
+fn files_of_the_log_stay_small_however_large_a_layer_is() {
+    let (mut rig, home) = Embedded::rig(EmbeddedOptions {
+        layer_bytes: 32 << 20,
+        ..options()
+    });
+    let q = rig.define("q");
+    let puts: Vec<_> = (0..7)
+        .map(|_| rig.draft(&q).body(vec![b'x'; 600 << 10]).send())
+        .collect();
+    // Every second put takes a file past 1 MiB.
+    assert_eq!(log_files(&home).len(), 4);
+    drop(rig);
+    assert_eq!(messages(&open(&home)), puts);
+}
+
 /// The whole contract once more, with a fold after nearly every batch.
 mod at_once {
     use super::*;
