@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use fastrand::Rng;
 
-const LENGTH: usize = 1024;
+pub(crate) const LENGTH: usize = 1024;
 
 /// Together more than a compressor looks back.
 const KINDS: usize = 256;

@@ -75,6 +75,8 @@ impl Postgres {
             "listen_addresses=127.0.0.1",
             "max_connections=300",
             "max_wal_size=4GB",
+            // Its files are used again, as those of a server that has run under load for a while.
+            "min_wal_size=4GB",
             "shared_buffers=512MB",
             "fsync=on",
             "synchronous_commit=on",
@@ -87,7 +89,7 @@ impl Postgres {
         let client = connect_when_ready(&url).await?;
         client.batch_execute(TABLES).await?;
         let note = format!(
-            "{}; fsync on, synchronous_commit on, shared_buffers 512MB, max_wal_size 4GB; client \
+            "{}; fsync on, synchronous_commit on, shared_buffers 512MB, 4GB of WAL files; client \
              tokio-postgres, one connection a producer; consumer: {WORKERS} workers, each message \
              one statement that deletes with SKIP LOCKED and inserts",
             version(&program, &["--version"])

@@ -22,7 +22,7 @@ use serde_json::json;
 use super::Scenario;
 use crate::append_log::{AppendLog, Appender};
 use crate::callers::{Called, Caller, HttpPut, Load, closed};
-use crate::constant::ConstantServer;
+use crate::constant::{ConstantServer, NoWork};
 use crate::cpu::Cpu;
 use crate::host;
 use crate::http::{self, Client};
@@ -96,10 +96,13 @@ async fn all(run: &mut Run) -> anyhow::Result<()> {
             run.ratio(&format!("put-http-{cell}"), &format!("put-log-{cell}"));
             run.ratio(&format!("put-process-{cell}"), &format!("put-log-{cell}"));
             run.ratio(&format!("put-http-{cell}"), &format!("put-process-{cell}"));
-            run.ratio(
-                &format!("put-constant-{cell}"),
-                &format!("put-process-{cell}"),
-            );
+            for ceiling in ["constant", "sockets"] {
+                run.ratio(
+                    &format!("put-{ceiling}-{cell}"),
+                    &format!("put-process-{cell}"),
+                );
+            }
+            run.ratio(&format!("put-http-{cell}"), &format!("put-sockets-{cell}"));
         }
     }
     let ratio = "put-http-1KiB-128/put-process-1KiB-128";
@@ -166,7 +169,7 @@ impl<'a> Sides<'a> {
         let mut client = self.define(&queue).await?;
         let body = Bytes::from(vec![b'x'; length]);
         let mut put = [0, 0];
-        for turn in run.order(round, 4) {
+        for turn in run.order(round, 5) {
             match turn {
                 0 => {
                     let load = self.http_puts(run, &cell, &queue, &body, callers).await?;
@@ -174,16 +177,17 @@ impl<'a> Sides<'a> {
                 }
                 1 => {
                     let puts = (0..callers).map(|_| self.put(&queue, &body)).collect();
-                    put[1] = self.here(run, &format!("put-process-{cell}"), puts).await?;
+                    put[1] += self.here(run, &format!("put-process-{cell}"), puts).await?;
                 }
                 2 => {
-                    let server = ConstantServer::start(HttpPut::request(&queue, &body).len())?;
-                    let mut puts = Vec::new();
-                    for _ in 0..callers {
-                        puts.push(HttpPut::connect(server.address, &queue, &body).await?);
-                    }
+                    let (_server, puts) = constant_puts(&queue, &body, callers, NoWork).await?;
                     self.here(run, &format!("put-constant-{cell}"), puts)
                         .await?;
+                }
+                3 => {
+                    let work = self.put(&queue, &body);
+                    let (_server, puts) = constant_puts(&queue, &body, callers, work).await?;
+                    put[1] += self.here(run, &format!("put-sockets-{cell}"), puts).await?;
                 }
                 _ => {
                     let mut load = self.log_puts(&cell, &body, callers).await?;
@@ -337,6 +341,21 @@ impl<'a> Sides<'a> {
     }
 }
 
+/// A server without HTTP that does `work` for each put, and so many callers of it.
+async fn constant_puts(
+    queue: &str,
+    body: &[u8],
+    callers: usize,
+    work: impl Caller + Clone,
+) -> anyhow::Result<(ConstantServer, Vec<HttpPut>)> {
+    let server = ConstantServer::start(HttpPut::request(queue, body).len(), work)?;
+    let mut puts = Vec::new();
+    for _ in 0..callers {
+        puts.push(HttpPut::connect(server.address, queue, body).await?);
+    }
+    Ok((server, puts))
+}
+
 /// Rate, median and p99 of a load.
 fn sample(run: &mut Run, name: &str, load: &mut Load) {
     run.sample(name, load.rate(), "per second");
@@ -393,6 +412,7 @@ impl Caller for HttpGet {
 }
 
 /// Puts one message in this process.
+#[derive(Clone)]
 struct ProcessPut {
     handle: Handle,
     queue: QueueName,

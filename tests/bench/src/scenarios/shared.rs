@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use oncue_postgres::Session;
 use oncue_store::Store as _;
 use oncue_store::clock::SystemClock;
 use oncue_store::cluster::{Identity, LEASE, Member};
@@ -15,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::Scenario;
 use super::store::{define_queues, measure};
-use crate::bodies::Bodies;
+use crate::bodies::{self, Bodies};
 use crate::callers::{HttpPut, closed};
 use crate::child::{self, Client, Host};
 use crate::host;
@@ -56,7 +57,8 @@ fn run(run: &mut Run) -> anyhow::Result<()> {
         ("http", puts),
         ("owner", owners),
     ];
-    for _ in 0..run.rounds() {
+    for round in 0..=run.rounds() {
+        run.begin_round(round);
         for (name, part) in parts {
             if run.wants(name) {
                 part(run, host::directory()?.path(), &server.url)?;
@@ -72,6 +74,9 @@ fn run(run: &mut Run) -> anyhow::Result<()> {
     }
     for load in ["256-json", "2048-json", "http-json"] {
         run.ratio(&format!("shared-{load}"), &format!("local-{load}"));
+    }
+    for load in ["256", "2048"] {
+        run.ratio(&format!("database-{load}"), &format!("local-{load}"));
     }
     run.ratio("shared-1", "bare-commit");
     for (figure, seconds) in [("cold", 5.0), ("handover", 1.0), ("take-over", 8.0)] {
@@ -130,6 +135,31 @@ fn stores(run: &mut Run, home: &Path, url: &str) -> anyhow::Result<()> {
         f64::from(commits) / begun.elapsed().as_secs_f64(),
         "units/s",
     );
+    LOADS[1..]
+        .iter()
+        .try_for_each(|load| database_alone(run, &mut session, *load))
+}
+
+/// The ceiling: no store, and of all units in flight only the bodies, as one row like the log's.
+fn database_alone(
+    run: &mut Run,
+    session: &mut Session,
+    (in_flight, units): (usize, u32),
+) -> anyhow::Result<()> {
+    let mut random = fastrand::Rng::with_seed(1);
+    // Two of a life's three units put a message.
+    let batch: Vec<u8> = (0..in_flight * bodies::LENGTH * 2 / 3)
+        .map(|_| random.u8(..))
+        .collect();
+    session.query("CREATE TABLE alone (LIKE log INCLUDING ALL)", &[])?;
+    let (batches, begun) = (units / u32::try_from(in_flight)?, Instant::now());
+    for number in 0..i64::from(batches) {
+        let insert = "INSERT INTO alone VALUES ($1, 0, 0, 0, 0, $2)";
+        session.query(insert, &[&number, &batch])?;
+    }
+    let rate = f64::from(batches) * in_flight as f64 / begun.elapsed().as_secs_f64();
+    run.sample(&format!("database-{in_flight}"), rate, "units/s");
+    session.query("DROP TABLE alone", &[])?;
     Ok(())
 }
 
