@@ -18,16 +18,15 @@ pub(super) fn bound(config: &Config) -> usize {
     } else {
         1
     };
-    if bound.saturating_mul(files_each) > usual {
-        let needed = bound.saturating_mul(files_each).saturating_add(OTHER_FILES);
-        let files = raise_open_files(needed);
-        if files < needed {
-            bound = files.saturating_sub(OTHER_FILES).max(usual) / files_each;
-            tracing::warn!(
-                "max-connections needs {needed} open files and the system allows {files}, so \
-                 {bound} connections are taken; raise \"ulimit -n\" or LimitNOFILE="
-            );
-        }
+    let needed = bound.saturating_mul(files_each).saturating_add(OTHER_FILES);
+    let files = raise_open_files(needed);
+    let allowed = (files_for_connections(files) / files_each).max(1);
+    if allowed < bound {
+        bound = allowed;
+        tracing::warn!(
+            "max-connections needs {needed} open files and the system allows {files}, so {bound} \
+             connections are taken; raise \"ulimit -n\" or LimitNOFILE="
+        );
     }
     if let Some(each) = config
         .number("connections-per-address")
@@ -41,6 +40,11 @@ pub(super) fn bound(config: &Config) -> usize {
     usize::try_from(bound).unwrap_or(usize::MAX)
 }
 
+/// How many of so many open files connections may take; of very few a quarter.
+fn files_for_connections(files: u64) -> u64 {
+    files.saturating_sub(OTHER_FILES).max(files / 4)
+}
+
 /// Raises the soft limit on open files towards `needed`, and returns the limit that holds.
 fn raise_open_files(needed: u64) -> u64 {
     let mut limit = getrlimit(Resource::Nofile);
@@ -48,4 +52,18 @@ fn raise_open_files(needed: u64) -> u64 {
     let raised = needed.min(limit.maximum.unwrap_or(u64::MAX)).max(before);
     limit.current = Some(raised);
     setrlimit(Resource::Nofile, limit).map_or(before, |()| raised)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_leave_files_for_the_store_under_any_limit() {
+        let limits = [96, 256, 512, 1024, 1536, 4096];
+        assert_eq!(
+            limits.map(files_for_connections),
+            [24, 64, 128, 256, 768, 3328]
+        );
+    }
 }
