@@ -64,7 +64,12 @@ impl Disk for Directory {
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(false);
-        Ok(Box::new(SystemFile(options.open(self.path.join(name))?)))
+        match options.open(self.path.join(name)) {
+            Ok(file) => Ok(Box::new(SystemFile(file))),
+            // It is known by its number, which a new error would lack.
+            Err(error) if is_shortage(&error) => Err(error),
+            Err(error) => Err(io::Error::new(error.kind(), format!("\"{name}\": {error}"))),
+        }
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {

@@ -102,25 +102,36 @@ impl FileLog {
         Ok(segment)
     }
 
-    /// Begins a file. The last one takes no more even if this fails, as the new one may exist.
-    fn roll<'a>(&self, writer: &'a mut Writer) -> io::Result<&'a mut Segment> {
-        writer.segment = None;
+    /// Begins a file. Once that exists the last one takes no more, even if this fails.
+    fn roll(&self, writer: &mut Writer) -> io::Result<()> {
         let first = writer.tail.end.number + 1;
         let file = self.disk.open(&segment::name(first))?;
+        writer.segment = None;
         fail_point::abort_at(fail_point::ROLL_ABORT);
         if !canary("forget-directory-sync") {
             self.disk.sync_directory().map_err(failed_sync)?;
         }
         self.sizes.lock().insert(first, 0);
-        Ok(writer.segment.insert(Segment::new(file, 0)))
+        writer.segment = Some(Segment::new(file, 0));
+        Ok(())
+    }
+
+    /// The file for the next batch. Without a descriptor or an inode for a new one the last goes
+    /// on, since gets must be written too.
+    fn next_segment<'a>(&self, writer: &'a mut Writer) -> io::Result<&'a mut Segment> {
+        let is_full = |segment: &Segment| segment.end >= self.file_bytes;
+        if writer.segment.as_ref().is_none_or(is_full)
+            && let Err(error) = self.roll(writer)
+        {
+            let last = writer.segment.as_mut().filter(|_| is_shortage(&error));
+            return last.ok_or(error);
+        }
+        Ok(writer.segment.as_mut().expect("a roll leaves a file"))
     }
 
     fn write(&self, writer: &mut Writer, frame: &[u8]) -> io::Result<()> {
         writer.clear_debris()?;
-        let segment = match &mut writer.segment {
-            Some(segment) if segment.end < self.file_bytes => segment,
-            _ => self.roll(writer)?,
-        };
+        let segment = self.next_segment(writer)?;
         if fail_point::hit(fail_point::WRITE_ENOSPC) {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -200,7 +211,7 @@ impl Log for FileLog {
         }
         match writer.tail.resume.take() {
             Some((first, last)) => writer.segment = Some(self.resume(first, last)?),
-            None => self.roll(&mut writer).map(drop)?,
+            None => self.roll(&mut writer)?,
         }
         for first in segment::list(self.disk.as_ref())? {
             let size = self.disk.open(&segment::name(first))?.size()?;

@@ -24,6 +24,7 @@ mod failing_disk;
 mod files;
 mod folding;
 mod log_damage;
+mod log_shortage;
 mod opening;
 mod space;
 mod together;
