@@ -117,6 +117,14 @@ impl Outcome {
     pub const fn is_failure(self) -> bool {
         self.is_charged() || matches!(self, Self::Rejected | Self::Interrupted | Self::StartFailed)
     }
+
+    /// Whether a task with this end and so many failed messages is among the failed ones: also one
+    /// that was broken off after a failure.
+    #[must_use]
+    pub const fn fails_task(self, failed_messages: u64) -> bool {
+        let is_broken_off = matches!(self, Self::Released | Self::Cancelled | Self::StateConflict);
+        self.is_failure() || (is_broken_off && failed_messages > 0)
+    }
 }
 
 /// What a handler may answer instead of ok (the `failure` variant of the WIT world).

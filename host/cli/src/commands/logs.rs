@@ -138,7 +138,8 @@ fn is_meant(record: &Value, args: &LogsArgs) -> bool {
         let outcome = at(record, "outcome").as_str().unwrap_or_default();
         let outcome: Option<oncue_core::outcome::Outcome> =
             serde_json::from_value(outcome.into()).ok();
-        outcome.is_some_and(oncue_core::outcome::Outcome::is_failure)
+        let failed = at(record, "failed").as_u64().unwrap_or(0);
+        outcome.is_some_and(|outcome| outcome.fails_task(failed))
     };
     at(record, "outcome").is_string()
         && !plain(at(record, "cost.log-tail")).is_empty()

@@ -1,7 +1,7 @@
 //! Task records: those that run, recent ones in memory, failed ones of earlier times in the store.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use oncue_core::code::Code;
@@ -44,7 +44,7 @@ impl TaskFilter {
         let with_outcome = |outcome| record.outcome == Some(outcome);
         self.queue.as_ref().is_none_or(of_queue)
             && self.outcome.is_none_or(with_outcome)
-            && (!self.failed || record.outcome.is_some_and(Outcome::is_failure))
+            && (!self.failed || record.has_failed())
             && self.before.is_none_or(|before| record.id < before)
             && self.seen.has(&record.queue)
     }
@@ -66,14 +66,17 @@ impl Handle {
     pub async fn tasks(&self, filter: TaskFilter) -> Result<Vec<TaskRecord>, ApiError> {
         let max = filter.max();
         let running = self.running_tasks().await?;
-        // A failure's own commit stores a first record, without what only the task's end tells.
-        let unended: Vec<TaskId> = running.records.iter().map(|record| record.id).collect();
         let recent = self.shared.records.newest_first();
         let known = running.records.into_iter().map(Arc::new).chain(recent);
         // By their ids: tasks do not end in the order in which they were started.
         let mut found = BTreeMap::new();
-        for record in known.filter(|record| filter.wants(record)) {
-            found.insert(Reverse(record.id), record);
+        // A failure's own commit stores a first record, without what only the task's end tells.
+        let mut in_memory = HashSet::new();
+        for record in known {
+            in_memory.insert(record.id);
+            if filter.wants(&record) {
+                found.insert(Reverse(record.id), record);
+            }
         }
         let mut before = filter
             .before
@@ -91,8 +94,8 @@ impl Handle {
             };
             before = *last;
             for record in rows.iter().filter_map(|(_, row)| read(row)) {
-                if filter.wants(&record) && unended.binary_search(&record.id).is_err() {
-                    found.entry(Reverse(record.id)).or_insert(Arc::new(record));
+                if filter.wants(&record) && !in_memory.contains(&record.id) {
+                    found.insert(Reverse(record.id), Arc::new(record));
                 }
             }
             // There may be many that are not wanted: others have their turn between.

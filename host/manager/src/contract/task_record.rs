@@ -84,3 +84,11 @@ pub struct TaskRecord {
     /// What it cost.
     pub cost: TaskCost,
 }
+
+impl TaskRecord {
+    /// See [`Outcome::fails_task`].
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.outcome.is_some_and(|it| it.fails_task(self.failed))
+    }
+}

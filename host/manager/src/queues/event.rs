@@ -240,6 +240,8 @@ pub struct TaskEnd {
     pub progressed: bool,
     /// It looked for messages and was given none, in all its time.
     pub found_none: bool,
+    /// It has used up its `task-deadline`.
+    pub is_out_of_time: bool,
     /// The trigger in the trace of its first recorded message.
     pub trigger: Option<TriggerTrace>,
     /// To be stored with the record.

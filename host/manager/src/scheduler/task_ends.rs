@@ -22,6 +22,7 @@ impl Manager {
             mut record,
             progressed,
             found_none,
+            is_out_of_time,
             trigger,
             recordings,
         } = end;
@@ -30,14 +31,7 @@ impl Manager {
         };
         let outcome = record.outcome.unwrap_or(Outcome::NoProgress);
         self.waits.remove(&record.id);
-        let mut gate_end = trigger::TaskEnd {
-            // One that gave way to another queue must let it pass before it is tried again.
-            progress: progressed && outcome != Outcome::Cancelled,
-            ended_ok: !outcome.is_failure() && outcome != Outcome::StateConflict,
-            start_failed: (outcome == Outcome::StartFailed)
-                .then(|| record.detail.clone().unwrap_or_default()),
-            found_nothing: false,
-        };
+        let mut gate_end = for_the_gate(&record, outcome, progressed);
         // What the task's last commit changed must be in the counts before the rule is asked again.
         let queue_state = self.shared.queue_state(&running.queue);
         if let Some(queue_state) = &queue_state {
@@ -64,6 +58,9 @@ impl Manager {
         let ledger = self.machines.ledger(running.place, &mut self.ledger);
         match self.queues.get_mut(&running.queue) {
             Some(entry) => {
+                if is_out_of_time && entry.counted() > 0 {
+                    entry.gate.keep_owed(record.id);
+                }
                 trigger::finish(entry, ledger, record.id, running.grant, &gate_end, now);
             }
             None => ledger.give_back(running.grant),
@@ -137,6 +134,8 @@ impl Manager {
                 outcome = outcome.as_str(), detail = record.detail.as_deref().unwrap_or(""),
                 "a task failed"
             );
+        }
+        if record.has_failed() {
             // The failure's own commit wrote what was known then; this adds cost, log and steps, so
             // that they can be read after a restart. Nobody waits for it.
             if let Some(row) = recordings.row(&record) {
@@ -158,5 +157,17 @@ impl Manager {
             failed: record.failed,
             time: now,
         });
+    }
+}
+
+/// What the rule hears of an end, as far as the task alone tells it.
+fn for_the_gate(record: &TaskRecord, outcome: Outcome, progressed: bool) -> trigger::TaskEnd {
+    trigger::TaskEnd {
+        // One that gave way to another queue must let it pass before it is tried again.
+        progress: progressed && outcome != Outcome::Cancelled,
+        ended_ok: !outcome.is_failure() && outcome != Outcome::StateConflict,
+        start_failed: (outcome == Outcome::StartFailed)
+            .then(|| record.detail.clone().unwrap_or_default()),
+        found_nothing: false,
     }
 }

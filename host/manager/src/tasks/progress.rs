@@ -191,6 +191,7 @@ impl TaskEnd {
             record,
             progressed: progress.moved_on,
             found_none,
+            is_out_of_time: ended.since(started) >= spec.attributes.task_deadline,
             trigger: None,
             recordings: progress.recordings,
         }

@@ -7,7 +7,7 @@ use oncue_manager::tasks::TaskSession;
 use oncue_manager::tasks::state::MAX_KEYS;
 
 use crate::rig::Rig;
-use crate::values::plain;
+use crate::values::{Pairs, plain};
 
 /// Each message says how often `step` is taken for it. Answers the calls, and the dead letters.
 fn run(counts: &[usize], step: fn(&TaskSession, String) -> Result<(), PortError>) -> [String; 2] {
@@ -60,14 +60,13 @@ fn a_call_is_not_charged_for_the_state_keys_of_others() {
     assert_eq!(dead, "");
 }
 
-/// A trigger-style task commits `before` messages, and `task-deadline` ends it amid the next.
-/// Answers how often that one was charged.
-fn charged_at_the_task_deadline(before: usize) -> u32 {
+/// Of three messages a trigger-style task commits `before`, and `task-deadline` ends it amid the
+/// next.
+fn cut_off_after(before: usize, queue: Pairs<'_>) -> Rig {
     let mut rig = Rig::new();
     let process = [("deadline", "1s"), ("task-deadline", "1s")];
-    rig.trigger_plugin("loop", &process, &[("in", &[])]);
-    rig.put_all((0..=before).map(|_| plain("in", "x")).collect())
-        .unwrap();
+    rig.trigger_plugin("loop", &process, &[("in", queue)]);
+    rig.put_all(vec![plain("in", "x"); 3]).unwrap();
     let task = rig.next_task();
     for _ in 0..before {
         rig.got(&task);
@@ -81,10 +80,26 @@ fn charged_at_the_task_deadline(before: usize) -> u32 {
         backtrace: None,
     };
     rig.end(&task, end);
-    rig.attempts("in").0
+    rig
 }
 
 #[test]
 fn a_trigger_style_unit_is_charged_for_the_task_deadline_only_if_it_had_all_of_it() {
-    assert_eq!([0, 2].map(charged_at_the_task_deadline), [1, 0]);
+    let dead_letters = |before| {
+        let mut rig = cut_off_after(before, &[("backout-threshold", "1")]);
+        rig.depth("oncue.dead-letter")
+    };
+    assert_eq!([0, 2].map(dead_letters), [1, 0]);
+}
+
+#[test]
+fn a_depth_task_that_runs_out_of_time_is_followed_by_another() {
+    for rearm in ["auto", "manual"] {
+        let queue = [
+            ("trigger", "depth"),
+            ("trigger-depth", "3"),
+            ("rearm", rearm),
+        ];
+        assert_eq!(cut_off_after(1, &queue).waiting(), 1, "{rearm}");
+    }
 }

@@ -4,8 +4,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 
+use oncue_core::outcome::{CallEnd, Outcome};
+use oncue_manager::ManagerConfig;
 use oncue_manager::api::TaskFilter;
 use oncue_manager::contract::task::TaskCost;
+use oncue_manager::contract::task_record::TaskRecord;
 use oncue_manager::tasks::{TaskSession, trigger_style};
 use parking_lot::Mutex;
 
@@ -23,6 +26,15 @@ fn failed_task() -> (Rig, Arc<TaskSession>) {
     rig.got(&session);
     rig.drive(trigger_style::end(&session, report(trapped())));
     (rig, session)
+}
+
+fn failed(rig: &mut Rig) -> Vec<TaskRecord> {
+    let handle = rig.handle.clone();
+    let filter = TaskFilter {
+        failed: true,
+        ..TaskFilter::default()
+    };
+    rig.ask(handle.tasks(filter)).expect("the records")
 }
 
 /// Goes on at the moment at which it is woken, as a thread beside the loop may.
@@ -80,15 +92,21 @@ fn a_task_that_is_just_ending_is_shown_with_its_cost() {
 #[test]
 fn a_task_is_not_among_the_failed_before_its_end() {
     let (mut rig, _session) = failed_task();
-    let handle = rig.handle.clone();
-    let failed = TaskFilter {
-        failed: true,
-        ..TaskFilter::default()
-    };
-    assert!(
-        rig.ask(handle.tasks(failed))
-            .expect("the records")
-            .is_empty()
-    );
+    assert!(failed(&mut rig).is_empty());
     assert_eq!(rig.records().len(), 1);
+}
+
+#[test]
+fn a_task_that_is_broken_off_after_a_failure_has_one_record_also_after_a_restart() {
+    let mut rig = Rig::new();
+    rig.trigger_plugin("q", &[], &[("q", &[("backout-threshold", "1")])]);
+    rig.put("q", "poison");
+    let session = rig.next_task();
+    rig.got(&session);
+    rig.drive(session.backout());
+    rig.end(&session, CallEnd::HostFailed("its time is over".to_owned()));
+    let outcomes = |rig: &mut Rig| -> Vec<_> { failed(rig).iter().map(|it| it.outcome).collect() };
+    assert_eq!(outcomes(&mut rig), [Some(Outcome::Released)]);
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    assert_eq!(outcomes(&mut rig), [Some(Outcome::Released)]);
 }
