@@ -30,7 +30,7 @@ mod ticker;
 mod worker;
 
 /// The version of wasmtime inside.
-pub const WASMTIME_VERSION: &str = "48.0.8";
+pub const WASMTIME_VERSION: &str = "48.0.12";
 
 pub use engine::{Loaded, Needs, Sandbox, SandboxConfig, SandboxLimits, Smoked};
 pub use error::PluginError;

@@ -12,7 +12,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use oncue_core::definition::limits;
 use wasmtime::component::Linker;
-use wasmtime::{Config, Enabled, Engine, InstanceAllocationStrategy, PoolingAllocationConfig};
+use wasmtime::{
+    Config, Enabled, Engine, InstanceAllocationStrategy, PoolingAllocationConfig, WasmFeatures,
+};
 
 use crate::error::PluginError;
 use crate::interfaces::{self, Guest};
@@ -79,6 +81,24 @@ pub fn slots(configured: Option<u32>) -> u32 {
     configured.unwrap_or(most).clamp(1, most)
 }
 
+/// Returns every WebAssembly proposal that plugins may not use.
+///
+/// This is the complement of a list of allowed proposals, so a proposal that a newer wasmtime turns
+/// on by default stays off. Leaving out wasmtime's `gc` crate feature is not enough: the GC
+/// proposal's subtyping would still validate, and calling through a parent type would then abort
+/// the process.
+fn refused_proposals() -> WasmFeatures {
+    let allowed = WasmFeatures::WASM2
+        | WasmFeatures::TAIL_CALL
+        | WasmFeatures::EXTENDED_CONST
+        | WasmFeatures::FUNCTION_REFERENCES
+        | WasmFeatures::MULTI_MEMORY
+        | WasmFeatures::MEMORY64
+        | WasmFeatures::RELAXED_SIMD
+        | WasmFeatures::COMPONENT_MODEL;
+    WasmFeatures::all() - (allowed - WasmFeatures::GC_TYPES)
+}
+
 /// What decides how code is compiled; the same for the pool and for the child that compiles.
 pub(crate) fn settings() -> Config {
     let mut config = Config::new();
@@ -88,6 +108,7 @@ pub(crate) fn settings() -> Config {
         .max_wasm_stack(GUEST_STACK)
         .async_stack_size(GUEST_STACK + HOST_STACK)
         .concurrency_support(false)
+        .wasm_features(refused_proposals(), false)
         // Many loaded modules make the system's unwinder slow; backtraces do not need it.
         .native_unwind_info(false)
         .wasm_backtrace_max_frames(NonZeroUsize::new(BACKTRACE_FRAMES));

@@ -108,6 +108,52 @@ mod tests {
     }
 
     #[test]
+    fn the_engine_itself_refuses_each_unsupported_proposal() {
+        let engine = wasmtime::Engine::new(&crate::pool::settings()).expect("an engine");
+        let validate = |items: &str| {
+            let module = wat::parse_str(format!("(module {items})")).expect("a module");
+            let all = wasmparser::WasmFeatures::all();
+            let valid = wasmparser::Validator::new_with_features(all).validate_all(&module);
+            assert!(valid.is_ok(), "{items} is valid with every proposal on");
+            wasmtime::Module::validate(&engine, &module)
+        };
+        for items in [
+            "(type $parent (sub (func))) (type (sub $parent (func)))",
+            "(rec (type (func)) (type (func)))",
+            "(type (struct))",
+            "(type (array i8))",
+            "(func (drop (ref.i31 (i32.const 1))))",
+            "(func (param externref))",
+            "(tag $t) (func throw $t)",
+            "(func try catch_all end)",
+            "(memory 1 1 shared)",
+            "(memory 1) (func (drop (i32.atomic.load (i32.const 0))))",
+            "(global (shared i32) (i32.const 0))",
+            "(type $f (func)) (type (cont $f))",
+            "(memory 1 (pagesize 1))",
+        ] {
+            assert!(validate(items).is_err(), "{items} was accepted");
+        }
+        for items in [
+            "(func (drop (v128.const i64x2 0 0)))",
+            "(func $f (return_call $f))",
+            "(memory 1) (memory 1)",
+            "(table 1 funcref) (func (drop (table.get (i32.const 0))))",
+            "(type $f (func)) (func (param (ref $f)) (call_ref $f (local.get 0)))",
+        ] {
+            validate(items).unwrap_or_else(|error| panic!("{items} was refused: {error}"));
+        }
+    }
+
+    #[test]
+    fn a_function_subtype_is_refused_as_garbage_collection() {
+        let text = r#"(component (core module
+            (type $parent (sub (func))) (type $child (sub $parent (func))) (func (type $child))))"#;
+        let refusal = seam::precompile(&wat::parse_str(text).expect("a component"));
+        check(&refusal.expect_err("refused"), &["WasmGC"], 1);
+    }
+
+    #[test]
     fn an_async_component_is_told_the_flag_or_the_export_to_leave_out() {
         let refused = |items: &str| {
             let function = r#"(param "m" (borrow $message)) (result (result (error $failure)))"#;
