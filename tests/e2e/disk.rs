@@ -33,7 +33,7 @@ fn store_word(host: &Host) -> String {
 }
 
 #[test]
-fn a81_a_write_that_meets_a_full_disk_is_refused_and_service_resumes() {
+fn a_write_that_meets_a_full_disk_is_refused_and_service_resumes() {
     let home = Dirs::new();
     Ledger::prepare(&home);
     let ledger = Ledger::default();
@@ -57,7 +57,7 @@ fn a81_a_write_that_meets_a_full_disk_is_refused_and_service_resumes() {
 }
 
 #[test]
-fn a81_below_the_reserve_puts_are_refused_and_gets_go_on() {
+fn below_the_reserve_puts_are_refused_and_gets_go_on() {
     let home = Dirs::new();
     let host = home.start();
     host.define("q", json!({"trigger": "none"}));
@@ -79,7 +79,7 @@ fn a81_below_the_reserve_puts_are_refused_and_gets_go_on() {
 }
 
 #[test]
-fn a81_a_disk_that_fills_up_refuses_puts_loses_nothing_and_serves_again_when_there_is_room() {
+fn a_disk_that_fills_up_refuses_puts_loses_nothing_and_serves_again_when_there_is_room() {
     let Some(disk) = Disk::mount(1024) else {
         return;
     };
@@ -104,7 +104,7 @@ fn a81_a_disk_that_fills_up_refuses_puts_loses_nothing_and_serves_again_when_the
 }
 
 #[test]
-fn a81_a_disk_without_a_reserve_that_is_full_to_the_last_byte_loses_nothing() {
+fn a_disk_without_a_reserve_that_is_full_to_the_last_byte_loses_nothing() {
     let Some(disk) = Disk::mount(1024) else {
         return;
     };
@@ -181,7 +181,7 @@ fn check_failed_sync(ledger: &Ledger, host: &Host) {
 }
 
 #[test]
-fn a81_after_a_failed_sync_the_store_stops_writing_says_so_and_recovers_on_restart() {
+fn after_a_failed_sync_the_store_stops_writing_says_so_and_recovers_on_restart() {
     let home = Dirs::new();
     Ledger::prepare(&home);
     let ledger = Ledger::default();
@@ -204,7 +204,7 @@ fn a81_after_a_failed_sync_the_store_stops_writing_says_so_and_recovers_on_resta
 }
 
 #[test]
-fn a81_a_disk_that_dies_under_load_is_told_from_a_full_one() {
+fn a_disk_that_dies_under_load_is_told_from_a_full_one() {
     let Some(disk) = Disk::mount(1024) else {
         return;
     };
@@ -232,7 +232,7 @@ fn a81_a_disk_that_dies_under_load_is_told_from_a_full_one() {
 }
 
 #[test]
-fn a81_a_directory_that_can_only_be_read_is_refused_with_a_sentence_and_not_touched() {
+fn a_directory_that_can_only_be_read_is_refused_with_a_sentence_and_not_touched() {
     let Some(disk) = Disk::mount(1024) else {
         return;
     };

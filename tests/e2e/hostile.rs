@@ -140,7 +140,7 @@ macro_rules! neighbour_test {
 }
 
 /// Host memory and the other queues under each of the hostile samples.
-mod a51_beside_a_polite_queue {
+mod beside_a_polite_queue {
     use super::{HEAVY, check, runs};
 
     oncue_artifacts::for_each_sample!(neighbour_test);

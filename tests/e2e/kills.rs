@@ -35,7 +35,7 @@ fn only(host: &Host, queue: &str) -> Value {
 }
 
 #[test]
-fn a31_killed_at_any_moment_each_acknowledged_put_is_handled_once_in_effect() {
+fn killed_at_any_moment_each_acknowledged_put_is_handled_once_in_effect() {
     let mut chance = chance("a31");
     let home = Dirs::new();
     Ledger::prepare(&home);
@@ -59,7 +59,7 @@ fn a31_killed_at_any_moment_each_acknowledged_put_is_handled_once_in_effect() {
 }
 
 #[test]
-fn a31_killed_between_write_and_sync_and_between_sync_and_answer() {
+fn killed_between_write_and_sync_and_between_sync_and_answer() {
     let mut chance = chance("a31, fail points");
     let home = Dirs::new();
     Ledger::prepare(&home);
@@ -113,7 +113,7 @@ fn check_counts(message: &Value, interrupted: u32, backout: u32) {
 }
 
 #[test]
-fn a30_killed_in_a_task_the_message_is_a_suspect_and_charged_only_when_alone_again() {
+fn killed_in_a_task_the_message_is_a_suspect_and_charged_only_when_alone_again() {
     let home = Dirs::new();
     drop_with(&home, "sleeps", SLEEPS);
     let host = home.start();
@@ -148,7 +148,7 @@ fn killed_at_the_end_of_a_grace_period_the_message_is_back_as_it_was() {
 }
 
 #[test]
-fn a30_outputs_of_a_dead_task_are_never_seen_and_its_messages_are_back_once() {
+fn outputs_of_a_dead_task_are_never_seen_and_its_messages_are_back_once() {
     const MESSAGES: usize = 6;
     let home = Dirs::new();
     let drain = oncue_artifacts::ALL

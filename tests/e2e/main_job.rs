@@ -6,7 +6,7 @@ use crate::host::{Dirs, oncue};
 use crate::wait::until;
 
 #[test]
-fn a65_a_component_without_a_manifest_serves_the_queue_of_its_name() {
+fn a_component_without_a_manifest_serves_the_queue_of_its_name() {
     let home = Dirs::new();
     let host = home.start();
     let echo = oncue_artifacts::ALL

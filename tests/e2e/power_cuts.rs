@@ -38,7 +38,7 @@ const FLAGS: &[&str] = &[
 ];
 
 #[test]
-fn a31_death_and_power_cuts_at_every_durable_step_lose_nothing_and_double_nothing() {
+fn death_and_power_cuts_at_every_durable_step_lose_nothing_and_double_nothing() {
     let mut chance = chance("power cuts");
     let disk = Disk::mount(1024);
     for first in (0..kills()).step_by(DEATHS_PER_STORE as usize) {

@@ -36,7 +36,7 @@ fn again(home: &Dirs, host: Host, end: End) -> Host {
 }
 
 #[test]
-fn a9_every_message_owed_at_a_kill_is_handled_after_the_restart_with_no_put() {
+fn every_message_owed_at_a_kill_is_handled_after_the_restart_with_no_put() {
     const OWED: u64 = 50;
     let home = Dirs::new();
     let host = home.start();
@@ -325,7 +325,7 @@ fn restore(home: &Dirs) {
 }
 
 #[test]
-fn a84_a_data_directory_of_the_first_format_is_opened() {
+fn a_data_directory_of_the_first_format_is_opened() {
     let home = Dirs::new();
     restore(&home);
     let host = home.start();
@@ -372,7 +372,7 @@ fn a_backup_leaves_a_directory_of_an_older_format_as_it_is() {
 }
 
 #[test]
-fn a84_a_newer_format_is_refused_with_the_way_forward_and_is_not_touched() {
+fn a_newer_format_is_refused_with_the_way_forward_and_is_not_touched() {
     let home = Dirs::new();
     restore(&home);
     let format = home.data().join("store/format");

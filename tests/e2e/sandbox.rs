@@ -22,7 +22,7 @@ fn host_with(samples: &[&str], queues: &[&str]) -> (Dirs, Host) {
 }
 
 #[test]
-fn a50_other_queues_go_on_while_a_handler_spins() {
+fn other_queues_go_on_while_a_handler_spins() {
     let home = Dirs::new();
     home.drop_sample(sample("echo"));
     let lasting = [
@@ -53,7 +53,7 @@ fn a50_other_queues_go_on_while_a_handler_spins() {
 }
 
 #[test]
-fn a50_with_fuel_for_the_whole_capacity_the_deadline_ends_a_loop() {
+fn with_fuel_for_the_whole_capacity_the_deadline_ends_a_loop() {
     let home = Dirs::new();
     let all = [
         ("fuel = \"20 M\"", "fuel = \"1000 G\""),
@@ -74,7 +74,7 @@ fn a50_with_fuel_for_the_whole_capacity_the_deadline_ends_a_loop() {
 }
 
 #[test]
-fn a50_what_a_unit_did_before_its_limit_is_undone() {
+fn what_a_unit_did_before_its_limit_is_undone() {
     // A hundred puts were taken before the one that ended it.
     let (_home, host) = host_with(&["floods-puts"], &["floods-puts.out"]);
     let id = host.put("floods-puts", b"hello");
@@ -85,7 +85,7 @@ fn a50_what_a_unit_did_before_its_limit_is_undone() {
 }
 
 #[test]
-fn a52_a_message_that_always_fails_leaves_the_queue_to_the_others() {
+fn a_message_that_always_fails_leaves_the_queue_to_the_others() {
     let home = Dirs::new();
     home.drop_sample(sample("batch-settle"));
     let host = home.start();
@@ -130,7 +130,7 @@ fn batch(bodies: &[&str; 10]) -> (Dirs, Host, Vec<String>) {
 }
 
 #[test]
-fn a54_of_a_batch_of_ten_two_fail_and_eight_are_committed() {
+fn of_a_batch_of_ten_two_fail_and_eight_are_committed() {
     let bodies = [
         "m0", "m1", "fail", "m3", "m4", "m5", "m6", "fail", "m8", "m9",
     ];
@@ -162,7 +162,7 @@ fn a54_of_a_batch_of_ten_two_fail_and_eight_are_committed() {
 }
 
 #[test]
-fn a54_a_trap_at_the_fourth_commits_three_charges_one_and_frees_the_rest() {
+fn a_trap_at_the_fourth_commits_three_charges_one_and_frees_the_rest() {
     let bodies = ["m0", "m1", "m2", "trap", "m4", "m5", "m6", "m7", "m8", "m9"];
     let (_home, host, ids) = batch(&bodies);
     host.wait_for_depth("settled", 9);
@@ -191,7 +191,7 @@ fn a54_a_trap_at_the_fourth_commits_three_charges_one_and_frees_the_rest() {
 }
 
 #[test]
-fn a54_state_of_a_message_that_fails_in_a_batch_is_undone() {
+fn state_of_a_message_that_fails_in_a_batch_is_undone() {
     let home = Dirs::new();
     let batches = [(
         "[process.grants]",
@@ -229,7 +229,7 @@ fn a54_state_of_a_message_that_fails_in_a_batch_is_undone() {
 }
 
 #[test]
-fn a56_what_was_not_granted_is_refused_and_recorded() {
+fn what_was_not_granted_is_refused_and_recorded() {
     let (_home, host) = host_with(&["reaches-out"], &["reaches-out.out", "secrets"]);
     host.put("secrets", b"not yours");
     let id = host.put("reaches-out", b"hello");
@@ -273,7 +273,7 @@ fn a56_what_was_not_granted_is_refused_and_recorded() {
 }
 
 #[test]
-fn a58_the_deadline_ends_a_guest_that_waits_in_the_host() {
+fn the_deadline_ends_a_guest_that_waits_in_the_host() {
     let (_home, host) = host_with(&["sleeps", "echo"], &["echo.out"]);
     for (count, body) in (1..).zip([&b"get"[..], b"clock"]) {
         let id = host.put("sleeps", body);

@@ -14,7 +14,7 @@ use crate::wait::until;
 const LOAD_MS: std::ops::Range<u64> = 20..300;
 
 #[test]
-fn a82_sigterm_under_load_drains_loses_nothing_and_the_next_host_goes_on() {
+fn sigterm_under_load_drains_loses_nothing_and_the_next_host_goes_on() {
     let mut chance = chance("a82");
     let home = Dirs::new();
     Ledger::prepare(&home);
@@ -38,7 +38,7 @@ fn a82_sigterm_under_load_drains_loses_nothing_and_the_next_host_goes_on() {
 }
 
 #[test]
-fn a82_a_task_that_outlives_the_deadline_is_cut_off_and_its_message_is_back_uncharged() {
+fn a_task_that_outlives_the_deadline_is_cut_off_and_its_message_is_back_uncharged() {
     let home = Dirs::new();
     let sleeps = oncue_artifacts::ALL
         .iter()
@@ -73,7 +73,7 @@ fn a82_a_task_that_outlives_the_deadline_is_cut_off_and_its_message_is_back_unch
 }
 
 #[test]
-fn a82_a_second_signal_ends_at_once_and_loses_nothing() {
+fn a_second_signal_ends_at_once_and_loses_nothing() {
     let home = Dirs::new();
     Ledger::prepare(&home);
     let ledger = Ledger::default();
@@ -92,7 +92,7 @@ fn a82_a_second_signal_ends_at_once_and_loses_nothing() {
 }
 
 #[test]
-fn a83_sigterm_sigkill_and_power_cuts_in_a_loop_under_load() {
+fn sigterm_sigkill_and_power_cuts_in_a_loop_under_load() {
     let mut chance = chance("a83");
     // Without a disk of its own the cut is an abort between write and sync, which drops nothing.
     let disk = Disk::mount(512);

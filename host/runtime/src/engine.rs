@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a61_what_is_no_component_is_refused_in_words() {
+    fn what_is_no_component_is_refused_in_words() {
         for (bytes, wanted) in [
             (&b"#!/bin/sh"[..], "is not WebAssembly"),
             (&b""[..], "is not WebAssembly"),

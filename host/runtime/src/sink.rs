@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a51_output_past_the_limit_is_cut_marked_and_counted() {
+    fn output_past_the_limit_is_cut_marked_and_counted() {
         check(10, &[], "", 0);
         check(10, &["hello"], "hello", 0);
         check(10, &["hello", "world"], "helloworld", 0);
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a51_a_gibibyte_costs_no_memory_and_is_counted() {
+    fn a_gibibyte_costs_no_memory_and_is_counted() {
         let log = Log::new(64 << 10);
         let mut sink = log.error();
         let chunk = Bytes::from(vec![b'x'; PERMIT]);

@@ -9,7 +9,7 @@ use crate::wait::until;
 use crate::work::sample;
 
 #[test]
-fn a61_a_bad_file_never_replaces_a_good_version() {
+fn a_bad_file_never_replaces_a_good_version() {
     let (home, host) = host_with_version_1();
     let whole = version(2);
     let read = |name: &str| std::fs::read(sample(name).component).unwrap();
@@ -69,7 +69,7 @@ fn a61_a_bad_file_never_replaces_a_good_version() {
 }
 
 #[test]
-fn a61_a_good_version_serves_on_after_a_restart_with_the_bad_file_in_place() {
+fn a_good_version_serves_on_after_a_restart_with_the_bad_file_in_place() {
     let (home, host) = host_with_version_1();
     home.write("p.wasm", b"this is text");
     quarantined(&host, "p");
@@ -84,7 +84,7 @@ fn a61_a_good_version_serves_on_after_a_restart_with_the_bad_file_in_place() {
 }
 
 #[test]
-fn a66_of_two_plugins_that_claim_a_queue_the_bound_one_goes_on() {
+fn of_two_plugins_that_claim_a_queue_the_bound_one_goes_on() {
     let (home, host) = host_with_version_1();
     home.write("rival.toml", MANIFEST);
     home.write("rival.wasm", version(2));
@@ -109,7 +109,7 @@ fn a66_of_two_plugins_that_claim_a_queue_the_bound_one_goes_on() {
 }
 
 #[test]
-fn a66_of_two_plugins_that_claim_a_queue_at_the_start_neither_has_it() {
+fn of_two_plugins_that_claim_a_queue_at_the_start_neither_has_it() {
     let home = Dirs::new();
     for (name, number) in [("one", 1), ("two", 2)] {
         home.write(&format!("{name}.toml"), MANIFEST);

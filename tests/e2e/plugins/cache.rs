@@ -35,12 +35,12 @@ fn check(damage: impl FnOnce(&Path), warning: Option<&str>) {
 }
 
 #[test]
-fn a64_a_whole_cache_is_used_in_silence() {
+fn a_whole_cache_is_used_in_silence() {
     check(|_| (), None);
 }
 
 #[test]
-fn a64_a_damaged_cached_file_is_a_miss() {
+fn a_damaged_cached_file_is_a_miss() {
     let damage = |folder: &Path| {
         let path = cached(folder, ".cwasm");
         let mut bytes = fs::read(&path).unwrap();
@@ -52,7 +52,7 @@ fn a64_a_damaged_cached_file_is_a_miss() {
 }
 
 #[test]
-fn a64_a_truncated_cached_file_is_a_miss() {
+fn a_truncated_cached_file_is_a_miss() {
     let damage = |folder: &Path| {
         let path = cached(folder, ".cwasm");
         let bytes = fs::read(&path).unwrap();
@@ -62,20 +62,20 @@ fn a64_a_truncated_cached_file_is_a_miss() {
 }
 
 #[test]
-fn a64_a_stale_cached_file_is_a_miss() {
+fn a_stale_cached_file_is_a_miss() {
     // What another component was compiled to, under this one's name.
     let damage = |folder: &Path| fs::write(cached(folder, ".cwasm"), b"another").unwrap();
     check(damage, Some("compiled again"));
 }
 
 #[test]
-fn a64_damaged_cached_interfaces_are_a_miss() {
+fn damaged_cached_interfaces_are_a_miss() {
     let damage = |folder: &Path| fs::write(cached(folder, ".interfaces"), [0, 0]).unwrap();
     check(damage, Some("read again"));
 }
 
 #[test]
-fn a64_a_file_in_the_caches_place_is_a_miss() {
+fn a_file_in_the_caches_place_is_a_miss() {
     let damage = |folder: &Path| {
         fs::remove_dir_all(folder).unwrap();
         fs::write(folder, b"no folder").unwrap();

@@ -55,7 +55,7 @@ fn a_good_plugin_passes_the_check() {
 }
 
 #[test]
-fn a63_the_check_says_what_a_component_exports_and_what_differs() {
+fn the_check_says_what_a_component_exports_and_what_differs() {
     let wrong = [
         "exports acme:weather/forecast@1.0.0",
         "the nearest world is message-handler",
@@ -83,7 +83,7 @@ fn a63_the_check_says_what_a_component_exports_and_what_differs() {
 }
 
 #[test]
-fn a61_the_check_lists_every_fault_of_a_manifest() {
+fn the_check_lists_every_fault_of_a_manifest() {
     let home = Dirs::new();
     home.write("p.wasm", version(1));
     home.write(

@@ -11,7 +11,7 @@ use crate::host::Dirs;
 use crate::wait::until;
 
 #[test]
-fn a60_copied_moved_and_overwritten_the_right_version_serves() {
+fn copied_moved_and_overwritten_the_right_version_serves() {
     let (home, host) = host_with_version_1();
     let (outside, place) = (
         home.path().join("outside.wasm"),
@@ -38,7 +38,7 @@ fn a60_copied_moved_and_overwritten_the_right_version_serves() {
 }
 
 #[test]
-fn a60_a_file_that_is_filled_slowly_is_not_loaded_before_it_is_whole() {
+fn a_file_that_is_filled_slowly_is_not_loaded_before_it_is_whole() {
     let (home, host) = host_with_version_1();
     let (before, after) = (digest(&version(1)), version(2));
     let mut file = File::create(home.plugins().join("p.wasm")).unwrap();
@@ -70,7 +70,7 @@ fn a60_a_file_that_is_filled_slowly_is_not_loaded_before_it_is_whole() {
 }
 
 #[test]
-fn a60_a_symlink_swap_as_a_configmap_does_it_brings_the_new_version() {
+fn a_symlink_swap_as_a_configmap_does_it_brings_the_new_version() {
     let home = Dirs::new();
     let plugins = home.plugins();
     let turn = |name: &str, number: u8, attribute: &str| {
@@ -96,7 +96,7 @@ fn a60_a_symlink_swap_as_a_configmap_does_it_brings_the_new_version() {
 }
 
 #[test]
-fn a60_a_removed_plugin_takes_its_process_along_and_leaves_its_queue() {
+fn a_removed_plugin_takes_its_process_along_and_leaves_its_queue() {
     let (home, host) = host_with_version_1();
     home.remove("p.wasm");
     home.remove("p.toml");
@@ -117,7 +117,7 @@ fn a60_a_removed_plugin_takes_its_process_along_and_leaves_its_queue() {
 }
 
 #[test]
-fn a60_a_renamed_plugin_serves_under_its_new_name() {
+fn a_renamed_plugin_serves_under_its_new_name() {
     let home = Dirs::new();
     let host = home.start();
     host.define_plain("echo.out");
@@ -141,7 +141,7 @@ fn a60_a_renamed_plugin_serves_under_its_new_name() {
 }
 
 #[test]
-fn a60_manifest_and_component_may_come_in_either_order() {
+fn manifest_and_component_may_come_in_either_order() {
     let home = Dirs::new();
     let host = home.start();
     host.define_plain("echo.out");

@@ -23,7 +23,7 @@ fn held(host: &Host, queue: &str, reason: &str) -> Value {
 }
 
 #[test]
-fn a34_a80_a_missing_component_holds_the_queue_until_it_is_there() {
+fn a_missing_component_holds_the_queue_until_it_is_there() {
     let home = Dirs::new();
     let host = home.start();
     host.define_plain("echo.out");
@@ -36,7 +36,7 @@ fn a34_a80_a_missing_component_holds_the_queue_until_it_is_there() {
 }
 
 #[test]
-fn a34_a80_a_quarantined_component_holds_the_queue_until_it_is_cured() {
+fn a_quarantined_component_holds_the_queue_until_it_is_cured() {
     let home = Dirs::new();
     let host = home.start();
     host.define_plain("echo.out");
@@ -57,7 +57,7 @@ fn a34_a80_a_quarantined_component_holds_the_queue_until_it_is_cured() {
 }
 
 #[test]
-fn a34_a80_a_component_that_compiles_holds_the_queue_until_it_is_ready() {
+fn a_component_that_compiles_holds_the_queue_until_it_is_ready() {
     let home = Dirs::new();
     // Components are compiled a few at a time: with this many, some have to wait for their turn.
     let names: Vec<String> = (0..24).map(|number| format!("p{number}")).collect();
@@ -84,7 +84,7 @@ fn a34_a80_a_component_that_compiles_holds_the_queue_until_it_is_ready() {
 }
 
 #[test]
-fn a40_what_is_owed_starts_with_the_definition_of_its_own_time() {
+fn what_is_owed_starts_with_the_definition_of_its_own_time() {
     let (home, host) = host_with_version_1();
     let paused = |word: &str| {
         assert!(host.post(&format!("/v1/queues/p/{word}"), b"").status < 300);
@@ -104,7 +104,7 @@ fn a40_what_is_owed_starts_with_the_definition_of_its_own_time() {
 }
 
 #[test]
-fn a40_an_operators_change_holds_from_the_next_start_and_over_reloads() {
+fn an_operators_change_holds_from_the_next_start_and_over_reloads() {
     let home = Dirs::new();
     home.drop_sample(sample("spins"));
     let host = home.start();
@@ -147,7 +147,7 @@ fn a40_an_operators_change_holds_from_the_next_start_and_over_reloads() {
 }
 
 #[test]
-fn a65_one_component_with_no_manifest_serves_the_queue_of_its_name() {
+fn one_component_with_no_manifest_serves_the_queue_of_its_name() {
     let home = Dirs::new();
     let host = home.start();
     host.define_plain("echo.out");

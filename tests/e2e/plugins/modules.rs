@@ -84,7 +84,7 @@ fn a_core_module_serves_as_it_is_and_is_made_a_component_once() {
 }
 
 #[test]
-fn a61_a_bad_module_over_a_good_one_is_told_what_it_lacks() {
+fn a_bad_module_over_a_good_one_is_told_what_it_lacks() {
     let home = Dirs::new();
     let module = fixture("c-handler.wasm");
     home.write("p.wasm", &module);
@@ -145,7 +145,7 @@ fn a_module_by_hand_becomes_a_plugin_with_no_other_tool() {
 }
 
 #[test]
-fn a63_what_cannot_be_made_a_component_is_told_in_the_authors_words() {
+fn what_cannot_be_made_a_component_is_told_in_the_authors_words() {
     let home = Dirs::new();
     let folder = home.path();
     let write = |name: &str, text: &[u8]| fs::write(folder.join(name), text).expect("written");

@@ -81,7 +81,7 @@ fn the_manifest_inside_serves_and_the_one_beside_wins() {
 }
 
 #[test]
-fn a61_faults_of_a_packed_manifest_are_named_at_its_lines() {
+fn faults_of_a_packed_manifest_are_named_at_its_lines() {
     let home = Dirs::new();
     let folder = home.path();
     fs::write(folder.join("p.wasm"), version(1)).expect("written");

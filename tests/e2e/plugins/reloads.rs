@@ -1,6 +1,6 @@
 //! Reloads under load.
 //!
-//! `ONCUE_RELOADS=1000 cargo test --test e2e a62` reloads more often than a usual run does.
+//! `ONCUE_RELOADS=1000 cargo test --test e2e reloads::` reloads more often than a usual run does.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +18,7 @@ const VERSIONS: u32 = 4;
 const MAX_GROWTH: u64 = 64 << 20;
 
 #[test]
-fn a62_reloads_under_load_lose_no_message_and_mix_no_versions() {
+fn reloads_under_load_lose_no_message_and_mix_no_versions() {
     let reloads = std::env::var("ONCUE_RELOADS").ok();
     let reloads = reloads.map_or(RELOADS, |text| text.parse().expect("a number"));
     let (home, host) = host_with_version_1();

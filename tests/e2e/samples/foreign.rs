@@ -190,7 +190,7 @@ pub(super) fn wasmcloud_v1_reply() {
 }
 
 #[test]
-fn a31_a_component_of_another_host_replies_once_whenever_its_host_is_killed() {
+fn a_component_of_another_host_replies_once_whenever_its_host_is_killed() {
     let name = "wasmcloud-messaging-echo";
     let (home, host) = host_with(name, "wasmcloud-messaging");
     let bodies: Vec<String> = (0..30).map(|number| format!("m{number:02}")).collect();

@@ -140,11 +140,16 @@ pub fn test_names(text: &str) -> Vec<String> {
     names
 }
 
-/// The numbers of `acceptance.txt`, where a line is a number and its meaning.
+/// Returns each behaviour of `acceptance.txt` with the names of the tests listed below it.
 #[must_use]
-pub fn acceptance_numbers(text: &str) -> Vec<u32> {
-    text.lines()
-        .filter_map(|line| line.split_whitespace().next())
-        .filter_map(|word| word.strip_prefix('a')?.parse().ok())
-        .collect()
+pub fn behaviours(text: &str) -> Vec<(&str, Vec<&str>)> {
+    let mut found: Vec<(&str, Vec<&str>)> = Vec::new();
+    for line in text.lines() {
+        match (line.strip_prefix("    "), found.last_mut()) {
+            (Some(test), Some((_, tests))) => tests.push(test),
+            _ if line.is_empty() || line.starts_with('#') => {}
+            _ => found.push((line, Vec::new())),
+        }
+    }
+    found
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use oncue_tidy::pages::dead_references;
-use oncue_tidy::{Source, acceptance_numbers, long_functions, root, sources, test_names};
+use oncue_tidy::{Source, behaviours, long_functions, root, sources, test_names};
 
 /// Columns of a line of Rust.
 const COLUMNS: usize = 100;
@@ -302,24 +302,24 @@ fn dead_paths_links_and_anchors_are_told_from_live_ones() {
 }
 
 #[test]
-fn every_acceptance_number_has_a_test() {
+fn every_listed_behaviour_has_a_test() {
     let path = root().join("tests/acceptance.txt");
-    let wanted = acceptance_numbers(&std::fs::read_to_string(path).expect("acceptance.txt"));
-    assert!(wanted.len() > 40, "the list was read");
-    let mut shown = BTreeSet::new();
-    for source in rust() {
-        for name in test_names(&source.text) {
-            let digits = name
-                .strip_prefix('a')
-                .and_then(|rest| rest.split('_').next());
-            shown.extend(digits.and_then(|digits| digits.parse::<u32>().ok()));
+    let list = std::fs::read_to_string(path).expect("acceptance.txt");
+    let behaviours = behaviours(&list);
+    assert!(behaviours.len() > 40, "the list was read");
+    let known: BTreeSet<String> = rust()
+        .iter()
+        .flat_map(|source| test_names(&source.text))
+        .collect();
+    let mut faults = Vec::new();
+    for (behaviour, tests) in behaviours {
+        if tests.is_empty() {
+            faults.push(format!("no test: {behaviour}"));
         }
+        let missing = tests.iter().filter(|name| !known.contains(**name));
+        faults.extend(missing.map(|name| format!("no such test: {name}")));
     }
-    let missing = wanted.iter().filter(|number| !shown.contains(number));
-    none(
-        "acceptance numbers without a test",
-        missing.map(|n| format!("a{n}")).collect(),
-    );
+    none("acceptance.txt", faults);
 }
 
 #[test]
@@ -416,11 +416,11 @@ fn the_checks_find_what_they_look_for() {
     let function = format!("fn long() {{\n{}}}\n", "    work();\n".repeat(80));
     assert_eq!(long_functions(&function, 70), [("long".to_owned(), 82)]);
     assert_eq!(
-        test_names("#[test]\nfn a7_rule() {}\nfn helper() {}"),
-        ["a7_rule"]
+        test_names("#[test]\nfn rule() {}\nfn helper() {}"),
+        ["rule"]
     );
     assert_eq!(
-        acceptance_numbers("# a2\na1  One.\n\na17 As a3.\n"),
-        [1, 17]
+        behaviours("# Title\nOne.\n    first\n    second\n\nTwo.\n"),
+        [("One.", vec!["first", "second"]), ("Two.", vec![])]
     );
 }

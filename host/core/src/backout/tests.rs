@@ -136,7 +136,7 @@ fn a_failed_message_is_charged_and_waits_longer_each_time() {
 }
 
 #[test]
-fn a52_at_the_threshold_it_moves_with_its_record() {
+fn at_the_threshold_it_moves_with_its_record() {
     let mut given = given(4);
     let reason = DeadLetterReason::Backout(Outcome::Trapped);
     let record = check_moves(given.decide(&trapped()), "oncue.dead-letter", reason, 5);
@@ -288,7 +288,7 @@ fn the_faults_of_the_host_charge_nobody() {
 }
 
 #[test]
-fn a30_the_only_suspect_in_flight_at_a_second_unclean_end_is_charged() {
+fn the_only_suspect_in_flight_at_a_second_unclean_end_is_charged() {
     let charged = |interrupted: &[u32]| {
         let in_flight: Vec<Attempts> = interrupted
             .iter()

@@ -33,7 +33,7 @@ fn check_process(json: &str, wanted: &[&str]) {
 }
 
 #[test]
-fn a21_every_fault_is_named_at_once() {
+fn every_fault_is_named_at_once() {
     check_queue(
         r#"{"trigger": "dept", "trigger-depth": 0, "default-priority": 10, "colour": "red",
             "trigger-dpeth": 5, "max-message-length": "16 MB", "retry": {"jiter": 5}}"#,

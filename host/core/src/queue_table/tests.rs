@@ -38,7 +38,7 @@ fn close_input(entry: &mut QueueEntry, now: Timestamp) {
 }
 
 #[test]
-fn a10_a_queue_stays_open_for_input_until_the_last_consumer_has_lingered() {
+fn a_queue_stays_open_for_input_until_the_last_consumer_has_lingered() {
     let mut entry = QueueEntry::new(queue("q"), QueueDefinition::default());
     entry.apply(&ready(0, 1), NOW);
     let open = |entry: &QueueEntry, now| match verdict(entry, now) {
@@ -87,7 +87,7 @@ fn whatever_is_paused_is_named() {
 }
 
 #[test]
-fn a18_a_definition_takes_effect_at_once() {
+fn a_definition_takes_effect_at_once() {
     let five = definition(&[("trigger-priority", Raw::Integer(5))]);
     let mut entry = QueueEntry::new(queue("q"), five);
     entry.apply(&ready(4, 1), NOW);

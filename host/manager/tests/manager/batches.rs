@@ -31,7 +31,7 @@ fn run_ten(rig: &mut Rig, bad: &[usize], fails: fn() -> CallEnd) -> Vec<String> 
 }
 
 #[test]
-fn a54_in_a_batch_of_ten_two_failures_undo_only_their_own() {
+fn in_a_batch_of_ten_two_failures_undo_only_their_own() {
     let mut rig = Rig::new();
     let before = rig.memory_commits();
     let called = run_ten(&mut rig, &[3, 7], retry);
@@ -65,7 +65,7 @@ fn a54_in_a_batch_of_ten_two_failures_undo_only_their_own() {
 }
 
 #[test]
-fn a54_a_trap_at_the_fourth_commits_three_blames_it_and_releases_the_rest() {
+fn a_trap_at_the_fourth_commits_three_blames_it_and_releases_the_rest() {
     let mut rig = Rig::new();
     let called = run_ten(&mut rig, &[3], trapped);
     let order: Vec<_> = called.iter().map(String::as_str).collect();
@@ -87,7 +87,7 @@ fn a54_a_trap_at_the_fourth_commits_three_blames_it_and_releases_the_rest() {
 }
 
 #[test]
-fn a54_after_a_host_failure_the_rest_of_the_batch_is_back_uncharged() {
+fn after_a_host_failure_the_rest_of_the_batch_is_back_uncharged() {
     let mut rig = Rig::new();
     let called = run_ten(&mut rig, &[3], || {
         CallEnd::HostFailed("no slot in the pool".to_owned())

@@ -16,7 +16,7 @@ fn echo(attributes: Pairs<'_>) -> Rig {
 }
 
 #[test]
-fn a32_get_disabled_holds_with_the_reason_and_starts_when_enabled() {
+fn get_disabled_holds_with_the_reason_and_starts_when_enabled() {
     let mut rig = echo(&[("get", "disabled")]);
     rig.put("echo", "one");
     assert_eq!(
@@ -28,7 +28,7 @@ fn a32_get_disabled_holds_with_the_reason_and_starts_when_enabled() {
 }
 
 #[test]
-fn a32_put_disabled_with_messages_waiting_still_starts() {
+fn put_disabled_with_messages_waiting_still_starts() {
     let mut rig = echo(&[("trigger-control", "off")]);
     rig.put("echo", "one");
     rig.define("echo", &[("put", "disabled")]);
@@ -39,7 +39,7 @@ fn a32_put_disabled_with_messages_waiting_still_starts() {
 }
 
 #[test]
-fn a33_no_process_holds_until_one_is_defined_and_then_starts_with_no_other_action() {
+fn no_process_holds_until_one_is_defined_and_then_starts_with_no_other_action() {
     let mut rig = Rig::new();
     rig.plugin("worker", &[], &[]);
     rig.define("unbound", &[]);
@@ -56,7 +56,7 @@ fn a33_no_process_holds_until_one_is_defined_and_then_starts_with_no_other_actio
 }
 
 #[test]
-fn a34_a_component_that_cannot_run_holds_with_its_reason_and_starts_when_it_can() {
+fn a_component_that_cannot_run_holds_with_its_reason_and_starts_when_it_can() {
     let quarantined = PluginState::Quarantined {
         reason: "plugins/echo.wasm is not a component".to_owned(),
         serving: None,
@@ -77,7 +77,7 @@ fn a34_a_component_that_cannot_run_holds_with_its_reason_and_starts_when_it_can(
 }
 
 #[test]
-fn a34_a_bad_drop_over_a_good_version_changes_nothing() {
+fn a_bad_drop_over_a_good_version_changes_nothing() {
     let mut rig = echo(&[]);
     let PluginState::Ready(version) = ready("echo", "1") else {
         unreachable!("ready is ready");
@@ -106,7 +106,7 @@ fn a34_a_bad_drop_over_a_good_version_changes_nothing() {
 }
 
 #[test]
-fn a36_a_browser_does_not_hold_the_queue_open() {
+fn a_browser_does_not_hold_the_queue_open() {
     let mut rig = echo(&[]);
     assert!(rig.browse("echo").is_empty());
     rig.put("echo", "one");
@@ -115,7 +115,7 @@ fn a36_a_browser_does_not_hold_the_queue_open() {
 }
 
 #[test]
-fn a37_trigger_turned_off_during_a_task_lets_it_finish_and_starts_no_new_one() {
+fn trigger_turned_off_during_a_task_lets_it_finish_and_starts_no_new_one() {
     let mut rig = echo(&[]);
     rig.put_all(vec![plain("echo", "1"), plain("echo", "2")])
         .unwrap();
@@ -133,7 +133,7 @@ fn a37_trigger_turned_off_during_a_task_lets_it_finish_and_starts_no_new_one() {
 }
 
 #[test]
-fn a37_a_unit_begun_is_finished_whatever_the_operator_does() {
+fn a_unit_begun_is_finished_whatever_the_operator_does() {
     let mut rig = Rig::new();
     rig.trigger_plugin("echo", &[], &[("echo", &[])]);
     rig.put_all(["1", "2", "3"].map(|body| plain("echo", body)).into())
@@ -152,7 +152,7 @@ fn a37_a_unit_begun_is_finished_whatever_the_operator_does() {
 }
 
 #[test]
-fn a40_an_altered_process_is_used_by_the_next_start_and_the_record_names_the_digest() {
+fn an_altered_process_is_used_by_the_next_start_and_the_record_names_the_digest() {
     let mut rig = Rig::new();
     let every: Pairs<'_> = &[("trigger", "every")];
     let queues: &[(&str, Pairs<'_>)] = &[("echo", every)];
@@ -267,7 +267,7 @@ fn pauses_hold_at_three_levels_and_each_is_resumed_alone() {
 }
 
 #[test]
-fn a58_a_get_that_waits_is_woken_by_a_stop() {
+fn a_get_that_waits_is_woken_by_a_stop() {
     let waits = || GetOptions {
         wait: Some(60_000),
         ..GetOptions::default()
@@ -306,7 +306,7 @@ fn a58_a_get_that_waits_is_woken_by_a_stop() {
 }
 
 #[test]
-fn a66_the_second_plugin_that_claims_a_queue_is_refused_with_both_files_named() {
+fn the_second_plugin_that_claims_a_queue_is_refused_with_both_files_named() {
     let mut rig = Rig::new();
     rig.plugin("one", &[], &[("orders", &[])]);
     let second = update("two", ready("two", "1"), &[], &[("orders", &[])]);

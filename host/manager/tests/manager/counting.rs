@@ -20,7 +20,7 @@ fn priority(priority: u8) -> PutOptions {
 }
 
 #[test]
-fn a17_one_message_of_the_trigger_priority_starts_a_task_that_takes_all() {
+fn one_message_of_the_trigger_priority_starts_a_task_that_takes_all() {
     let mut rig = echo(&[("trigger-priority", "5")]);
     for n in 0..10 {
         rig.put_with("echo", &n.to_string(), priority(3));
@@ -33,7 +33,7 @@ fn a17_one_message_of_the_trigger_priority_starts_a_task_that_takes_all() {
 }
 
 #[test]
-fn a18_a_put_below_the_trigger_priority_starts_when_the_threshold_falls() {
+fn a_put_below_the_trigger_priority_starts_when_the_threshold_falls() {
     let mut rig = echo(&[("trigger-priority", "5")]);
     rig.put_with("echo", "one", priority(4));
     assert_eq!(rig.reason("echo"), Some("below-trigger-priority"));
@@ -43,7 +43,7 @@ fn a18_a_put_below_the_trigger_priority_starts_when_the_threshold_falls() {
 }
 
 #[test]
-fn a19_expired_messages_do_not_count_for_depth() {
+fn expired_messages_do_not_count_for_depth() {
     let mut rig = echo(&[("trigger", "depth"), ("trigger-depth", "5")]);
     let expiry = PutOptions {
         expiry: Some(1_000),
@@ -64,7 +64,7 @@ fn a19_expired_messages_do_not_count_for_depth() {
 }
 
 #[test]
-fn a19_a_delayed_message_does_not_count_until_it_is_due() {
+fn a_delayed_message_does_not_count_until_it_is_due() {
     let mut rig = echo(&[]);
     let delay = PutOptions {
         delay: Some(5_000),
@@ -79,7 +79,7 @@ fn a19_a_delayed_message_does_not_count_until_it_is_due() {
 }
 
 #[test]
-fn a20_type_none_never_starts_and_explain_says_so() {
+fn type_none_never_starts_and_explain_says_so() {
     let mut rig = echo(&[("trigger", "none"), ("trigger-control", "on")]);
     rig.put("echo", "one");
     rig.advance(10_000);
@@ -112,14 +112,14 @@ fn put_in_a_unit(end: CallEnd) -> Rig {
 }
 
 #[test]
-fn a23_a_put_in_an_open_unit_starts_nothing_before_the_commit() {
+fn a_put_in_an_open_unit_starts_nothing_before_the_commit() {
     let mut rig = put_in_a_unit(CallEnd::Ok);
     assert_eq!((rig.waiting(), rig.depth("echo")), (1, 1));
     assert_eq!(rig.run_all(), ["inside"]);
 }
 
 #[test]
-fn a24_a_put_that_is_rolled_back_starts_nothing() {
+fn a_put_that_is_rolled_back_starts_nothing() {
     let mut rig = put_in_a_unit(trapped());
     assert_eq!((rig.waiting(), rig.depth("echo")), (0, 0));
 }

@@ -397,7 +397,7 @@ fn situations() -> Vec<(&'static str, &'static str, Rig)> {
 }
 
 #[test]
-fn a80_explain_names_the_one_condition_that_holds_the_queue_for_every_reason() {
+fn explain_names_the_one_condition_that_holds_the_queue_for_every_reason() {
     let mut seen = BTreeSet::new();
     for (reason, decides, mut rig) in situations() {
         let queue = if reason == "parked-message" {
@@ -442,7 +442,7 @@ fn a80_explain_names_the_one_condition_that_holds_the_queue_for_every_reason() {
 }
 
 #[test]
-fn a80_explain_tells_where_each_value_comes_from_and_when_it_is_looked_at_again() {
+fn explain_tells_where_each_value_comes_from_and_when_it_is_looked_at_again() {
     let mut rig = served(&[("trigger-priority", "7"), ("trigger", "depth")]);
     rig.define("q", &[("trigger-depth", "9")]);
     rig.put_with(

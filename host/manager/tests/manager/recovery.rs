@@ -17,7 +17,7 @@ fn serve(rig: &mut Rig, attributes: Pairs<'_>) {
 }
 
 #[test]
-fn a7_yesterdays_message_starts_a_task_after_a_restart() {
+fn yesterdays_message_starts_a_task_after_a_restart() {
     let mut rig = Rig::new();
     rig.define("echo", &[("process", "echo")]);
     rig.put("echo", "yesterday");
@@ -28,7 +28,7 @@ fn a7_yesterdays_message_starts_a_task_after_a_restart() {
 }
 
 #[test]
-fn a9_every_start_that_was_owed_is_owed_after_a_kill() {
+fn every_start_that_was_owed_is_owed_after_a_kill() {
     let mut rig = Rig::new();
     let every: Pairs<'_> = &[("trigger", "every"), ("max-tasks", "3")];
     serve(&mut rig, every);
@@ -55,7 +55,7 @@ fn config(directory: &tempfile::TempDir) -> ManagerConfig {
 }
 
 #[test]
-fn a30_a_message_in_flight_at_a_kill_is_back_once_and_shown_as_interrupted() {
+fn a_message_in_flight_at_a_kill_is_back_once_and_shown_as_interrupted() {
     let directory = tempfile::tempdir().unwrap();
     let process: Pairs<'_> = &[("grants.put", "out")];
     let queues: &[(&str, Pairs<'_>)] = &[("echo", &[("backout-threshold", "2")])];
@@ -82,7 +82,7 @@ fn a30_a_message_in_flight_at_a_kill_is_back_once_and_shown_as_interrupted() {
 }
 
 #[test]
-fn a30_among_several_in_flight_only_the_one_suspect_is_charged_and_the_others_become_suspects() {
+fn among_several_in_flight_only_the_one_suspect_is_charged_and_the_others_become_suspects() {
     let directory = tempfile::tempdir().unwrap();
     let queues: &[(&str, Pairs<'_>)] = &[("echo", &[("max-tasks", "2"), ("trigger", "every")])];
     let mut rig = Rig::with(config(&directory));
@@ -222,7 +222,7 @@ fn a_suspect_that_asks_a_queue_which_waits_for_it_gives_way() {
 }
 
 #[test]
-fn a30_with_several_units_pending_at_a_kill_each_message_is_back_once_as_a_suspect() {
+fn with_several_units_pending_at_a_kill_each_message_is_back_once_as_a_suspect() {
     let directory = tempfile::tempdir().unwrap();
     // The first start keeps an in-flight file, too.
     let (rig, _) = gated(&[], &[], &[]);
@@ -333,7 +333,7 @@ fn definitions_pauses_and_trigger_control_are_durable() {
 }
 
 #[test]
-fn a13_a_depth_start_that_is_owed_is_owed_after_a_restart() {
+fn a_depth_start_that_is_owed_is_owed_after_a_restart() {
     let mut rig = Rig::new();
     let depth: Pairs<'_> = &[("trigger", "depth"), ("trigger-depth", "2")];
     serve(&mut rig, depth);

@@ -12,7 +12,7 @@ use crate::steps::room_for;
 use crate::values::{Pairs, name, plain};
 
 #[test]
-fn a28_one_commit_puts_each_queue_on_the_dirty_list_once_after_all_are_visible() {
+fn one_commit_puts_each_queue_on_the_dirty_list_once_after_all_are_visible() {
     let mut rig = Rig::new();
     for queue in ["a", "b", "c"] {
         rig.plugin(queue, &[], &[(queue, &[])]);
@@ -34,7 +34,7 @@ fn a28_one_commit_puts_each_queue_on_the_dirty_list_once_after_all_are_visible()
 
 /// What cannot start a task does not wake the loop, and is not lost: the turn that can sees it.
 #[test]
-fn a28_messages_for_a_queue_that_is_served_wait_for_the_next_turn() {
+fn messages_for_a_queue_that_is_served_wait_for_the_next_turn() {
     let mut rig = Rig::new();
     rig.define("sink", &[("trigger", "none")]);
     rig.trigger_plugin("echo", &[], &[("echo", &[("max-tasks", "1")])]);
@@ -68,7 +68,7 @@ fn a28_messages_for_a_queue_that_is_served_wait_for_the_next_turn() {
 }
 
 #[test]
-fn a42_no_capacity_holds_with_the_numbers_and_starts_when_it_is_freed() {
+fn no_capacity_holds_with_the_numbers_and_starts_when_it_is_freed() {
     let config = ManagerConfig {
         capacity: Resources {
             memory: 76 << 20,
@@ -111,7 +111,7 @@ fn the_start_latency_counts_from_the_event() {
 }
 
 #[test]
-fn a43_many_evaluators_that_see_a_queue_at_once_make_one_start() {
+fn many_evaluators_that_see_a_queue_at_once_make_one_start() {
     let mut rig = Rig::new();
     rig.plugin("echo", &[], &[("echo", &[])]);
     // Eight threads put, browse and ask for turns at once, while the loop turns.
@@ -155,7 +155,7 @@ fn two_managers() -> (Rig, Rig) {
 }
 
 #[test]
-fn a43_of_two_managers_over_one_store_the_second_stops_at_56() {
+fn of_two_managers_over_one_store_the_second_stops_at_56() {
     let (mut one, mut two) = two_managers();
     one.trigger("echo", true);
     assert_eq!(one.waiting(), 1);
@@ -172,7 +172,7 @@ fn a43_of_two_managers_over_one_store_the_second_stops_at_56() {
 }
 
 #[test]
-fn a43_two_managers_that_both_start_handle_each_message_once() {
+fn two_managers_that_both_start_handle_each_message_once() {
     let (mut one, mut two) = two_managers();
     two.trigger("echo", true);
     one.trigger("echo", true);
@@ -189,7 +189,7 @@ fn a43_two_managers_that_both_start_handle_each_message_once() {
 }
 
 #[test]
-fn a44_one_sweep_repairs_an_event_that_was_lost() {
+fn one_sweep_repairs_an_event_that_was_lost() {
     let mut rig = Rig::new();
     rig.plugin("echo", &[], &[("echo", &[])]);
     let handle = rig.handle.clone();
@@ -213,7 +213,7 @@ fn a44_one_sweep_repairs_an_event_that_was_lost() {
 }
 
 #[test]
-fn a45_ten_thousand_idle_queues_cost_neither_a_put_nor_a_sweep_a_question() {
+fn ten_thousand_idle_queues_cost_neither_a_put_nor_a_sweep_a_question() {
     let mut rig = Rig::new();
     rig.plugin("busy", &[], &[("busy", &[])]);
     for n in 0..10_000 {
@@ -249,7 +249,7 @@ fn a45_ten_thousand_idle_queues_cost_neither_a_put_nor_a_sweep_a_question() {
 }
 
 #[test]
-fn a44_a_lost_event_of_one_among_ten_thousand_is_repaired_within_a_period() {
+fn a_lost_event_of_one_among_ten_thousand_is_repaired_within_a_period() {
     let mut rig = Rig::new();
     rig.plugin("echo", &[], &[("echo", &[])]);
     for n in 0..10_000 {

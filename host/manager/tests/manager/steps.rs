@@ -30,7 +30,7 @@ fn echo(attributes: Pairs<'_>) -> Rig {
 }
 
 #[test]
-fn a49_steps_10_to_68_of_a_whole_start() {
+fn steps_10_to_68_of_a_whole_start() {
     let mut rig = echo(&[]);
     rig.put("echo", "one");
     let explained = rig.explain("echo");
@@ -41,7 +41,7 @@ fn a49_steps_10_to_68_of_a_whole_start() {
 }
 
 #[test]
-fn a49_step_10_a_queue_that_does_not_fire_goes_to_16() {
+fn step_10_a_queue_that_does_not_fire_goes_to_16() {
     let mut rig = echo(&[("trigger-control", "off")]);
     assert_eq!(rig.explain("echo").reason, Some("trigger-off-by-operator"));
     rig.put("echo", "one");
@@ -58,7 +58,7 @@ fn a49_step_10_a_queue_that_does_not_fire_goes_to_16() {
 }
 
 #[test]
-fn a49_step_12_at_max_tasks_goes_to_16() {
+fn step_12_at_max_tasks_goes_to_16() {
     let mut rig = echo(&[("trigger", "every"), ("max-tasks", "2")]);
     rig.put_all(["1", "2", "3"].map(|body| plain("echo", body)).into())
         .unwrap();
@@ -71,7 +71,7 @@ fn a49_step_12_at_max_tasks_goes_to_16() {
 }
 
 #[test]
-fn a49_step_52_insufficient_resources() {
+fn step_52_insufficient_resources() {
     let mut rig = Rig::with(room_for(1));
     rig.plugin("one", &[], &[("one", &[])]);
     rig.plugin("two", &[], &[("two", &[])]);
@@ -86,7 +86,7 @@ fn a49_step_52_insufficient_resources() {
 }
 
 #[test]
-fn a49_step_56_already_in_process() {
+fn step_56_already_in_process() {
     let mut rig = echo(&[("trigger-control", "off")]);
     rig.put("echo", "one");
     rig.manager.set_elsewhere(&name("echo"), true);
@@ -100,7 +100,7 @@ fn a49_step_56_already_in_process() {
 }
 
 #[test]
-fn a49_step_60_no_process() {
+fn step_60_no_process() {
     let mut rig = Rig::new();
     rig.define("orders", &[]);
     rig.put("orders", "one");
@@ -118,7 +118,7 @@ fn a49_step_60_no_process() {
 }
 
 #[test]
-fn a49_step_62_component_missing() {
+fn step_62_component_missing() {
     let mut rig = Rig::new();
     rig.update(update("echo", PluginState::Missing, &[], &[("echo", &[])]))
         .unwrap();
@@ -131,7 +131,7 @@ fn a49_step_62_component_missing() {
 }
 
 #[test]
-fn a49_step_64_start_failed() {
+fn step_64_start_failed() {
     let mut rig = echo(&[]);
     rig.plugin("other", &[], &[("other", &[])]);
     rig.refuse_starts(Some("no worker is free"));
@@ -157,7 +157,7 @@ fn a49_step_64_start_failed() {
 }
 
 #[test]
-fn a49_step_64_a_start_that_fails_and_one_that_goes_well_in_one_turn() {
+fn step_64_a_start_that_fails_and_one_that_goes_well_in_one_turn() {
     let mut rig = Rig::new();
     for plugin in ["a", "b"] {
         rig.plugin(plugin, &[], &[(plugin, &[])]);
@@ -174,7 +174,7 @@ fn a49_step_64_a_start_that_fails_and_one_that_goes_well_in_one_turn() {
 }
 
 #[test]
-fn a49_step_66_asks_again_for_a_second_task() {
+fn step_66_asks_again_for_a_second_task() {
     let mut rig = echo(&[("trigger", "every"), ("max-tasks", "3")]);
     rig.put_all(vec![plain("echo", "1"), plain("echo", "2")])
         .unwrap();
@@ -187,7 +187,7 @@ fn a49_step_66_asks_again_for_a_second_task() {
 }
 
 #[test]
-fn a49_step_68_a_lost_task_is_an_end_like_any_other() {
+fn step_68_a_lost_task_is_an_end_like_any_other() {
     let mut rig = echo(&[]);
     rig.put("echo", "one");
     let task = rig.next_task();
@@ -203,7 +203,7 @@ fn a49_step_68_a_lost_task_is_an_end_like_any_other() {
 }
 
 #[test]
-fn a49_step_50_reserves_the_bound_definitions_demand() {
+fn step_50_reserves_the_bound_definitions_demand() {
     let mut rig = Rig::new();
     let limits: Pairs<'_> = &[("memory", "128 MiB"), ("fuel", "3 G")];
     rig.plugin("echo", limits, &[("echo", &[])]);

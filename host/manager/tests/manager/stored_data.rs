@@ -55,12 +55,12 @@ fn start(home: &TempDir, accept_loss: bool) -> (Rig, Arc<EmbeddedStore>) {
 }
 
 #[test]
-fn a84_a_store_of_the_second_format_opens_whole() {
+fn a_store_of_the_second_format_opens_whole() {
     check_whole(unpack(2));
 }
 
 #[test]
-fn a84_a_store_of_the_third_format_opens_whole() {
+fn a_store_of_the_third_format_opens_whole() {
     check_whole(unpack(3));
 }
 

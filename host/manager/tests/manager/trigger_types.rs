@@ -29,7 +29,7 @@ fn echo(attributes: Pairs<'_>) -> Rig {
 }
 
 #[test]
-fn a1_first_starts_exactly_one_task_for_one_message() {
+fn first_starts_exactly_one_task_for_one_message() {
     let mut rig = echo(&[]);
     assert_eq!(rig.waiting(), 0);
     rig.put("echo", "one");
@@ -42,7 +42,7 @@ fn a1_first_starts_exactly_one_task_for_one_message() {
 }
 
 #[test]
-fn a2_first_starts_no_second_task_while_one_runs_and_all_are_handled() {
+fn first_starts_no_second_task_while_one_runs_and_all_are_handled() {
     let mut rig = echo(&[]);
     rig.put("echo", "0");
     for n in 1..=1000 {
@@ -54,7 +54,7 @@ fn a2_first_starts_no_second_task_while_one_runs_and_all_are_handled() {
 }
 
 #[test]
-fn a3_a_message_after_the_task_was_told_empty_starts_a_new_task() {
+fn a_message_after_the_task_was_told_empty_starts_a_new_task() {
     let mut rig = Rig::new();
     rig.trigger_plugin("echo", &[], &[("echo", &[])]);
     rig.put("echo", "one");
@@ -78,7 +78,7 @@ fn a3_a_message_after_the_task_was_told_empty_starts_a_new_task() {
 }
 
 #[test]
-fn a4_messages_left_after_progress_start_a_new_task_at_once() {
+fn messages_left_after_progress_start_a_new_task_at_once() {
     let mut rig = Rig::new();
     rig.trigger_plugin("echo", &[], &[("echo", &[])]);
     let puts = (0..4).map(|n| plain("echo", &n.to_string())).collect();
@@ -91,7 +91,7 @@ fn a4_messages_left_after_progress_start_a_new_task_at_once() {
 }
 
 #[test]
-fn a4_messages_left_without_progress_start_a_new_task_after_the_back_off() {
+fn messages_left_without_progress_start_a_new_task_after_the_back_off() {
     let mut rig = Rig::new();
     rig.trigger_plugin("echo", &[], &[("echo", &[])]);
     rig.put("echo", "one");
@@ -115,7 +115,7 @@ fn a4_messages_left_without_progress_start_a_new_task_after_the_back_off() {
 }
 
 #[test]
-fn a5_a_task_that_traps_before_its_first_get_is_owed_and_retried_with_growing_delay() {
+fn a_task_that_traps_before_its_first_get_is_owed_and_retried_with_growing_delay() {
     let mut rig = Rig::new();
     rig.trigger_plugin("echo", &[], &[("echo", &[])]);
     rig.put("echo", "one");
@@ -141,7 +141,7 @@ fn a5_a_task_that_traps_before_its_first_get_is_owed_and_retried_with_growing_de
 }
 
 #[test]
-fn a6_a_message_from_before_the_trigger_was_turned_on_starts_at_once() {
+fn a_message_from_before_the_trigger_was_turned_on_starts_at_once() {
     let mut rig = echo(&[("trigger-control", "off")]);
     rig.put("echo", "one");
     assert_eq!(rig.reason("echo"), Some("trigger-off-by-operator"));
@@ -150,7 +150,7 @@ fn a6_a_message_from_before_the_trigger_was_turned_on_starts_at_once() {
 }
 
 #[test]
-fn a7_a_new_put_starts_a_task_for_what_was_left_over() {
+fn a_new_put_starts_a_task_for_what_was_left_over() {
     let mut rig = echo(&[]);
     rig.put("echo", "yesterday");
     let lost = rig.next_task();
@@ -163,7 +163,7 @@ fn a7_a_new_put_starts_a_task_for_what_was_left_over() {
 }
 
 #[test]
-fn a8_every_starts_one_task_for_each_message() {
+fn every_starts_one_task_for_each_message() {
     let mut rig = echo(&[("trigger", "every"), ("max-tasks", "10")]);
     let puts = (0..3).map(|n| plain("echo", &n.to_string())).collect();
     rig.put_all(puts).unwrap();
@@ -176,7 +176,7 @@ fn a8_every_starts_one_task_for_each_message() {
 }
 
 #[test]
-fn a10_every_starts_while_a_consumer_has_the_queue_open() {
+fn every_starts_while_a_consumer_has_the_queue_open() {
     let mut rig = echo(&[("trigger", "every")]);
     let handle = rig.handle.clone();
     let mut get = Box::pin(handle.get(outside_get("echo")));
@@ -187,7 +187,7 @@ fn a10_every_starts_while_a_consumer_has_the_queue_open() {
 }
 
 #[test]
-fn a10_first_leaves_the_queue_to_a_consumer_until_it_is_gone() {
+fn first_leaves_the_queue_to_a_consumer_until_it_is_gone() {
     let mut rig = echo(&[]);
     let handle = rig.handle.clone();
     let mut get = Box::pin(handle.get(outside_get("echo")));
@@ -211,7 +211,7 @@ fn a10_first_leaves_the_queue_to_a_consumer_until_it_is_gone() {
 }
 
 #[test]
-fn a11_every_keeps_to_max_tasks_under_a_burst_and_shows_what_is_owed() {
+fn every_keeps_to_max_tasks_under_a_burst_and_shows_what_is_owed() {
     let mut rig = echo(&[("trigger", "every"), ("max-tasks", "4")]);
     for chunk in 0..10 {
         let body = |n: u32| plain("echo", &(chunk * 1000 + n).to_string());
@@ -235,7 +235,7 @@ fn a11_every_keeps_to_max_tasks_under_a_burst_and_shows_what_is_owed() {
 const DEPTH: Pairs<'_> = &[("trigger", "depth"), ("trigger-depth", "3")];
 
 #[test]
-fn a12_depth_fires_at_the_hundredth_and_turns_itself_off() {
+fn depth_fires_at_the_hundredth_and_turns_itself_off() {
     let mut rig = echo(&[
         ("trigger", "depth"),
         ("trigger-depth", "100"),
@@ -256,7 +256,7 @@ fn a12_depth_fires_at_the_hundredth_and_turns_itself_off() {
 }
 
 #[test]
-fn a13_a_failed_depth_task_is_owed_until_one_makes_progress() {
+fn a_failed_depth_task_is_owed_until_one_makes_progress() {
     let mut rig = echo(DEPTH);
     for n in 0..3 {
         rig.put("echo", &n.to_string());
@@ -283,7 +283,7 @@ fn a13_a_failed_depth_task_is_owed_until_one_makes_progress() {
 }
 
 #[test]
-fn a13_an_owed_start_lapses_when_the_queue_is_emptied() {
+fn an_owed_start_lapses_when_the_queue_is_emptied() {
     let mut rig = echo(DEPTH);
     for n in 0..3 {
         rig.put("echo", &n.to_string());
@@ -301,7 +301,7 @@ fn a13_an_owed_start_lapses_when_the_queue_is_emptied() {
 }
 
 #[test]
-fn a14_a_put_that_is_rolled_back_fires_no_depth_trigger() {
+fn a_put_that_is_rolled_back_fires_no_depth_trigger() {
     let mut rig = echo(DEPTH);
     rig.trigger_plugin("feed", &[("grants.put", "echo")], &[("feed", &[])]);
     rig.put("echo", "1");
@@ -318,7 +318,7 @@ fn a14_a_put_that_is_rolled_back_fires_no_depth_trigger() {
 }
 
 #[test]
-fn a15_depth_with_more_than_enough_starts_once_when_control_is_turned_on() {
+fn depth_with_more_than_enough_starts_once_when_control_is_turned_on() {
     let mut rig = echo(&[
         ("trigger", "depth"),
         ("trigger-depth", "100"),
@@ -379,7 +379,7 @@ fn a_start_is_under_way_until_the_first_get_is_answered() {
 /// Two tasks drain a queue; the slower one finds it empty. That is no idle handler: nothing is
 /// paced for it.
 #[test]
-fn a4_a_task_that_others_left_nothing_to_does_not_back_its_queue_off() {
+fn a_task_that_others_left_nothing_to_does_not_back_its_queue_off() {
     let mut rig = Rig::new();
     rig.trigger_plugin("echo", &[], &[("echo", &[("max-tasks", "2")])]);
     rig.put("echo", "a");

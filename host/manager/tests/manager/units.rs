@@ -21,7 +21,7 @@ fn pipe(trigger_style: bool, attributes: Pairs<'_>) -> Rig {
 }
 
 #[test]
-fn a27_a_trap_undoes_gets_puts_and_state_and_charges_that_message_only() {
+fn a_trap_undoes_gets_puts_and_state_and_charges_that_message_only() {
     let mut rig = pipe(false, &[]);
     rig.put("in", "bad");
     rig.put("in", "good");
@@ -55,7 +55,7 @@ fn a27_a_trap_undoes_gets_puts_and_state_and_charges_that_message_only() {
 }
 
 #[test]
-fn a52_a_message_that_fails_threshold_times_moves_and_the_queue_goes_on() {
+fn a_message_that_fails_threshold_times_moves_and_the_queue_goes_on() {
     let mut rig = pipe(false, &[("backout-threshold", "3")]);
     rig.put("in", "poison");
     rig.put("in", "good");
@@ -88,7 +88,7 @@ fn a52_a_message_that_fails_threshold_times_moves_and_the_queue_goes_on() {
 }
 
 #[test]
-fn a52_the_backout_queue_is_used_while_it_can_take_the_message() {
+fn the_backout_queue_is_used_while_it_can_take_the_message() {
     let attributes: Pairs<'_> = &[("backout-threshold", "1"), ("backout-queue", "poison")];
     for (room, to) in [("10", "poison"), ("1", "oncue.dead-letter")] {
         let mut rig = pipe(false, attributes);

@@ -70,7 +70,7 @@ fn a_program_becomes_a_command() {
 }
 
 #[test]
-fn a63_what_is_neither_is_told_what_it_has_and_what_to_do() {
+fn what_is_neither_is_told_what_it_has_and_what_to_do() {
     let module = r#"(module
       (import "env" "abort" (func))
       (memory (export "memory") 1)
@@ -91,7 +91,7 @@ fn a63_what_is_neither_is_told_what_it_has_and_what_to_do() {
 }
 
 #[test]
-fn a61_every_unknown_import_is_named_at_once() {
+fn every_unknown_import_is_named_at_once() {
     let module = HANDLER.replace(
         "(memory (export",
         r#"(import "env" "abort" (func)) (import "env" "seed" (func (result f64)))
@@ -114,7 +114,7 @@ fn a61_every_unknown_import_is_named_at_once() {
 }
 
 #[test]
-fn a63_every_export_that_the_world_promises_and_the_module_lacks_is_named() {
+fn every_export_that_the_world_promises_and_the_module_lacks_is_named() {
     let module = HANDLER.replace("#handle", "#handler");
     check_refused(
         &with_world(&module, "message-handler"),
@@ -131,7 +131,7 @@ fn a63_every_export_that_the_world_promises_and_the_module_lacks_is_named() {
 }
 
 #[test]
-fn a61_what_is_no_whole_module_is_told_so() {
+fn what_is_no_whole_module_is_told_so() {
     let module = with_world(HANDLER, "message-handler");
     check_refused(&module[..module.len() - 9], &["is truncated at"]);
     let mut spoilt = module.clone();

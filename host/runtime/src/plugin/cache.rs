@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a64_every_fault_of_a_cached_file_is_a_miss() {
+    fn every_fault_of_a_cached_file_is_a_miss() {
         check("damaged", |path| {
             fs::write(path, b"native codE").expect("written")
         });
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn a64_another_engines_file_is_not_seen() {
+    fn another_engines_file_is_not_seen() {
         let folder = tempfile::tempdir().expect("a folder");
         let component = Digest::of(b"component");
         let one = Cache::open(folder.path().to_path_buf(), ENGINE, 1 << 20);
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn a64_a_cache_that_cannot_be_written_still_serves() {
+    fn a_cache_that_cannot_be_written_still_serves() {
         let folder = tempfile::tempdir().expect("a folder");
         let file = folder.path().join("cache");
         fs::write(&file, "").expect("a file in the folder's place");

@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a63_the_first_difference_is_named() {
+    fn the_first_difference_is_named() {
         let (message, trigger) = (on_message(), on_trigger());
         check(&message, |_| {}, None);
         check(&trigger, |_| {}, None);

@@ -133,7 +133,7 @@ fn other_good() -> Vec<u8> {
 }
 
 #[test]
-fn a65_a_dropped_component_is_live_and_goes_with_its_file() {
+fn a_dropped_component_is_live_and_goes_with_its_file() {
     let mut host = Host::start();
     host.write("orders.wasm", &good());
     host.open();

@@ -150,7 +150,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Host<T> {
 }
 
 #[test]
-fn a60_each_way_of_dropping_a_file_ends_with_the_right_version() {
+fn each_way_of_dropping_a_file_ends_with_the_right_version() {
     let mut host = host();
     host.write("orders.wasm", "one");
     host.look();
@@ -191,7 +191,7 @@ fn a60_each_way_of_dropping_a_file_ends_with_the_right_version() {
 }
 
 #[test]
-fn a60_a_file_filled_slowly_is_loaded_once_and_whole() {
+fn a_file_filled_slowly_is_loaded_once_and_whole() {
     let mut host = host();
     host.write("orders.wasm", "one");
     host.settle();
@@ -217,7 +217,7 @@ fn a60_a_file_filled_slowly_is_loaded_once_and_whole() {
 }
 
 #[test]
-fn a60_a_swapped_link_is_followed() {
+fn a_swapped_link_is_followed() {
     let mut host = host();
     let link = |from: &str, to: PathBuf| std::os::unix::fs::symlink(from, to).expect("a link");
     for (folder, text) in [("..v1", "one"), ("..v2", "two")] {
@@ -235,7 +235,7 @@ fn a60_a_swapped_link_is_followed() {
 }
 
 #[test]
-fn a61_the_reason_names_the_file_and_the_good_version_serves() {
+fn the_reason_names_the_file_and_the_good_version_serves() {
     let mut host = host();
     host.write("orders.wasm", "one");
     host.settle();
@@ -254,7 +254,7 @@ fn a61_the_reason_names_the_file_and_the_good_version_serves() {
 }
 
 #[test]
-fn a61_kept_versions_serve_after_a_restart() {
+fn kept_versions_serve_after_a_restart() {
     let mut before = host();
     before.write("orders.wasm", "one");
     before.settle();

@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a64_a_full_disk_holds_components_in_memory() {
+    fn a_full_disk_holds_components_in_memory() {
         let folder = tempfile::tempdir().expect("a folder");
         // A file where the folder should be: nothing can be written below it.
         fs::write(folder.path().join("kept"), "").expect("a file");

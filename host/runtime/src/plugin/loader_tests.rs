@@ -101,7 +101,7 @@ impl Bench {
 }
 
 #[test]
-fn a64_whatever_happens_to_the_cache_the_component_serves() {
+fn whatever_happens_to_the_cache_the_component_serves() {
     let bench = Bench::new();
     assert!(!bench.load_good());
     assert!(bench.load_good());
@@ -129,7 +129,7 @@ fn a64_whatever_happens_to_the_cache_the_component_serves() {
 }
 
 #[test]
-fn a61_what_cannot_serve_is_refused_with_the_files_name() {
+fn what_cannot_serve_is_refused_with_the_files_name() {
     let bench = Bench::new();
     let refused = |bytes: &[u8], attributes: ProcessAttributes, part: &str| match bench
         .load(bytes, attributes)

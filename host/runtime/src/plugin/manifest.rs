@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a61_every_fault_has_its_line_and_column() {
+    fn every_fault_has_its_line_and_column() {
         check(
             "extra = 1\n[process]\n  memori = 1\n  deadline = \"10m\"\n\
              [process.grants]\n  put = [\"ok\", \"not ok\"]\n\

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a60_two_equal_looks_far_enough_apart_settle_a_file() {
+    fn two_equal_looks_far_enough_apart_settle_a_file() {
         let mut settler = Settler::new(at(200));
         check(&mut settler, 0, &[("a", "1")], &[]);
         check(&mut settler, 199, &[("a", "1")], &[]);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a60_a_gap_is_not_a_deletion_and_a_deletion_settles() {
+    fn a_gap_is_not_a_deletion_and_a_deletion_settles() {
         let mut settler = Settler::new(at(200));
         check(&mut settler, 0, &[("a", "1")], &[]);
         check(&mut settler, 200, &[("a", "1")], &[("a", "1")]);
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a60_a_growing_file_is_waited_for_without_end_and_warned_of_once() {
+    fn a_growing_file_is_waited_for_without_end_and_warned_of_once() {
         let mut settler = Settler::new(at(200));
         let mut warnings = 0;
         for step in 0..1000 {

@@ -106,7 +106,7 @@ fn both_shapes_are_known_by_their_exports() {
 }
 
 #[test]
-fn a63_another_version_of_wasi_http_is_told_what_is_known() {
+fn another_version_of_wasi_http_is_told_what_is_known() {
     check(
         &http("wasi:http/incoming-handler@0.3.0", "handle", HANDLE),
         &[
@@ -127,7 +127,7 @@ fn a63_another_version_of_wasi_http_is_told_what_is_known() {
 }
 
 #[test]
-fn a63_another_type_of_wasi_http_is_told_what_differs() {
+fn another_type_of_wasi_http_is_told_what_differs() {
     let name = "wasi:http/incoming-handler@0.2.3";
     let one = r#"(func $handle (param "request" (own $request))
         (canon lift (core func $i "one")))"#;
@@ -163,7 +163,7 @@ fn a63_another_type_of_wasi_http_is_told_what_differs() {
 }
 
 #[test]
-fn a63_another_type_of_spin_sqs_is_told_what_differs() {
+fn another_type_of_spin_sqs_is_told_what_differs() {
     let near = "the nearest world is fermyon:spin-sqs/spin-sqs, which exports handle-queue-message";
     let name = "handle-queue-message";
     check(
@@ -196,7 +196,7 @@ fn a63_another_type_of_spin_sqs_is_told_what_differs() {
 }
 
 #[test]
-fn a61_an_unknown_import_of_a_foreign_shape_is_named() {
+fn an_unknown_import_of_a_foreign_shape_is_named() {
     let import = r#"(import "fermyon:spin/sqlite@2.0.0" (instance (export "open" (func))))"#;
     check(
         &sqs("handle-queue-message", "2.0.0", TEXT, ACTIONS, import),

@@ -78,7 +78,7 @@ fn the_shapes_of_other_hosts_are_known_by_their_exports() {
 }
 
 #[test]
-fn a63_a_shape_of_another_host_in_another_version_or_type_is_told_apart() {
+fn a_shape_of_another_host_in_another_version_or_type_is_told_apart() {
     let near = "the nearest world is wasmcloud-messaging, which exports \
                 wasmcloud:messaging/handler@0.2.0";
     let wasmcloud = |version: &str, function: &str| {
@@ -131,7 +131,7 @@ fn a63_a_shape_of_another_host_in_another_version_or_type_is_told_apart() {
 }
 
 #[test]
-fn a61_what_other_hosts_offer_and_this_one_does_not_is_named() {
+fn what_other_hosts_offer_and_this_one_does_not_is_named() {
     let import = |name: &str| {
         let text = format!(r#"(import "{name}" (instance (export "f" (func))))"#);
         component(&text)

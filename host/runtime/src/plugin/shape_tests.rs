@@ -116,7 +116,7 @@ fn a_program_is_known_by_run_of_any_patch() {
 }
 
 #[test]
-fn a63_what_a_program_lacks_is_named() {
+fn what_a_program_lacks_is_named() {
     let near = "the nearest world is command, which exports wasi:cli/run@0.2.0";
     check(
         &program("0.3.0", "(result (result))", ""),
@@ -154,7 +154,7 @@ fn a_handler_that_is_a_program_too_is_a_handler_and_says_so() {
 }
 
 #[test]
-fn a61_what_is_no_component_is_refused_with_the_reason() {
+fn what_is_no_component_is_refused_with_the_reason() {
     let whole = handler("oncue:handler/on-message@0.1.0", ON_MESSAGE);
     check(b"", &["is empty"], "plugin-refused");
     check(b"#!/bin/sh\n", &["is not WebAssembly"], "plugin-refused");
@@ -187,7 +187,7 @@ fn a61_what_is_no_component_is_refused_with_the_reason() {
 }
 
 #[test]
-fn a61_an_unknown_import_is_named() {
+fn an_unknown_import_is_named() {
     // None of them exports anything either: that is the second fault.
     let import = r#"(import "acme:db/query@1.0.0" (instance (export "run" (func))))"#;
     check(
@@ -235,7 +235,7 @@ fn offered_imports_and_types_alone_pass() {
 }
 
 #[test]
-fn a63_the_sentence_names_the_exports_the_nearest_world_and_the_difference() {
+fn the_sentence_names_the_exports_the_nearest_world_and_the_difference() {
     let near = "the nearest world is message-handler, which exports oncue:handler/on-message@0.1.0";
     check(
         &handler("demo:host/on-message@0.1.0", ON_MESSAGE),
@@ -294,7 +294,7 @@ fn a63_the_sentence_names_the_exports_the_nearest_world_and_the_difference() {
 }
 
 #[test]
-fn a63_imports_and_world_are_told_at_once_with_a_cure_for_each() {
+fn imports_and_world_are_told_at_once_with_a_cure_for_each() {
     let mut text = handler_text("oncue:handler/on-message@0.9.0", ON_MESSAGE);
     let imports = r#"(import "acme:bank/pay@1.0.0" (instance (export "pay" (func))))
       (import "acme:bank/loan@1.0.0" (instance (export "get" (func))))

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a58_a_call_that_waits_for_ever_is_ended() {
+    fn a_call_that_waits_for_ever_is_ended() {
         let deadline = Deadline::new(Duration::from_millis(1), LONG);
         let ended = run(within(pending::<()>(), &deadline, pending()));
         assert_eq!(ended, Ended::PastDeadline);
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a58_a_call_that_never_gives_way_for_long_is_ended() {
+    fn a_call_that_never_gives_way_for_long_is_ended() {
         let deadline = Deadline::new(LONG, Duration::from_millis(1));
         // What a guest in a loop looks like: it asks to be polled again at once, every time.
         let spins = std::future::poll_fn(|context| {
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a58_a_guest_that_gives_way_again_and_again_is_ended_without_a_timer() {
+    fn a_guest_that_gives_way_again_and_again_is_ended_without_a_timer() {
         let deadline = Deadline::new(Duration::from_millis(1), LONG);
         let spins = std::future::poll_fn(|context| {
             deadline.give_way();

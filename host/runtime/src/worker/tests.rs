@@ -106,7 +106,7 @@ fn a_panic_ends_the_task_and_not_the_worker() {
 }
 
 #[test]
-fn a50_busy_tasks_do_not_keep_others_from_running() {
+fn busy_tasks_do_not_keep_others_from_running() {
     for count in [1, 2] {
         let workers = workers(count);
         let stop = Arc::new(AtomicBool::new(false));
@@ -189,7 +189,7 @@ fn a_task_past_its_time_goes_to_the_low_lane() {
 }
 
 #[test]
-fn a50_a_task_of_many_short_messages_stays_in_the_high_lane() {
+fn a_task_of_many_short_messages_stays_in_the_high_lane() {
     let check = |micros: u64, messages: u64, in_flight: u64, is_high: bool| {
         let meter = spent(micros);
         for _ in 0..messages {

@@ -98,7 +98,7 @@ fn check(parts: &str, body: &str, attributes: &str, outcome: Outcome, detail: &s
 }
 
 #[test]
-fn a51_too_much_in_one_call_is_a_host_call_limit() {
+fn too_much_in_one_call_is_a_host_call_limit() {
     // Twice the whole memory: no body is like that, only lists that name one place many times.
     let all = "(call $log (i32.const 2) (i32.const 0) (i32.const 1048576) (i32.const 0) \
                (i32.const 1048576))";
@@ -113,7 +113,7 @@ fn a51_too_much_in_one_call_is_a_host_call_limit() {
 }
 
 #[test]
-fn a51_recursion_without_memory_runs_out_of_the_engines_stack() {
+fn recursion_without_memory_runs_out_of_the_engines_stack() {
     let parts = "(func $deeper (param i64) (result i64)
         (i64.add (i64.const 1) (call $deeper (i64.add (local.get 0) (i64.const 1)))))";
     let body = "(drop (call $deeper (i64.const 0)))";

@@ -34,7 +34,7 @@ fn check(name: &str, body: &[u8], outcome: Outcome, detail: &str) -> TaskRecord 
 }
 
 #[test]
-fn a50_a_loop_burns_its_fuel() {
+fn a_loop_burns_its_fuel() {
     let record = check(
         "spins",
         b"x",
@@ -45,7 +45,7 @@ fn a50_a_loop_burns_its_fuel() {
 }
 
 #[test]
-fn a50_with_fuel_without_end_the_deadline_ends_a_loop() {
+fn with_fuel_without_end_the_deadline_ends_a_loop() {
     let host = Host::with(&[]);
     let manifest = "[process]\nfuel = \"500 G\"\ndeadline = \"50ms\"\n\
                     [queue.spins]\nbackout-threshold = 1";
@@ -61,7 +61,7 @@ fn a50_with_fuel_without_end_the_deadline_ends_a_loop() {
 }
 
 #[test]
-fn a50_the_task_deadline_ends_a_task() {
+fn the_task_deadline_ends_a_task() {
     let host = Host::with(&[]);
     let manifest = "[process]\nfuel = \"500 G\"\ndeadline = \"60ms\"\ntask-deadline = \"60ms\"\n\
                     [queue.spins]\nbackout-threshold = 1";
@@ -77,7 +77,7 @@ fn a50_the_task_deadline_ends_a_task() {
 }
 
 #[test]
-fn a51_memory_past_the_limit_is_over_memory() {
+fn memory_past_the_limit_is_over_memory() {
     let record = check(
         "hoards",
         b"x",
@@ -89,7 +89,7 @@ fn a51_memory_past_the_limit_is_over_memory() {
 }
 
 #[test]
-fn a51_table_growth_past_the_limit_is_over_memory() {
+fn table_growth_past_the_limit_is_over_memory() {
     check(
         "hoards-table",
         b"x",
@@ -99,7 +99,7 @@ fn a51_table_growth_past_the_limit_is_over_memory() {
 }
 
 #[test]
-fn a51_deep_recursion_is_a_trap() {
+fn deep_recursion_is_a_trap() {
     let record = check("recurses", b"x", Outcome::Trapped, "ran out of stack");
     let backtrace = record.backtrace.expect("a backtrace");
     assert!(backtrace.contains("descend"), "{backtrace}");
@@ -107,7 +107,7 @@ fn a51_deep_recursion_is_a_trap() {
 }
 
 #[test]
-fn a51_handles_past_the_limit_end_the_task() {
+fn handles_past_the_limit_end_the_task() {
     check(
         "leaks-handles",
         b"x",
@@ -123,17 +123,17 @@ fn a51_handles_past_the_limit_end_the_task() {
 }
 
 #[test]
-fn a51_a_flood_of_puts_is_an_output_limit() {
+fn a_flood_of_puts_is_an_output_limit() {
     check("floods-puts", b"x", Outcome::OutputLimit, "100 puts of 100");
 }
 
 #[test]
-fn a51_a_huge_put_is_refused() {
+fn a_huge_put_is_refused() {
     check("huge-put", b"x", Outcome::Retry, "268435456 bytes");
 }
 
 #[test]
-fn a51_a_flood_of_output_is_cut_and_the_task_goes_on() {
+fn a_flood_of_output_is_cut_and_the_task_goes_on() {
     let host = Host::with(&["floods-output"]);
     let record = host.handle_one("floods-output", b"x");
     assert_eq!(record.outcome, Some(Outcome::Committed), "{record:#?}");
@@ -151,7 +151,7 @@ fn a51_a_flood_of_output_is_cut_and_the_task_goes_on() {
 }
 
 #[test]
-fn a56_what_is_not_granted_is_refused_and_recorded() {
+fn what_is_not_granted_is_refused_and_recorded() {
     let host = Host::with(&["reaches-out"]);
     host.define(&["reaches-out.out", "secrets"]);
     let record = host.handle_one("reaches-out", b"x");
@@ -185,7 +185,7 @@ fn a56_what_is_not_granted_is_refused_and_recorded() {
 }
 
 #[test]
-fn a58_a_guest_that_waits_in_a_host_call_meets_its_deadline() {
+fn a_guest_that_waits_in_a_host_call_meets_its_deadline() {
     check(
         "sleeps",
         b"get",

@@ -52,7 +52,7 @@ fn a_component_of_another_host_is_found_by_shape() {
 }
 
 #[test]
-fn a63_the_shapes_of_other_hosts_load_and_fit() {
+fn the_shapes_of_other_hosts_load_and_fit() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     for (name, style) in [
         ("http-echo", Style::WasiHttp),
@@ -68,14 +68,14 @@ fn a63_the_shapes_of_other_hosts_load_and_fit() {
 }
 
 #[test]
-fn a61_an_unknown_import_is_named() {
+fn an_unknown_import_is_named() {
     let error = refused("unknown-import");
     let imports = vec!["acme:secret/vault@1.0.0".to_owned()];
     assert_eq!(error, PluginError::UnknownImports { imports });
 }
 
 #[test]
-fn a63_a_component_of_another_world_is_told_what_it_exports() {
+fn a_component_of_another_world_is_told_what_it_exports() {
     let text = refused("wrong-world").to_string();
     assert!(
         text.contains("exports \"acme:weather/forecast@1.0.0\" and no handler"),
@@ -85,7 +85,7 @@ fn a63_a_component_of_another_world_is_told_what_it_exports() {
 }
 
 #[test]
-fn a61_what_no_compiler_wrote_is_not_loaded() {
+fn what_no_compiler_wrote_is_not_loaded() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("x.cwasm");
     for bytes in [&b""[..], b"nothing of the kind"] {

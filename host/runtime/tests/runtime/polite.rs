@@ -131,7 +131,7 @@ fn state_is_kept_between_tasks() {
 }
 
 #[test]
-fn a54_a_failure_in_a_batch_takes_its_own_effects_only() {
+fn a_failure_in_a_batch_takes_its_own_effects_only() {
     // With the sample's 10 ms the failed message may come back within the same task.
     let manifest = manifest("batch-settle");
     let later = manifest.replace(

@@ -11,7 +11,7 @@ const ENDLESS: &str = "[process]\nfuel = \"100 G\"\ndeadline = \"1h\"\ntask-dead
                        [queue.spins]\nmax-tasks = 4\ntrigger = \"every\"";
 
 #[test]
-fn a50_busy_guests_delay_neither_the_api_nor_other_queues() {
+fn busy_guests_delay_neither_the_api_nor_other_queues() {
     let mut host = Host::with(&["echo"]);
     host.define(&["echo.out"]);
     host.install("spins", ENDLESS);
@@ -28,7 +28,7 @@ fn a50_busy_guests_delay_neither_the_api_nor_other_queues() {
 }
 
 #[test]
-fn a82_a_guest_that_is_cut_off_charges_nobody() {
+fn a_guest_that_is_cut_off_charges_nobody() {
     let mut host = Host::with(&[]);
     host.install("spins", ENDLESS);
     host.put("spins", &[b"x"]);

@@ -145,7 +145,7 @@ pub fn next_due_is_exact(rig: &mut Rig) {
     assert_eq!(rig.store().next_due(), Some(at(50)));
 }
 
-pub fn a19_what_expired_unswept_is_not_taken_and_is_claimed(rig: &mut Rig) {
+pub fn what_expired_unswept_is_not_taken_and_is_claimed(rig: &mut Rig) {
     let q = rig.define("q");
     let expired: Vec<_> = (0..4).map(|_| rig.draft(&q).expires(SOON).send()).collect();
     let live = rig.put(&q);

@@ -109,7 +109,7 @@ macro_rules! contract {
                 commit_numbers_grow_by_one,
                 the_depth_bound_counts_messages_of_any_state,
                 the_depth_bound_counts_the_units_own_puts,
-                a28_one_unit_tells_each_queue_once,
+                one_unit_tells_each_queue_once,
                 one_take_and_one_claim_tell_once,
                 after_a_commit_is_answered_the_sink_knows,
                 a_closed_store_refuses_units;
@@ -147,7 +147,7 @@ macro_rules! contract {
                 a_claim_given_back_is_due_again,
                 a_claim_is_bounded_and_the_rest_stays_due,
                 next_due_is_exact,
-                a19_what_expired_unswept_is_not_taken_and_is_claimed,
+                what_expired_unswept_is_not_taken_and_is_claimed,
                 waiting_and_parked_messages_expire,
                 what_is_in_flight_does_not_expire,
                 a_time_past_every_clock_never_comes;

@@ -301,7 +301,7 @@ pub fn the_depth_bound_counts_the_units_own_puts(rig: &mut Rig) {
     rig.commit(unit(2)).unwrap();
 }
 
-pub fn a28_one_unit_tells_each_queue_once(rig: &mut Rig) {
+pub fn one_unit_tells_each_queue_once(rig: &mut Rig) {
     let queues = ["a", "b", "c"].map(|name| rig.define(name));
     let puts = (0..500)
         .map(|n| rig.draft(&queues[n % 3]).into_put())

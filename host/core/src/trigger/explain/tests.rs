@@ -19,7 +19,7 @@ fn check(trigger: TriggerType, change: impl FnOnce(&mut Scene), name: &str, valu
 }
 
 #[test]
-fn a80_the_deciding_condition_is_named_with_its_present_value() {
+fn the_deciding_condition_is_named_with_its_present_value() {
     let first = TriggerType::First;
     check(
         first,
@@ -133,7 +133,7 @@ proptest! {
     /// The page and the rule cannot contradict each other: the first condition that does not hold
     /// is the one that decides, and there is one exactly when nothing starts.
     #[test]
-    fn a80_the_first_condition_that_fails_decides(scene in any_scene()) {
+    fn the_first_condition_that_fails_decides(scene in any_scene()) {
         let Explanation { conditions, verdict } = explain(&scene.facts(), NOW);
         let deciding: Vec<usize> =
             (0..conditions.len()).filter(|index| conditions[*index].decides).collect();

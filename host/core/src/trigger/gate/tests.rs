@@ -158,7 +158,7 @@ fn a_start_that_fails_is_held_with_its_reason_and_backed_off() {
 }
 
 #[test]
-fn a12_reaching_the_depth_turns_the_trigger_off_with_a_start_owed() {
+fn reaching_the_depth_turns_the_trigger_off_with_a_start_owed() {
     let mut gate = Gate::new(&depth(Rearm::Auto));
     assert_eq!(gate.take_control_change(), None);
     fired(&mut gate, Cause::DepthReached);
@@ -176,7 +176,7 @@ fn a12_reaching_the_depth_turns_the_trigger_off_with_a_start_owed() {
 }
 
 #[test]
-fn a13_a_depth_trigger_is_owed_or_rearmed_never_silently_off() {
+fn a_depth_trigger_is_owed_or_rearmed_never_silently_off() {
     let charged = TaskEnd {
         progress: true,
         ..TaskEnd::FAILED
@@ -274,7 +274,7 @@ fn a_change_of_control_that_is_not_durable_is_put_back() {
 }
 
 #[test]
-fn a37_a_task_that_ends_does_not_turn_the_operators_off_on() {
+fn a_task_that_ends_does_not_turn_the_operators_off_on() {
     let attributes = depth(Rearm::Auto);
     let mut gate = serving(&attributes);
     gate.set_control(false);

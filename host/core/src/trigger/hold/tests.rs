@@ -109,7 +109,7 @@ fn check(reason: HoldReason, wanted: &str) {
 }
 
 #[test]
-fn a42_the_sentence_of_a_hold_for_memory() {
+fn the_sentence_of_a_hold_for_memory() {
     check(
         HoldReason::InsufficientMemory {
             wanted: 64 << 20,

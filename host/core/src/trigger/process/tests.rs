@@ -17,7 +17,7 @@ const WHOLE: [u8; 9] = [10, 12, 14, 50, 54, 58, 60, 62, 64];
 const STARTED: [u8; 10] = [10, 12, 14, 50, 54, 58, 60, 62, 64, 66];
 
 #[test]
-fn a49_the_whole_path_and_the_end_of_the_task() {
+fn the_whole_path_and_the_end_of_the_task() {
     let mut world = World::new(TriggerType::First, ready(0, 3));
     let task = world.check(&STARTED).expect("started");
     assert_eq!(world.ledger.in_use(), Resources::of(DEMAND));
@@ -31,7 +31,7 @@ fn a49_the_whole_path_and_the_end_of_the_task() {
 }
 
 #[test]
-fn a49_step_10_holds_with_the_rules_reason() {
+fn step_10_holds_with_the_rules_reason() {
     let mut world = World::new(TriggerType::First, Counts::default());
     let Report { trace, end } = world.run_with(Ok(()));
     assert_eq!(trace.numbers(), [10, 16]);
@@ -48,7 +48,7 @@ fn a49_step_10_holds_with_the_rules_reason() {
 }
 
 #[test]
-fn a49_step_10_stops_at_a_pending_trigger() {
+fn step_10_stops_at_a_pending_trigger() {
     let mut world = World::new(TriggerType::First, ready(0, 1));
     // The pending span is open: as another evaluator would see it in the middle of 50 to 64.
     let fire = Verdict::Fire(Cause::First);
@@ -75,7 +75,7 @@ fn a49_step_10_stops_at_a_pending_trigger() {
 }
 
 #[test]
-fn a49_step_12_stops_at_max_tasks() {
+fn step_12_stops_at_max_tasks() {
     let mut world = World::new(TriggerType::First, ready(0, 3));
     let task = world.check(&STARTED).expect("started");
     world.entry.gate.first_get_answered(task.0);
@@ -89,7 +89,7 @@ fn a49_step_12_stops_at_max_tasks() {
 }
 
 #[test]
-fn a42_step_50_stops_at_52_and_starts_when_capacity_is_freed() {
+fn step_50_stops_at_52_and_starts_when_capacity_is_freed() {
     let mut world = World::new(TriggerType::First, ready(0, 1));
     let other = queue("other");
     let most = Demand {
@@ -135,7 +135,7 @@ fn a_queue_with_nothing_left_to_start_waits_for_no_resources() {
 }
 
 #[test]
-fn a49_step_54_stops_at_56_when_another_host_is_between_58_and_66() {
+fn step_54_stops_at_56_when_another_host_is_between_58_and_66() {
     let mut world = World::new(TriggerType::First, ready(0, 1));
     world.entry.gate.set_elsewhere(true);
     assert!(world.check(&[10, 12, 14, 50, 54, 56]).is_none());
@@ -150,7 +150,7 @@ fn a49_step_54_stops_at_56_when_another_host_is_between_58_and_66() {
 }
 
 #[test]
-fn a33_step_60_holds_without_a_process_and_starts_when_it_is_defined() {
+fn step_60_holds_without_a_process_and_starts_when_it_is_defined() {
     let mut world = World::new(TriggerType::First, ready(0, 1));
     let defined = world.processes.remove(&process("p")).expect("defined");
     let reason = HoldReason::NoProcess(Some(process("p")));
@@ -166,7 +166,7 @@ fn a33_step_60_holds_without_a_process_and_starts_when_it_is_defined() {
 }
 
 #[test]
-fn a33_a_queue_that_names_no_process_asks_for_the_default_demand() {
+fn a_queue_that_names_no_process_asks_for_the_default_demand() {
     let mut world = World::new(TriggerType::First, ready(0, 1));
     world.attributes().process = None;
     world.host.default_demand = Demand {
@@ -184,7 +184,7 @@ fn a33_a_queue_that_names_no_process_asks_for_the_default_demand() {
 }
 
 #[test]
-fn a34_step_62_holds_for_the_components_state_and_starts_when_it_is_fixed() {
+fn step_62_holds_for_the_components_state_and_starts_when_it_is_fixed() {
     let file = || "p.wasm".to_owned();
     let cases = [
         (
@@ -216,7 +216,7 @@ fn a34_step_62_holds_for_the_components_state_and_starts_when_it_is_fixed() {
 }
 
 #[test]
-fn a49_step_62_exchanges_the_grant_for_what_the_version_needs() {
+fn step_62_exchanges_the_grant_for_what_the_version_needs() {
     let mut world = World::new(TriggerType::First, ready(0, 1));
     let larger = Demand {
         memory: 2 * MEMORY,
@@ -231,7 +231,7 @@ fn a49_step_62_exchanges_the_grant_for_what_the_version_needs() {
 }
 
 #[test]
-fn a49_step_62_stops_at_52_when_the_exchange_is_refused() {
+fn step_62_stops_at_52_when_the_exchange_is_refused() {
     let mut world = World::new(TriggerType::First, ready(0, 1));
     world.process().component = version(Demand {
         memory: 3 * MEMORY,
@@ -245,7 +245,7 @@ fn a49_step_62_stops_at_52_when_the_exchange_is_refused() {
 }
 
 #[test]
-fn a49_step_64_holds_a_start_that_fails_and_backs_off() {
+fn step_64_holds_a_start_that_fails_and_backs_off() {
     let mut world = World::new(TriggerType::First, ready(0, 1));
     let mut at = |now: Timestamp| {
         world.now = now;
@@ -269,7 +269,7 @@ fn a49_step_64_holds_a_start_that_fails_and_backs_off() {
 }
 
 #[test]
-fn a40_the_trigger_message_is_of_the_definition_at_the_start() {
+fn the_trigger_message_is_of_the_definition_at_the_start() {
     let mut world = World::new(TriggerType::Every, ready(0, 2));
     world.attributes().max_tasks = 2;
     let mut seen = Vec::new();
@@ -306,7 +306,7 @@ fn a40_the_trigger_message_is_of_the_definition_at_the_start() {
 }
 
 #[test]
-fn a8_every_starts_as_many_tasks_as_messages_count() {
+fn every_starts_as_many_tasks_as_messages_count() {
     let mut world = World::new(TriggerType::Every, ready(0, 3));
     world.attributes().max_tasks = 10;
     world.ledger.set_capacity(Resources {
@@ -324,7 +324,7 @@ fn a8_every_starts_as_many_tasks_as_messages_count() {
 }
 
 #[test]
-fn a12_depth_fires_once_and_a15_once_more_when_control_is_turned_on() {
+fn depth_fires_once_and_a15_once_more_when_control_is_turned_on() {
     let mut world = World::new(TriggerType::Depth, ready(0, 99));
     assert!(world.check(&[10, 16]).is_none());
     world.entry.counts = ready(0, 100).into();
@@ -368,7 +368,7 @@ fn a_depth_start_that_was_stopped_stays_owed_until_the_queue_is_empty() {
 }
 
 #[test]
-fn a43_many_evaluators_start_one_task() {
+fn many_evaluators_start_one_task() {
     let mut world = World::new(TriggerType::First, ready(0, 9));
     let started: Vec<_> = (0..20)
         .filter_map(|_| match world.run_with(Ok(())).end {

@@ -63,7 +63,7 @@ fn rule_first_waits_while_a_consumer_has_the_queue_open() {
         ..ready(0, 1)
     };
     check_first(leased, nothing, hold(reason(0, 1)));
-    // A selective lease does not hold it open; a browse is not even a fact here (a36).
+    // A selective lease does not hold it open; a browse is not even a fact here.
     check_first(
         Counts {
             leased: 1,
@@ -92,7 +92,7 @@ fn rule_every_owes_what_counts_beyond_the_starts_under_way() {
     every(3, 3, 3, hold(HoldReason::AlreadyInProcess));
     every(3, 9, 2, Verdict::Fire(Cause::Every));
     every(0, 0, 0, hold(HoldReason::Empty));
-    // Whoever has the queue open (a10).
+    // Whoever has the queue open.
     let open = |scene: &mut Scene| scene.waiting_inputs = 1;
     check(
         TriggerType::Every,
@@ -148,7 +148,7 @@ fn rule_depth_off_by_depth_fires_only_what_is_owed() {
 }
 
 #[test]
-fn a17_one_message_of_the_trigger_priority_starts_among_ten_below() {
+fn one_message_of_the_trigger_priority_starts_among_ten_below() {
     let five = |scene: &mut Scene| scene.attributes.trigger_priority = 5;
     let below = |waiting| {
         hold(HoldReason::BelowTriggerPriority {
@@ -163,7 +163,7 @@ fn a17_one_message_of_the_trigger_priority_starts_among_ten_below() {
 }
 
 #[test]
-fn a18_lowering_the_trigger_priority_starts() {
+fn lowering_the_trigger_priority_starts() {
     let priority = |priority| move |scene: &mut Scene| scene.attributes.trigger_priority = priority;
     let below = HoldReason::BelowTriggerPriority {
         waiting: 1,
@@ -174,7 +174,7 @@ fn a18_lowering_the_trigger_priority_starts() {
 }
 
 #[test]
-fn a19_expired_and_delayed_messages_do_not_reach_a_depth() {
+fn expired_and_delayed_messages_do_not_reach_a_depth() {
     let five = |scene: &mut Scene| {
         scene.attributes.trigger_depth = 5;
         scene.next_due = Some(later(10));
@@ -210,7 +210,7 @@ fn a19_expired_and_delayed_messages_do_not_reach_a_depth() {
 }
 
 #[test]
-fn a20_type_none_says_so_before_anything_the_queue_holds() {
+fn type_none_says_so_before_anything_the_queue_holds() {
     for counts in [ready(0, 1), Counts::default()] {
         check(
             TriggerType::None,
@@ -256,7 +256,7 @@ fn what_people_decided_comes_before_what_the_queue_holds() {
             check_first(counts, change, hold(reason.clone()));
         }
     }
-    // Put disabled with messages waiting still starts (a32).
+    // Put disabled with messages waiting still starts.
     check_first(ready(0, 1), |scene| scene.attributes.put = false, FIRES);
 }
 

@@ -14,7 +14,7 @@ use crate::rig::Rig;
 use crate::values::{name, plain, request, text};
 
 #[test]
-fn a70_a_put_to_a_remote_queue_triggers_the_channel_and_arrives_once() {
+fn a_put_to_a_remote_queue_triggers_the_channel_and_arrives_once() {
     let (mut paris, mut berlin) = pair();
     assert!(paris.request().is_none());
     paris.rig.put("orders@berlin", "one");
@@ -32,7 +32,7 @@ fn a70_a_put_to_a_remote_queue_triggers_the_channel_and_arrives_once() {
 }
 
 #[test]
-fn a71_a_link_that_is_down_is_tried_with_back_off_and_charges_nothing() {
+fn a_link_that_is_down_is_tried_with_back_off_and_charges_nothing() {
     let (mut paris, mut berlin) = pair();
     paris.rig.put("orders@berlin", "one");
     for seconds in [1, 2, 4, 8, 16, 30, 30] {
@@ -71,7 +71,7 @@ fn a71_a_link_that_is_down_is_tried_with_back_off_and_charges_nothing() {
 }
 
 #[test]
-fn a72_a_batch_in_doubt_arrives_once_through_restarts_clears_and_late_copies() {
+fn a_batch_in_doubt_arrives_once_through_restarts_clears_and_late_copies() {
     for has_arrived in [true, false] {
         let (mut paris, mut berlin) = pair();
         paris.order("one", &mut berlin);
@@ -171,7 +171,7 @@ fn no_batch_is_sent_unless_it_is_durable_and_a_failed_confirmation_doubles_nothi
 }
 
 #[test]
-fn a74_a_stopped_channel_is_not_started_and_explain_says_so() {
+fn a_stopped_channel_is_not_started_and_explain_says_so() {
     let (mut paris, mut berlin) = pair();
     paris.stop();
     let mut paris = paris.restart();

@@ -7,7 +7,7 @@ use super::{DEAD, Site, URL, define, pair};
 use crate::values::name;
 
 #[test]
-fn a73_a_full_target_is_retried_then_its_messages_are_dead_letters_and_the_rest_flows() {
+fn a_full_target_is_retried_then_its_messages_are_dead_letters_and_the_rest_flows() {
     let (mut paris, mut berlin) = pair();
     define(&mut paris.rig, "berlin", &[("full-retries", "2")]).unwrap();
     berlin.rig.define("small", &[("max-depth", "1")]);

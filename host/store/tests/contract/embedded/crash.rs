@@ -177,7 +177,7 @@ fn expected(ledger: &Ledger) -> Vec<MessageId> {
 }
 
 #[test]
-fn a31_death_before_and_after_the_sync_loses_nothing_that_was_answered() {
+fn death_before_and_after_the_sync_loses_nothing_that_was_answered() {
     for point in ["commit.before-sync.abort", "commit.after-sync.abort"] {
         // The first passing is the opening itself, the second the first put.
         for count in [3, 7, 20] {
@@ -190,7 +190,7 @@ fn a31_death_before_and_after_the_sync_loses_nothing_that_was_answered() {
 }
 
 #[test]
-fn a30_death_with_a_message_in_flight_gives_it_back() {
+fn death_with_a_message_in_flight_gives_it_back() {
     let home = home();
     let ledger = run(home.path(), "take.after-hold.abort:3");
     assert!(!ledger.ended);
@@ -204,7 +204,7 @@ fn open_unclean(home: &Path) -> bool {
 }
 
 #[test]
-fn a81_a_write_into_a_full_disk_refuses_that_put_and_the_store_goes_on_in_the_same_process() {
+fn a_write_into_a_full_disk_refuses_that_put_and_the_store_goes_on_in_the_same_process() {
     let home = home();
     let ledger = run(home.path(), "commit.write.enospc:5");
     assert!(ledger.ended, "{ledger:?}");
@@ -232,7 +232,7 @@ fn death_at_any_step_of_a_fold_loses_nothing_and_brings_nothing_back() {
 }
 
 #[test]
-fn a81_a_failed_sync_stops_writing_says_so_and_a_restart_reads_back_what_is_there() {
+fn a_failed_sync_stops_writing_says_so_and_a_restart_reads_back_what_is_there() {
     let home = home();
     let ledger = run(home.path(), "commit.sync.fail:6");
     assert!(ledger.ended);

@@ -29,7 +29,7 @@ fn wait_for(rig: &Rig, wanted: Option<StopReason>) {
 }
 
 #[test]
-fn a81_a_full_disk_refuses_puts_lets_gets_go_on_and_opens_again_by_itself() {
+fn a_full_disk_refuses_puts_lets_gets_go_on_and_opens_again_by_itself() {
     let free = Arc::new(AtomicU64::new(100 * MEBIBYTE));
     let (mut rig, path) = Embedded::rig(EmbeddedOptions {
         reserve_bytes: 10 * MEBIBYTE,

@@ -141,7 +141,7 @@ fn a_flipped_bit_in_any_frame_costs_that_batch_alone_and_never_goes_unsaid() {
 }
 
 #[test]
-fn a83_a_torn_last_batch_is_cut_off_unless_it_is_known_to_have_been_acknowledged() {
+fn a_torn_last_batch_is_cut_off_unless_it_is_known_to_have_been_acknowledged() {
     let killed = Killed::new();
     for round in rounds(8) {
         let tear = |bytes: &mut Vec<u8>, frame: std::ops::Range<usize>| {

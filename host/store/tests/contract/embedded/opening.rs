@@ -43,7 +43,7 @@ fn a_directory_with_something_else_in_it_is_refused_and_left_alone() {
 }
 
 #[test]
-fn a84_a_newer_format_is_refused_with_the_way_forward_and_left_alone() {
+fn a_newer_format_is_refused_with_the_way_forward_and_left_alone() {
     let (mut rig, path) = Embedded::rig(options());
     let q = rig.define("q");
     let put = rig.put(&q);

@@ -54,7 +54,7 @@ pub(super) fn open_elsewhere(home: &std::path::Path, fail_point: &str, accept_lo
 }
 
 #[test]
-fn a84_an_upgrade_or_a_first_opening_that_dies_at_any_step_is_finished_by_the_next() {
+fn an_upgrade_or_a_first_opening_that_dies_at_any_step_is_finished_by_the_next() {
     for (original, messages, steps_min) in [
         (unpack("killed"), 16, 30),
         (unpack("flushed"), MESSAGES, 30),

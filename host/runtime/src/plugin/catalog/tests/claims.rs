@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a66_with_no_queue_bound_both_are_quarantined() {
+fn with_no_queue_bound_both_are_quarantined() {
     let mut host = Host::new();
     let manifest = "[queue.inbox]\n";
     host.files(&[
@@ -29,7 +29,7 @@ fn a66_with_no_queue_bound_both_are_quarantined() {
 }
 
 #[test]
-fn a66_the_bound_one_goes_on() {
+fn the_bound_one_goes_on() {
     let mut host = Host::new();
     host.files(&[("inbox.wasm", "one")]);
     host.work(&[]);

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a65_a_component_alone_serves_the_queue_of_its_name() {
+fn a_component_alone_serves_the_queue_of_its_name() {
     let mut host = Host::new();
     host.files(&[("orders.wasm", "one")]);
     host.check("orders", "compiling");
@@ -21,7 +21,7 @@ fn a65_a_component_alone_serves_the_queue_of_its_name() {
 }
 
 #[test]
-fn a60_every_way_of_dropping_ends_with_the_right_version() {
+fn every_way_of_dropping_ends_with_the_right_version() {
     let mut host = Host::new();
     host.files(&[("orders.wasm", "one")]);
     host.work(&[]);
@@ -47,7 +47,7 @@ fn a60_every_way_of_dropping_ends_with_the_right_version() {
 }
 
 #[test]
-fn a60_manifest_and_component_come_in_either_order() {
+fn manifest_and_component_come_in_either_order() {
     let manifest = "[process]\ncomponent = \"route.wasm\"\n[queue.inbox]\n";
     let mut host = Host::new();
     host.files(&[("orders.toml", manifest)]);
@@ -71,7 +71,7 @@ fn a60_manifest_and_component_come_in_either_order() {
 }
 
 #[test]
-fn a60_nothing_changes_while_a_plugins_file_is_being_written() {
+fn nothing_changes_while_a_plugins_file_is_being_written() {
     let mut host = Host::new();
     host.catalog
         .set_restless(BTreeSet::from(["orders.toml".to_owned()]));
@@ -143,7 +143,7 @@ fn a_component_that_comes_is_told_of_before_it_is_whole() {
 }
 
 #[test]
-fn a60_a_manifest_alone_changes_definitions() {
+fn a_manifest_alone_changes_definitions() {
     let mut host = Host::new();
     host.files(&[
         ("orders.wasm", "one"),
@@ -166,7 +166,7 @@ fn a60_a_manifest_alone_changes_definitions() {
 }
 
 #[test]
-fn a61_a_bad_drop_never_removes_a_good_version() {
+fn a_bad_drop_never_removes_a_good_version() {
     let good = "[process]\nmemory = \"32 MiB\"\n";
     let cases: [(&[(&str, &str)], &str); 5] = [
         (&[("orders.wasm", "bad one")], "\"orders.wasm\" is bad one"),
@@ -208,7 +208,7 @@ fn a61_a_bad_drop_never_removes_a_good_version() {
 }
 
 #[test]
-fn a61_a_bad_file_over_a_good_one_still_serves_after_a_restart() {
+fn a_bad_file_over_a_good_one_still_serves_after_a_restart() {
     let mut host = Host::new();
     host.files(&[("orders.wasm", "one"), ("orders.toml", "[queue.inbox]\n")]);
     host.work(&[]);
@@ -230,7 +230,7 @@ fn a61_a_bad_file_over_a_good_one_still_serves_after_a_restart() {
 }
 
 #[test]
-fn a34_a_first_drop_that_is_bad_holds_its_queue() {
+fn a_first_drop_that_is_bad_holds_its_queue() {
     let mut host = Host::new();
     host.files(&[("orders.wasm", "bad")]);
     host.check("orders", "compiling");

@@ -106,7 +106,7 @@ fn both_dropped_at_once_and_a_restart_come_to_the_same() {
 }
 
 #[test]
-fn a61_faults_of_the_manifest_inside_have_their_line_and_column() {
+fn faults_of_the_manifest_inside_have_their_line_and_column() {
     let mut host = Host::new();
     let ready = &format!("ready {ONE}");
     check(
@@ -190,7 +190,7 @@ fn a_rollback_takes_the_manifest_of_the_version_along() {
 }
 
 #[test]
-fn a66_claims_of_manifests_inside_count() {
+fn claims_of_manifests_inside_count() {
     let mut host = Host::new();
     host.files(&[("orders.wasm", ONE), ("inbox.wasm", "plain")]);
     host.work(&[]);
