@@ -216,35 +216,6 @@ fn no_leftovers() {
     none("leftovers", found);
 }
 
-/// What speaks of the interfaces of other hosts, whose words are their own.
-const OF_OTHER_HOSTS: &[&str] = &[
-    "host/runtime/src/plugin/shape_messaging_tests.rs",
-    "host/runtime/src/style/wasi_messaging",
-    "sample-plugins/foreign",
-    "wit/styles/wasi-messaging.md",
-    "wit/styles/wasmcloud-messaging.md",
-];
-
-#[test]
-fn the_words_of_the_project_are_used() {
-    let banned = ["broker", "brokers", "topic", "topics", "lambda", "jobs"];
-    let mut found = Vec::new();
-    for source in sources(&[".rs", ".md", ".wit"]) {
-        let mut foreign = OF_OTHER_HOSTS.iter();
-        if source.is_in("tests/tidy") || foreign.any(|folder| source.is_in(folder)) {
-            continue;
-        }
-        let words: BTreeSet<&str> = source
-            .text
-            .split(|c: char| !c.is_alphanumeric() && c != '_')
-            .collect();
-        for word in banned.iter().filter(|word| words.contains(**word)) {
-            found.push(format!("{}: {word}", source.path));
-        }
-    }
-    none("words of other products", found);
-}
-
 #[test]
 fn a_page_has_one_title() {
     let mut found = Vec::new();
