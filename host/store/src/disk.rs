@@ -64,44 +64,69 @@ impl Disk for Directory {
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(false);
-        match options.open(self.path.join(name)) {
-            Ok(file) => Ok(Box::new(SystemFile(file))),
-            // It is known by its number, which a new error would lack.
-            Err(error) if is_shortage(&error) => Err(error),
-            Err(error) => Err(io::Error::new(error.kind(), format!("\"{name}\": {error}"))),
-        }
+        let file = options.open(self.path.join(name));
+        Ok(Box::new(SystemFile {
+            file: file.map_err(failed("open", name))?,
+            name: name.to_owned(),
+        }))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.path.join(name))
+        fs::remove_file(self.path.join(name)).map_err(failed("unlink", name))
     }
 
     fn sync_directory(&self) -> io::Result<()> {
-        self.handle.sync_all()
+        let synced = self.handle.sync_all();
+        synced.map_err(|error| failed("fsync", &self.path.to_string_lossy())(error))
     }
 }
 
-struct SystemFile(File);
+/// An error of the operating system, with the call and the file that it came from.
+#[derive(Debug, thiserror::Error)]
+#[error("\"{file}\": {call} failed: {cause}")]
+struct CallError {
+    call: &'static str,
+    file: String,
+    cause: io::Error,
+}
+
+/// Adds the call and the file to an error. Its kind is kept, and [`is_shortage`] sees through it.
+pub(crate) fn failed(call: &'static str, file: &str) -> impl FnOnce(io::Error) -> io::Error {
+    move |cause| {
+        let (kind, file) = (cause.kind(), file.to_owned());
+        io::Error::new(kind, CallError { call, file, cause })
+    }
+}
+
+struct SystemFile {
+    file: File,
+    name: String,
+}
 
 impl DiskFile for SystemFile {
     fn size(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        let metadata = self.file.metadata();
+        Ok(metadata.map_err(failed("stat", &self.name))?.len())
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        self.0.read_exact_at(buffer, offset)
+        let read = self.file.read_exact_at(buffer, offset);
+        read.map_err(failed("read", &self.name))
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.0.write_all_at(bytes, offset)
+        let written = self.file.write_all_at(bytes, offset);
+        written.map_err(failed("write", &self.name))
     }
 
     fn set_size(&self, size: u64) -> io::Result<()> {
-        self.0.set_len(size)
+        let resized = self.file.set_len(size);
+        resized.map_err(failed("truncate", &self.name))
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.0.sync_data()
+        let synced = self.file.sync_data();
+        synced.map_err(failed("fdatasync", &self.name))
     }
 }
 
@@ -114,6 +139,10 @@ pub(crate) fn is_shortage(error: &io::Error) -> bool {
         Errno::MFILE,
         Errno::NFILE,
     ];
+    let named = error
+        .get_ref()
+        .and_then(|it| it.downcast_ref::<CallError>());
+    let error = named.map_or(error, |named| &named.cause);
     error.kind() == io::ErrorKind::StorageFull
         || Errno::from_io_error(error).is_some_and(|errno| SHORTAGES.contains(&errno))
 }
@@ -148,5 +177,6 @@ pub(crate) fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 pub(crate) fn sync_folder(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
+    let synced = File::open(folder).and_then(|folder| folder.sync_all());
+    synced.map_err(failed("fsync", &folder.to_string_lossy()))
 }

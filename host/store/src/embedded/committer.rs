@@ -219,8 +219,7 @@ impl Committer {
             return self.refuse(units, &CommitError::Moved);
         }
         if stop == Some(StopReason::SyncFailed) {
-            let why = "a sync failed; restart, so that what is on disk can be read back";
-            return self.refuse(units, &CommitError::Stopped(why.to_owned()));
+            return self.refuse(units, &shared.failure_refusal());
         }
         if !has_room {
             return self.refuse(units, &CommitError::Full);
@@ -420,7 +419,7 @@ impl Committer {
         let error = self.shared.shared_refusal(fault).unwrap_or_else(|| match fault {
             WriteFault::Sync(_) => {
                 self.shared.stop_for_good(fault);
-                CommitError::Unknown(format!("a sync failed ({fault}), so restart the host"))
+                CommitError::Unknown(format!("the log failed ({fault}), so restart the host"))
             }
             WriteFault::Write(error) => {
                 if self.shared.stop_reason().is_none() {

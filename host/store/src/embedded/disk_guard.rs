@@ -57,7 +57,7 @@ impl DiskGuard {
             None => return,
         };
         if let Err(error) = engine.tables.delete_replaced() {
-            // The next fold meets it too, and reports it.
+            // The next fold tries again, and warns.
             tracing::debug!(%error, "replaced tables cannot be deleted");
         }
         self.reclaim.consider(&shared, engine, load);

@@ -291,7 +291,9 @@ impl EmbeddedStore {
     fn end_cleanly(&self, engine: &Engine, progress: Progress) -> Result<(), WriteFault> {
         write_last(&self.shared, engine, progress)?;
         engine.log.checkpoint()?;
-        Ok(self.shared.dir.clear(Marker::Running)?)
+        // A marker that stays loses nothing: the next start takes this end for an unclean one.
+        let cleared = self.shared.dir.clear(Marker::Running);
+        cleared.map_err(WriteFault::Write)
     }
 
     /// Takes messages; with a chain, after the durable ones also those that are not yet.

@@ -3,8 +3,8 @@
 //! Lock order: engine, then index, then (alone) inbox or stop, then uncommitted (see
 //! `uncommitted.rs`). The engine is locked for writing only when the store closes.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use oncue_core::message::Sequence;
 use oncue_core::names::QueueName;
@@ -50,6 +50,8 @@ pub(super) struct StoreState {
     /// The store closes.
     pub(super) ending: Condvar,
     stop: Mutex<Option<StopReason>>,
+    /// Why the store has stopped for good, and the fix.
+    failure: OnceLock<String>,
     /// Held from a change of `stop` until the sink is told, so that it hears the last one last.
     announcing: Mutex<()>,
     pub(super) origin: u32,
@@ -92,6 +94,7 @@ impl StoreState {
             arrived: Condvar::new(),
             ending: Condvar::new(),
             stop: Mutex::new(None),
+            failure: OnceLock::new(),
             announcing: Mutex::default(),
             origin,
             next_sequence: AtomicU64::new(first_fresh),
@@ -168,12 +171,20 @@ impl StoreState {
         }
     }
 
-    /// A sync has failed: nothing is written any more.
+    /// Returns the error for a unit that arrives after the store has stopped for good.
+    #[cold]
+    pub(super) fn failure_refusal(&self) -> CommitError {
+        CommitError::Stopped(self.failure.get().cloned().unwrap_or_default())
+    }
+
+    /// Stops all writes after a disk error that leaves the contents of the files in doubt.
     pub(super) fn stop_for_good(&self, error: &dyn std::fmt::Display) {
         if let Some(log) = &self.shared_log {
             self.resign(log, error);
         } else if self.stop_reason() != Some(StopReason::SyncFailed) {
-            tracing::error!(%error, "a sync failed and writing stops; check the disk and restart");
+            tracing::error!(%error, "a disk error stops all writes; check the disk and restart");
+            self.failure
+                .get_or_init(|| format!("{error}; check the disk and restart the host"));
             self.stop(StopReason::SyncFailed);
         }
     }

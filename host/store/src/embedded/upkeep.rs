@@ -212,11 +212,7 @@ impl StoreState {
         work: impl FnOnce() -> Result<T, WriteFault>,
     ) -> Option<T> {
         // A thread that ended with a panic would leave the committer waiting for ever.
-        let panicked = |_| {
-            Err(WriteFault::Sync(io::Error::other(format!(
-                "{failure}: a panic"
-            ))))
-        };
+        let panicked = |_| Err(WriteFault::Sync(io::Error::other("a panic")));
         match catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(panicked) {
             Ok(done) => return Some(done),
             Err(WriteFault::Write(_)) if self.stop_reason().is_some() => {}
@@ -227,7 +223,7 @@ impl StoreState {
             Err(WriteFault::Sync(error)) if is_damage(&error) && self.shared_log.is_none() => {
                 engine.note(WriteFault::Sync(error).into());
             }
-            Err(fault) => self.stop_for_good(&fault),
+            Err(fault) => self.stop_for_good(&format!("{failure}: {fault}")),
         }
         None
     }

@@ -1,6 +1,6 @@
 //! The log of one host: files in a directory that its process has locked.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -28,6 +28,8 @@ pub struct FileLog {
     sizes: Mutex<BTreeMap<u64, u64>>,
     /// The number of the last durable batch.
     durable: AtomicU64,
+    /// Folded files that could not be deleted, by their first batch. Checkpoints try again.
+    undeleted: Mutex<BTreeSet<u64>>,
 }
 
 #[derive(Default)]
@@ -59,6 +61,7 @@ impl FileLog {
             checkpoints: Mutex::default(),
             sizes: Mutex::default(),
             durable: AtomicU64::new(0),
+            undeleted: Mutex::default(),
         }
     }
 
@@ -138,7 +141,7 @@ impl FileLog {
         segment.write(frame, self.file_bytes)?;
         fail_point::abort_at(fail_point::BEFORE_SYNC_ABORT);
         if fail_point::hit(fail_point::SYNC_FAIL) {
-            return Err(io::Error::other("the fail point says so"));
+            return Err(io::Error::other("a sync failed at a fail point"));
         }
         if !canary("acknowledge-before-sync") {
             match segment.file.sync() {
@@ -152,6 +155,21 @@ impl FileLog {
             newest.insert(segment.end);
         }
         Ok(())
+    }
+
+    /// Deletes a folded file. A failure only wastes space, so it does not stop the log.
+    fn delete(&self, first: u64) {
+        match unless_missing(self.disk.remove(&segment::name(first))) {
+            Ok(()) => {
+                self.sizes.lock().remove(&first);
+                self.undeleted.lock().remove(&first);
+            }
+            Err(error) => {
+                if self.undeleted.lock().insert(first) {
+                    tracing::warn!(%error, "a folded log file cannot be deleted; retrying");
+                }
+            }
+        }
     }
 
     fn advance(&self, writer: &mut Writer, position: Position) {
@@ -281,14 +299,17 @@ impl Log for FileLog {
         folded.pop();
         // No sync: a file that comes back after a power cut is passed over.
         for first in folded {
-            unless_missing(self.disk.remove(&segment::name(first)))?;
-            self.sizes.lock().remove(&first);
+            self.delete(first);
             fail_point::abort_at(fail_point::CUT_ABORT);
         }
         Ok(())
     }
 
     fn checkpoint(&self) -> io::Result<()> {
+        let undeleted = self.undeleted.lock().clone();
+        for first in undeleted {
+            self.delete(first);
+        }
         let number = self.durable.load(Ordering::Acquire);
         let mut checkpoints = self.checkpoints.lock();
         if let Some(Checkpoints {

@@ -15,7 +15,7 @@ use super::inspection::{files_of, inspect_open};
 use super::lsm_config::{Shared, to_io};
 use super::salvage::IsGenuine;
 use super::{Pair, Pairs, Rows, Size, Slice, Space, Tables, files, removed};
-use crate::disk::{is_damage, sync_folder, unless_missing};
+use crate::disk::{failed, is_damage, sync_folder, unless_missing};
 
 /// The size at which a compaction begins the next table, in bytes.
 const TABLE_BYTES: u64 = 64 * 1024 * 1024;
@@ -91,7 +91,7 @@ fn named(space: Space, error: io::Error) -> io::Error {
             error.kind(),
             format!("\"tables/{}\" is unreadable ({error})", space.name()),
         ),
-        false => error,
+        false => failed("I/O", &format!("tables/{}", space.name()))(error),
     }
 }
 
@@ -122,8 +122,12 @@ impl Tree {
         }
         let used = files_of(&self.rows);
         for path in files::of_rows(&self.folder)? {
-            if !before.contains(&path) && used.iter().all(|(used, _)| *used != path) {
-                unless_missing(std::fs::remove_file(path))?;
+            if !before.contains(&path)
+                && used.iter().all(|(used, _)| *used != path)
+                && let Err(error) = unless_missing(std::fs::remove_file(&path))
+            {
+                // No manifest names the file, so the next opening deletes it.
+                tracing::warn!(%error, file = %path.display(), "unlink of a partial table failed");
             }
         }
         Err(error)
@@ -152,7 +156,11 @@ impl Trees {
     ) -> io::Result<()> {
         let tree = self.tree(space);
         tree.change(write).map_err(|error| named(space, error))?;
-        self.delete_replaced(tree)
+        // The change is durable either way, and the disk guard tries again.
+        if let Err(error) = self.delete_replaced(tree) {
+            tracing::warn!(%error, "a replaced manifest cannot be deleted; retrying");
+        }
+        Ok(())
     }
 
     /// Replaced files are deleted with the last version that names them.
@@ -163,7 +171,7 @@ impl Trees {
         let replaced = versions.get_version_for_snapshot(0);
         let forgotten = versions.maintenance(&tree.folder, oldest);
         drop((versions, replaced));
-        forgotten.map_err(to_io)
+        forgotten.map_err(|error| failed("unlink", &tree.folder.to_string_lossy())(to_io(error)))
     }
 
     fn get(&self, space: Space, key: &[u8], at: SeqNo) -> io::Result<Option<Slice>> {
@@ -267,6 +275,10 @@ impl Tables for LsmTables {
         );
         let mut merged = Ok(false);
         for space in Space::ALL {
+            // A merge deletes old manifests too, and that error would look like a failed write.
+            if self.0.delete_replaced(self.0.tree(space)).is_err() {
+                continue;
+            }
             let (before, oldest) = (self.version(space), self.0.oldest_read());
             match self
                 .0
@@ -289,7 +301,8 @@ impl Tables for LsmTables {
     }
 
     fn reclaim(&self, space: Space) -> io::Result<bool> {
-        if !self.0.pinned.lock().is_empty() {
+        let is_pinned = !self.0.pinned.lock().is_empty();
+        if is_pinned || self.0.delete_replaced(self.0.tree(space)).is_err() {
             return Ok(false);
         }
         let rows = &self.0.tree(space).rows;

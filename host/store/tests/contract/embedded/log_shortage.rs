@@ -1,4 +1,4 @@
-//! The log where its files cannot be made or opened.
+//! The log where its files cannot be made, opened or deleted.
 
 use std::io;
 use std::sync::Arc;
@@ -74,4 +74,44 @@ fn a_file_that_cannot_be_opened_is_named() {
     let opened = Directory::new(home.path()).unwrap().open("31.wal");
     let error = opened.err().unwrap().to_string();
     assert!(error.starts_with("\"31.wal\": "), "{error}");
+}
+
+#[test]
+fn a_folded_file_that_cannot_be_deleted_stops_nothing_and_is_deleted_later() {
+    let home = tempfile::tempdir().unwrap();
+    let disk = Arc::new(Crowded {
+        directory: Directory::new(home.path()).unwrap(),
+        is_out_of_inodes: AtomicBool::new(false),
+    });
+    FileLog::new(disk.clone(), 7, 1).create().unwrap();
+    let (log, _) = read(&disk);
+    log.claim(0).unwrap();
+    let append = || {
+        let mut frame = Frame::default();
+        frame.push(&[1]);
+        match log.append(&mut frame) {
+            Appended::Durable(position) => position,
+            other => panic!("{other:?}"),
+        }
+    };
+    let [_, folded, _] = [append(), append(), append()];
+    // Not even root can unlink a directory.
+    let first = home.path().join("0000000000000001.wal");
+    std::fs::remove_file(&first).unwrap();
+    std::fs::create_dir(&first).unwrap();
+    let error = disk.remove("0000000000000001.wal").unwrap_err().to_string();
+    assert!(
+        error.contains("1.wal") && error.contains("unlink"),
+        "{error}"
+    );
+
+    log.cut(folded).unwrap();
+    assert!(!home.path().join("0000000000000002.wal").exists());
+    append();
+    log.checkpoint().unwrap();
+
+    std::fs::remove_dir(&first).unwrap();
+    std::fs::write(&first, b"").unwrap();
+    log.checkpoint().unwrap();
+    assert!(!first.exists());
 }
