@@ -30,6 +30,11 @@ pub enum StoreError {
          oncue repair --accept-loss [store-corrupt]"
     )]
     Corrupt(String),
+    /// A take has passed over many expired messages and must be repeated. The embedded store does
+    /// that itself, so no caller sees this.
+    #[doc(hidden)]
+    #[error("the take is unfinished; repeat it [store-busy]")]
+    Unfinished,
     /// The engine failed.
     #[error("the store cannot read: {0} [store-stopped]")]
     Unavailable(String),

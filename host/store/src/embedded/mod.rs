@@ -91,7 +91,7 @@ use std::sync::atomic::Ordering;
 
 use oncue_core::message::Message;
 use oncue_core::unit_of_work::{Chain, OwnerId};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 pub use self::follower::{Follower, Step};
 pub use self::legacy::copy::OlderCopy;
@@ -301,7 +301,12 @@ impl EmbeddedStore {
         let engine = self.shared.engine.read();
         let engine = engine.as_ref().ok_or_else(closed)?;
         let mut index = self.shared.index.lock();
-        let chosen = index.take(engine, take);
+        let chosen = loop {
+            match index.take(engine, take) {
+                Err(StoreError::Unfinished) => MutexGuard::bump(&mut index),
+                chosen => break chosen,
+            }
+        };
         let number = index.number(&take.queue);
         let uncommitted = match (&chosen, chain) {
             (Ok((_, more)), Some(chain)) => self.take_from_uncommitted(&index, take, chain, *more),

@@ -9,15 +9,21 @@ use super::codec::{IndexRow, Location};
 use super::engine::Engine;
 use super::facts::{Facts, Placement};
 use super::index::{Index, IndexKind};
-use super::layout::{self, QueueNo, Space};
+use super::layout::{self, Key, QueueNo, Space};
 use super::look::{FoundMessage, non_persistent_message};
 use crate::{Select, StoreError, Take};
 
-/// Rows that one call passes over at most (expired, suspect, damaged, of groups in flight): bounds
-/// its time. Those that expired are removed by the claims, so the next calls get further.
+/// Rows that a search for the oldest message passes over at most, which bounds its time.
 pub(super) const PASSED_OVER_MAX: usize = 100_000;
 
-/// Messages of one correlation id that one take looks at.
+/// A take that has met this many rows hides the expired ones that follow from later takes, so a
+/// backlog that awaits the expiry sweep is read only once.
+const HIDE_EXPIRED_AFTER: usize = 256;
+
+/// Expired rows that a take hides before it lets other threads have the index.
+const HIDDEN_TOGETHER: usize = 10_000;
+
+/// Messages of one correlation id that are read and sorted together.
 const CORRELATED_MAX: usize = 10_000;
 
 /// A chosen message: its row, and whether its body is still to be read.
@@ -53,12 +59,23 @@ impl Sieve {
     }
 }
 
+/// Returns the sort key of a message, given its priority and sequence.
+fn delivery_order(take: &Take, &(priority, sequence): &(u8, u64)) -> (u8, u64) {
+    let inverse = if take.fifo {
+        0
+    } else {
+        MAX_PRIORITY - priority
+    };
+    (inverse, sequence)
+}
+
 impl Index {
     /// Chooses and holds messages. Those without a message are to be read without the lock. Also
     /// answers how many more may be taken behind them.
     ///
     /// # Errors
-    /// [`StoreError::UnknownQueue`], or a failed read; nothing is held then.
+    /// [`StoreError::UnknownQueue`], [`StoreError::Unfinished`], or a failed read; nothing is held
+    /// then.
     pub(super) fn take(
         &mut self,
         engine: &Engine,
@@ -68,15 +85,7 @@ impl Index {
             .number(&take.queue)
             .ok_or_else(|| StoreError::UnknownQueue(take.queue.clone()))?;
         let mut own = self.own_firsts(engine, take.owner, number)?;
-        let key = |(priority, sequence): &(u8, u64)| {
-            let inverse = if take.fifo {
-                0
-            } else {
-                MAX_PRIORITY - priority
-            };
-            (inverse, *sequence)
-        };
-        own.sort_unstable_by_key(key);
+        own.sort_unstable_by_key(|place| delivery_order(take, place));
         self.suspects_overdue = self.suspects_overdue.min(self.suspects_in_flight);
         let mut sieve = Sieve {
             now: take.now,
@@ -92,20 +101,7 @@ impl Index {
                 self.choose_found(engine, take, &own, &mut sieve, found)?
             }
             Select::Correlation(wanted) => {
-                let mut sequences = self.correlated(engine, number, wanted)?;
-                sequences.sort_unstable_by_key(key);
-                let mut chosen = Vec::new();
-                for (_, sequence) in sequences {
-                    if chosen.len() >= take.max || sieve.blocked {
-                        break;
-                    }
-                    let found = self.locate(engine, number, sequence)?;
-                    let found = found.filter(|found| {
-                        found.message.header.correlation_id.as_deref() == Some(wanted.as_str())
-                    });
-                    chosen.extend(self.choose_found(engine, take, &own, &mut sieve, found)?);
-                }
-                chosen
+                self.choose_correlated(engine, take, (number, wanted), &own, &mut sieve)?
             }
         };
         let mut done: Vec<Chosen> = Vec::with_capacity(chosen.len());
@@ -141,7 +137,8 @@ impl Index {
             own,
             fifo: take.fifo,
         };
-        for met in 0..PASSED_OVER_MAX.saturating_add(take.max) {
+        let mut hidden = 0;
+        for met in 0..usize::MAX {
             if chosen.len() >= take.max || sieve.blocked {
                 break;
             }
@@ -158,6 +155,18 @@ impl Index {
                     None => continue,
                 },
             };
+            if met >= HIDE_EXPIRED_AFTER && self.hide_expired(number, step.sequence, &row, take) {
+                hidden += 1;
+                if hidden < HIDDEN_TOGETHER {
+                    continue;
+                }
+                // Durable messages may follow, and no uncommitted one must overtake them.
+                sieve.blocked = true;
+                if chosen.is_empty() {
+                    return Err(StoreError::Unfinished);
+                }
+                break;
+            }
             if self.damaged.contains(&step.sequence) {
                 continue;
             }
@@ -177,11 +186,75 @@ impl Index {
         Ok(chosen)
     }
 
+    /// Hides a row from later takes if it has expired, and returns whether it did. The expiry
+    /// sweep finds the message through its own index.
+    #[cold]
+    fn hide_expired(
+        &mut self,
+        number: QueueNo,
+        sequence: u64,
+        row: &IndexRow,
+        take: &Take,
+    ) -> bool {
+        let Some(expired) = row.expires.filter(|time| *time <= take.now) else {
+            return false;
+        };
+        let mut is_hidden = false;
+        for kind in [IndexKind::Ready, IndexKind::Requeued] {
+            self.change_window((number, row.priority, kind), |window| {
+                is_hidden |= window.hide(sequence);
+            });
+        }
+        self.expired_hidden = self.expired_hidden.max(Some(expired));
+        is_hidden
+    }
+
+    /// Returns whether messages that takes have hidden may still await the expiry sweep.
+    #[cold]
+    fn may_hide_expired(&mut self, engine: &Engine) -> bool {
+        let Some(hidden) = self.expired_hidden else {
+            return false;
+        };
+        match self.first_due(engine, None) {
+            Ok(first) => first.is_some_and(|(time, ..)| time <= hidden.0),
+            Err(_) => true,
+        }
+    }
+
+    /// Chooses among the messages with a correlation id. It reads on until it finds one, because
+    /// the first ones may all be expired, delayed or leased.
+    fn choose_correlated(
+        &mut self,
+        engine: &Engine,
+        take: &Take,
+        (number, wanted): (QueueNo, &str),
+        own: &[(u8, u64)],
+        sieve: &mut Sieve,
+    ) -> Result<Vec<(Facts, Chosen)>, StoreError> {
+        let (mut chosen, mut resume) = (Vec::new(), None);
+        loop {
+            let mut sequences = self.correlated(engine, number, wanted, &mut resume)?;
+            sequences.sort_unstable_by_key(|place| delivery_order(take, place));
+            for (_, sequence) in sequences {
+                if chosen.len() >= take.max || sieve.blocked {
+                    return Ok(chosen);
+                }
+                let found = self.locate(engine, number, sequence)?;
+                let found = found
+                    .filter(|found| found.message.header.correlation_id.as_deref() == Some(wanted));
+                chosen.extend(self.choose_found(engine, take, own, sieve, found)?);
+            }
+            if !chosen.is_empty() || resume.is_none() {
+                return Ok(chosen);
+            }
+        }
+    }
+
     /// A queue's indexes are empty, so its count must be.
     fn check_none_ready(&mut self, engine: &Engine, number: QueueNo) {
-        let queue = self.queue(number);
-        let (name, ready) = (&queue.name, queue.counts.counted(0));
-        if ready != 0 {
+        let ready = self.queue(number).counts.counted(0);
+        if ready != 0 && !self.may_hide_expired(engine) {
+            let name = &self.queue(number).name;
             let what = format!("queue \"{name}\" counts {ready} ready, and none can be found");
             engine.note(StoreError::Corrupt(what));
         }
@@ -299,21 +372,26 @@ impl Index {
         )])
     }
 
-    /// Priorities and sequences of messages with a correlation id, whatever their state.
+    /// Returns priorities and sequences of messages with a correlation id, whatever their state:
+    /// one page from `resume` on, which is set to the start of the next page if there is one.
     fn correlated(
         &self,
         engine: &Engine,
         number: QueueNo,
         wanted: &str,
+        resume: &mut Option<Key>,
     ) -> Result<Vec<(u8, u64)>, StoreError> {
         let start = layout::correlation_prefix(number, wanted);
         let end = layout::after_prefix(&start);
         let mut sequences = Vec::new();
-        for row in engine
-            .scan(&self.view, Space::Correlation, &start, &end)
-            .take(CORRELATED_MAX)
-        {
+        let from = resume.take();
+        let first = from.as_ref().unwrap_or(&start);
+        for row in engine.scan(&self.view, Space::Correlation, first, &end) {
             let (key, _) = row?;
+            if sequences.len() == CORRELATED_MAX {
+                *resume = Some(key);
+                break;
+            }
             let inverse = key.get(start.len()).copied().unwrap_or(0);
             if let Some(sequence) = layout::last_number(&key) {
                 sequences.push((MAX_PRIORITY.saturating_sub(inverse), sequence));

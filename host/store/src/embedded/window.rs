@@ -88,6 +88,11 @@ impl<K: Ord + Copy, V> Window<K, V> {
         self.insert_taken(key);
     }
 
+    /// Treats a loaded row as taken until it is deleted. Returns whether the row was loaded.
+    pub(super) fn hide(&mut self, key: K) -> bool {
+        self.loaded.remove(&key).is_some() && self.taken.insert(key)
+    }
+
     /// A taken row is given back. Does nothing when it is not (or no longer) in this index.
     pub(super) fn give_back(&mut self, key: K, value: V, limit: usize) {
         if self.taken.remove(&key) {

@@ -17,6 +17,7 @@ mod crash;
 mod damage;
 mod disk;
 mod dropped_tables;
+mod expired_backlog;
 #[cfg(target_os = "linux")]
 mod failed_syncs;
 #[cfg(target_os = "linux")]
