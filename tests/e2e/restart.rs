@@ -1,5 +1,7 @@
 //! What a restart finds again, and what it must not find.
 
+mod data_dir;
+
 use std::path::PathBuf;
 use std::process::Command;
 

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
@@ -52,6 +52,30 @@ impl Directory {
             handle: File::open(path)?,
         })
     }
+
+    /// Returns the path of a file. Fails if another directory has taken this one's place, because
+    /// the files there belong to another store.
+    fn file(&self, name: &str) -> io::Result<PathBuf> {
+        if is_displaced(&self.handle, &self.path) {
+            let why = "its directory was deleted, moved or replaced";
+            return Err(io::Error::new(io::ErrorKind::NotFound, why));
+        }
+        Ok(self.path.join(name))
+    }
+}
+
+/// Returns whether `path` is known not to lead to the open file any more.
+pub(crate) fn is_displaced(file: &File, path: &Path) -> bool {
+    use io::ErrorKind::{NotADirectory, NotFound, StaleNetworkFileHandle};
+    match (file.metadata(), path.metadata()) {
+        (Ok(open), Ok(named)) => (open.dev(), open.ino()) != (named.dev(), named.ino()),
+        (_, Err(error)) | (Err(error), _) => {
+            matches!(
+                error.kind(),
+                NotFound | NotADirectory | StaleNetworkFileHandle
+            )
+        }
+    }
 }
 
 impl Disk for Directory {
@@ -64,7 +88,7 @@ impl Disk for Directory {
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>> {
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(false);
-        let file = options.open(self.path.join(name));
+        let file = self.file(name).and_then(|path| options.open(path));
         Ok(Box::new(SystemFile {
             file: file.map_err(failed("open", name))?,
             name: name.to_owned(),
@@ -72,7 +96,8 @@ impl Disk for Directory {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.path.join(name)).map_err(failed("unlink", name))
+        let removed = self.file(name).and_then(fs::remove_file);
+        removed.map_err(failed("unlink", name))
     }
 
     fn sync_directory(&self) -> io::Result<()> {

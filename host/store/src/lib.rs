@@ -396,6 +396,8 @@ pub enum StopReason {
     Full,
     /// A sync failed: what is on disk is unknown until a restart has read it back.
     SyncFailed,
+    /// The store's directory was deleted, moved or replaced, so a restart would not find a commit.
+    Missing,
     /// The owner of a shared store has not renewed its lease in time. Commits wait, and nothing new
     /// should begin; it ends by itself.
     Unconfirmed,

@@ -5,15 +5,18 @@ use oncue_manager::Handle;
 use oncue_store::StopReason;
 use oncue_terminal::exit::{Exit, Failure};
 
-/// Fails if a sync has failed, be it the last one, as the store was closed.
+/// Fails if the store has stopped for good, even if that happened only as it was closed.
 pub(super) fn store_result(ended: &Handle) -> Result<(), Failure> {
-    if ended.store_status().stopped != Some(StopReason::SyncFailed) {
-        return Ok(());
-    }
-    let message = format!(
-        "the host has ended after a failed sync of its store; check the disk, then start it again \
-         [{}]",
-        Code::StoreStopped
-    );
+    let why = match ended.store_status().stopped {
+        Some(StopReason::SyncFailed) => {
+            "a disk error had stopped its store; check the disk, then start it again"
+        }
+        Some(StopReason::Missing) => {
+            "its store was deleted, moved or replaced while it ran; put the store back or restore \
+             a backup"
+        }
+        _ => return Ok(()),
+    };
+    let message = format!("the host has ended, and {why} [{}]", Code::StoreStopped);
     Err(Failure::new(Exit::Failed, message))
 }

@@ -1,6 +1,6 @@
 //! The directories of a host.
 
-use std::fs::DirBuilder;
+use std::fs::{DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -10,6 +10,7 @@ use oncue_core::code::Code;
 use oncue_server::Owner;
 use oncue_terminal::exit::{Exit, Failure};
 
+use super::host::IN_FLIGHT_FILE;
 use crate::config::Config;
 
 /// The store's folder in a data directory.
@@ -20,6 +21,12 @@ pub(crate) const COPY: &str = "copy";
 
 /// The folder in which a restore builds a store.
 pub(crate) const RESTORING: &str = "restoring";
+
+/// An empty file that records that the data directory has had a local store.
+const HAD_STORE: &str = "store-created";
+
+/// Entries that a store's folder may have without holding a store.
+const NO_DATA: [&str; 3] = ["lost+found", "lock", "ballast"];
 
 /// Where the store of a data directory is, or will be made.
 ///
@@ -46,6 +53,52 @@ pub(crate) fn store_path(data: &Path) -> Result<PathBuf, Failure> {
         return Err(Failure::coded(Code::InvalidConfiguration, message));
     }
     Ok(store)
+}
+
+/// Checks that a host with these settings would find its local store, or make its first one.
+///
+/// # Errors
+/// As [`store_path`], or the store is gone and `accept-loss` is off.
+pub(crate) fn check_local_store(config: &Config) -> Result<(), Failure> {
+    let data = Path::new(config.text("data-dir"));
+    let store = store_path(data)?;
+    let is_gone = match store.read_dir() {
+        Ok(mut entries) => entries.all(|entry| {
+            entry.is_ok_and(|entry| NO_DATA.iter().any(|name| entry.file_name() == *name))
+        }),
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    };
+    // Earlier versions wrote no marker, but every durable host leaves its in-flight file.
+    let has_existed = [HAD_STORE, IN_FLIGHT_FILE].map(|name| data.join(name).exists());
+    if !is_gone || !has_existed.contains(&true) {
+        return Ok(());
+    }
+    let fact = format!(
+        "data directory \"{}\" has had a store, but \"{}\" is missing or empty",
+        data.display(),
+        store.display()
+    );
+    if config.is_on("accept-loss") {
+        tracing::warn!("{fact}; starting with empty queues, because accept-loss is on");
+        return Ok(());
+    }
+    let message = format!(
+        "{fact}; mount it or move it back, restore a backup, or start once with --accept-loss to \
+         begin with empty queues"
+    );
+    Err(Failure::coded(Code::StoreCorrupt, message))
+}
+
+/// Records that the data directory has a local store, so that a later start notices its loss.
+pub(crate) fn record_store(data: &Path) {
+    let marker = data.join(HAD_STORE);
+    if marker.exists() {
+        return;
+    }
+    // A host must be able to start on a full disk, and the next start tries again.
+    if let Err(error) = File::create(&marker).and_then(|_| File::open(data)?.sync_all()) {
+        tracing::warn!(%error, "\"{}\" cannot be written", marker.display());
+    }
 }
 
 /// Where a host keeps its copy of a shared store.

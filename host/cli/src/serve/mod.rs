@@ -81,7 +81,14 @@ fn run_host(
     let (runtime, signals) = start_runtime()?;
     // Not from within the runtime: opening a host waits for the disk.
     let otlp = Otlp::make(config)?;
+    let is_durable = !config.is_on("volatile");
+    if is_durable {
+        home::check_local_store(config)?;
+    }
     let host = start_host(config, &home, &runtime, otlp.as_ref().map(Otlp::config))?;
+    if is_durable {
+        home::record_store(&home.data);
+    }
     let done = runtime.block_on(async {
         let security = match security::audited(security, &home.data) {
             Ok(security) => security,

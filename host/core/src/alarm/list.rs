@@ -62,8 +62,9 @@ alarms! {
         "see oncue plugin show {name} for the reason, and drop a version that is in order";
     /// The store does not write.
     StoreStopped = "store-stopped",
-        "free disk space or inodes, for a shared store also the database's; after a failed sync \
-         look at the disk and restart the host";
+        "free disk space or inodes, for a shared store also the database's; after a disk error \
+         check the disk and restart the host; if the store is missing, put it back or restore a \
+         backup";
     /// The store has met damage since the host started.
     StoreDamaged = "store-damaged",
         "check the disk and stop the host; restore a backup, or keep what can be read: oncue \

@@ -437,6 +437,7 @@ pub fn store_word(why: Option<oncue_store::StopReason>) -> &'static str {
         None => "ok",
         Some(oncue_store::StopReason::Full) => "full",
         Some(oncue_store::StopReason::SyncFailed) => "sync-failed",
+        Some(oncue_store::StopReason::Missing) => "missing",
         Some(oncue_store::StopReason::Unconfirmed) => "unconfirmed",
         Some(oncue_store::StopReason::Moved) => "moved",
         Some(oncue_store::StopReason::Closed) => "closed",

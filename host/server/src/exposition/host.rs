@@ -19,7 +19,14 @@ use super::{Labels, Membership, MetricsPage, seconds, unsigned};
 const PLUGIN_STATES: [&str; 4] = ["ready", "compiling", "quarantined", "missing"];
 
 /// Why a store does not write.
-const STOP_REASONS: [&str; 5] = ["full", "sync-failed", "closed", "unconfirmed", "moved"];
+const STOP_REASONS: [&str; 6] = [
+    "full",
+    "sync-failed",
+    "missing",
+    "closed",
+    "unconfirmed",
+    "moved",
+];
 
 /// A count of messages: its name, what it tells, where it stands.
 type Shown = (&'static str, &'static str, fn(&MessageCounts) -> u64);

@@ -218,7 +218,7 @@ impl Committer {
         if stop == Some(StopReason::Moved) {
             return self.refuse(units, &CommitError::Moved);
         }
-        if stop == Some(StopReason::SyncFailed) {
+        if matches!(stop, Some(StopReason::SyncFailed | StopReason::Missing)) {
             return self.refuse(units, &shared.failure_refusal());
         }
         if !has_room {

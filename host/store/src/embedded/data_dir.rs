@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 
 use super::archive::{self, Archive};
 use super::options::{EmbeddedOptions, OpenError};
-use crate::disk::{Directory, Disk, is_damage, sync_folder, unless_missing};
+use crate::disk::{Directory, Disk, is_damage, is_displaced, sync_folder, unless_missing};
 use crate::log::{HIGH_WATER_FILE, is_segment};
 use crate::tables::files::Flaw;
 use crate::{StoreError, lock_file};
@@ -158,6 +158,20 @@ impl DataDir {
     /// Whether it was deleted under this process, lock and all.
     pub(super) fn was_deleted(&self) -> bool {
         self.is_real && matches!(self.path.join(LOCK_FILE).try_exists(), Ok(false))
+    }
+
+    /// Returns whether a store with a log of its own has lost its directory, its tables or all of
+    /// its log files while this process has it open.
+    pub(super) fn is_missing(&self) -> bool {
+        let lock = self.lock.lock();
+        let Some(lock) = lock.as_ref() else {
+            return false;
+        };
+        is_displaced(lock, &self.path.join(LOCK_FILE))
+            || self.disk.list().is_ok_and(|names| {
+                !names.iter().any(|name| name == TABLES_FOLDER)
+                    || !names.iter().any(|name| is_segment(name))
+            })
     }
 
     /// Another process may have the directory.

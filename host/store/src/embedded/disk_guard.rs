@@ -1,4 +1,5 @@
-//! The disk guard: watches free space, checkpoints the log, and has the store tidied.
+//! The disk guard: watches the directory and its free space, checkpoints the log, and has the store
+//! tidied.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +47,9 @@ impl DiskGuard {
         let Some(engine) = &*shared.engine.read() else {
             return;
         };
+        if shared.stop_if_missing() {
+            return;
+        }
         shared.watch_lease(engine);
         shared.look_at_disk();
         self.checkpoint(engine);

@@ -125,7 +125,7 @@ impl StoreState {
         }
         match why {
             StopReason::Full => self.dir.drop_ballast(),
-            StopReason::SyncFailed | StopReason::Moved => self.upkeep.end(),
+            StopReason::SyncFailed | StopReason::Missing | StopReason::Moved => self.upkeep.end(),
             StopReason::Unconfirmed => tracing::warn!("the lease is overdue: nothing new is begun"),
             StopReason::Closed => {}
         }
@@ -181,12 +181,31 @@ impl StoreState {
     pub(super) fn stop_for_good(&self, error: &dyn std::fmt::Display) {
         if let Some(log) = &self.shared_log {
             self.resign(log, error);
-        } else if self.stop_reason() != Some(StopReason::SyncFailed) {
+        } else if !self.stop_if_missing() && self.stop_reason() != Some(StopReason::SyncFailed) {
             tracing::error!(%error, "a disk error stops all writes; check the disk and restart");
             self.failure
                 .get_or_init(|| format!("{error}; check the disk and restart the host"));
             self.stop(StopReason::SyncFailed);
         }
+    }
+
+    /// Stops all writes if the store's directory is gone or replaced, and returns whether it is.
+    /// A copy of a shared store is exempt, because the database has its commits.
+    pub(super) fn stop_if_missing(&self) -> bool {
+        if self.stop_reason() == Some(StopReason::Missing) {
+            return true;
+        }
+        if self.shared_log.is_some() || !self.dir.is_missing() {
+            return false;
+        }
+        self.failure.get_or_init(|| {
+            let why = "the store's directory or its files were deleted, moved or replaced; put \
+                       them back or restore a backup, then restart the host";
+            tracing::error!(store = %self.dir.path().display(), "all writes stop: {why}");
+            why.to_owned()
+        });
+        self.stop(StopReason::Missing);
+        true
     }
 
     /// Looks at the room on the disk, and stops or resumes puts by it.
@@ -254,8 +273,8 @@ fn severity(reason: StopReason) -> u8 {
         StopReason::Full => 0,
         StopReason::Unconfirmed => 1,
         StopReason::Moved => 2,
-        // A failed sync outlasts the closing: the host's exit code tells of it.
-        StopReason::SyncFailed | StopReason::Closed => 3,
+        // A failure outlasts the closing, so that the host's exit code can report it.
+        StopReason::SyncFailed | StopReason::Missing | StopReason::Closed => 3,
     }
 }
 

@@ -358,7 +358,8 @@ impl Store for EmbeddedStore {
             return;
         };
         let engine = self.shared.engine.write().take();
-        let is_sound = self.shared.stop_reason() != Some(StopReason::SyncFailed);
+        let is_sound = !self.shared.stop_if_missing()
+            && self.shared.stop_reason() != Some(StopReason::SyncFailed);
         if let (Some(log), Some(engine)) = (&self.shared.shared_log, &engine) {
             self.hand_over(log, engine, progress);
         } else if let Some(engine) = engine.as_ref().filter(|_| is_sound) {

@@ -211,6 +211,10 @@ impl StoreState {
         failure: &str,
         work: impl FnOnce() -> Result<T, WriteFault>,
     ) -> Option<T> {
+        // The tables open files by path, which may lead into another store by now.
+        if self.stop_if_missing() {
+            return None;
+        }
         // A thread that ended with a panic would leave the committer waiting for ever.
         let panicked = |_| Err(WriteFault::Sync(io::Error::other("a panic")));
         match catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(panicked) {

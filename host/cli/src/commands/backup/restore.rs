@@ -17,7 +17,7 @@ use super::{
 use crate::args::Cli;
 use crate::args::backup::RestoreArgs;
 use crate::config::Config;
-use crate::serve::home::{RESTORING, STORE, check_user, make_data, refuse_copy};
+use crate::serve::home::{RESTORING, STORE, check_user, make_data, record_store, refuse_copy};
 
 /// The new store within the staging folder, under a name that no host opens.
 const PARTIAL: &str = "partial";
@@ -54,6 +54,7 @@ pub(in crate::commands) fn run(
         let _ = fs::remove_dir_all(&staging);
     })?;
     rename_durably(&built, &data.join(STORE)).map_err(|error| unwritable(data, error))?;
+    record_store(data);
     // Beside a store it means nothing.
     let _ = fs::remove_dir(&staging);
     Whole::of(&reader).report(context, &format!("restored to \"{}\"", data.display()))?;

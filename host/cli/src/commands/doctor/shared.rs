@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
 
 use oncue_core::alarm::Alarm;
 use oncue_manager::contract::hosts::HostsView;
@@ -17,7 +16,7 @@ pub(super) fn start(config: &Config) -> Option<Line> {
     let failure = match config.optional("store") {
         Some(_) => serve::shared::check(config).err(),
         None if config.is_on("volatile") => None,
-        None => serve::home::store_path(Path::new(config.text("data-dir"))).err(),
+        None => serve::home::check_local_store(config).err(),
     }?;
     let cure = "No host starts with these settings until that is put right.";
     Some(Line::fail("store", failure.message, cure))

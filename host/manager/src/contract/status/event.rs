@@ -92,7 +92,7 @@ pub enum HostEvent {
     },
     /// The store stopped writing, or writes again.
     Store {
-        /// `ok`, `full`, `sync-failed`, `closed`, `unconfirmed`, `moved`.
+        /// `ok`, `full`, `sync-failed`, `missing`, `closed`, `unconfirmed`, `moved`.
         state: &'static str,
         time: Timestamp,
     },

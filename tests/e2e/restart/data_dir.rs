@@ -1,0 +1,74 @@
+//! A store that is deleted, moved or replaced, under a running host and between its runs.
+
+use std::fs;
+
+use crate::backup::expect;
+use crate::host::{Dirs, Host};
+use crate::wait::until;
+
+fn start_with_a_message(home: &Dirs) -> Host {
+    let host = home.start();
+    host.define_plain("q");
+    host.put("q", b"first");
+    host
+}
+
+fn expect_stopped(host: &Host) {
+    until("the host to notice", || host.get("/readyz").status == 503);
+    let refused = host.post("/v1/queues/q/messages", b"lost").expect(503);
+    assert_eq!(refused.json()["code"], "store-stopped");
+    assert_eq!(host.get("/v1/status").json()["store"], "missing");
+}
+
+#[test]
+fn a_deleted_store_stops_its_host_and_only_accept_loss_starts_an_empty_one() {
+    let home = Dirs::new();
+    let host = start_with_a_message(&home);
+    let store = home.data().join("store");
+    fs::remove_dir_all(&store).unwrap();
+    expect_stopped(&host);
+    until("an alarm", || host.get("/v1/alarms").json()["active"] != 0);
+    assert_eq!(host.stop(), 1);
+
+    let expect_refused = || {
+        let log = home.try_start(&[], &[]).err().unwrap();
+        assert!(log.contains("[store-corrupt]"), "{log}");
+    };
+    expect_refused();
+    // A mount point without its volume.
+    fs::create_dir_all(store.join("lost+found")).unwrap();
+    expect_refused();
+    assert_eq!(home.start_with(&["--volatile"], &[]).stop(), 0);
+    assert_eq!(home.start_with(&["--accept-loss"], &[]).stop(), 0);
+    home.start().get("/v1/queues/q").expect(404);
+}
+
+#[test]
+fn a_replaced_store_stops_its_host_and_both_stores_stay_intact() {
+    let (home, other) = (Dirs::new(), Dirs::new());
+    assert_eq!(start_with_a_message(&other).stop(), 0);
+    let host = start_with_a_message(&home);
+    let [own, foreign] = [&home, &other].map(|it| it.data().join("store"));
+    let aside = home.path().join("aside");
+    fs::rename(&own, &aside).unwrap();
+    fs::rename(&foreign, &own).unwrap();
+    expect_stopped(&host);
+    assert_eq!(host.stop(), 1);
+    fs::rename(&aside, &foreign).unwrap();
+    for dirs in [&home, &other] {
+        expect(dirs, "verify --data-dir data", 0, "is sound: 1 message");
+    }
+}
+
+#[test]
+fn a_data_directory_that_never_had_a_store_starts() {
+    let home = Dirs::new();
+    assert_eq!(home.start_with(&["--volatile"], &[]).stop(), 0);
+    expect(
+        &home,
+        "token create ops --role admin --data-dir data",
+        0,
+        "",
+    );
+    assert_eq!(home.start().stop(), 0);
+}
