@@ -72,3 +72,22 @@ fn a_data_directory_that_never_had_a_store_starts() {
     );
     assert_eq!(home.start().stop(), 0);
 }
+
+#[test]
+fn a_restore_is_refused_while_a_host_runs_on_the_store_that_was_moved_aside() {
+    let home = Dirs::new();
+    start_with_a_message(&home).kill();
+    let host = home.start();
+    expect(&home, &format!("backup b --url {}", host.url), 0, "");
+    fs::rename(home.data().join("store"), home.path().join("aside")).unwrap();
+    expect(&home, "restore b --data-dir data", 4, "[store-in-use]");
+    assert!(!home.data().join("store").exists());
+    expect(
+        &home,
+        "token create ops --role admin --data-dir data",
+        0,
+        "",
+    );
+    host.kill();
+    expect(&home, "restore b --data-dir data", 0, "1 message");
+}

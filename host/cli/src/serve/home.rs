@@ -4,6 +4,7 @@ use std::fs::{DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use anyhow::Context as _;
 use oncue_core::code::Code;
@@ -11,6 +12,7 @@ use oncue_server::Owner;
 use oncue_terminal::exit::{Exit, Failure};
 
 use super::host::IN_FLIGHT_FILE;
+use super::host_lock::HostLock;
 use crate::config::Config;
 
 /// The store's folder in a data directory.
@@ -136,30 +138,50 @@ pub(crate) struct Home {
     pub(super) plugins: PathBuf,
     /// An author's builds go there, and each is to serve at once.
     pub(crate) is_dev: bool,
+    lock: OnceLock<HostLock>,
 }
 
 impl Home {
-    /// Makes its directories.
+    /// Makes its directories. If there is a store, call [`Self::lock`] once it is open.
     ///
     /// # Errors
-    /// One of them cannot be made, or the data directory is another user's.
+    /// One of them cannot be made, the data directory is another user's, or a restore has it.
     pub(crate) fn make(config: &Config) -> Result<Self, Failure> {
-        let home = Self {
-            data: PathBuf::from(config.text("data-dir")),
-            plugins: PathBuf::from(config.text("plugins-dir")),
-            is_dev: false,
-        };
-        check_user(&home.data)?;
-        let plugins = DirBuilder::new().recursive(true).create(&home.plugins);
+        let data = PathBuf::from(config.text("data-dir"));
+        let plugins = PathBuf::from(config.text("plugins-dir"));
+        check_user(&data)?;
+        let made_plugins = DirBuilder::new().recursive(true).create(&plugins);
         for (what, path, made) in [
-            ("data", &home.data, make_data(&home.data)),
-            ("plugins", &home.plugins, plugins),
+            ("data", &data, make_data(&data)),
+            ("plugins", &plugins, made_plugins),
         ] {
             made.with_context(|| {
                 format!("{what} directory \"{}\" cannot be made", path.display())
             })?;
         }
+        let home = Self {
+            data,
+            plugins,
+            is_dev: false,
+            lock: OnceLock::new(),
+        };
+        // A directory whose store is refused must stay untouched, and a restore refuses it anyway.
+        if !home.data.join(STORE).exists() {
+            home.lock()?;
+        }
         Ok(home)
+    }
+
+    /// Keeps restores out of the data directory, even if its store is moved away later.
+    ///
+    /// # Errors
+    /// A restore has it.
+    pub(super) fn lock(&self) -> Result<(), Failure> {
+        if self.lock.get().is_none() {
+            let lock = HostLock::for_host(&self.data)?;
+            self.lock.get_or_init(|| lock);
+        }
+        Ok(())
     }
 }
 

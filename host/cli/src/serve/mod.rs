@@ -12,6 +12,7 @@ mod exit;
 mod for_workers;
 pub(crate) mod home;
 mod host;
+pub(crate) mod host_lock;
 mod listener;
 pub(crate) mod log;
 pub(crate) mod machine;
@@ -90,7 +91,8 @@ fn run_host(
         home::record_store(&home.data);
     }
     let done = runtime.block_on(async {
-        let security = match security::audited(security, &home.data) {
+        let locked = home.lock();
+        let security = match locked.and_then(|()| security::audited(security, &home.data)) {
             Ok(security) => security,
             Err(failure) => {
                 end_host(host, Duration::ZERO).await;

@@ -18,6 +18,7 @@ use crate::args::Cli;
 use crate::args::backup::RestoreArgs;
 use crate::config::Config;
 use crate::serve::home::{RESTORING, STORE, check_user, make_data, record_store, refuse_copy};
+use crate::serve::host_lock::HostLock;
 
 /// The new store within the staging folder, under a name that no host opens.
 const PARTIAL: &str = "partial";
@@ -46,7 +47,7 @@ pub(in crate::commands) fn run(
         data,
         "to leave that store, stop the host and remove the copy; or name --store",
     )?;
-    let _lock = claim(data)?;
+    let _locks = claim(data)?;
     let staging = data.join(RESTORING);
     let built = staging.join(PARTIAL);
     build(context, &built, file, &mut reader).inspect_err(|_| {
@@ -108,9 +109,10 @@ pub(super) fn lock(data: &Path) -> Result<File, Failure> {
     Ok(folder)
 }
 
-/// Locks a data directory that has no store, and empties its staging folder.
-fn claim(data: &Path) -> Result<File, Failure> {
+/// Locks a data directory that has no host and no store, and empties its staging folder.
+fn claim(data: &Path) -> Result<(File, HostLock), Failure> {
     let folder = lock(data)?;
+    let hosts = HostLock::for_restore(data)?;
     let disk = |error: io::Error| unwritable(data, error);
     let store = data.join(STORE);
     // Only an empty folder can be removed so.
@@ -127,5 +129,5 @@ fn claim(data: &Path) -> Result<File, Failure> {
         .and_then(|()| folder.sync_all())
         .and_then(|()| fs::remove_dir_all(staging.join(PARTIAL)))
         .map_err(disk)?;
-    Ok(folder)
+    Ok((folder, hosts))
 }
