@@ -28,5 +28,6 @@ pub mod worker;
 pub use api::Handle;
 pub use contract::clock::{Clock, ManualClock, SystemClock};
 pub use contract::error::ApiError;
+pub use oncue_store::panics;
 pub use queue_manager::{ManagerConfig, QueueManager};
 pub use scheduler::main_loop::Manager;

@@ -20,6 +20,7 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use oncue_core::trigger::TaskId;
+use oncue_manager::panics::run_jobs;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::runtime::{Handle, Runtime};
 
@@ -314,9 +315,8 @@ impl Workers {
             let (pool, handle) = (Arc::clone(&workers.pool), timers.handle().clone());
             let high_only = number == 0 && count > 1;
             let thread = std::thread::Builder::new().name(format!("oncue-worker-{number}"));
-            workers
-                .threads
-                .push(thread.spawn(move || work(&pool, &handle, number, high_only))?);
+            let body = move || run_jobs(|| work(&pool, &handle, number, high_only));
+            workers.threads.push(thread.spawn(body)?);
         }
         workers.timers = Some(timers);
         Ok(workers)
@@ -386,7 +386,7 @@ impl Drop for Workers {
         self.pool.both.notify_all();
         self.pool.high.notify_all();
         for thread in self.threads.drain(..) {
-            // A worker contains the panics of its tasks; there is nobody left to tell of its own.
+            // A worker contains the panics of its tasks, and its own has ended the process.
             let _ = thread.join();
         }
         let waiting: Vec<_> = self

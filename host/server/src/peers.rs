@@ -12,6 +12,7 @@ use oncue_core::definition::ChannelAttributes;
 use oncue_core::names::ManagerName;
 use oncue_manager::contract::channel::{ChannelLink, ChannelTask, MAX_ANSWER_BYTES};
 use oncue_manager::contract::link::{LinkError, Reply};
+use oncue_manager::panics::essential;
 use parking_lot::Mutex;
 use tokio::runtime;
 use tokio_rustls::rustls::RootCertStore;
@@ -181,7 +182,7 @@ impl ChannelLink for Peers {
     }
 
     fn spawn(&self, task: ChannelTask) {
-        self.runtime.spawn(task);
+        self.runtime.spawn(essential(task));
     }
 }
 

@@ -31,6 +31,8 @@ pub(crate) const SALVAGE_ABORT: &str = "salvage.step.abort";
 pub(crate) const SYNC_FAIL: &str = "commit.sync.fail";
 /// Ends the process while a task holds messages: at the end of a take that found some.
 pub(crate) const TAKE_ABORT: &str = "take.after-hold.abort";
+/// The disk guard's thread panics.
+pub(crate) const GUARD_PANIC: &str = "guard.step.panic";
 
 /// True when the point is armed and its count has come.
 #[cfg(feature = "fail-points")]

@@ -26,6 +26,7 @@ pub mod histogram;
 pub mod lock_file;
 pub mod log;
 pub mod memory;
+pub mod panics;
 pub mod random;
 pub mod tables;
 pub mod wrapper;

@@ -78,7 +78,7 @@ pub(super) fn scheme(config: &Config) -> &'static str {
 }
 
 /// The ready line: scripts wait for it, and learn the port from it.
-pub(super) fn announce(config: &Config, address: SocketAddr, home: &Home) -> Result<(), Failure> {
+pub(super) fn announce(config: &Config, address: SocketAddr, home: &Home) {
     let shown = |path: &Path| path.display().to_string();
     let (data, plugins) = (shown(&home.data), shown(&home.plugins));
     tracing::info!(%address, data, plugins, "ready");
@@ -89,10 +89,11 @@ pub(super) fn announce(config: &Config, address: SocketAddr, home: &Home) -> Res
     }
     let mut out = io::stdout().lock();
     let written = writeln!(out, "{line}").and_then(|()| out.flush());
-    match written {
-        // Whoever started the host may not want to read.
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        written => Ok(written.context("print the ready line")?),
+    // Whoever started the host may not want to read, and a full disk needs a host to drain it.
+    if let Err(error) = written
+        && error.kind() != io::ErrorKind::BrokenPipe
+    {
+        tracing::warn!(%error, "the ready line cannot be printed");
     }
 }
 

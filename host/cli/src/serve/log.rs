@@ -30,13 +30,14 @@ pub(crate) struct Log {
     written: Mutex<String>,
 }
 
-/// Escapes what the formatters let stand of users' text. Each write is one whole entry.
+/// Escapes what the formatters let stand of users' text. Each write is one whole entry. An entry
+/// that cannot be written is dropped, because the formatter panics if it cannot report the error.
 struct Escaping(io::Stderr);
 
 impl Write for Escaping {
     fn write(&mut self, entry: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(entry);
-        self.0.write_all(escape_json(&text).as_bytes())?;
+        let _ = self.0.write_all(escape_json(&text).as_bytes());
         Ok(entry.len())
     }
 
@@ -45,14 +46,17 @@ impl Write for Escaping {
     }
 }
 
-/// Starts the log of this process; first of all it says which variables are misspelt.
+/// Starts the log of this process and installs its panic hook. The first entries name misspelt
+/// variables.
 ///
 /// # Errors
 /// Usage, when the filter cannot be read.
 pub(crate) fn start(config: &Config) -> Result<Log, Failure> {
+    super::panic_hook::install(is_json(config));
     let written = config.text("log");
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter(written)?)
+        .log_internal_errors(false)
         .with_writer(|| Escaping(io::stderr()));
     let (started, replace) = if is_json(config) {
         let builder = builder.json().with_filter_reloading();

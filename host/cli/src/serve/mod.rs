@@ -18,6 +18,7 @@ pub(crate) mod log;
 pub(crate) mod machine;
 mod notify;
 mod otlp;
+mod panic_hook;
 pub(crate) mod peers;
 mod security;
 pub(crate) mod shared;
@@ -139,7 +140,7 @@ async fn serve(
         // A dropped sender means the end too.
         let _ = stopping.await;
     }));
-    announce(config, address, home)?;
+    announce(config, address, home);
     notify::ready(address);
     let handle = host.handle();
     let alive = tokio::spawn(notify::alive(move || Some(handle.clone())));

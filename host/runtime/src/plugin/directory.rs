@@ -15,6 +15,7 @@ use oncue_core::definition::Origin;
 use oncue_core::names::PluginName;
 use oncue_manager::contract::command::Answer;
 use oncue_manager::contract::plugin::{Loading, PluginCommand};
+use oncue_manager::panics::contain;
 use oncue_manager::{ApiError, Handle};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{mpsc, watch};
@@ -278,13 +279,26 @@ fn compile(
     loop {
         let next = work.lock().recv();
         let Ok((trial, source)) = next else { return };
-        let result = loader.check(&trial, &source, components);
+        let result = NotPassed::on_panic(&trial.file, || loader.check(&trial, &source, components));
         if done
             .blocking_send(Event::Done(Box::new(trial), result))
             .is_err()
         {
             return;
         }
+    }
+}
+
+impl NotPassed {
+    /// Runs a check, and reports its panic as a failure: no plugin file may end the host.
+    pub(super) fn on_panic<T>(
+        file: &str,
+        check: impl FnOnce() -> Result<T, Self>,
+    ) -> Result<T, Self> {
+        contain(check).unwrap_or_else(|_| {
+            let why = format!("\"{file}\": the host panicked while loading it; report this");
+            Err(Self::Host(why))
+        })
     }
 }
 

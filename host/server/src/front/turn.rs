@@ -9,6 +9,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use oncue_core::code::Code;
 use oncue_manager::api::{Handle, Repeatable};
+use oncue_manager::panics::essential;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -89,7 +90,7 @@ impl Front {
         };
         // A first token may have come with the store.
         options.security.look_at_tokens(false);
-        let upkeep = tokio::spawn(options.security.clone().keep(handle.clone()));
+        let upkeep = tokio::spawn(essential(options.security.clone().keep(handle.clone())));
         let app = App::new(handle, options);
         tokio::spawn(crate::console::sample(app.clone()));
         let turn = Arc::new(Turn {

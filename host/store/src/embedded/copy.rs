@@ -19,6 +19,7 @@ use super::{opening, recovery};
 use crate::cluster::{Base, SharedLog, State};
 use crate::disk::{is_shortage, unless_missing};
 use crate::log::Log as _;
+use crate::panics::contain;
 use crate::tables::{LsmTables, Tables};
 
 /// A merge of tables on a thread of its own.
@@ -264,19 +265,22 @@ impl Merging {
             return merge();
         }
         let thread = std::thread::Builder::new().name("oncue-compactor".to_owned());
-        self.0 = Some((tables, thread.spawn(merge)?));
+        let contained = || contain(merge).unwrap_or_else(|_| Err(merge_panicked()));
+        self.0 = Some((tables, thread.spawn(contained)?));
         Ok(())
     }
 
     /// Reports how a merge has ended, and `waits` for that if asked to.
     pub(super) fn is_running(&mut self, waits: bool) -> io::Result<bool> {
         if let Some((_, merge)) = self.0.take_if(|(_, merge)| waits || merge.is_finished()) {
-            merge
-                .join()
-                .map_err(|_| io::Error::other("a merge of tables has panicked"))??;
+            merge.join().map_err(|_| merge_panicked())??;
         }
         Ok(self.0.is_some())
     }
+}
+
+fn merge_panicked() -> io::Error {
+    io::Error::other("a merge of tables has panicked")
 }
 
 impl Drop for Merging {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::engine::Engine;
 use super::reclaim::{GAIN_MIN, Load, Reclaim};
 use super::shared::StoreState;
-use crate::StopReason;
 use crate::disk::is_shortage;
+use crate::{StopReason, fail_point};
 
 /// A store is quiet that has written less than [`GAIN_MIN`] in this time.
 const QUIET_TIME: Duration = Duration::from_secs(10);
@@ -38,6 +38,7 @@ impl DiskGuard {
     /// Steps once an interval, until the store closes.
     pub(super) fn run(mut self) {
         while self.shared.rest() {
+            assert!(!fail_point::hit(fail_point::GUARD_PANIC), "a fail point");
             self.step();
         }
     }

@@ -2,7 +2,6 @@
 //! when that one lags, so memory and files stay within their bounds.
 
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use parking_lot::{Condvar, Mutex};
 
@@ -12,6 +11,7 @@ use super::layout::Space;
 use super::shared::StoreState;
 use crate::StopReason;
 use crate::disk::is_damage;
+use crate::panics::contain;
 
 /// With less free than so many reserves, each fold is followed by a search for tables to drop.
 const RESERVES_WHEN_SHORT: u64 = 4;
@@ -215,9 +215,9 @@ impl StoreState {
         if self.stop_if_missing() {
             return None;
         }
-        // A thread that ended with a panic would leave the committer waiting for ever.
+        // Damaged tables can cause a panic, and a host that exited would meet them again.
         let panicked = |_| Err(WriteFault::Sync(io::Error::other("a panic")));
-        match catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(panicked) {
+        match contain(work).unwrap_or_else(panicked) {
             Ok(done) => return Some(done),
             Err(WriteFault::Write(_)) if self.stop_reason().is_some() => {}
             Err(WriteFault::Write(error)) => {

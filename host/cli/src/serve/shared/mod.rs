@@ -178,7 +178,7 @@ impl<'a> SharedHost<'a> {
         let server = tokio::spawn(Arc::clone(&self.front).serve(listener, async {
             let _ = stopping.await;
         }));
-        announce(self.config, address, self.home)?;
+        announce(self.config, address, self.home);
         notify::ready(address);
         let front = Arc::clone(&self.front);
         tokio::spawn(notify::alive(move || front.handle()));

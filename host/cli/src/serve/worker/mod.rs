@@ -16,6 +16,7 @@ use oncue_core::names::WorkerName;
 use oncue_manager::SystemClock;
 use oncue_manager::contract::random::Random;
 use oncue_manager::contract::worker::Offer;
+use oncue_manager::panics::essential;
 use oncue_manager::tasks::TaskHost as _;
 use oncue_manager::worker::{Standing, Worker};
 use oncue_runtime::plugin::{CompileCommand, Compiler, ReceivedPlugins};
@@ -60,10 +61,8 @@ fn run_worker(config: &Config, args: &WorkerArgs, reload: &impl Fn()) -> Result<
     let (runtime, signals) = start_runtime()?;
     let parts = Parts::make(config, args)?;
     if let (None, Some(file)) = (&args.token, config.optional("token-file")) {
-        runtime.spawn(settings::follow_token(
-            Arc::clone(&parts.owner),
-            file.to_owned(),
-        ));
+        let following = settings::follow_token(Arc::clone(&parts.owner), file.to_owned());
+        runtime.spawn(essential(following));
     }
     runtime.spawn(log_joins(parts.worker.clone()));
     runtime.spawn(log_drains(parts.worker.clone(), parts.name.clone()));

@@ -34,7 +34,7 @@ pub(super) fn run(shared: &SharedPlugins, loader: &Loader) {
             if is_cancelled() || tried.contains_key(&signed) {
                 continue;
             }
-            let again = match compile(shared, loader, file, &signed) {
+            let again = match NotPassed::on_panic(file, || compile(shared, loader, file, &signed)) {
                 Err(NotPassed::Host(_)) if is_cancelled() => continue,
                 Err(NotPassed::Host(why)) => {
                     info!("not compiled ahead: {why}");

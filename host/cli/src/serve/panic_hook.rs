@@ -1,0 +1,62 @@
+//! Ends a host or worker when an essential thread or task panics, so that its supervisor restarts
+//! it. Nothing acknowledged is lost by that, whereas a process without that thread looks alive.
+
+use std::io::{self, Write as _};
+use std::panic::{self, PanicHookInfo};
+use std::thread;
+
+use oncue_core::code::Code;
+use oncue_core::printable::escape_json;
+use oncue_manager::panics;
+use oncue_terminal::exit::Exit;
+use serde_json::json;
+
+use super::log::json_line;
+
+/// Installs the hook. With `is_json` it writes in the form of the JSON log.
+pub(super) fn install(is_json: bool) {
+    let report_as_text = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        match is_json {
+            true => write_error(true, &describe(info)),
+            false => report_as_text(info),
+        }
+        if panics::is_fatal() {
+            exit(is_json);
+        }
+    }));
+}
+
+fn thread_name() -> String {
+    thread::current().name().unwrap_or("unnamed").to_owned()
+}
+
+fn describe(info: &PanicHookInfo<'_>) -> String {
+    format!("thread \"{}\" {info}", thread_name())
+}
+
+/// Bypasses the log, which may be filtered or may be what has panicked.
+fn write_error(is_json: bool, message: &str) {
+    let line = match is_json {
+        true => json_line("ERROR", &json!({ "message": message })),
+        false => format!("oncue: {}", escape_json(message)),
+    };
+    // If this fails too, the exit code still reports the failure.
+    let _ = writeln!(io::stderr(), "{line}");
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "an orderly shutdown would wait for the thread that has panicked"
+)]
+fn exit(is_json: bool) -> ! {
+    let message = format!(
+        "exiting, because essential work on thread \"{}\" has panicked; start the process again, \
+         and report this [{}]",
+        thread_name(),
+        Code::Internal
+    );
+    write_error(is_json, &message);
+    // Not an abort, which would count against the plugins that happen to be running.
+    std::process::exit(Exit::Failed as i32)
+}

@@ -1,0 +1,104 @@
+//! Which panics a process may survive.
+//!
+//! A panic on one of the program's own threads is fatal, because the work of a dead thread would
+//! silently stay undone. A panic on a thread pool ends only one request or task. The functions here
+//! mark the exceptions to both rules. They do not end the process: the program's panic hook does,
+//! after asking [`is_fatal`].
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
+use std::thread;
+
+/// The threads of Tokio runtimes, which catch the panic of a task and go on.
+const POOLS: [&str; 2] = ["oncue-io", "oncue-timers"];
+
+thread_local! {
+    /// Whether a panic is fatal right now, if that does not follow from the thread's name.
+    static IS_FATAL: Cell<Option<bool>> = const { Cell::new(None) };
+}
+
+/// Restores the rule that applied before, also while unwinding.
+struct Scope(Option<bool>);
+
+impl Scope {
+    fn enter(is_fatal: bool) -> Self {
+        Self(IS_FATAL.replace(Some(is_fatal)))
+    }
+}
+
+impl Drop for Scope {
+    fn drop(&mut self) {
+        IS_FATAL.set(self.0);
+    }
+}
+
+/// Returns whether a panic at this point of this thread must end the process.
+#[must_use]
+pub fn is_fatal() -> bool {
+    IS_FATAL.get().unwrap_or_else(|| {
+        let is_own = |name: &str| name.starts_with("oncue-") && !POOLS.contains(&name);
+        let thread = thread::current();
+        thread.name().is_some_and(|it| it == "main" || is_own(it))
+    })
+}
+
+/// Runs work whose panic the caller handles.
+///
+/// # Errors
+/// The work has panicked.
+pub fn contain<T>(work: impl FnOnce() -> T) -> thread::Result<T> {
+    let _scope = Scope::enter(false);
+    catch_unwind(AssertUnwindSafe(work))
+}
+
+/// Runs the loop of a thread that catches the panics of its jobs itself.
+///
+/// # Panics
+/// If a panic escapes from the loop. This second panic is fatal.
+pub fn run_jobs(jobs: impl FnOnce()) {
+    assert!(contain(jobs).is_ok(), "a panic has ended the thread's loop");
+}
+
+/// Makes a panic fatal in a background task that the process cannot do without.
+pub async fn essential<T>(task: impl Future<Output = T>) -> T {
+    let mut task = pin!(task);
+    poll_fn(|context| {
+        let _scope = Scope::enter(true);
+        task.as_mut().poll(context)
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::{Context, Poll, Waker};
+
+    use super::*;
+
+    fn on_thread<T: Send + 'static>(name: &str, work: fn() -> T) -> T {
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(work);
+        thread.expect("a thread").join().expect("no panic")
+    }
+
+    #[test]
+    fn a_panic_is_fatal_on_own_threads_unless_it_is_contained() {
+        let found = on_thread("oncue-any", || {
+            let contained = contain(is_fatal).expect("no panic");
+            assert!(contain::<()>(|| panic!("caught")).is_err());
+            (contained, is_fatal())
+        });
+        assert_eq!(found, (false, true));
+    }
+
+    #[test]
+    fn a_panic_on_a_pool_is_fatal_only_in_an_essential_task() {
+        let found = on_thread("oncue-io", || {
+            let task = pin!(essential(async { is_fatal() }));
+            let polled = task.poll(&mut Context::from_waker(Waker::noop()));
+            (polled, is_fatal())
+        });
+        assert_eq!(found, (Poll::Ready(true), false));
+    }
+}
