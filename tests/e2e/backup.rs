@@ -94,3 +94,48 @@ fn a_stopped_host_is_backed_up_and_no_kill_or_cut_leaves_a_part_of_it_to_be_serv
     expect(&other, "restore b --data-dir data", 0, "restored");
     assert_eq!(other.start().depth("q"), 6);
 }
+
+/// Replaces text in every frame of a backup, and corrects lengths and checksums.
+fn rewritten(file: &[u8], from: &str, to: &str) -> Vec<u8> {
+    let start = file.iter().position(|byte| *byte == b'\n').unwrap() + 1;
+    let (mut out, mut rest) = (file[..start].to_vec(), &file[start..]);
+    // The checksum runs through all frames.
+    let mut frames = Vec::new();
+    while let Some((head, tail)) = rest.split_first_chunk::<8>() {
+        let length = |at: usize| u32::from_be_bytes(head[at..at + 4].try_into().unwrap()) as usize;
+        let (record, tail) = tail.split_at(length(0));
+        let (data, tail) = tail.split_at(length(4));
+        rest = &tail[4..];
+        let parts = [record, data].map(|part| str::from_utf8(part).unwrap().replace(from, to));
+        let lengths = parts.iter().flat_map(|it| (it.len() as u32).to_be_bytes());
+        let frame: Vec<u8> = lengths.chain(parts.concat().into_bytes()).collect();
+        frames.extend_from_slice(&frame);
+        out.extend_from_slice(&frame);
+        out.extend_from_slice(&oncue_store::checksum(&frames).to_be_bytes());
+    }
+    out
+}
+
+#[test]
+fn check_and_restore_accept_only_backups_that_a_host_can_start_from() {
+    let (home, other) = (Dirs::new(), Dirs::new());
+    let host = home.start();
+    host.define_plain("q");
+    host.put("q", b"kept");
+    expect(&home, &format!("backup b --url {}", host.url), 0, "");
+    let whole = fs::read(home.path().join("b")).unwrap();
+    let write = |from, to| fs::write(other.path().join("b"), rewritten(&whole, from, to)).unwrap();
+    for (from, to, code) in [
+        (r#""trigger""#, r#""later":1,"trigger""#, "[backup-version]"),
+        (r#""queue":"q""#, r#""queue":"other""#, "[unknown-queue]"),
+    ] {
+        write(from, to);
+        expect(&other, "restore b --check", 1, code);
+        expect(&other, "restore b --data-dir data", 1, code);
+        assert!(!other.data().join("store").exists());
+    }
+    write("kept", "same");
+    expect(&other, "restore b --check", 0, "is whole");
+    expect(&other, "restore b --data-dir data", 0, "restored");
+    assert_eq!(other.start().bodies("q"), ["same"]);
+}

@@ -49,8 +49,10 @@ use crate::scheduler::sweep::Sweep;
 use crate::tasks::TaskHost;
 
 mod replay;
+mod trial;
 
 pub use replay::replay;
+pub use trial::trial_start;
 
 /// Commands to the plugins directory that may wait.
 const PLUGIN_COMMANDS: usize = 16;

@@ -58,7 +58,7 @@ pub(crate) struct RestoreArgs {
     /// Restore into this shared store, which no host has used; the data directory lends the room
     #[arg(long, value_name = "URL", conflicts_with = "check")]
     pub(crate) store: Option<String>,
-    /// Only read the file, and say whether it is whole
+    /// Restore nothing; check that the file is intact and that a host could start from it
     #[arg(long)]
     pub(crate) check: bool,
 }

@@ -41,6 +41,8 @@ pub(crate) struct Target<'a> {
     pub(crate) add_keys: &'a dyn Fn(Vec<Key>) -> Result<(), RestoreError>,
     /// Writes what was submitted, if the store has no thread for that.
     pub(crate) step: &'a dyn Fn(),
+    /// False for a trial restore, which keeps only the first byte of each body to save space.
+    pub(crate) keeps_bodies: bool,
 }
 
 #[derive(Default)]
@@ -60,7 +62,7 @@ pub(crate) fn load<R: BufRead>(
     mut progress: impl FnMut(&Reader<R>),
 ) -> Result<(), RestoreError> {
     let (mut batch, mut written) = (Batch::default(), 0);
-    while let Some((record, mut data)) = reader.read()? {
+    while let Some((mut record, mut data)) = reader.read()? {
         while matches!(&record, Record::Message(message) if message.size > data.len() as u64)
             && let Some((_, more)) = reader.read()?
         {
@@ -70,6 +72,12 @@ pub(crate) fn load<R: BufRead>(
             && !batch.is_new(target.store, message.id.sequence)
         {
             return Err(FileError::Damaged(reader.offset(), "two messages have one id").into());
+        }
+        if !target.keeps_bodies
+            && let Record::Message(message) = &mut record
+        {
+            data = Vec::from_iter(data.first().copied());
+            message.size = data.len() as u64;
         }
         batch.add(record, data);
         if batch.records >= BATCH_RECORDS || reader.offset() - written >= BATCH_BYTES {

@@ -26,14 +26,30 @@ impl EmbeddedStore {
         reader: &mut Reader<R>,
         progress: impl FnMut(&Reader<R>),
     ) -> Result<(), RestoreError> {
-        let open = || {
-            let options = EmbeddedOptions {
-                stepped: false,
-                ..options.clone()
-            };
-            Self::open(path, options)
+        Self::restore_into(|| Self::open_threaded(path, options), reader, progress)
+    }
+
+    /// Does what [`Self::restore`] does and fails where it would fail, but cuts every body short.
+    /// The resulting store must only be inspected and then deleted.
+    ///
+    /// # Errors
+    /// [`RestoreError`].
+    pub fn restore_without_bodies<R: BufRead>(
+        path: &Path,
+        options: &EmbeddedOptions,
+        reader: &mut Reader<R>,
+        progress: impl FnMut(&Reader<R>),
+    ) -> Result<(), RestoreError> {
+        let open = || Self::open_threaded(path, options);
+        Self::fill_new(open, reader, progress, false)
+    }
+
+    fn open_threaded(path: &Path, options: &EmbeddedOptions) -> Result<Self, OpenError> {
+        let options = EmbeddedOptions {
+            stepped: false,
+            ..options.clone()
         };
-        Self::restore_into(open, reader, progress)
+        Self::open(path, options)
     }
 
     /// The same into whichever new store `open` opens, each time that it is called.
@@ -43,6 +59,15 @@ impl EmbeddedStore {
         reader: &mut Reader<R>,
         progress: impl FnMut(&Reader<R>),
     ) -> Result<(), RestoreError> {
+        Self::fill_new(open, reader, progress, true)
+    }
+
+    fn fill_new<R: BufRead>(
+        open: impl Fn() -> Result<Self, OpenError>,
+        reader: &mut Reader<R>,
+        progress: impl FnMut(&Reader<R>),
+        keeps_bodies: bool,
+    ) -> Result<(), RestoreError> {
         let open = || open().map_err(RestoreError::store);
         open()?.close_above(reader.summary().contents.next_id)?;
         let store = open()?;
@@ -50,6 +75,7 @@ impl EmbeddedStore {
             store: &store,
             add_keys: &|keys| store.add_keys(keys),
             step: &|| while store.step_committer() {},
+            keeps_bodies,
         };
         load(reader, &target, progress)?;
         store.close();

@@ -1,11 +1,14 @@
 //! `restore`: the store is built beside its place and renamed when it is whole. Until then no host
 //! starts on the directory.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, File, Permissions, TryLockError};
 use std::io::{self, BufRead, BufReader};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::sync::Arc;
 
 use oncue_core::code::Code;
+use oncue_manager::queue_manager::trial_start;
 use oncue_store::backup::{Reader, RestoreError};
 use oncue_store::embedded::EmbeddedStore;
 use oncue_terminal::exit::{Exit, Failure};
@@ -31,11 +34,11 @@ pub(in crate::commands) fn run(
     let (file, screen) = (&args.file, &context.screen);
     let bad = |error| bad_file(file, &error);
     let input = open(file).map_err(|error| bad(error.into()))?;
-    if args.check {
-        let whole = Whole::check(input, screen).map_err(bad)?;
-        return whole.report(context, &format!("\"{}\" is whole", file.display()));
-    }
     let mut reader = Reader::open(input).map_err(bad)?;
+    if args.check {
+        check(context, file, &mut reader)?;
+        return Whole::of(&reader).report(context, &format!("\"{}\" is whole", file.display()));
+    }
     let mut flags = args.data.flags();
     flags.extend(args.store.clone().map(|url| ("store", url)));
     let config = Config::load(flags, cli.globals.config.as_deref())?;
@@ -65,6 +68,55 @@ pub(in crate::commands) fn run(
     Ok(())
 }
 
+/// Restores without the bodies into a temporary directory, so that it refuses exactly the backups
+/// that a restore refuses.
+fn check(context: &Context, file: &Path, reader: &mut Reader<impl BufRead>) -> Result<(), Failure> {
+    let mut builder = tempfile::Builder::new();
+    builder.prefix("oncue-check-");
+    // The keys, properties and state in it are as confidential as the backup.
+    builder.permissions(Permissions::from_mode(0o700));
+    let scratch = builder
+        .tempdir()
+        .or_else(|_| builder.tempdir_in(file.with_file_name(".")))
+        .map_err(|error| {
+            let message = format!(
+                "the check needs a temporary directory, and none can be made: {error}; set TMPDIR"
+            );
+            Failure::new(Exit::Failed, message)
+        })?;
+    let place = scratch.path().join(PARTIAL);
+    let progress = |reader: &Reader<_>| show_progress(&context.screen, reader);
+    let built = EmbeddedStore::restore_without_bodies(&place, &store_options(), reader, progress);
+    accept(built, &place, file).map_err(|mut failure| {
+        if failure.message.contains(Code::StoreFull.as_str()) {
+            let hint = "the check's temporary directory is full; set TMPDIR to a larger one";
+            failure.faults.push(hint.to_owned());
+        }
+        failure
+    })
+}
+
+/// Accepts a store that was built from `file` only if a host can start on it.
+fn accept(built: Result<(), RestoreError>, place: &Path, file: &Path) -> Result<(), Failure> {
+    built.map_err(|error| match error {
+        RestoreError::File(error) => bad_file(file, &error),
+        RestoreError::Store(why) => Failure::new(Exit::Failed, why),
+    })?;
+    let store = EmbeddedStore::open(place, store_options());
+    let store = store.map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
+    trial_start(Arc::new(store)).map_err(|error| {
+        if error.code != Code::StoreCorrupt {
+            return Failure::new(Exit::Failed, error.message);
+        }
+        let message = format!(
+            "no host of this version can start from file \"{}\"; restore it with the version of \
+             oncue that wrote it, or a later one",
+            file.display()
+        );
+        Failure::coded(Code::BackupVersion, message).with_faults(vec![error.message])
+    })
+}
+
 /// Makes a store of the backup.
 pub(super) fn build(
     context: &Context,
@@ -73,12 +125,10 @@ pub(super) fn build(
     reader: &mut Reader<impl BufRead>,
 ) -> Result<(), Failure> {
     let progress = |reader: &Reader<_>| show_progress(&context.screen, reader);
-    EmbeddedStore::restore(place, &store_options(), reader, progress).map_err(|error| {
-        let failure = match error {
-            RestoreError::File(error) => bad_file(file, &error),
-            RestoreError::Store(why) => Failure::new(Exit::Failed, why),
-        };
-        failure.with_faults(vec!["nothing was restored".to_owned()])
+    let built = EmbeddedStore::restore(place, &store_options(), reader, progress);
+    accept(built, place, file).map_err(|mut failure| {
+        failure.faults.push("nothing was restored".to_owned());
+        failure
     })
 }
 

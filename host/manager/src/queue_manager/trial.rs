@@ -1,0 +1,52 @@
+//! A trial start, which finds out whether a manager can open a store and changes nothing in it.
+
+use std::sync::Arc;
+
+use oncue_core::unit_of_work::{Receipt, Unit};
+use oncue_store::wrapper::Wrapper;
+use oncue_store::{Commit, Store};
+
+use super::ManagerConfig;
+use crate::contract::clock::SystemClock;
+use crate::contract::error::ApiError;
+use crate::scheduler::main_loop::Manager;
+use crate::tasks::{StartError, TaskHost, TaskSession};
+
+/// Acknowledges every commit without applying it.
+struct Unchanged(Arc<dyn Store>);
+
+impl Wrapper for Unchanged {
+    fn inner(&self) -> &dyn Store {
+        self.0.as_ref()
+    }
+
+    fn on_commit(&self, _: Unit) -> Commit {
+        Commit::done(Ok(Receipt {
+            commit: 0,
+            puts: Vec::new(),
+        }))
+    }
+}
+
+struct NoTasks;
+
+impl TaskHost for NoTasks {
+    fn start(&self, _: Arc<TaskSession>) -> Result<(), StartError> {
+        Err(StartError("a trial start runs no tasks".to_owned()))
+    }
+}
+
+/// Recovers from `store` as a starting host does, then closes it.
+///
+/// # Errors
+/// The error with which a host would refuse to start.
+pub fn trial_start(store: Arc<dyn Store>) -> Result<(), ApiError> {
+    let opened = Manager::open(
+        ManagerConfig::default(),
+        Arc::new(Unchanged(Arc::clone(&store))),
+        Arc::new(SystemClock),
+        Arc::new(NoTasks),
+    );
+    store.close();
+    opened.map(drop)
+}
