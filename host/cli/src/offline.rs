@@ -44,7 +44,7 @@ const SHOWN: &[&str] = &[
 
 fn compiler() -> Result<Compiler, Failure> {
     let command = CompileCommand::this_binary().context("find this program, to compile with")?;
-    Ok(Compiler::Child(command.in_foreground()))
+    Ok(Compiler::Child(command))
 }
 
 /// The sandbox of this command.

@@ -52,7 +52,7 @@ pub(super) fn load(
         },
     };
     let mut compiling = |file: &str| screen.say(&format!("compiling \"{file}\" ..."));
-    let compiler = Compiler::Child(command.in_foreground());
+    let compiler = Compiler::Child(command);
     let loaded = oncue_runtime::plugin::load_single(&request, &sandbox, compiler, &mut compiling);
     let loaded = loaded.map_err(|fault| match fault {
         SingleFault::Absent(text) => Failure::new(Exit::NotFound, text),

@@ -184,11 +184,6 @@ pub(super) fn plugin_directory(
     runtime: &TaskRuntime,
 ) -> Result<PluginDirectoryConfig, Failure> {
     let command = CompileCommand::this_binary().context("find this program, to compile with")?;
-    let command = if home.is_dev {
-        command.in_foreground()
-    } else {
-        command
-    };
     let limits = Capacity {
         total: Demand {
             memory: runtime.capacity.memory,

@@ -31,9 +31,6 @@ use super::form::Form;
 /// The hidden subcommand by which the binary becomes the child.
 pub const SUBCOMMAND: &str = "__compile";
 
-/// The first argument of a child that keeps its parent's priority.
-const FOREGROUND: &str = "--foreground";
-
 /// The child compiled.
 const DONE: u8 = 0;
 /// The component is refused, for the reason on stderr.
@@ -67,13 +64,6 @@ impl CompileCommand {
             program,
             arguments: vec![SUBCOMMAND.into()],
         })
-    }
-
-    /// For a command that somebody waits for: at the lowest priority a busy machine starves it.
-    #[must_use]
-    pub fn in_foreground(mut self) -> Self {
-        self.arguments.push(FOREGROUND.into());
-        self
     }
 }
 

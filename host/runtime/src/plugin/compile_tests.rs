@@ -150,14 +150,30 @@ fn the_child_refuses_what_is_not_its_hosts_call() {
 }
 
 #[test]
-fn a_child_in_the_foreground_reads_the_same_arguments() {
-    let command = CompileCommand::this_binary()
-        .expect("it is found")
-        .in_foreground();
-    let flag = command.arguments[1].to_str().expect("text");
-    let arguments = [flag, "compile", "engine", "much", "1"].map(str::to_owned);
+fn the_child_names_a_limit_that_is_not_a_number() {
+    let arguments = ["compile", "engine", "much", "1"].map(str::to_owned);
     let words = "\"much\" is not a number".to_owned();
     assert_eq!(child::work_on_stdin(&arguments), Err((UNABLE, words)));
+}
+
+/// Runs itself as the confined process.
+#[test]
+fn a_confined_process_keeps_its_scheduling_priority() {
+    const CONFINED: &str = "ONCUE_TEST_CONFINED";
+    if std::env::var_os(CONFINED).is_some() {
+        let priority = || rustix::process::getpriority_process(None).expect("a priority");
+        let before = priority();
+        child::confine(1 << 30, 60).expect("confined");
+        assert_eq!(priority(), before);
+        return;
+    }
+    let mut own = Command::new(std::env::current_exe().expect("this program"));
+    let ended = own.arg("a_confined_process").env(CONFINED, "1").output();
+    let ended = ended.expect("it runs");
+    assert!(
+        String::from_utf8_lossy(&ended.stdout).contains("1 passed"),
+        "{ended:?}"
+    );
 }
 
 /// Runs itself as the process that spins.
@@ -165,7 +181,7 @@ fn a_child_in_the_foreground_reads_the_same_arguments() {
 fn a_process_that_spins_is_ended_by_its_limit() {
     const SPINS: &str = "ONCUE_TEST_SPINS";
     if std::env::var_os(SPINS).is_some() {
-        child::confine(1 << 30, 1, true).expect("confined");
+        child::confine(1 << 30, 1).expect("confined");
         let begun = Instant::now();
         while begun.elapsed() < BOUNDS.timeout {}
         return;

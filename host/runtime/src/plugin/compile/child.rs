@@ -8,9 +8,9 @@ use std::io::{self, Read, Write};
 use std::thread;
 use std::time::Duration;
 
-use rustix::process::{Resource, Rlimit, getrlimit, nice, setrlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::{DONE, FOREGROUND, REFUSED, SUBCOMMAND, UNABLE};
+use super::{DONE, REFUSED, SUBCOMMAND, UNABLE};
 use crate::plugin::bounds::{MAX_COMPILED_BYTES, MAX_COMPONENT_BYTES};
 use crate::plugin::form::Form;
 use crate::plugin::seam;
@@ -33,8 +33,6 @@ pub fn compile_child(arguments: &[String]) -> u8 {
 pub(super) fn work_on_stdin(arguments: &[String]) -> Result<(), (u8, String)> {
     let unable = |words: String| (UNABLE, words);
     let own = || unable(format!("\"{SUBCOMMAND}\" is for the host itself"));
-    let is_foreground = arguments.first().is_some_and(|first| first == FOREGROUND);
-    let arguments = &arguments[usize::from(is_foreground)..];
     let [form, engine, memory, seconds] = arguments else {
         return Err(own());
     };
@@ -44,9 +42,7 @@ pub(super) fn work_on_stdin(arguments: &[String]) -> Result<(), (u8, String)> {
         text.parse::<u64>()
             .map_err(|_| unable(format!("\"{text}\" is not a number")))
     };
-    // Reading is short, and a start may wait for it although the compiled code is cached.
-    let is_foreground = is_foreground || form == Form::Interfaces;
-    confine(number(memory)?, number(seconds)?, is_foreground)
+    confine(number(memory)?, number(seconds)?)
         .map_err(|error| unable(format!("it cannot be confined ({error})")))?;
     let own = seam::compatibility().map_err(|error| unable(error.to_string()))?;
     if *engine != own {
@@ -68,8 +64,11 @@ pub(super) fn work_on_stdin(arguments: &[String]) -> Result<(), (u8, String)> {
         .map_err(|error| unable(format!("writing it failed ({error})")))
 }
 
-/// Bounds this process, for good.
-pub(super) fn confine(memory: u64, seconds: u64, is_foreground: bool) -> io::Result<()> {
+/// Limits this process's memory, output and processor time.
+///
+/// The child keeps the host's scheduling priority. At a lower one, busy handlers would starve it,
+/// and a fix for those very handlers could not go live.
+pub(super) fn confine(memory: u64, seconds: u64) -> io::Result<()> {
     let limit = |most: u64| Rlimit {
         current: Some(most),
         maximum: Some(most),
@@ -80,10 +79,6 @@ pub(super) fn confine(memory: u64, seconds: u64, is_foreground: bool) -> io::Res
     setrlimit(Resource::Core, limit(0))?;
     // When the machine runs out of memory, Linux is to kill this process and not the host.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
-    if !is_foreground {
-        // Tasks go first: the lowest priority there is.
-        nice(19)?;
-    }
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     Ok(())
