@@ -1,10 +1,43 @@
 //! The allocator of the programs, and how long it keeps memory that nobody uses. The reasons are in
 //! `host/docs/architecture.md`.
 
+use std::alloc::{GlobalAlloc, Layout};
+
 use libmimalloc_sys::{mi_option_set_default, mi_option_t};
+use mimalloc::MiMalloc;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Allocator = Allocator;
+
+/// mimalloc, with failures reported so that the abort that follows is not blamed on a plugin.
+struct Allocator;
+
+fn reported(allocation: *mut u8) -> *mut u8 {
+    if allocation.is_null() {
+        oncue_runtime::crashes::note_failed_allocation();
+    }
+    allocation
+}
+
+#[expect(unsafe_code, reason = "the trait is unsafe")]
+// SAFETY: every method passes its arguments to mimalloc and returns the result unchanged.
+unsafe impl GlobalAlloc for Allocator {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        reported(unsafe { MiMalloc.alloc(layout) })
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        reported(unsafe { MiMalloc.alloc_zeroed(layout) })
+    }
+
+    unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        reported(unsafe { MiMalloc.realloc(pointer, layout, size) })
+    }
+
+    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        unsafe { MiMalloc.dealloc(pointer, layout) }
+    }
+}
 
 /// After so many milliseconds the system gets memory back that nobody uses: longer than a store
 /// takes to fill its next layer, so that it need not ask the system for the pages anew.

@@ -3,6 +3,7 @@
 mod bad_files;
 mod cache;
 mod command_line;
+mod crashes;
 mod files;
 pub(crate) mod guarded;
 mod holds;

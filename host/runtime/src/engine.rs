@@ -8,6 +8,7 @@
 
 use std::hash::{Hash, Hasher};
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -261,8 +262,15 @@ impl Sandbox {
         let mut store = new_store(place.engine(), guest, &limits).map_err(host_fault)?;
         let running = self.ticker().running();
         let (fuel, started) = (store.get_fuel().unwrap_or_default(), Instant::now());
-        let tried = loaded.in_pool(place.number()).try_out(&mut store);
-        let ended = within(tried, &deadline, std::future::pending()).await;
+        let ended = {
+            let tried = pin!(loaded.in_pool(place.number()).try_out(&mut store));
+            within(
+                loaded.tag.attribute(tried),
+                &deadline,
+                std::future::pending(),
+            )
+            .await
+        };
         let time = started.elapsed();
         drop(running);
         let refused = |what: &str| {

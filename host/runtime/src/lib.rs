@@ -8,6 +8,7 @@
 //! settings, at `interfaces` for what a guest may call.
 
 pub mod bare;
+pub mod crashes;
 pub mod engine;
 pub mod error;
 pub mod host;

@@ -11,6 +11,7 @@ use wasmtime::component::types::ComponentItem;
 use wasmtime::component::{Component, Instance, InstancePre};
 use wasmtime::{AsContextMut, Engine, Store};
 
+use crate::crashes::VersionTag;
 use crate::engine::Sandbox;
 use crate::error::PluginError;
 use crate::interfaces::Guest;
@@ -37,6 +38,8 @@ pub struct Loaded {
     imports: Vec<String>,
     exports: Vec<String>,
     needs: Needs,
+    /// The version that is blamed if a call crashes the process.
+    pub(crate) tag: VersionTag,
 }
 
 impl fmt::Debug for Loaded {
@@ -147,6 +150,7 @@ impl Loaded {
             imports,
             exports,
             needs,
+            tag: VersionTag::NONE,
         })
     }
 

@@ -101,6 +101,8 @@ fn refused_proposals() -> WasmFeatures {
 
 /// What decides how code is compiled; the same for the pool and for the child that compiles.
 pub(crate) fn settings() -> Config {
+    // Every engine is created from these settings, so this precedes the first one.
+    crate::crashes::install_handlers();
     let mut config = Config::new();
     config
         .consume_fuel(true)

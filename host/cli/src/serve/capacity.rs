@@ -38,8 +38,9 @@ impl TaskRuntime {
         Self::with(config, cache, Sandbox::for_worker)
     }
 
-    /// The measured rate of fuel is kept in `folder`.
+    /// The measured fuel rate and the records of crashes are kept in `folder`.
     fn with(config: &Config, folder: &Path, new: NewSandbox) -> Result<Self, Failure> {
+        oncue_runtime::crashes::record_in(folder);
         let sandbox = make_sandbox(config, new)?;
         let capacity = capacity(config, folder, &sandbox);
         tracing::info!(

@@ -30,6 +30,7 @@ use super::seam::{self, LoadFault};
 use super::signatures::PluginKeys;
 use super::single::SinglePlugin;
 use super::{adapt, shape};
+use crate::crashes::VersionTag;
 use crate::engine::{Loaded, Sandbox, Smoked};
 use crate::style;
 
@@ -284,7 +285,7 @@ impl Inspection {
             // The sandbox would only say the same in other words.
             return Ok(None);
         }
-        let loaded = match seam::load(&loader.sandbox, file, compiled.path()) {
+        let loaded = match seam::load(&loader.sandbox, file, compiled.path(), VersionTag::NONE) {
             Ok(loaded) => loaded,
             Err(LoadFault::NotPassed(fault)) => return Err(fault),
             Err(LoadFault::Stale(text)) => {

@@ -29,6 +29,7 @@ use super::reading::{self, Interfaces};
 use super::seam::{self, LoadFault};
 use super::shape::{self, Judgement};
 use super::signatures::PluginKeys;
+use crate::crashes::VersionTag;
 use crate::engine::{Loaded, Sandbox, Smoked};
 use crate::host::Components;
 
@@ -243,10 +244,15 @@ impl Loader {
         digest: &Digest,
         file: &str,
     ) -> Result<(Arc<Loaded>, Option<Duration>), NotPassed> {
+        let tag = VersionTag::of(digest.as_str());
+        if let Some(reason) = tag.quarantine_reason(file) {
+            // A temporary refusal is retried, so deleting the record needs no restart.
+            return Err(NotPassed::Host(reason));
+        }
         if let Some(cache) = &self.cache
             && let Some(compiled) = cache.look_up(Form::Compiled, digest)
         {
-            match seam::load(&self.sandbox, file, compiled.path()) {
+            match seam::load(&self.sandbox, file, compiled.path(), tag) {
                 Ok(loaded) => return Ok((loaded, None)),
                 Err(LoadFault::NotPassed(not_passed)) => return Err(not_passed),
                 Err(LoadFault::Stale(text)) => {
@@ -258,7 +264,7 @@ impl Loader {
         let started = Instant::now();
         let compiled = self.make(Form::Compiled, bytes, digest, file)?;
         let time = started.elapsed();
-        match seam::load(&self.sandbox, file, compiled.path()) {
+        match seam::load(&self.sandbox, file, compiled.path(), tag) {
             Ok(loaded) => Ok((loaded, Some(time))),
             Err(LoadFault::NotPassed(not_passed)) => Err(not_passed),
             Err(LoadFault::Stale(text)) => Err(NotPassed::Host(format!(

@@ -12,6 +12,7 @@ use oncue_manager::contract::task::ComponentVersion;
 use super::catalog::{Next, NotPassed, Runnable, Update, Version};
 use super::digest::Digest;
 use super::unsupported;
+use crate::crashes::VersionTag;
 use crate::engine::{self, Loaded, Sandbox, Smoked};
 use crate::error::PluginError;
 
@@ -35,10 +36,18 @@ pub(crate) enum LoadFault {
     NotPassed(NotPassed),
 }
 
-/// Loads a verified file.
-pub(crate) fn load(sandbox: &Sandbox, file: &str, path: &Path) -> Result<Arc<Loaded>, LoadFault> {
+/// Loads verified compiled code. Crashes during its calls are recorded against `tag`.
+pub(crate) fn load(
+    sandbox: &Sandbox,
+    file: &str,
+    path: &Path,
+    tag: VersionTag,
+) -> Result<Arc<Loaded>, LoadFault> {
     match sandbox.load(path) {
-        Ok(loaded) => Ok(Arc::new(loaded)),
+        Ok(mut loaded) => {
+            loaded.tag = tag;
+            Ok(Arc::new(loaded))
+        }
         Err(PluginError::Incompatible(text)) => Err(LoadFault::Stale(text)),
         Err(error) => Err(LoadFault::NotPassed(not_passed(file, &error))),
     }

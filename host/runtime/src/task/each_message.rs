@@ -1,5 +1,6 @@
 //! A task whose handler is called once for each message that the drain takes.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use oncue_core::definition::Style;
@@ -148,8 +149,11 @@ impl Handler for EachMessage<'_> {
             Ok(live) => live,
             Err(end) => return self.run.not_called(end),
         };
-        let call = invoke(&self.run, &mut live, message);
-        let ended = within(call, &self.run.deadline, self.run.session.stopped()).await;
+        let ended = {
+            let call = pin!(invoke(&self.run, &mut live, message));
+            let call = self.version.loaded.tag.attribute(call);
+            within(call, &self.run.deadline, self.run.session.stopped()).await
+        };
         let report = self.run.report(&live.store, ended);
         if live.uses > 0 && report.end != CallEnd::Ok {
             self.run.session.instance_was_reused();

@@ -1,5 +1,7 @@
 //! A task whose handler works the queue itself: one call with the trigger message.
 
+use std::pin::pin;
+
 use oncue_manager::contract::task::CallReport;
 use oncue_manager::tasks::trigger_style;
 use wasmtime::Store;
@@ -25,12 +27,15 @@ async fn call(run: &mut Run, sandbox: &Sandbox, loaded: &Loaded) -> CallReport {
         Ok(store) => store,
         Err(end) => return run.not_called(end),
     };
-    let ended = within(
-        invoke(run, loaded.in_pool(place.number()), &mut store),
-        &run.deadline,
-        run.session.stopped(),
-    )
-    .await;
+    let ended = {
+        let call = pin!(invoke(run, loaded.in_pool(place.number()), &mut store));
+        within(
+            loaded.tag.attribute(call),
+            &run.deadline,
+            run.session.stopped(),
+        )
+        .await
+    };
     run.report(&store, ended)
 }
 

@@ -1,0 +1,126 @@
+//! Quarantines a plugin version whose calls crash the whole process.
+//!
+//! The sandbox should make that impossible, so this is the last defence against a bug in wasmtime
+//! or in a host function. While a thread runs guest code it notes the version in a thread-local
+//! variable. If that thread then aborts or faults, a signal handler appends a line to the version's
+//! file, and the loader refuses a version whose file has two lines.
+//!
+//! Only the crashing thread's version is blamed. A kill, a failed allocation and a power cut are
+//! never recorded.
+
+mod signals;
+
+use std::cell::Cell;
+use std::ffi::{CString, OsStr};
+use std::io::Write as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::sync::OnceLock;
+
+use oncue_core::code::Code;
+
+pub(crate) use self::signals::install_handlers;
+use crate::WASMTIME_VERSION;
+
+/// The directory of the crash records, inside a host's data directory or a worker's cache.
+const DIRECTORY_NAME: &str = "plugin-crashes";
+
+/// The number of crashes after which a version is refused.
+const MAX_CRASHES: u64 = 2;
+
+/// What each crash appends to the version's file.
+const RECORD: &[u8] = b"crashed\n";
+
+/// Where crashes are recorded. It is global because signal handlers are.
+static DIRECTORY: OnceLock<CString> = OnceLock::new();
+
+thread_local! {
+    /// The version whose code this thread is running.
+    static RUNNING: Cell<VersionTag> = const { Cell::new(VersionTag::NONE) };
+}
+
+/// The first 64 bits of a component's digest, which a signal handler can read without allocating.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct VersionTag(u64);
+
+impl VersionTag {
+    /// No version: a crash is not recorded.
+    pub(crate) const NONE: Self = Self(0);
+
+    /// Returns the tag of a hexadecimal digest.
+    pub(crate) fn of(digest: &str) -> Self {
+        let digits = digest.get(..16);
+        let number = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok());
+        number.map_or(Self::NONE, Self)
+    }
+
+    /// Polls `call` so that a crash during a poll is recorded against this version.
+    pub(crate) fn attribute<F: Future>(
+        self,
+        mut call: Pin<&mut F>,
+    ) -> impl Future<Output = F::Output> {
+        /// Clears the variable even when the call panics.
+        struct Running;
+        impl Drop for Running {
+            fn drop(&mut self) {
+                RUNNING.set(VersionTag::NONE);
+            }
+        }
+        std::future::poll_fn(move |context| {
+            RUNNING.set(self);
+            let _running = Running;
+            call.as_mut().poll(context)
+        })
+    }
+
+    /// Writes the name of this version's file into `buffer`, without allocating.
+    ///
+    /// The name includes wasmtime's version, so an upgrade that may fix the crash lifts the
+    /// quarantine.
+    fn file_name(self, buffer: &mut [u8; 64]) -> &[u8] {
+        let mut rest = &mut buffer[..];
+        // The buffer is longer than any name.
+        let _ = write!(rest, "{:016x}-wasmtime-{WASMTIME_VERSION}", self.0);
+        let unused = rest.len();
+        &buffer[..buffer.len() - unused]
+    }
+
+    fn file(self) -> Option<PathBuf> {
+        let directory = Path::new(OsStr::from_bytes(DIRECTORY.get()?.as_bytes()));
+        Some(directory.join(OsStr::from_bytes(self.file_name(&mut [0; 64]))))
+    }
+
+    /// Returns why this version must not be loaded, if it has crashed the process too often.
+    pub(crate) fn quarantine_reason(self, plugin_file: &str) -> Option<String> {
+        let path = self.file()?;
+        let crashes = path.metadata().ok()?.len() / RECORD.len() as u64;
+        (crashes >= MAX_CRASHES).then(|| {
+            format!(
+                "\"{plugin_file}\" crashed this process {crashes} times, which is a bug in oncue \
+                 or wasmtime; report it, then deploy another build of the plugin, or delete \
+                 \"{}\" to try this one again [{}]",
+                path.display(),
+                Code::PluginRefused
+            )
+        })
+    }
+}
+
+/// Starts recording crashes below `directory`. Only the first call in a process has an effect.
+pub fn record_in(directory: &Path) {
+    let path = directory.join(DIRECTORY_NAME);
+    if let Ok(path) = CString::new(path.as_os_str().as_bytes()) {
+        let _ = DIRECTORY.set(path);
+    }
+}
+
+/// Excuses the running plugin, because the process is about to abort for lack of memory.
+///
+/// The global allocator calls this when an allocation fails. It does not allocate.
+pub fn note_failed_allocation() {
+    RUNNING.set(VersionTag::NONE);
+}
+
+#[cfg(test)]
+mod tests;
