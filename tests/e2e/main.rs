@@ -34,6 +34,7 @@ mod ledger;
 mod log_filter;
 mod machines;
 mod main_job;
+mod manual;
 mod message_commands;
 mod metrics;
 mod mount;
