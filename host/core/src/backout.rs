@@ -246,6 +246,32 @@ pub fn from_parked(case: &Case<'_>) -> Option<Disposition> {
     }
 }
 
+/// Returns the move that keeps a dead letter of `queue` past its expiry and marks it as expired.
+///
+/// A handler must not take an expired message for work, so the dead letter leaves a backout queue
+/// that has one.
+#[must_use]
+pub fn keep_expired(
+    queue: &QueueName,
+    attributes: &QueueAttributes,
+    record: &DeadLetter,
+    attempts: Attempts,
+) -> Disposition {
+    let to = match attributes.process {
+        Some(_) => QueueName::dead_letter(),
+        None => queue.clone(),
+    };
+    let record = DeadLetter {
+        expired: true,
+        ..record.clone()
+    };
+    Disposition::Move {
+        to,
+        record: Some(Box::new(record)),
+        attempts,
+    }
+}
+
 /// What a dead-letter record tells of the last attempt: the words, and the backtrace.
 type Story<'a> = (&'a str, Option<&'a str>);
 
@@ -362,6 +388,8 @@ fn leave(
         log_tail: culprit.log_tail.clone(),
         task: culprit.task.map(|task| task.to_string()),
         time: case.now,
+        expired: false,
+        resent: false,
     };
     Decision::Settle(Disposition::Move {
         to,

@@ -99,7 +99,7 @@ impl<'de> Deserialize<'de> for MessageId {
 }
 
 /// What the putter said of a message, and what the manager added at the put. Never changes
-/// afterwards.
+/// afterwards, except that an [expired dead letter](DeadLetter::expired) loses its expiry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Header {
     /// Identity, and place in the order of arrival.
@@ -168,6 +168,13 @@ pub struct DeadLetter {
     pub task: Option<String>,
     /// When it was moved.
     pub time: Timestamp,
+    /// The message expired while it was a dead letter and was kept. A move with such a record
+    /// removes the expiry from the message's header.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub expired: bool,
+    /// An operator has resent a copy, so a redrive would deliver the message twice.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub resent: bool,
 }
 
 impl DeadLetter {
@@ -190,6 +197,8 @@ impl DeadLetter {
             log_tail: None,
             task: None,
             time,
+            expired: false,
+            resent: false,
         })
     }
 }

@@ -141,6 +141,8 @@ fn at_the_threshold_it_moves_with_its_record() {
     let reason = DeadLetterReason::Backout(Outcome::Trapped);
     let record = check_moves(given.decide(&trapped()), "oncue.dead-letter", reason, 5);
     let wanted = DeadLetter {
+        expired: false,
+        resent: false,
         reason,
         queue: queue("orders"),
         process: Some("route".to_owned()),

@@ -81,6 +81,13 @@ impl Handle {
             );
             let store = &self.shared.store;
             if !in_flight && let Some(message) = store.take_any(unit.held.owner, queue, id)? {
+                if matches!(disposition, Disposition::Move { .. })
+                    && marks(&message) != marks(&browsed.message)
+                {
+                    // It expired or was resent after the redrive chose it.
+                    store.release(unit.held.owner, &[(queue.clone(), id.sequence)]);
+                    continue;
+                }
                 if let Disposition::Requeue(attempts) = &mut disposition {
                     // It may have failed once more since it was browsed.
                     *attempts = message.attempts;
@@ -96,6 +103,12 @@ impl Handle {
         }
         Ok(done + unit.commit().await?)
     }
+}
+
+/// Returns whether a dead letter is marked as expired, and as resent.
+fn marks(message: &Message) -> Option<(bool, bool)> {
+    let record = message.dead_letter.as_ref()?;
+    Some((record.expired, record.resent))
 }
 
 /// The error of work that got part of the way. Logged too: whoever asked may have left.

@@ -38,6 +38,10 @@ pub struct DeadLetterFilter {
     pub detail: Option<String>,
     /// At most so many; 0 means [`MAX_REDRIVE`].
     pub max: usize,
+    /// A redrive also takes those that are marked as expired.
+    pub include_expired: bool,
+    /// A redrive also takes those that are marked as resent.
+    pub include_resent: bool,
 }
 
 impl DeadLetterFilter {
@@ -70,6 +74,11 @@ impl DeadLetterFilter {
             || !self.ids.is_empty()
     }
 
+    /// Returns whether a dead letter is left out because of a mark.
+    fn skips(&self, record: &DeadLetter) -> bool {
+        (record.expired && !self.include_expired) || (record.resent && !self.include_resent)
+    }
+
     fn max(&self) -> usize {
         match self.max {
             0 => MAX_REDRIVE,
@@ -86,6 +95,10 @@ pub struct DeadLettersDone {
     /// Still there: the queue they came from is gone or being cleared, somebody holds them, or
     /// they are `not-permitted`.
     pub stayed: u64,
+    /// Skipped by a redrive because they have expired.
+    pub expired: u64,
+    /// Skipped by a redrive because they were resent.
+    pub resent: u64,
     /// Plugins of the queues to which messages went back, of which a next version is being
     /// compiled that came during the redrive: until it is ready, the version before it gets them.
     pub compiling: Vec<PluginName>,
@@ -149,7 +162,8 @@ impl Handle {
     ///
     /// # Errors
     /// `unknown-queue`, `plugin-loading`, or a store that does not write. Those whose queue is gone
-    /// or being cleared stay; so do those that are `not-permitted`, unless reason or id names them.
+    /// or being cleared stay; so do those that are `not-permitted`, unless reason or id names them,
+    /// and those that are marked as expired or resent, unless the filter includes them.
     pub async fn redrive(
         &self,
         queue: &QueueName,
@@ -203,7 +217,10 @@ impl Handle {
         let (mut origins, mut left, mut cursor) = (BTreeSet::new(), filter.max(), None);
         for _ in 0..MAX_BULK_PAGES {
             let page = self.browse(queue, cursor, BULK_PAGE, false)?;
-            let wanted = page.messages.iter().filter(|browsed| filter.wants(browsed));
+            let wanted = page.messages.iter().filter(|browsed| {
+                let record = browsed.message.dead_letter.as_ref();
+                filter.wants(browsed) && record.is_some_and(|record| !filter.skips(record))
+            });
             for browsed in wanted.take(left) {
                 left -= 1;
                 let record = browsed.message.dead_letter.as_ref();
@@ -227,7 +244,12 @@ impl Handle {
         queue: &QueueName,
         filter: &DeadLetterFilter,
     ) -> Result<DeadLettersDone, ApiError> {
-        self.settle_dead_letters(queue, filter, |_| Some(Disposition::Remove))
+        let marked_too = DeadLetterFilter {
+            include_expired: true,
+            include_resent: true,
+            ..filter.clone()
+        };
+        self.settle_dead_letters(queue, &marked_too, |_| Some(Disposition::Remove))
             .await
     }
 
@@ -249,6 +271,16 @@ impl Handle {
             let meanwhile = self.wall_period_since(began);
             let wanted = page.messages.iter().filter(|browsed| {
                 filter.wants(browsed) && !meanwhile.covers(browsed.message.dead_letter.as_deref())
+            });
+            // Skipped messages do not count toward `max`, or they would hide all behind them.
+            let wanted = wanted.filter(|browsed| {
+                let record = browsed.message.dead_letter.as_deref();
+                let Some(record) = record.filter(|record| filter.skips(record)) else {
+                    return true;
+                };
+                answer.expired += u64::from(record.expired && !filter.include_expired);
+                answer.resent += u64::from(record.resent && !filter.include_resent);
+                false
             });
             let meant: Vec<_> = wanted.take(left).collect();
             left -= meant.len();

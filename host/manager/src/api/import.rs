@@ -8,7 +8,7 @@ use oncue_core::code::Code;
 use oncue_core::message::{DeadLetter, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
-use oncue_core::unit_of_work::{IdempotencyKey, Put};
+use oncue_core::unit_of_work::{IdempotencyKey, Put, Unit};
 use sha2::{Digest as _, Sha256};
 
 use super::Handle;
@@ -92,7 +92,7 @@ impl Handle {
             self.give_way().await?;
         }
         let mut new = new.into_iter();
-        let restore = |put: &mut Put| {
+        let restore = |put: &mut Put, _: &mut Unit| {
             if let Some(letter) = new.next() {
                 self.restore_letter(put, letter, label);
             }

@@ -37,15 +37,15 @@ impl Handle {
         puts: Vec<PutRequest>,
         putter: Option<String>,
     ) -> impl Future<Output = Result<Vec<PutAnswer>, ApiError>> {
-        self.put_amended(puts, putter, |_| {})
+        self.put_amended(puts, putter, |_, _| {})
     }
 
-    /// As [`Handle::put`]; `amend` sees each put in turn once it has passed the checks.
+    /// As [`Handle::put`]; `amend` sees each put that has passed the checks, and the unit.
     pub(super) async fn put_amended(
         &self,
         puts: Vec<PutRequest>,
         putter: Option<String>,
-        amend: impl FnMut(&mut Put) + Send,
+        amend: impl FnMut(&mut Put, &mut Unit) + Send,
     ) -> Result<Vec<PutAnswer>, ApiError> {
         let count = puts.len() as u64;
         let answers = self.put_unit(puts, putter, amend).await;
@@ -68,7 +68,7 @@ impl Handle {
         &self,
         puts: Vec<PutRequest>,
         putter: Option<String>,
-        mut amend: impl FnMut(&mut Put) + Send,
+        mut amend: impl FnMut(&mut Put, &mut Unit) + Send,
     ) -> Result<Vec<PutAnswer>, ApiError> {
         if puts.len() > MAX_UNIT_PUTS {
             return Err(ApiError::new(
@@ -106,7 +106,7 @@ impl Handle {
             let id = self.shared.store.next_id();
             let mut put = put::build(request, attributes, now, id, putter.clone())?;
             put.max_depth = Some(attributes.max_depth);
-            amend(&mut put);
+            amend(&mut put, &mut unit);
             route.address(&mut put);
             unit.puts.push(put);
             queue_states.push(route.queue);
@@ -409,7 +409,7 @@ fn unknown_message(queue: &QueueName, id: MessageId) -> ApiError {
     )
 }
 
-fn in_use(queue: &QueueName, id: MessageId) -> ApiError {
+pub(super) fn in_use(queue: &QueueName, id: MessageId) -> ApiError {
     ApiError::new(
         Code::MessageInUse,
         format!("message {id} of queue \"{queue}\" is in a task's or a consumer's hand; try later"),

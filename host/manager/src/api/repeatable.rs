@@ -2,7 +2,7 @@
 
 use oncue_core::code::Code;
 use oncue_core::time::Millis;
-use oncue_core::unit_of_work::{Put, PutAnswer};
+use oncue_core::unit_of_work::{Put, PutAnswer, Unit};
 use sha2::{Digest as _, Sha256};
 
 use super::Handle;
@@ -57,7 +57,7 @@ impl Handle {
             }
         }
         let mut is_added = added.iter();
-        let remember = |put: &mut Put| {
+        let remember = |put: &mut Put, _: &mut Unit| {
             if let (Some(true), Some(key)) = (is_added.next(), &mut put.key) {
                 key.until = put.header.put_time.after(request.window);
             }

@@ -1,13 +1,16 @@
-//! Putting an edited copy of a message. The original stays as it is.
+//! Putting an edited copy of a message. A dead letter that was resent is marked or removed in the
+//! same unit of work, so that a redrive does not deliver it a second time.
 
 use bytes::Bytes;
 use oncue_core::lineage::{Event, EventKind};
-use oncue_core::message::{Header, Message};
+use oncue_core::message::{Header, Message, MessageId};
 use oncue_core::names::QueueName;
-use oncue_core::unit_of_work::{Put, PutAnswer};
+use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit};
+use oncue_store::MessageState;
 
 use super::Handle;
 use super::import::IMPORTED_FROM;
+use super::messages::{ClaimedMessages, in_use};
 use crate::contract::error::ApiError;
 use crate::contract::port::{PutOptions, PutRequest};
 
@@ -24,6 +27,8 @@ pub struct Edit {
     pub options: PutOptions,
     /// Names of properties to leave out.
     pub unset: Vec<String>,
+    /// Removes the original when the copy is put.
+    pub remove: bool,
 }
 
 /// Where a copy goes by default: a dead letter's to where it failed, any other's to its own queue.
@@ -78,27 +83,91 @@ impl Handle {
         })
     }
 
-    /// Puts what [`Handle::copy_of`] made, as a child of `original` in its lineage.
+    /// Puts what [`Handle::copy_of`] made, as a child of `original` in its lineage. The same unit
+    /// of work removes the original if `remove` is set, and otherwise marks it if it is a dead
+    /// letter.
     ///
     /// # Errors
-    /// As [`Handle::put`].
+    /// As [`Handle::put`]; `message-in-use` if the original must change and is in flight.
     pub async fn resend(
         &self,
         queue: &QueueName,
         original: &Message,
         copy: PutRequest,
+        remove: bool,
         putter: Option<String>,
     ) -> Result<PutAnswer, ApiError> {
-        let history = &self.shared.history;
-        let link = |put: &mut Put| history.put(&put.queue, &put.header, Some(original.header.id));
-        let answers = self.put_amended(vec![copy], putter, link).await?;
+        let id = original.header.id;
+        let mut held = ClaimedMessages {
+            handle: self,
+            owner: self.shared.new_owner(),
+            places: Vec::new(),
+        };
+        let mut settle = None;
+        if remove || original.dead_letter.is_some() {
+            let taken = self.claim_original(&mut held, queue, id)?;
+            let disposition = match remove {
+                true => Some(Disposition::Remove),
+                false => marked_as_resent(queue, taken),
+            };
+            settle = disposition.map(|disposition| Settle {
+                queue: queue.clone(),
+                sequence: id.sequence,
+                disposition,
+            });
+        }
+        let (history, owner) = (&self.shared.history, held.owner);
+        let amend = |put: &mut Put, unit: &mut Unit| {
+            history.put(&put.queue, &put.header, Some(id));
+            if let Some(settle) = settle.take() {
+                unit.owner = Some(owner);
+                unit.settles.push(settle);
+            }
+        };
+        let answers = self.put_amended(vec![copy], putter, amend).await?;
         let answer = answers.first().copied().ok_or_else(super::stopping)?;
+        let note = |kind| {
+            let event = Event::once(kind, self.shared.now(), None);
+            history.note(queue, original, self.shared.time.skew(), event);
+        };
         if !answer.repeated {
             history.confirm(answer.id);
             history.keep(answer.id);
-            let event = Event::once(EventKind::Resent, self.shared.now(), None);
-            history.note(queue, original, self.shared.time.skew(), event);
+            note(EventKind::Resent);
+        }
+        if remove {
+            note(EventKind::Removed);
+            self.shared.settled(queue, [id.sequence]);
         }
         Ok(answer)
     }
+
+    /// Takes the original, so that no redrive or handler can while its copy is put.
+    fn claim_original(
+        &self,
+        held: &mut ClaimedMessages<'_>,
+        queue: &QueueName,
+        id: MessageId,
+    ) -> Result<Message, ApiError> {
+        self.shared.check_no_move(queue)?;
+        let state = self.message(queue, id)?.state;
+        if matches!(state, MessageState::InUnit | MessageState::Leased(_)) {
+            return Err(in_use(queue, id));
+        }
+        let taken = self.shared.store.take_any(held.owner, queue, id)?;
+        let taken = taken.ok_or_else(|| in_use(queue, id))?;
+        held.places.push((queue.clone(), id.sequence));
+        Ok(taken)
+    }
+}
+
+/// Returns the move that leaves a dead letter on `queue` with the mark.
+fn marked_as_resent(queue: &QueueName, message: Message) -> Option<Disposition> {
+    let mut record = message.dead_letter?;
+    record.resent = true;
+    Some(Disposition::Move {
+        to: queue.clone(),
+        record: Some(record),
+        attempts: message.attempts,
+    })
 }

@@ -1,8 +1,10 @@
 //! What time alone changes: delays, retries and deferrals that are over, leases that ended,
 //! messages that expired. All of it is applied before the rule is asked.
 
-use oncue_core::backout::Trouble;
+use oncue_core::backout::{self, Trouble};
 use oncue_core::canary::canary;
+use oncue_core::message::Message;
+use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Disposition, Settle, Unit};
 use oncue_store::{Due, DueWhat};
@@ -98,6 +100,14 @@ impl Manager {
         self.shared.store.next_due()
     }
 
+    /// Returns the move that keeps an expired message, if it is a dead letter that is to be kept.
+    fn keep_expired(&self, queue: &QueueName, message: &Message) -> Option<Disposition> {
+        let record = message.dead_letter.as_deref()?;
+        let attributes = &self.queues.get(queue)?.attributes;
+        let kept = backout::keep_expired(queue, attributes, record, message.attempts);
+        Some(kept)
+    }
+
     /// What becomes of a due message; what is to be told of it once that is durable goes to
     /// `spans`.
     fn settle_due(&self, due: Due, spans: &mut Vec<Span>) -> Settle {
@@ -112,6 +122,14 @@ impl Manager {
             DueWhat::Wait(_) => free,
             DueWhat::Lease if canary("lease-end-not-charged") => free,
             DueWhat::Expiry => {
+                if let Some(disposition) = self.keep_expired(&queue, &message) {
+                    self.shared.settled(&queue, [sequence]);
+                    return Settle {
+                        queue,
+                        sequence,
+                        disposition,
+                    };
+                }
                 self.shared.metrics.expired.add(1);
                 Disposition::Remove
             }

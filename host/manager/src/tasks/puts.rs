@@ -164,6 +164,8 @@ impl TaskSession {
             log_tail: None,
             task: Some(self.spec.id.to_string()),
             time: now,
+            expired: false,
+            resent: false,
         }
     }
 

@@ -36,7 +36,7 @@ impl Filter {
             cause: self.cause,
             reason: self.reason.clone(),
             detail: self.detail.clone(),
-            max: 0,
+            ..DeadLetterFilter::default()
         }
     }
 

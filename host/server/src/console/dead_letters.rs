@@ -380,9 +380,16 @@ fn said(done: Done, what: &str) -> String {
     let quarantined = done.quarantined.iter().map(|plugin| {
         format!(" The latest file of \"{plugin}\" was refused: the version before it gets them.")
     });
+    let skipped = [(done.expired, "expired"), (done.resent, "already resent")];
+    let skipped = skipped.into_iter().filter(|(count, _)| *count > 0);
+    let skipped = skipped.map(|(count, why)| {
+        let count = format::number(count);
+        format!(" {count} skipped as {why}; to deliver one anyway, use \"Edit and send again\".")
+    });
+    let skipped: String = skipped.collect();
     let plugins: String = compiling.chain(quarantined).collect();
     let letters = format::of(done.done, "dead letter");
-    format!("{letters} {what}.{stayed}{plugins}")
+    format!("{letters} {what}.{stayed}{skipped}{plugins}")
 }
 
 /// The page that the form was on, with its filter.

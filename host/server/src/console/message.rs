@@ -87,6 +87,17 @@ pub(super) fn reason_of(record: &DeadLetter) -> &'static str {
     outcome.unwrap_or(reason)
 }
 
+/// Returns the marks for which a redrive skips a dead letter, if it has any.
+fn marks(record: &DeadLetter) -> Option<String> {
+    let marks = match (record.expired, record.resent) {
+        (true, true) => "expired and resent",
+        (true, false) => "expired",
+        (false, true) => "resent",
+        (false, false) => return None,
+    };
+    Some(marks.to_owned())
+}
+
 impl MessageRow {
     /// A message's row.
     pub(super) fn of(browsed: &Browsed, now: Timestamp) -> Self {
@@ -101,6 +112,8 @@ impl MessageRow {
         let mut add = |name: &str, text: Option<String>| {
             about.extend(text.map(|text| format!("{name} {}", format::brief(&text, 40))));
         };
+        let record = dead_letter.as_deref();
+        add("marked", record.and_then(marks));
         add("correlation", header.correlation_id.clone());
         add("group", header.group.clone());
         for (name, text) in header.properties.iter().take(3) {
@@ -223,6 +236,7 @@ fn fields(message: &Message, now: Timestamp) -> Vec<(&'static str, String)> {
     let mut add = |name, text: Option<String>| {
         fields.extend(text.map(|text| (name, format::plain(&text))));
     };
+    add("Marked as", message.dead_letter.as_deref().and_then(marks));
     add("Put by", header.put_by.clone());
     add("Content type", header.content_type.clone());
     add("Correlation id", header.correlation_id.clone());

@@ -16,6 +16,7 @@ use super::queue_actions::OnQueue;
 use super::viewer::Viewer;
 use crate::app::App;
 use crate::auth::Who;
+use crate::auth::identity::Right;
 use crate::content::off_the_loop;
 use crate::error::Problem;
 use crate::extract::{IdPath, QueuePath};
@@ -44,6 +45,9 @@ struct ResendPage {
     /// `None` when a text area cannot hold it.
     body: Option<String>,
     had_file: bool,
+    /// Whether the viewer may remove the original.
+    may_remove: bool,
+    remove: bool,
 }
 
 /// A message, and its body if that can be edited as text.
@@ -84,6 +88,8 @@ pub(super) async fn show(
         properties: String::new(),
         body,
         had_file: false,
+        may_remove: viewer.may_on(Right::Operate, &queue),
+        remove: false,
     })
 }
 
@@ -99,6 +105,14 @@ pub(super) async fn send(
         app, queue, form, ..
     } = &it;
     let error = match send_form(&it, &who, id).await {
+        Ok(copy) if form.get("remove").is_some() => {
+            let said = format!(
+                "The copy {} was put to \"{}\", and the original was removed.",
+                copy.id, copy.queue
+            );
+            let response = back(app, &format!("/queues/{queue}"), Ok(said));
+            return Ok(copy.audit_detail().with(response));
+        }
         Ok(copy) => {
             let put = format!("The copy {} was put to \"{}\"", copy.id, copy.queue);
             let said = if copy.repeated {
@@ -123,6 +137,8 @@ pub(super) async fn send(
         properties: form.text("properties").to_owned(),
         body: form.all("body").next().map(str::to_owned),
         had_file: form.file.is_some(),
+        may_remove: viewer.may_on(Right::Operate, queue),
+        remove: form.get("remove").is_some(),
     };
     let mut response = parsing::run(app, &it.payload, move || page(&again)).await??;
     *response.status_mut() = error.status();
@@ -155,6 +171,7 @@ fn edit_of(form: &Form, original: &str) -> Result<Edit, Problem> {
                 .next()
                 .and_then(|typed| changed_body(typed, original)),
         },
+        remove: form.get("remove").is_some(),
         ..Edit::default()
     };
     edit.options.content_type = form.get("content-type").map(str::to_owned);

@@ -36,6 +36,7 @@ fn of_parameter(name: &str, path: &str) -> Option<Value> {
         "since" => json!(1_800_000_000_000_u64),
         "refused" | "force" | "ready" | "failed" | "busy" | "verbose" | "hide-empty" => json!(true),
         "preview" => json!(true),
+        "remove" => json!(false),
         "search" => json!("order"),
         "sort" => json!("depth"),
         "order" => json!("descending"),

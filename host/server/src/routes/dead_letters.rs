@@ -20,7 +20,7 @@ use crate::bulk::ClientHandle;
 use crate::content;
 use crate::extract::{Fields, Query, QueuePath};
 use crate::openapi::{Absent, Common, Conflict, Unprocessable, WithBody};
-use crate::wire::fields::{integer, shown, text};
+use crate::wire::fields::{boolean, integer, shown, text};
 use crate::wire::put;
 use crate::wire::schema::DeadLettersSchema;
 
@@ -77,6 +77,10 @@ pub(super) struct FilterSchema {
     /// At most so many, 1 to 100 000.
     #[schema(minimum = 1, maximum = 100_000)]
     max: Option<u32>,
+    /// A redrive also takes those that are marked as `expired`. They no longer expire.
+    include_expired: Option<bool>,
+    /// A redrive also takes those that are marked as `resent`, which delivers them a second time.
+    include_resent: Option<bool>,
 }
 
 /// How many messages went back.
@@ -88,6 +92,12 @@ pub(super) struct Redriven {
     /// Messages that were meant and are still there: their queue is gone, or somebody has them in
     /// hand.
     stayed: u64,
+    /// Messages that were skipped because they have expired. Left out when there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    skipped_expired: Option<u64>,
+    /// Messages that were skipped because they were resent. Left out when there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    skipped_resent: Option<u64>,
     /// Plugins whose next version is still being compiled: until it is ready, the version before it
     /// handles what went back.
     #[schema(value_type = Vec<String>)]
@@ -134,6 +144,8 @@ async fn redrive_messages(
     let redriven = Redriven {
         redriven: done.done,
         stayed: done.stayed,
+        skipped_expired: Some(done.expired).filter(|count| *count > 0),
+        skipped_resent: Some(done.resent).filter(|count| *count > 0),
         compiling: done.compiling,
         quarantined: done.quarantined,
     };
@@ -168,13 +180,23 @@ async fn discard_messages(
 async fn filter(fields: &Fields, query: Query) -> RouteResult<DeadLetterFilter> {
     let read = fields.read(
         query,
-        &["ids", "from", "reason", "detail", "max"],
+        &[
+            "ids",
+            "from",
+            "reason",
+            "detail",
+            "max",
+            "include-expired",
+            "include-resent",
+        ],
         |filter: &mut DeadLetterFilter, name, value| {
             match name {
                 "ids" => filter.ids = ids(value)?,
                 "from" => filter.from = Some(put::queue_name(value)?),
                 "reason" => filter.reason = Some(reason(value)?),
                 "detail" => filter.detail = Some(detail(value)?),
+                "include-expired" => filter.include_expired = boolean(value)?,
+                "include-resent" => filter.include_resent = boolean(value)?,
                 _ => filter.max = integer(value, 1, MAX_REDRIVE as u64)?,
             }
             Ok(())

@@ -22,6 +22,7 @@ use crate::error::Problem;
 use crate::extract::{Fields, IdPath, NoBody, Query, QueuePath, refuse_headers};
 use crate::openapi::{Absent, Common, Conflict, Full, WithBody};
 use crate::pool::Holder;
+use crate::wire::fields::boolean;
 use crate::wire::import::{self, ImportSchema};
 use crate::wire::put;
 use crate::wire::resend::{self, EditSchema};
@@ -82,13 +83,16 @@ impl Resent {
     }
 }
 
-/// Puts an edited copy of a message; the original stays. The copy names it in the property
-/// `oncue-resent-from`. Also needs the right `put` on the copy's queue.
+/// Puts an edited copy of a message. The copy names the original in the property
+/// `oncue-resent-from`. A dead letter stays and is marked as `resent`, so that a redrive skips it.
+/// Also needs the right `put` on the copy's queue.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/messages/{id}/resend", tag = "messages",
     params(
         ("queue" = String, Path, description = "The queue of the original"),
         ("id" = String, Path, description = "The original"),
+        ("remove" = Option<bool>, Query,
+            description = "Removes the original in the same commit; needs the right `operate`"),
         ("idempotency-key" = Option<String>, Header, description = "Makes a repeat harmless")
     ),
     request_body(content = Option<EditSchema>, description = "May be empty: an unchanged copy"),
@@ -107,7 +111,11 @@ async fn resend_message(
     headers: HeaderMap,
     fields: Fields,
 ) -> RouteResult<(StatusCode, Extension<AuditDetail>, Json<Resent>)> {
-    query.nothing()?;
+    let mut remove = false;
+    query.read(&["remove"], |_, value| {
+        remove = boolean(value)?;
+        Ok(())
+    })?;
     refuse_headers(&headers, |_| true, "give it as a field of the JSON")?;
     let invalid = |faults| Problem::with_faults(Code::InvalidMessage, faults);
     let key = put::from_headers(&headers)
@@ -117,6 +125,7 @@ async fn resend_message(
         .parse(move |raw| resend::read(&raw).map_err(invalid))
         .await?;
     edit.options.idempotency_key = edit.options.idempotency_key.or(key);
+    edit.remove = remove;
     let resent = send_copy(&app, &who, &queue, id, edit).await?;
     let status = if resent.repeated {
         StatusCode::OK
@@ -134,6 +143,10 @@ pub(crate) async fn send_copy(
     id: MessageId,
     edit: Edit,
 ) -> RouteResult<Resent> {
+    let remove = edit.remove;
+    if remove {
+        who.must(Right::Operate, queue)?;
+    }
     let (handle, name) = (app.handle.clone(), queue.clone());
     let original = off_the_loop(move || handle.message(&name, id))
         .await??
@@ -153,7 +166,7 @@ pub(crate) async fn send_copy(
     let to = copy.queue.to_string();
     let answer = app
         .handle
-        .resend(queue, &original, copy, who.putter())
+        .resend(queue, &original, copy, remove, who.putter())
         .await?;
     Ok(Resent {
         id: answer.id.to_string(),

@@ -57,6 +57,7 @@ const IGNORED: &[&str] = &[
     "put-by",
     "size",
     "lease",
+    "last-error",
     "preview",
     "body-omitted",
 ];
@@ -73,6 +74,8 @@ const RECORD_FIELDS: &[&str] = &[
     "log-tail",
     "task",
     "time",
+    "expired",
+    "resent",
 ];
 
 /// Exported dead letters.
@@ -253,6 +256,8 @@ fn record(mut fields: Reader<'_, '_>) -> Option<DeadLetter> {
         task: task.map(|task| task.to_string()),
         // A time in the future becomes that of the import.
         time: fields.time("time").unwrap_or(Timestamp(u64::MAX)),
+        expired: fields.optional("expired", super::fields::boolean) == Some(true),
+        resent: fields.optional("resent", super::fields::boolean) == Some(true),
         queue: fields.required("queue", put::queue_name)?,
         reason: reason?,
     })

@@ -174,6 +174,14 @@ pub(crate) struct DeadLetterJson {
     task: Option<String>,
     /// When it was moved.
     time: u64,
+    /// True when the message expired as a dead letter. A redrive skips it unless asked.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    expired: bool,
+    /// True when a copy of it was resent. A redrive skips it unless asked.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[schema(required = false)]
+    resent: bool,
 }
 
 impl From<&DeadLetter> for DeadLetterJson {
@@ -191,6 +199,8 @@ impl From<&DeadLetter> for DeadLetterJson {
             log_tail: record.log_tail.clone(),
             task: record.task.clone(),
             time: record.time.0,
+            expired: record.expired,
+            resent: record.resent,
         }
     }
 }

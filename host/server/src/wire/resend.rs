@@ -35,5 +35,6 @@ pub(crate) fn read(raw: &Raw) -> Result<Edit, Vec<Fault>> {
         body: read.body,
         options: read.options,
         unset: named.collect(),
+        remove: false,
     })
 }

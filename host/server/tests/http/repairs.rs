@@ -57,7 +57,8 @@ async fn an_edited_copy_goes_where_the_original_failed_and_the_original_stays() 
         .post(&format!("/v1/leases/{}/nack", got.header("oncue-lease")))
         .await
         .is(204);
-    let original = first(&server, "oncue.dead-letter").await;
+    let mut original = first(&server, "oncue.dead-letter").await;
+    original["dead-letter"]["resent"] = json!(true);
     let path = format!("{DEAD}/messages/{id}/resend");
     let edit = json!({"body": "right", "properties": {"b": "9", "c": []}, "idempotency-key": "k"});
     for status in [201, 200] {
@@ -230,4 +231,53 @@ async fn the_texts_of_an_imported_record_are_bounded() {
             Some(bytes)
         );
     }
+}
+
+#[tokio::test]
+async fn a_redrive_skips_a_resent_dead_letter_unless_asked() {
+    let server = started().await;
+    let (resent, other) = (dead(&server, "q", "a").await, dead(&server, "r", "b").await);
+    let resend = format!("{DEAD}/messages/{resent}/resend");
+    server.post(&resend).await.is(201);
+    let redrive = async |filter: Value| {
+        let answer = server
+            .json("POST", &format!("{DEAD}/redrive"), filter)
+            .await;
+        let answer = answer.is(200).json();
+        json!([answer["redriven"], answer["skipped-resent"]])
+    };
+    assert_eq!(redrive(json!({"ids": [resent]})).await, json!([0, 1]));
+    assert_eq!(redrive(json!({"max": 1})).await, json!([1, 1]));
+    assert_eq!(server.ids("r").await, [other]);
+    assert_eq!(server.ids("q").await.len(), 1);
+
+    let exported = first(&server, "oncue.dead-letter").await;
+    server.post(&format!("{DEAD}/discard")).await.is(200);
+    let import = json!({"messages": [exported]});
+    let path = format!("{DEAD}/import");
+    server.json("POST", &path, import).await.is(200);
+    assert_eq!(redrive(json!({})).await, json!([0, 1]));
+    let asked = json!({"include-resent": true});
+    assert_eq!(redrive(asked).await, json!([1, null]));
+}
+
+#[tokio::test]
+async fn resend_and_remove_does_both_or_neither() {
+    let server = started().await;
+    let id = dead(&server, "q", "a").await;
+    let path = format!("{DEAD}/messages/{id}/resend?remove=true");
+    let refused = server.json("POST", &path, json!({"to": "nowhere"})).await;
+    refused.problem(404, "unknown-queue");
+    let kept = first(&server, "oncue.dead-letter").await;
+    assert_eq!(kept["state"], "ready");
+    assert_eq!(kept["dead-letter"]["resent"], Value::Null);
+
+    let got = server.post(&format!("{DEAD}/get")).await.is(200);
+    server.post(&path).await.problem(409, "message-in-use");
+    let release = format!("/v1/leases/{}/nack?delay=0s", got.header("oncue-lease"));
+    server.post(&release).await.is(204);
+
+    server.post(&path).await.is(201);
+    assert!(server.ids("oncue.dead-letter").await.is_empty());
+    assert_eq!(server.ids("q").await.len(), 1);
 }

@@ -198,6 +198,9 @@ impl Index {
         message.facts = facts;
         message.placement = placement;
         if let Some(dead_letter) = dead_letter {
+            if dead_letter.as_ref().is_some_and(|record| record.expired) {
+                (message.header.expires, message.facts.expires) = (None, None);
+            }
             message.dead_letter = dead_letter;
         }
         self.set_non_persistent(message);

@@ -8,9 +8,11 @@ use oncue_core::message::{DeadLetter, Header};
 use super::body_row::BodyRow;
 use super::codec::{Location, PlaceRow, Row, encode_dead_letter, seal};
 use super::encoded::Encoded;
+use super::engine::Engine;
 use super::facts::{Facts, Placement, own_counts};
+use super::index::Index;
 use super::layout::{self, QueueNo, Space};
-use super::look::PART_BYTES;
+use super::look::{PART_BYTES, read_body_row};
 use super::plan::{Batch, Planned};
 
 impl Batch {
@@ -28,10 +30,13 @@ impl Batch {
             self.plan_removal(facts, placement);
             return;
         };
-        let moved = Facts {
+        let mut moved = Facts {
             queue,
             ..facts.clone()
         };
+        if dead_record.flatten().is_some_and(|record| record.expired) {
+            moved.expires = None;
+        }
         if queue != facts.queue
             && let Some(id) = &facts.correlation
         {
@@ -50,6 +55,28 @@ impl Batch {
         }
         self.plan_enter(&moved, &new);
         self.plan_dead_letter(facts.sequence, dead_record, placement.dead);
+    }
+
+    /// Rewrites the header of a held message without its expiry. Returns false if the row cannot
+    /// be read; the message then stays due, and the next claim reports the error.
+    #[cold]
+    pub(super) fn plan_no_expiry(&mut self, engine: &Engine, index: &Index, facts: &Facts) -> bool {
+        if !facts.persistent || facts.expires.is_none() {
+            return true;
+        }
+        let Ok(Some(row)) = read_body_row(engine, &index.view, facts.sequence) else {
+            return false;
+        };
+        let (queue, parts) = (row.queue, row.parts);
+        let (mut header, inline) = row.into_parts();
+        header.expires = None;
+        let key = layout::body(facts.sequence);
+        let row = BodyRow::seal(&key, queue, &header, parts, &inline);
+        // The overlay assumes that a new body row has no predecessor in the tables, and drops it
+        // without a tombstone. Deleting first tells the overlay that there may be one.
+        self.set_own(Space::Body, key, Planned::Delete);
+        self.set_own(Space::Body, key, Planned::Encoded(row));
+        true
     }
 
     pub(super) fn plan_dead_letter(

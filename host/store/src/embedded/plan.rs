@@ -128,7 +128,7 @@ pub(super) struct Batch {
     /// Rows that a later unit of the same batch may change again: one per key.
     pub(super) rows: BTreeMap<(Space, Key), Planned>,
     /// Rows that no other unit of the batch can touch, as they are of a message that is put by it,
-    /// or was held by it: in no order, one per key.
+    /// or was held by it. They are written in this order.
     pub(super) own: Vec<(Space, RowKey, Planned)>,
     /// Puts that a task has taken already: planned at the end, unless the task's own unit in the
     /// batch removes them again.
@@ -202,9 +202,15 @@ impl Batch {
         for change in unit.records {
             self.plan_record(change, index);
         }
-        for (held, settle) in checked.held.into_iter().zip(unit.settles) {
-            let to = match &settle.disposition {
-                Disposition::Move { to, .. } => self.number(index, to),
+        for (held, mut settle) in checked.held.into_iter().zip(unit.settles) {
+            let to = match &mut settle.disposition {
+                Disposition::Move { to, record, .. } => {
+                    if let Some(record) = record.as_mut().filter(|record| record.expired) {
+                        // The mark and the header must agree, so neither changes without the other.
+                        record.expired = self.plan_no_expiry(engine, index, &held.facts);
+                    }
+                    self.number(index, to)
+                }
                 _ => Some(held.facts.queue),
             };
             self.plan_settle(held, settle.disposition, to);

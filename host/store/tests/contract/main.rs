@@ -165,6 +165,7 @@ macro_rules! contract {
             moves:
                 a_move_keeps_the_identity_and_bears_the_record,
                 a_moved_message_stands_by_its_id,
+                a_dead_letter_marked_as_expired_loses_its_expiry,
                 a_move_and_a_put_are_one_unit,
                 a_message_born_dead_bears_its_record,
                 a_parked_message_waits_for_an_operator,
@@ -226,6 +227,7 @@ macro_rules! durable_contract {
                 groups_survive,
                 a_group_in_flight_is_free_again,
                 moves_and_dead_letters_survive,
+                an_expired_dead_letter_survives_restarts_until_it_is_removed,
                 state_survives_with_its_revisions,
                 records_and_tasks_survive,
                 ids_never_repeat_over_a_restart,

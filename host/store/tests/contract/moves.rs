@@ -1,11 +1,12 @@
 //! Moves to another queue, messages set aside, and taking whatever its state.
 
 use oncue_core::message::{Attempts, DeadLetter, DeadLetterReason, MessageId};
+use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_core::unit_of_work::{Disposition, LeaseToken, Unit, Wait};
 use oncue_store::{MessageState, StoreError};
 
-use crate::rig::{END, NOW, Rig, later, lease, queue, requeue};
+use crate::rig::{END, NOW, Rig, later, lease, queue, remove, requeue};
 
 pub fn dead_letter(from: &str) -> Box<DeadLetter> {
     Box::new(DeadLetter {
@@ -19,6 +20,8 @@ pub fn dead_letter(from: &str) -> Box<DeadLetter> {
         log_tail: Some("oh no".to_owned()),
         task: Some("t".to_owned()),
         time: NOW,
+        expired: false,
+        resent: false,
     })
 }
 
@@ -204,4 +207,33 @@ pub fn a_body_is_gone_when_its_message_is(rig: &mut Rig) {
     );
     rig.take_and(&q, Disposition::Remove);
     assert_eq!(rig.store().read_body(&stored, 0, 1), Err(StoreError::Gone));
+}
+
+/// Marks the message that is due on `queue` at `END` as an expired dead letter.
+pub fn mark_as_expired(rig: &Rig, queue: &QueueName, id: MessageId) {
+    let owner = rig.owner();
+    assert_eq!(rig.claim(owner, END).len(), 1);
+    let mut record = dead_letter("q");
+    record.expired = true;
+    let mark = Disposition::Move {
+        to: queue.clone(),
+        record: Some(record),
+        attempts: CHARGED,
+    };
+    rig.settle(owner, queue, id, mark).unwrap();
+}
+
+pub fn a_dead_letter_marked_as_expired_loses_its_expiry(rig: &mut Rig) {
+    let dead = rig.define("dead");
+    for (is_volatile, size) in [(false, 9), (false, 3 << 20), (true, 9)] {
+        let draft = rig.draft(&dead).group("g").body(vec![7; size]).expires(END);
+        let id = if is_volatile { draft.volatile() } else { draft }.send();
+        mark_as_expired(rig, &dead, id);
+        assert_eq!(rig.store().next_due(), None);
+        let kept = rig.browse_all(&dead, END, false).remove(0).message;
+        assert_eq!((kept.header.id, kept.header.expires), (id, None));
+        let body = rig.store().read_body(&kept.body, 0, size as u64).unwrap();
+        assert!(body == vec![7; size]);
+        assert_eq!(rig.take_and(&dead, remove()), id);
+    }
 }

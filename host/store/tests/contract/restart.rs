@@ -398,3 +398,19 @@ pub fn counts_after_a_restart_are_those_before(rig: &mut Rig) {
         assert_eq!(before, after, "{ending:?}");
     }
 }
+
+pub fn an_expired_dead_letter_survives_restarts_until_it_is_removed(rig: &mut Rig) {
+    let dead = rig.define("dead");
+    for ending in ENDINGS {
+        let id = rig.draft(&dead).expires(END).send();
+        rig.reopen(ending);
+        crate::moves::mark_as_expired(rig, &dead, id);
+        rig.reopen(ending);
+        let kept = rig.browse_all(&dead, END, false).remove(0).message;
+        assert!(kept.dead_letter.unwrap().expired, "{ending:?}");
+        assert_eq!(rig.store().next_due(), None, "{ending:?}");
+        rig.take_and(&dead, remove());
+        rig.reopen(ending);
+        assert!(rig.counts(&dead).is_zero(), "{ending:?}");
+    }
+}

@@ -78,7 +78,7 @@ impl Auditor {
             Wish::Nack(lease) if is_under(lease) => Some(Cause::Failed),
             Wish::Extend(lease) if is_under(lease) => Some(Cause::Leased(*lease)),
             Wish::Remove(wanted) if wanted.id == entry.id => Some(Cause::Done),
-            Wish::Redrive if standing.queue == DEAD_LETTERS => {
+            Wish::Redrive if standing.queue == DEAD_LETTERS && !entry.is_outlived => {
                 Some(Cause::Redriven(entry.came_from))
             }
             _ => None,

@@ -34,6 +34,12 @@ impl Auditor {
                 Actor::Task(id) => self.ground_of_task(id, settle, &mut owed, &mut effects),
                 _ => self.ground_of_others(unit, settle, fate),
             };
+            if ground
+                .as_ref()
+                .is_some_and(|it| it.cause == Cause::Outlived)
+            {
+                effects.outlived.push(settle.sequence);
+            }
             self.check_fate(settle, fate, ground);
             effects.settles.push((settle.sequence, fate));
         }
@@ -175,6 +181,7 @@ impl Auditor {
         );
         self.reach(match cause {
             Cause::Expired => "expired",
+            Cause::Outlived => "dead letter expired",
             Cause::LeaseOver => "lease over",
             Cause::Redriven(_) => "redriven",
             Cause::Interrupted { only_suspect: true } => "suspect charged",

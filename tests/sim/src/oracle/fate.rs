@@ -49,6 +49,8 @@ pub(crate) enum Cause {
     /// Handled, acknowledged or removed.
     Done,
     Expired,
+    /// A dead letter expired: it stays, and loses its expiry.
+    Outlived,
     Failed,
     Rejected,
     Deferred,
@@ -89,7 +91,7 @@ pub(crate) fn predict(before: Standing, cause: Cause, threshold: u32, now: Milli
         }
         Cause::Rejected => moved,
         Cause::Deferred => at(Place::Waiting(Wait::Defer, now + DEFERRAL)),
-        Cause::Freed => at(Place::Free),
+        Cause::Freed | Cause::Outlived => at(Place::Free),
         Cause::Leased(lease) => at(Place::Leased(lease, now + LEASE)),
         Cause::LeaseOver => charged(Place::Free),
         Cause::Interrupted { only_suspect } => Standing {

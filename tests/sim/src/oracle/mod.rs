@@ -13,7 +13,7 @@ use oncue_core::unit_of_work::Wait;
 
 pub(crate) use self::fate::{Cause, Fate, Place, Standing, predict};
 pub(crate) use self::rules::Rules;
-use crate::plan::{Letter, Queue};
+use crate::plan::{DEAD_LETTERS, Letter, Queue};
 
 /// A committed message.
 #[derive(Clone, Debug)]
@@ -24,6 +24,9 @@ pub(crate) struct Entry {
     pub(crate) standing: Standing,
     /// Where a redrive puts it.
     pub(crate) came_from: Queue,
+    is_dead_letter: bool,
+    /// It expired as a dead letter.
+    pub(crate) is_outlived: bool,
 }
 
 impl Entry {
@@ -38,20 +41,22 @@ impl Entry {
                 ..Standing::fresh(queue)
             },
             came_from: letter.queue,
+            is_dead_letter: queue != letter.queue,
+            is_outlived: false,
             letter,
         }
     }
 
     pub(crate) fn has_expired(&self, now: Millis) -> bool {
-        self.letter
-            .expiry
-            .is_some_and(|life| self.put_time + life <= now)
+        let life = self.letter.expiry.filter(|_| !self.is_outlived);
+        life.is_some_and(|life| self.put_time + life <= now)
     }
 
     /// What time alone does to it now.
     pub(crate) fn due(&self, now: Millis) -> Option<Cause> {
         match self.standing.place {
             Place::Leased(_, until) if now < until => None,
+            _ if self.has_expired(now) && self.is_dead_letter => Some(Cause::Outlived),
             _ if self.has_expired(now) => Some(Cause::Expired),
             Place::Leased(..) => Some(Cause::LeaseOver),
             Place::Waiting(_, until) if until <= now => Some(Cause::Freed),
@@ -70,6 +75,8 @@ impl Entry {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Effects {
     pub(crate) settles: Vec<(Sequence, Fate)>,
+    /// The settled messages that are marked as expired dead letters.
+    pub(crate) outlived: Vec<Sequence>,
     pub(crate) puts: Vec<Entry>,
     /// The plugins whose counter goes up, once for each mention.
     pub(crate) counts: Vec<Queue>,
@@ -92,7 +99,9 @@ impl Oracle {
             if let Some(standing) = *fate {
                 if standing.queue != entry.standing.queue {
                     entry.came_from = entry.standing.queue;
+                    entry.is_dead_letter = entry.came_from != DEAD_LETTERS;
                 }
+                entry.is_outlived |= effects.outlived.contains(sequence);
                 self.messages.insert(*sequence, Entry { standing, ..entry });
             }
         }

@@ -175,6 +175,9 @@ impl Model {
                 attempts,
             } => {
                 member_state(Location::Free, attempts);
+                if record.as_ref().is_some_and(|record| record.expired) {
+                    entry.message.header.expires = None;
+                }
                 entry.message.dead_letter = record;
                 queue = to;
             }
