@@ -90,6 +90,32 @@ fn neither_redrive_command_takes_all_dead_letters_unasked() {
 }
 
 #[test]
+fn dead_letter_commands_follow_the_backout_queue() {
+    let (_home, host) = with_queues();
+    host.define("failed", json!({ "trigger": "none" }));
+    done(&host, &["queue", "alter", "q", "backout-queue=failed"]);
+    let one = dead_letter(&host, "q", "broken", b"one");
+    dead_letter(&host, "q", "broken", b"two");
+    dead_letter(&host, "r", "late", b"three");
+
+    let groups = json_of(&host, &["dlq", "list"])["groups"].take();
+    assert_eq!(groups[0]["holder"], "oncue.dead-letter");
+    assert_eq!([&groups[1]["queue"], &groups[1]["holder"]], ["q", "failed"]);
+    assert_eq!(json_of(&host, &["dlq", "show", &one])["queue"], "failed");
+    assert_eq!(done(&host, &["dlq", "export"]).lines().count(), 3);
+    assert_eq!(oncue(&host, &["check", "queue", "q"]).0, 1);
+
+    let discarded = json_of(&host, &["dlq", "discard", "--all", "--yes"]);
+    assert_eq!(discarded["discarded"], 1);
+    done(&host, &["message", "resend", "failed", &one]);
+    let answer = json_of(&host, &["redrive", "--from", "q"]);
+    assert_eq!([&answer["redriven"], &answer["skipped-resent"]], [1, 1]);
+    assert_eq!((host.depth("q"), host.depth("failed")), (2, 1));
+    done(&host, &["dlq", "redrive", &one, "--include-resent"]);
+    assert_eq!((host.depth("q"), host.depth("failed")), (3, 0));
+}
+
+#[test]
 fn dead_letters_are_listed_kept_redriven_and_discarded() {
     let (home, host) = with_queues();
     let one = dead_letter(&host, "q", "broken", b"one");
@@ -392,6 +418,7 @@ fn monitoring_gets_its_own_exit_codes() {
     };
     check(&["check", "ready"], 0, "OK");
     check(&["check", "live"], 0, "OK");
+    check(&["check", "alarms"], 0, "alarms=0;1;;0");
     check(&["check", "queue", "q"], 0, "depth=2;;;0");
     check(&["check", "queue", "q", "--warn-depth", "2"], 1, "WARNING");
     check(&["check", "queue", "q", "--crit-depth", "2"], 2, "CRITICAL");

@@ -9,11 +9,15 @@ use super::millis;
 pub(crate) const CHECK: &str = "\
 Examples:
   oncue check ready
+  oncue check alarms
   oncue check queue orders --warn-depth 1000 --crit-depth 10000 --warn-age 1m --crit-age 10m
 
 For Nagios, Icinga and their like: one line with performance data behind a bar, and their exit \
 codes, which are NOT those of the other commands: 0 ok, 1 warning, 2 critical, 3 unknown (wrong \
 usage, or the queue is not there).
+
+A raised alarm is a warning; one that only a person can end is critical. alarms covers the whole \
+host, queue the alarms of one queue. ready and live ignore alarms, because a restart fixes none.
 
 Without a url, live and ready ask where the setting listen says, with or without TLS; they need no \
 token and do not verify the certificate. With a url the certificate is verified.";
@@ -25,7 +29,9 @@ pub(crate) enum CheckCommand {
     Ready,
     /// Whether the host's process answers at all; nothing is asked of its disk
     Live,
-    /// Depth, oldest message and state of a queue
+    /// Whether any alarm is raised
+    Alarms,
+    /// Alarms, dead letters, depth and oldest message of a queue
     Queue(CheckQueueArgs),
 }
 

@@ -13,9 +13,10 @@ const LIST: &str = "\
 Examples:
   oncue dlq list                         the groups: why, from which queue, how many
   oncue dlq list --messages --from orders
-  oncue dlq list --queue orders.failed   a backout queue of your own
+  oncue dlq list --queue orders.failed   only this backout queue
 
-At most 10 000 messages are looked at for the groups.";
+The list covers the dead-letter queue and all backout queues. The groups count at most 10 000 \
+messages of each. OLDEST is the age of the oldest message, NEWEST the time since the last failure.";
 
 const SHOW: &str = "\
 Example:
@@ -28,7 +29,8 @@ Examples:
   oncue dlq redrive --all
 
 Each goes back to the queue it came from, with its attempts at zero. Cure the cause first: \
-\"oncue dlq list\" names it.";
+\"oncue dlq list\" names it. Dead letters that have expired or were resent are skipped, even when \
+named by id, unless --include-expired or --include-resent is given.";
 
 const EXPORT: &str = "\
 Examples:
@@ -53,7 +55,8 @@ Examples:
   oncue dlq discard --all
 
 What is discarded is gone; \"oncue dlq export\" keeps a copy first. Messages that were put there \
-by hand have no dead-letter record and stay: \"oncue queue clear\" removes those too.";
+by hand have no dead-letter record and stay: \"oncue queue clear\" removes those too. Backout \
+queues are included only with ids, --from or --queue.";
 
 /// What to do with dead letters.
 #[derive(Debug, Subcommand)]
@@ -81,6 +84,14 @@ pub(crate) enum DeadLetterCommand {
 /// The queue that holds them.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct HolderArgs {
+    /// Only this dead-letter or backout queue [default: all of them]
+    #[arg(long, value_name = "QUEUE", value_parser = queue_name)]
+    pub(crate) queue: Option<QueueName>,
+}
+
+/// The queue that an import puts to.
+#[derive(Args, Debug)]
+pub(crate) struct DestinationArgs {
     /// The dead-letter or backout queue
     #[arg(
         long,
@@ -89,6 +100,17 @@ pub(crate) struct HolderArgs {
         default_value = "oncue.dead-letter"
     )]
     pub(crate) queue: QueueName,
+}
+
+/// Marked dead letters that a redrive takes although it normally skips them.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub(crate) struct IncludeArgs {
+    /// Also redrive dead letters that have expired; they do not expire again
+    #[arg(long)]
+    pub(crate) include_expired: bool,
+    /// Also redrive dead letters that were resent, which delivers them a second time
+    #[arg(long)]
+    pub(crate) include_resent: bool,
 }
 
 /// Which dead letters are meant.
@@ -169,6 +191,9 @@ pub(crate) struct RedriveArgs {
     /// All of them
     #[arg(long, conflicts_with_all = ["ID", "from", "reason", "detail"])]
     pub(crate) all: bool,
+    /// Which marked ones.
+    #[command(flatten)]
+    pub(crate) include: IncludeArgs,
 }
 
 /// Arguments of `dlq export`.
@@ -190,7 +215,7 @@ pub(crate) struct ImportArgs {
     pub(crate) file: PathBuf,
     /// Where they go.
     #[command(flatten)]
-    pub(crate) holder: HolderArgs,
+    pub(crate) holder: DestinationArgs,
     /// Under a new label, what was imported before is imported again
     #[arg(long, value_name = "TEXT")]
     pub(crate) label: Option<String>,

@@ -3,10 +3,11 @@
 //! The exit codes are theirs and not those of the other commands: 0 ok, 1 warning, 2 critical,
 //! 3 unknown. So nothing here ends as a [`Failure`] does, but for an output that cannot be written.
 
+use oncue_core::alarm::Alarm;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::text::escape_line;
 use oncue_terminal::render::time::{format_duration, number_of};
-use oncue_terminal::render::values::{at, plain};
+use oncue_terminal::render::values::{at, items, plain};
 use serde_json::{Value, json};
 
 use super::Context;
@@ -15,6 +16,9 @@ use crate::client::{Client, Request};
 
 /// The exit code for what cannot be told, wrong usage among it.
 pub(crate) const UNKNOWN: u8 = CheckState::Unknown as u8;
+
+/// Alarms that the line of `check alarms` names.
+const NAMED_ALARMS: usize = 5;
 
 /// How it stands. The numbers are a promise of the convention.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,6 +89,10 @@ pub(super) fn run(context: &Context, command: &CheckCommand) -> Result<(), Failu
     let verdict = match command {
         CheckCommand::Ready => ready(context),
         CheckCommand::Live => live(context),
+        CheckCommand::Alarms => match context.client.ask(Request::get(&["alarms"])) {
+            Ok(answer) => judge_alarms(&answer),
+            Err(failure) => failed(&failure),
+        },
         CheckCommand::Queue(args) => queue(context, args),
     };
     if context.screen.is_json() {
@@ -153,7 +161,7 @@ fn ready(context: &Context) -> Verdict {
                 number_of(at(&status, "queues").as_u64().unwrap_or_default(), "queue"),
                 plain(at(&status, "running"))
             ),
-            data: ["depth", "running", "dead-letters"]
+            data: ["depth", "running", "dead-letters", "alarms"]
                 .into_iter()
                 .map(|label| Measure {
                     label,
@@ -189,6 +197,53 @@ fn live(context: &Context) -> Verdict {
     }
 }
 
+/// Returns the state that a raised alarm causes.
+fn severity(needs_a_person: bool) -> CheckState {
+    match needs_a_person {
+        true => CheckState::Critical,
+        false => CheckState::Warning,
+    }
+}
+
+fn judge_alarms(answer: &Value) -> Verdict {
+    let active = at(answer, "active").as_u64().unwrap_or_default();
+    let state_of = |alarm: &Value| severity(at(alarm, "needs-a-person") == true);
+    let mut alarms: Vec<&Value> = items(at(answer, "alarms")).iter().collect();
+    alarms.sort_by_key(|alarm| std::cmp::Reverse(state_of(alarm)));
+    let mut text = number_of(active, "alarm");
+    for alarm in alarms.iter().take(NAMED_ALARMS) {
+        let (name, detail) = (plain(at(alarm, "alarm")), plain(at(alarm, "detail")));
+        text.push_str(&format!("; {detail} [{name}]"));
+    }
+    let measure = Measure {
+        label: "alarms",
+        value: active as f64,
+        unit: "",
+        warning: Some(1.0),
+        critical: None,
+    };
+    Verdict {
+        state: alarms.first().map_or(measure.state(), |it| state_of(it)),
+        text,
+        data: vec![measure],
+    }
+}
+
+/// Adds a queue's dead letters and alarms to its verdict.
+fn add_troubles(verdict: &mut Verdict, view: &Value) {
+    if let Some(count @ 1..) = at(view, "failures.dead-letters").as_u64() {
+        let letters = number_of(count, "dead letter");
+        verdict.text.push_str(&format!(", {letters}"));
+        verdict.state = verdict.state.max(CheckState::Warning);
+    }
+    for name in items(at(view, "alarms")).iter().filter_map(Value::as_str) {
+        let is_critical = |alarm: &Alarm| alarm.as_str() == name && alarm.needs_a_person();
+        let state = severity(Alarm::ALL.iter().any(is_critical));
+        verdict.text.push_str(&format!(", alarm {name}"));
+        verdict.state = verdict.state.max(state);
+    }
+}
+
 fn queue(context: &Context, args: &CheckQueueArgs) -> Verdict {
     match context
         .client
@@ -211,7 +266,9 @@ fn judge(view: &Value, args: &CheckQueueArgs) -> Verdict {
     let whole = |number: Option<u64>| number.map(|number| number as f64);
     let seconds = |millis: Option<u64>| millis.map(|millis| millis as f64 / 1_000.0);
     let depth = at(view, "depth").as_u64().unwrap_or_default();
+    // `oldest-age` covers ready messages only, not those that are retried or in flight.
     let age = at(view, "oldest-age").as_u64();
+    let age = age.max(at(view, "stalled-for").as_u64());
     let data = vec![
         Measure {
             label: "depth",
@@ -241,11 +298,13 @@ fn judge(view: &Value, args: &CheckQueueArgs) -> Verdict {
     if let Some(reason) = reason.filter(|_| depth > 0) {
         text.push_str(&format!(", held: {reason}"));
     }
-    Verdict {
+    let mut verdict = Verdict {
         state: worst.unwrap_or(CheckState::Ok),
         text,
         data,
-    }
+    };
+    add_troubles(&mut verdict, view);
+    verdict
 }
 
 #[cfg(test)]
@@ -295,6 +354,29 @@ mod tests {
             CheckState::Critical,
         );
         check(0, None, [Some(1), None, Some(1), None], CheckState::Ok);
+    }
+
+    #[test]
+    fn every_alarm_shows_in_both_checks() {
+        for alarm in Alarm::ALL {
+            let (name, is_critical) = (alarm.as_str(), alarm.needs_a_person());
+            let listed = json!({ "alarm": name, "needs-a-person": is_critical });
+            let of_host = judge_alarms(&json!({ "active": 1, "alarms": [listed] }));
+            let of_queue = judge(&json!({ "name": "q", "alarms": [name] }), &args([None; 4]));
+            for verdict in [of_host, of_queue] {
+                assert_eq!(verdict.state as u8, 1 + u8::from(is_critical), "{name}");
+                assert!(verdict.text.contains(name), "{}", verdict.text);
+            }
+        }
+        let none = judge_alarms(&json!({ "active": 0, "alarms": [] }));
+        assert_eq!(none.state, CheckState::Ok);
+    }
+
+    #[test]
+    fn messages_that_wait_for_a_retry_have_an_age() {
+        let view = json!({ "name": "q", "depth": 5, "oldest-age": null, "stalled-for": 3_000 });
+        let verdict = judge(&view, &args([None, None, None, Some(2_000)]));
+        assert_eq!(verdict.state, CheckState::Critical);
     }
 
     #[test]

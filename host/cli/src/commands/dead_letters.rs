@@ -1,12 +1,11 @@
 //! `dlq` and `redrive`: dead letters by groups or one by one; back, kept as a copy, or away.
 
-use std::io::{self, Write};
-use std::path::Path;
+mod export;
+mod holders;
 
-use anyhow::Context as _;
 use oncue_core::cause::words_first;
 use oncue_core::message::MessageId;
-use oncue_core::printable::escape_json;
+use oncue_core::names::QueueName;
 use oncue_manager::api::MAX_REDRIVE;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::table::{Cell, Table, Tone};
@@ -16,10 +15,10 @@ use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::{Map, Value, json};
 
 use super::browse::{self, DETAIL_LENGTH};
-use super::{Context, bulk, done, message, messages};
+use super::{Context, bulk, message, messages};
 use crate::args::dead_letters::{
-    DeadLetterCommand, DiscardArgs, ExportArgs, FilterArgs, HolderArgs, ListArgs, MeantArgs,
-    RedriveArgs,
+    DeadLetterCommand, DiscardArgs, FilterArgs, HolderArgs, ListArgs, MeantArgs, RedriveArgs,
+    ShowArgs,
 };
 use crate::args::messages::RedriveArgs as PlainRedriveArgs;
 use crate::client::Request;
@@ -37,14 +36,37 @@ pub(super) fn run(context: &Context, command: &DeadLetterCommand) -> Result<(), 
             list_messages(context, args)
         }
         DeadLetterCommand::List(args) => list_groups(context, args),
-        DeadLetterCommand::Show(args) => {
-            let (queue, id) = (args.holder.queue.to_string(), args.id.to_string());
-            message::show_one(context, &queue, &id, args.raw)
-        }
+        DeadLetterCommand::Show(args) => show(context, args),
         DeadLetterCommand::Redrive(args) => redrive(context, args),
-        DeadLetterCommand::Export(args) => export(context, args),
+        DeadLetterCommand::Export(args) => export::run(context, args),
         DeadLetterCommand::Import(args) => super::import::run(context, args),
         DeadLetterCommand::Discard(args) => discard(context, args),
+    }
+}
+
+/// Shows a dead letter of whichever holder has it.
+fn show(context: &Context, args: &ShowArgs) -> Result<(), Failure> {
+    let (id, mut missing) = (args.id.to_string(), None);
+    for queue in holders::find(context, &args.holder, None)? {
+        match message::show_one(context, &queue, &id, args.raw) {
+            Err(failure) if matches!(failure.exit, Exit::NotFound | Exit::Refused) => {
+                missing.get_or_insert(failure);
+            }
+            shown => return shown,
+        }
+    }
+    missing.map_or(Ok(()), Err)
+}
+
+/// Returns the sentence for an empty list.
+fn none_in(holders: &[String], is_filtered: bool) -> String {
+    let what = match is_filtered {
+        true => "no such dead letter",
+        false => "no dead letters",
+    };
+    match holders {
+        [queue] => format!("queue \"{queue}\" has {what}"),
+        _ => format!("the dead-letter queue and the backout queues have {what}"),
     }
 }
 
@@ -75,33 +97,45 @@ fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Failure> {
         let message = "--detail and --max choose among single messages; add --messages";
         return Err(Failure::new(Exit::Usage, message));
     }
-    let queue = args.holder.queue.as_str();
-    let request = Request::get(&["dead-letters"]).query("queue", Some(queue));
-    let mut view = context.client.ask(request)?;
-    if let Some(groups) = view.get_mut("groups").and_then(Value::as_array_mut) {
-        groups.retain(|group| is_meant(group, &args.filter));
+    let holders = holders::find(context, &args.holder, args.filter.from.as_ref())?;
+    let (mut total, mut views) = (Value::Null, Vec::new());
+    for queue in &holders {
+        let request = Request::get(&["dead-letters"]).query("queue", Some(queue));
+        let mut view = context.client.ask(request)?;
+        if let Some(groups) = view.get_mut("groups").and_then(Value::as_array_mut) {
+            groups.retain(|group| is_meant(group, &args.filter));
+            for group in groups.iter_mut().filter_map(Value::as_object_mut) {
+                group.insert("holder".to_owned(), queue.as_str().into());
+            }
+        }
+        holders::add(&mut total, view.clone());
+        views.push(view);
     }
     let screen = &context.screen;
     if screen.is_json() {
-        return screen.json(&view);
+        return screen.json(&total);
     }
-    let none = if args.filter.is_some() {
-        format!("queue \"{queue}\" has no such dead letter")
-    } else {
-        format!("queue \"{queue}\" has no dead letters")
-    };
-    screen.table(&groups(&view), &none)?;
-    let by_hand = at(&view, "without-record").as_u64().unwrap_or_default();
+    screen.table(&groups(&total), &none_in(&holders, args.filter.is_some()))?;
+    for (queue, view) in holders.iter().zip(&views) {
+        say_what_is_missing(context, queue, view);
+    }
+    Ok(())
+}
+
+/// Reports the messages of a holder that its groups do not count.
+fn say_what_is_missing(context: &Context, queue: &str, view: &Value) {
+    let screen = &context.screen;
+    let by_hand = at(view, "without-record").as_u64().unwrap_or_default();
     if by_hand > 0 {
         screen.say(&format!(
             "{} more without a dead-letter record, put there by somebody: \"oncue browse {queue}\"",
             format_number(by_hand)
         ));
     }
-    if at(&view, "more").as_bool() == Some(true) {
-        let scanned = at(&view, "scanned").as_u64().unwrap_or_default();
+    if at(view, "more").as_bool() == Some(true) {
+        let scanned = at(view, "scanned").as_u64().unwrap_or_default();
         screen.say(&format!(
-            "only the first {} looked at",
+            "queue \"{queue}\": only the first {} looked at",
             if scanned == 1 {
                 "message was".to_owned()
             } else {
@@ -109,7 +143,6 @@ fn list_groups(context: &Context, args: &ListArgs) -> Result<(), Failure> {
             }
         ));
     }
-    Ok(())
 }
 
 fn groups(view: &Value) -> Table {
@@ -121,53 +154,57 @@ fn groups(view: &Value) -> Table {
                 .unwrap_or_default(),
         )
     };
-    let mut table = Table::new(&[
-        ">COUNT",
-        "REASON",
-        "FROM",
-        "PROCESS",
-        ">OLDEST",
-        ">NEWEST",
-        "LAST ONE",
-        "ITS DETAIL",
-    ]);
+    let is_backed_out = |group: &Value| {
+        let holder = at(group, "holder").as_str();
+        holder.is_some_and(|holder| holder != QueueName::dead_letter().as_str())
+    };
+    let shows_holder = items(at(view, "groups")).iter().any(is_backed_out);
+    let mut titles = vec![">COUNT", "REASON", "FROM"];
+    titles.extend(shows_holder.then_some("IN"));
+    titles.extend(["PROCESS", ">OLDEST", ">NEWEST", "LAST ONE", "ITS DETAIL"]);
+    let mut table = Table::new(&titles);
     for group in items(at(view, "groups")) {
         let detail = plain(at(group, "detail"));
-        table.row(vec![
+        let mut row = vec![
             cell(group, "count"),
             Cell::new(word(at(group, "outcome"), at(group, "reason"))).tone(Tone::Bad),
             cell(group, "queue"),
+        ];
+        row.extend(shows_holder.then(|| cell(group, "holder")));
+        row.extend([
             cell(group, "process"),
             age(group, "oldest"),
-            age(group, "newest"),
+            age(group, "last"),
             cell(group, "message"),
             Cell::new(fit_line(&words_first(&detail), DETAIL_LENGTH)),
         ]);
+        table.row(row);
     }
     table
 }
 
 fn list_messages(context: &Context, args: &ListArgs) -> Result<(), Failure> {
-    let queue = args.holder.queue.as_str();
+    let holders = holders::find(context, &args.holder, args.filter.from.as_ref())?;
     let most = args.filter.max.map_or(LISTED, |max| max as usize);
     let mut found = Vec::new();
     let mut more = false;
-    let request = || browse::request(context, queue, args.search.as_deref());
-    each(context, request, |message| {
-        if !is_meant(at(&message, "dead-letter"), &args.filter) {
-            return Ok(true);
-        }
-        more = found.len() == most;
-        if !more {
-            found.push(message);
-        }
-        Ok(!more)
+    holders::each(context, &holders, |queue| {
+        let request = || browse::request(context, queue, args.search.as_deref());
+        each(context, request, |message| {
+            if is_meant(at(&message, "dead-letter"), &args.filter) {
+                more = found.len() == most;
+                if !more {
+                    found.push(message);
+                }
+            }
+            Ok(!more)
+        })
     })?;
     let list = json!({ "messages": found, "more": more });
     if context.screen.is_json() {
         return context.screen.json(&list);
     }
-    let none = format!("queue \"{queue}\" has no such dead letter");
+    let none = none_in(&holders, true);
     context.screen.table(&browse::table(&list), &none)?;
     if more {
         context.screen.say("there are more: raise --max");
@@ -248,13 +285,48 @@ fn make_sure(all: bool, meant: &MeantArgs) -> Result<(), Failure> {
     Err(Failure::new(Exit::Usage, message))
 }
 
+/// Sends a redrive or discard for each holder, until `--max` is used up. `send` returns the host's
+/// answer, whose field `count` says how many messages were settled.
+fn settle_all(
+    context: &Context,
+    holders: &[String],
+    meant: &MeantArgs,
+    count: &str,
+    mut send: impl FnMut(&str, Value) -> Result<Value, Failure>,
+) -> Result<(), Failure> {
+    let mut total = Value::Null;
+    holders::each(context, holders, |queue| {
+        let mut filter = body(meant);
+        if let Some(max) = meant.filter.max {
+            let settled = at(&total, count).as_u64().unwrap_or_default();
+            match u64::from(max).saturating_sub(settled) {
+                0 => return Ok(()),
+                left => filter["max"] = left.into(),
+            }
+        }
+        holders::add(&mut total, send(queue, filter)?);
+        Ok(())
+    })?;
+    match context.screen.is_json() {
+        true => context.screen.json(&total),
+        false => Ok(()),
+    }
+}
+
 fn redrive(context: &Context, args: &RedriveArgs) -> Result<(), Failure> {
-    make_sure(args.all, &args.meant)?;
-    redrive_by(
-        context,
-        args.meant.holder.queue.as_str(),
-        &body(&args.meant),
-    )
+    let meant = &args.meant;
+    make_sure(args.all, meant)?;
+    let holders = holders::find(context, &meant.holder, meant.filter.from.as_ref())?;
+    settle_all(context, &holders, meant, "redriven", |queue, mut filter| {
+        // An older host refuses fields that it does not know.
+        if args.include.include_expired {
+            filter["include-expired"] = true.into();
+        }
+        if args.include.include_resent {
+            filter["include-resent"] = true.into();
+        }
+        redrive_by(context, queue, &filter)
+    })
 }
 
 /// `redrive`: `dlq redrive` with the queue as its argument.
@@ -262,7 +334,7 @@ pub(super) fn redrive_plainly(context: &Context, args: &PlainRedriveArgs) -> Res
     let meant = MeantArgs {
         id: args.id.clone(),
         holder: HolderArgs {
-            queue: args.queue.clone(),
+            queue: Some(args.queue.clone()).filter(|queue| !queue.is_dead_letter()),
         },
         filter: args.filter.clone(),
     };
@@ -271,20 +343,26 @@ pub(super) fn redrive_plainly(context: &Context, args: &PlainRedriveArgs) -> Res
         &RedriveArgs {
             meant,
             all: args.all,
+            include: crate::args::dead_letters::IncludeArgs::default(),
         },
     )
 }
 
-fn redrive_by(context: &Context, queue: &str, filter: &Value) -> Result<(), Failure> {
+fn redrive_by(context: &Context, queue: &str, filter: &Value) -> Result<Value, Failure> {
     let request = Request::post(&["queues", queue, "redrive"]).json(filter);
     let answer = bulk::ask(context, request, bulk::REDRIVING, queue)?;
     context.screen.say(&at_the_limit(&answer, "redriven"));
     let count = messages(at(&answer, "redriven"));
-    done(
-        context,
-        &answer,
-        &format!("queue \"{queue}\": {count} went back"),
-    )?;
+    say_done(context, &format!("queue \"{queue}\": {count} went back"));
+    for mark in ["expired", "resent"] {
+        let skipped = at(&answer, &format!("skipped-{mark}"));
+        if !skipped.is_null() {
+            context.screen.say(&format!(
+                "{} skipped as {mark}; --include-{mark} redrives such messages too",
+                messages(skipped)
+            ));
+        }
+    }
     stayed(
         context,
         &answer,
@@ -301,7 +379,14 @@ fn redrive_by(context: &Context, queue: &str, filter: &Value) -> Result<(), Fail
              messages; \"oncue plugin show {plugin}\" says why"
         ));
     }
-    Ok(())
+    Ok(answer)
+}
+
+/// Reports one holder's result, unless the output is JSON.
+fn say_done(context: &Context, sentence: &str) {
+    if !context.screen.is_json() {
+        context.screen.say(sentence);
+    }
 }
 
 /// What went back goes to the version that may have failed on it before.
@@ -337,122 +422,35 @@ fn stayed(context: &Context, answer: &Value, why: &str) {
 }
 
 fn discard(context: &Context, args: &DiscardArgs) -> Result<(), Failure> {
-    make_sure(args.all, &args.meant)?;
-    let queue = args.meant.holder.queue.as_str();
-    let what = if args.all {
-        format!("discarding all dead letters of queue \"{queue}\"")
-    } else {
-        format!("discarding those dead letters of queue \"{queue}\"")
-    };
-    context.screen.confirm(&what, queue, args.yes)?;
-    let request = Request::post(&["queues", queue, "discard"]).json(&body(&args.meant));
-    let answer = bulk::ask(context, request, "discarding from", queue)?;
-    context.screen.say(&at_the_limit(&answer, "discarded"));
-    let count = messages(at(&answer, "discarded"));
-    done(
-        context,
-        &answer,
-        &format!("queue \"{queue}\": {count} discarded"),
-    )?;
-    stayed(context, &answer, "somebody has them in hand");
-    Ok(())
-}
-
-fn export(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
-    let exported = match &args.out {
-        None => write_all(context, args, |line| context.screen.line(line))?,
-        Some(path) => {
-            // Another export may be the only copy of what was discarded since.
-            let exists = || {
-                let message = format!("file \"{}\" exists; name another", path.display());
-                Failure::new(Exit::Usage, message)
-            };
-            if path.exists() {
-                return Err(exists());
-            }
-            let mut file = beside(path)?;
-            let failed = || format!("file \"{}\" cannot be written", path.display());
-            let exported = write_all(context, args, |line| {
-                writeln!(file, "{line}").with_context(failed)?;
-                Ok(())
-            })?;
-            file.as_file().sync_all().with_context(failed)?;
-            match file.persist_noclobber(path) {
-                Err(error) if error.error.kind() == io::ErrorKind::AlreadyExists => {
-                    return Err(exists());
-                }
-                persisted => persisted.with_context(failed)?,
-            };
-            exported
-        }
-    };
-    let count = messages(&json!(exported));
-    match &args.out {
-        None => context.screen.say(&format!("{count} exported")),
-        Some(path) => {
-            let answer = json!({ "exported": exported, "file": path.display().to_string() });
-            let sentence = format!("{count} exported to {}", path.display());
-            done(context, &answer, &sentence)?;
-        }
+    let meant = &args.meant;
+    make_sure(args.all, meant)?;
+    let mut holders = holders::find(context, &meant.holder, meant.filter.from.as_ref())?;
+    // A discard cannot be undone, so it reaches only backout queues that the user has implied.
+    let is_specific = meant.filter.from.is_some() || !meant.id.is_empty();
+    let spared = holders.split_off(if is_specific { holders.len() } else { 1 });
+    let which = if args.all { "all" } else { "those" };
+    let names = holders.join("\" and \"");
+    let what = format!("discarding {which} dead letters of queue \"{names}\"");
+    let first = holders.first().map_or("", String::as_str);
+    context.screen.confirm(&what, first, args.yes)?;
+    settle_all(context, &holders, meant, "discarded", |queue, filter| {
+        let request = Request::post(&["queues", queue, "discard"]).json(&filter);
+        let answer = bulk::ask(context, request, "discarding from", queue)?;
+        context.screen.say(&at_the_limit(&answer, "discarded"));
+        let count = messages(at(&answer, "discarded"));
+        say_done(context, &format!("queue \"{queue}\": {count} discarded"));
+        stayed(context, &answer, "somebody has them in hand");
+        Ok(answer)
+    })?;
+    for queue in spared {
+        let note = format!("backout queue \"{queue}\" was left alone; name it with --queue");
+        context.screen.say(&note);
     }
     Ok(())
 }
 
-/// A file that takes the place of `path` when it is whole.
-fn beside(path: &Path) -> Result<tempfile::NamedTempFile, Failure> {
-    let folder = match path.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => folder,
-        _ => Path::new("."),
-    };
-    let file = tempfile::NamedTempFile::new_in(folder)
-        .with_context(|| format!("file \"{}\" cannot be made", path.display()))?;
-    Ok(file)
-}
-
-fn write_all(
-    context: &Context,
-    args: &ExportArgs,
-    mut line: impl FnMut(&str) -> Result<(), Failure>,
-) -> Result<u64, Failure> {
-    let meant = &args.meant;
-    let queue = meant.holder.queue.as_str();
-    let most = meant.filter.max.map_or(u64::MAX, u64::from);
-    let wanted: Vec<String> = meant.id.iter().map(ToString::to_string).collect();
-    let mut exported = 0;
-    let request = || Request::get(&["queues", queue, "messages"]);
-    each(context, request, |message| {
-        let id = plain(at(&message, "id"));
-        let is_named = wanted.is_empty() || wanted.contains(&id);
-        if is_named && is_meant(at(&message, "dead-letter"), &meant.filter) {
-            if let Some(whole) = whole(context, queue, &id)? {
-                line(&escape_json(&whole.to_string()))?;
-                exported += 1;
-            }
-            context
-                .screen
-                .progress(|| format!("exported {exported} ..."));
-        }
-        Ok(exported < most)
-    })?;
-    Ok(exported)
-}
-
-/// The message with its body; none when it went meanwhile.
-fn whole(context: &Context, queue: &str, id: &str) -> Result<Option<Value>, Failure> {
-    let path = ["queues", queue, "messages", id];
-    let asked = Request::get(&path).header("accept", "application/json");
-    let mut message = match context.client.ask(asked) {
-        Err(failure) if failure.exit == Exit::NotFound => return Ok(None),
-        message => message?,
-    };
-    message::fetch_omitted_body(context, queue, &mut message)?;
-    Ok(Some(message))
-}
-
 #[cfg(test)]
 mod tests {
-    use oncue_core::names::QueueName;
-
     use super::*;
 
     #[test]
@@ -471,7 +469,7 @@ mod tests {
     fn a_group_is_a_line_with_its_cause() {
         let view = json!({ "now": 10_000_000, "groups": [
             { "reason": "backout", "outcome": "trapped", "queue": "orders", "process": "p",
-              "count": 1_200, "oldest": 0, "newest": 9_999_000, "message": "a1",
+              "count": 1_200, "oldest": 0, "newest": 0, "last": 9_999_000, "message": "a1",
               "detail": "thread 'main' (1) panicked at src/lib.rs:1:2: no\u{1b}" },
             { "reason": "hop-limit", "queue": "loop", "count": 1, "oldest": 1, "newest": 1,
               "message": "a2", "detail": "17 of 16" },
@@ -511,9 +509,7 @@ mod tests {
     fn all_is_never_meant_by_saying_nothing() {
         let meant = |filter| MeantArgs {
             id: Vec::new(),
-            holder: HolderArgs {
-                queue: QueueName::dead_letter(),
-            },
+            holder: HolderArgs { queue: None },
             filter,
         };
         let nothing = meant(FilterArgs::default());

@@ -36,6 +36,21 @@ impl Handle {
         holders
     }
 
+    /// Returns the backout queues that are not empty.
+    #[must_use]
+    pub fn backout_queues(&self) -> BTreeSet<QueueName> {
+        let censuses = &self.shared.failing.censuses;
+        let mut queues: BTreeSet<_> = censuses.lock().keys().cloned().collect();
+        self.shared.each_queue_state(|state| {
+            queues.extend(state.attributes.load().backout_queue.clone());
+        });
+        queues.retain(|queue| {
+            let state = self.shared.queue_state(queue);
+            !queue.is_dead_letter() && state.is_some_and(|state| state.depth() > 0)
+        });
+        queues
+    }
+
     /// What a count would be of, if one is due.
     fn due_for_count(&self, holder: &QueueName) -> Option<(u64, u64, i64)> {
         let state = self.shared.queue_state(holder)?;

@@ -55,7 +55,9 @@ async fn show_dead_letters(
     let handle = app.handle.clone();
     let mut view = content::off_the_loop(move || handle.dead_letters(&queue)).await??;
     sight::dead_letters(&identity, &mut view);
-    json(&view)
+    let mut answer = json(&view)?;
+    answer.0["backout-queues"] = json(&app.handle.backout_queues())?.0;
+    Ok(answer)
 }
 
 /// Which dead letters are meant; all of them without a condition.

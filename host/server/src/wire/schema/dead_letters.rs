@@ -17,6 +17,8 @@ pub(crate) struct DeadLettersSchema {
     without_record: u64,
     /// There are more messages than were looked at.
     more: bool,
+    /// The backout queues of this host that are not empty. They may hold more dead letters.
+    backout_queues: Vec<String>,
     /// When this was true.
     now: u64,
 }

@@ -1,0 +1,109 @@
+//! `dlq export`: writes dead letters with their bodies as JSON lines.
+
+use std::io::{self, Write};
+use std::path::Path;
+
+use anyhow::Context as _;
+use oncue_core::printable::escape_json;
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::values::{at, plain};
+use serde_json::{Value, json};
+
+use super::{each, holders, is_meant};
+use crate::args::dead_letters::ExportArgs;
+use crate::client::Request;
+use crate::commands::{Context, done, message, messages};
+
+pub(super) fn run(context: &Context, args: &ExportArgs) -> Result<(), Failure> {
+    let exported = match &args.out {
+        None => write_all(context, args, |line| context.screen.line(line))?,
+        Some(path) => {
+            // Another export may be the only copy of what was discarded since.
+            let exists = || {
+                let message = format!("file \"{}\" exists; name another", path.display());
+                Failure::new(Exit::Usage, message)
+            };
+            if path.exists() {
+                return Err(exists());
+            }
+            let mut file = beside(path)?;
+            let failed = || format!("file \"{}\" cannot be written", path.display());
+            let exported = write_all(context, args, |line| {
+                writeln!(file, "{line}").with_context(failed)?;
+                Ok(())
+            })?;
+            file.as_file().sync_all().with_context(failed)?;
+            match file.persist_noclobber(path) {
+                Err(error) if error.error.kind() == io::ErrorKind::AlreadyExists => {
+                    return Err(exists());
+                }
+                persisted => persisted.with_context(failed)?,
+            };
+            exported
+        }
+    };
+    let count = messages(&json!(exported));
+    match &args.out {
+        None => context.screen.say(&format!("{count} exported")),
+        Some(path) => {
+            let answer = json!({ "exported": exported, "file": path.display().to_string() });
+            let sentence = format!("{count} exported to {}", path.display());
+            done(context, &answer, &sentence)?;
+        }
+    }
+    Ok(())
+}
+
+/// A file that takes the place of `path` when it is whole.
+fn beside(path: &Path) -> Result<tempfile::NamedTempFile, Failure> {
+    let folder = match path.parent() {
+        Some(folder) if !folder.as_os_str().is_empty() => folder,
+        _ => Path::new("."),
+    };
+    let file = tempfile::NamedTempFile::new_in(folder)
+        .with_context(|| format!("file \"{}\" cannot be made", path.display()))?;
+    Ok(file)
+}
+
+fn write_all(
+    context: &Context,
+    args: &ExportArgs,
+    mut line: impl FnMut(&str) -> Result<(), Failure>,
+) -> Result<u64, Failure> {
+    let meant = &args.meant;
+    let holders = holders::find(context, &meant.holder, meant.filter.from.as_ref())?;
+    let most = meant.filter.max.map_or(u64::MAX, u64::from);
+    let wanted: Vec<String> = meant.id.iter().map(ToString::to_string).collect();
+    let mut exported = 0;
+    holders::each(context, &holders, |queue| {
+        let request = || Request::get(&["queues", queue, "messages"]);
+        each(context, request, |message| {
+            let id = plain(at(&message, "id"));
+            let is_named = wanted.is_empty() || wanted.contains(&id);
+            let is_wanted = is_named && is_meant(at(&message, "dead-letter"), &meant.filter);
+            if is_wanted && exported < most {
+                if let Some(whole) = whole(context, queue, &id)? {
+                    line(&escape_json(&whole.to_string()))?;
+                    exported += 1;
+                }
+                context
+                    .screen
+                    .progress(|| format!("exported {exported} ..."));
+            }
+            Ok(exported < most)
+        })
+    })?;
+    Ok(exported)
+}
+
+/// The message with its body; none when it went meanwhile.
+fn whole(context: &Context, queue: &str, id: &str) -> Result<Option<Value>, Failure> {
+    let path = ["queues", queue, "messages", id];
+    let asked = Request::get(&path).header("accept", "application/json");
+    let mut message = match context.client.ask(asked) {
+        Err(failure) if failure.exit == Exit::NotFound => return Ok(None),
+        message => message?,
+    };
+    message::fetch_omitted_body(context, queue, &mut message)?;
+    Ok(Some(message))
+}

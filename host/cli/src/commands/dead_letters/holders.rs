@@ -1,0 +1,90 @@
+//! Finds the queues that hold dead letters, and runs a command on each of them.
+
+use oncue_core::code::Code;
+use oncue_core::names::QueueName;
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::values::{at, items, plain};
+use serde_json::Value;
+
+use crate::args::dead_letters::HolderArgs;
+use crate::client::Request;
+use crate::commands::Context;
+
+/// Returns the queue that `--queue` names. Without it, returns the dead-letter queue followed by
+/// the backout queues that may hold dead letters.
+pub(super) fn find(
+    context: &Context,
+    holder: &HolderArgs,
+    from: Option<&QueueName>,
+) -> Result<Vec<String>, Failure> {
+    if let Some(queue) = &holder.queue {
+        return Ok(vec![queue.to_string()]);
+    }
+    let ask = |path: &[&str]| match context.client.ask(Request::get(path)) {
+        Err(failure) if matches!(failure.exit, Exit::Refused | Exit::NotFound) => Ok(Value::Null),
+        answer => answer,
+    };
+    let mut holders = vec![QueueName::dead_letter().to_string()];
+    let summary = ask(&["dead-letters"])?;
+    let listed = at(&summary, "backout-queues");
+    holders.extend(items(listed).iter().map(plain));
+    // An older host has no such list, and a token with grants may not read it.
+    if let Some(from) = from.filter(|_| listed.is_null()) {
+        let queue = ask(&["queues", from.as_str()])?;
+        let backout = plain(at(&queue, "attributes.backout-queue"));
+        if !backout.is_empty() && !holders.contains(&backout) {
+            holders.push(backout);
+        }
+    }
+    Ok(holders)
+}
+
+/// Calls `act` for each holder. A holder on which the caller lacks the right is skipped with a
+/// note, unless that is true of all of them.
+pub(super) fn each(
+    context: &Context,
+    holders: &[String],
+    mut act: impl FnMut(&str) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let mut refusals = Vec::new();
+    for holder in holders {
+        match act(holder) {
+            Err(failure) if is_forbidden(&failure) => refusals.push(failure),
+            done => done?,
+        }
+    }
+    if refusals.len() == holders.len() {
+        return refusals.into_iter().next().map_or(Ok(()), Err);
+    }
+    for refusal in refusals {
+        context.screen.say(&format!("skipped: {}", refusal.message));
+    }
+    Ok(())
+}
+
+fn is_forbidden(failure: &Failure) -> bool {
+    let code = format!("[{}]", Code::NotPermitted);
+    failure.message.contains(&code)
+}
+
+/// Adds the counts and lists of one holder's answer to `total`.
+pub(super) fn add(total: &mut Value, answer: Value) {
+    match (total, answer) {
+        (Value::Object(total), Value::Object(answer)) => {
+            for (name, value) in answer {
+                match name.as_str() {
+                    "now" | "backout-queues" => drop(total.insert(name, value)),
+                    _ => add(total.entry(name).or_insert(Value::Null), value),
+                }
+            }
+        }
+        (Value::Array(total), Value::Array(answer)) => total.extend(answer),
+        (Value::Bool(total), Value::Bool(answer)) => *total |= answer,
+        (Value::Number(total), Value::Number(answer)) => {
+            let (one, other) = (total.as_u64().unwrap_or(0), answer.as_u64().unwrap_or(0));
+            *total = one.saturating_add(other).into();
+        }
+        (total @ Value::Null, answer) => *total = answer,
+        _ => {}
+    }
+}
