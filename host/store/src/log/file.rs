@@ -109,10 +109,13 @@ impl FileLog {
     fn roll(&self, writer: &mut Writer) -> io::Result<()> {
         let first = writer.tail.end.number + 1;
         let file = self.disk.open(&segment::name(first))?;
-        writer.segment = None;
+        let previous = writer.segment.take();
         fail_point::abort_at(fail_point::ROLL_ABORT);
         if !canary("forget-directory-sync") {
             self.disk.sync_directory().map_err(failed_sync)?;
+        }
+        if let Some(previous) = previous {
+            previous.mark_continued(self.salt, first);
         }
         self.sizes.lock().insert(first, 0);
         writer.segment = Some(Segment::new(file, 0));

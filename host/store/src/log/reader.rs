@@ -2,7 +2,8 @@
 //!
 //! One batch is written at a time, so only the last can be torn, and a tear leaves zeros or a short
 //! file. Every other batch that cannot be read was acknowledged: a later batch, the name of a later
-//! file or the high-water file proves it.
+//! file or the high-water file proves it. A file that is not the newest ends with a note that says
+//! so.
 
 use std::io;
 use std::ops::Range;
@@ -152,8 +153,13 @@ impl Reader {
         if is_zero(&bytes[at..]) || self.accounted > self.findings.end.number {
             return;
         }
-        let place = self.describe_place();
-        if has_high_water && self.is_torn(bytes, at) {
+        let (place, next) = (self.describe_place(), self.accounted.saturating_add(1));
+        if bytes[at..].starts_with(&segment::continuation(self.salt, next)) {
+            let name = segment::name(next);
+            self.lose(format!(
+                "the log continues in \"{name}\", which is missing with any batches that it had"
+            ));
+        } else if has_high_water && self.is_torn(bytes, at) {
             self.findings.remarks.push(format!(
                 "the log's last batch was not written to its end and is dropped {place}"
             ));

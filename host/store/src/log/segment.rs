@@ -17,7 +17,7 @@ static ZEROS: [u8; 256 * 1024] = [0; 256 * 1024];
 /// Zeros are written only if they serve so many frames like the present one.
 const FRAMES_AHEAD_MIN: usize = 8;
 
-pub(super) fn name(first: u64) -> String {
+pub(crate) fn name(first: u64) -> String {
     format!("{first:0DIGITS$}{SUFFIX}")
 }
 
@@ -41,6 +41,13 @@ pub(super) fn list(disk: &dyn Disk) -> io::Result<Vec<u64>> {
         .collect();
     firsts.sort_unstable();
     Ok(firsts)
+}
+
+/// Returns the bytes behind the last frame of a file that is continued by the file `next`.
+pub(super) fn continuation(salt: u32, next: u64) -> Vec<u8> {
+    let mut bytes = [b"next".as_slice(), &next.to_le_bytes()].concat();
+    bytes.extend(crc32c::crc32c_append(salt, &bytes).to_le_bytes());
+    bytes
 }
 
 /// The file that is appended to.
@@ -78,6 +85,14 @@ impl Segment {
         match self.file.write_at(end, zeros) {
             Err(error) if is_shortage(&error) => Ok(()),
             written => written,
+        }
+    }
+
+    /// Notes that the file `next` exists, so that its loss shows even without the high-water file.
+    /// No commit depends on the note, so it is not synced and may fail.
+    pub(super) fn mark_continued(self, salt: u32, next: u64) {
+        if let Err(error) = self.file.write_at(self.end, &continuation(salt, next)) {
+            tracing::debug!(%error, "a log file cannot be marked as continued");
         }
     }
 

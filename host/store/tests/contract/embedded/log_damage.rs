@@ -198,6 +198,17 @@ fn a_file_of_the_log_that_is_missing_emptied_or_replaced_by_another_is_noticed()
 }
 
 #[test]
+fn the_loss_of_the_newest_file_is_noticed_although_the_high_water_file_is_stale() {
+    let killed = Killed::new();
+    let trial = killed.after_power_cut();
+    let newest = log_files(trial.home.path()).pop().unwrap();
+    fs::remove_file(&newest).unwrap();
+    let kept = trial.frames.iter().filter(|frame| frame.0 != newest);
+    let name = newest.file_name().unwrap().to_str().unwrap();
+    assert_eq!(trial.refuse_then_accept(name), killed.puts[..kept.count()]);
+}
+
+#[test]
 fn a_file_from_a_copy_that_has_gone_its_own_way_is_noticed() {
     let killed = Killed::new();
     let [ours, theirs] = ["ours", "thei"].map(|body| {
