@@ -11,10 +11,10 @@ use lsm_tree::compaction::Leveled;
 use lsm_tree::{AbstractTree, AnyTree, Guard, InternalValue, IterGuardImpl, SeqNo, ValueType};
 use parking_lot::{Mutex, RwLock};
 
+use super::blocks::IsGenuine;
 use super::inspection::{files_of, inspect_open};
-use super::lsm_config::{Shared, to_io};
-use super::salvage::IsGenuine;
-use super::{Pair, Pairs, Rows, Size, Slice, Space, Tables, files, removed};
+use super::lsm_config::{Shared, catch_failed_sync, to_io};
+use super::{Pair, Pairs, Rows, Size, Slice, Space, Tables, files, removed, stamp};
 use crate::disk::{failed, is_damage, sync_folder, unless_missing};
 
 /// The size at which a compaction begins the next table, in bytes.
@@ -104,7 +104,7 @@ impl Tree {
     fn change(&self, write: impl FnOnce(&AnyTree) -> lsm_tree::Result<()>) -> io::Result<()> {
         let before = files::of_rows(&self.folder)?;
         let writing = self.writing.read();
-        let Err(error) = write(&self.rows).map_err(to_io) else {
+        let Err(error) = catch_failed_sync(|| write(&self.rows)) else {
             return Ok(());
         };
         drop(writing);

@@ -1,6 +1,8 @@
 //! How the trees are set up, and what they share.
 
+use std::fs::File;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -53,22 +55,27 @@ impl Shared {
     pub(super) fn open(&self, folder: &Path, space: Space) -> io::Result<AnyTree> {
         // Opening deletes what the newest manifest replaced, so that one has to last.
         unless_missing(sync_folder(folder))?;
+        let mut hooks = CompactionHooks {
+            interruption: self.interruption.clone(),
+            blobs: None,
+        };
         if space == Space::Body {
             // Without it the tree does not look whether blob files are missing.
             std::fs::create_dir_all(folder.join(files::BLOBS))?;
+            hooks.blobs = Some(Arc::new(File::open(folder.join(files::BLOBS))?));
         }
         let separation = KvSeparationOptions::default().separation_threshold(SEPARATION_BYTES);
         Config::new(folder, self.next.clone(), self.visible.clone())
             .use_cache(self.cache.clone())
             .use_descriptor_table(Some(self.descriptors.clone()))
             .with_kv_separation((space == Space::Body).then_some(separation))
-            .with_compaction_filter_factory(Some(Arc::new(self.interruption.clone())))
+            .with_compaction_filter_factory(Some(Arc::new(hooks)))
             .open()
             .map_err(to_io)
     }
 }
 
-/// Ends a compaction with an error. A filter is the one place where the trees ask us meanwhile.
+/// Ends compactions with an error once it is raised.
 #[derive(Clone, Default)]
 pub(super) struct Interruption(Arc<AtomicBool>);
 
@@ -78,9 +85,17 @@ impl Interruption {
     }
 }
 
-impl Factory for Interruption {
+/// Our part in a compaction. A filter is the only code of ours that the trees call meanwhile.
+#[derive(Clone)]
+struct CompactionHooks {
+    interruption: Interruption,
+    /// The folder of blob files. It is kept open, so that a sync needs no descriptor.
+    blobs: Option<Arc<File>>,
+}
+
+impl Factory for CompactionHooks {
     fn name(&self) -> &str {
-        "interruption"
+        "hooks"
     }
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
@@ -88,12 +103,37 @@ impl Factory for Interruption {
     }
 }
 
-impl CompactionFilter for Interruption {
+impl CompactionFilter for CompactionHooks {
     fn filter_item(&mut self, _: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
-        match self.0.load(Ordering::Relaxed) {
+        match self.interruption.0.load(Ordering::Relaxed) {
             true => Err(io::Error::from(io::ErrorKind::Interrupted).into()),
             false => Ok(Verdict::Keep),
         }
+    }
+
+    /// Syncs the folder of the blob files that the compaction has created, which the tree does not
+    /// do. This runs before the tree writes its manifest and deletes the originals.
+    fn finish(self: Box<Self>) {
+        if let Some(Err(error)) = self.blobs.map(|folder| folder.sync_all()) {
+            // This hook cannot return an error, and the compaction must not go on.
+            resume_unwind(Box::new(FailedSync(error)));
+        }
+    }
+}
+
+struct FailedSync(io::Error);
+
+/// Runs a write to a tree, and turns a failed sync in a compaction into an error. That error never
+/// counts as a lack of room, because the tree cannot be compacted again until it is reopened.
+pub(super) fn catch_failed_sync(write: impl FnOnce() -> lsm_tree::Result<()>) -> io::Result<()> {
+    match catch_unwind(AssertUnwindSafe(write)).map_err(|panic| panic.downcast::<FailedSync>()) {
+        Ok(written) => written.map_err(to_io),
+        Err(Ok(failed)) => Err(io::Error::other(format!(
+            "fsync of the folder \"{}\" failed: {}",
+            files::BLOBS,
+            failed.0
+        ))),
+        Err(Err(panic)) => resume_unwind(panic),
     }
 }
 
