@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use oncue_core::time::{Millis, Timestamp};
-use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
+use oncue_core::unit_of_work::{OwnerId, RecordChange, RecordKind, Unit};
 use oncue_store::Recovered;
 use serde::{Deserialize, Serialize};
 
@@ -77,9 +77,13 @@ impl Manager {
         }
     }
 
-    /// Submits one when the period is over.
+    /// Submits one when the period is over, and lets the store forget expired idempotency keys.
     pub(crate) fn checkpoint_if_due(&mut self, now: Timestamp) {
         if now >= self.next_checkpoint {
+            // The store learns the time only from claims, and no message may ever come due.
+            if let Err(error) = self.shared.store.claim_due(OwnerId(0), now, 0) {
+                tracing::debug!(%error, "expired idempotency keys are not forgotten yet");
+            }
             self.checkpoint_with(Vec::new(), now);
         }
     }

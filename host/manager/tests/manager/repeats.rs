@@ -1,8 +1,10 @@
 //! A repeat under an idempotency key gets the first answer, however the queue was altered since.
 
 use oncue_core::code::Code;
+use oncue_core::time::Timestamp;
 use oncue_manager::ManagerConfig;
 use oncue_manager::contract::port::{PortError, PutOptions, PutRequest};
+use oncue_store::Store as _;
 
 use crate::rig::Rig;
 use crate::values::{on_disk, plain, request, retry};
@@ -83,4 +85,22 @@ fn a_retried_handler_meets_its_request_although_put_is_disabled() {
         rig.advance(2_000);
     }
     assert_eq!(rig.bodies("q"), ["question"]);
+}
+
+#[test]
+fn an_expired_key_is_forgotten_although_no_message_comes_due() {
+    let mut rig = Rig::new();
+    rig.define("q", &[("trigger", "none"), ("idempotency-window", "1m")]);
+    let options = PutOptions {
+        idempotency_key: Some("k".to_owned()),
+        ..PutOptions::default()
+    };
+    rig.put_with("q", "body", options);
+    let is_stored = |rig: &Rig| {
+        let key = rig.memory.key(&"q".parse().unwrap(), "k", Timestamp(0));
+        key.unwrap().is_some()
+    };
+    assert!(is_stored(&rig));
+    rig.advance(3 * 60_000);
+    assert!(!is_stored(&rig));
 }

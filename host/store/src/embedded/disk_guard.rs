@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::engine::Engine;
+use super::forget;
 use super::reclaim::{GAIN_MIN, Load, Reclaim};
 use super::shared::StoreState;
 use crate::disk::is_shortage;
@@ -54,6 +55,7 @@ impl DiskGuard {
         shared.watch_lease(engine);
         shared.look_at_disk();
         self.checkpoint(engine);
+        forget::continue_sweep(&shared, engine);
         let is_full = shared.stop_reason() == Some(StopReason::Full);
         let load = match self.written_in_period(engine) {
             _ if is_full => Load::Full,
@@ -66,6 +68,9 @@ impl DiskGuard {
             tracing::debug!(%error, "replaced tables cannot be deleted");
         }
         self.reclaim.consider(&shared, engine, load);
+        if load == Load::Quiet {
+            forget::sweep(&shared, engine);
+        }
         if matches!(load, Load::Full | Load::Quiet) {
             let unfolded = engine.layers.lock().unfolded_bytes();
             if unfolded >= GAIN_MIN || shared.upkeep.has_fold_failed() {

@@ -1,22 +1,69 @@
-//! Idempotency keys whose time is over: their rows go with the next batch that is written anyway.
+//! Removes the rows of expired idempotency keys. They go with batches that are written anyway, and
+//! a quiet store sweeps the rest away with batches of their own.
 
 use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::Unit;
 
-use super::codec::DedupRow;
+use super::codec::{BoundsRow, DedupRow};
 use super::engine::Engine;
 use super::index::Index;
 use super::layout::{self, Space};
 use super::plan::{Batch, Planned};
+use super::shared::StoreState;
 use crate::StoreError;
 
 /// Rows looked at by one batch, at most.
 const FORGOTTEN_PER_BATCH: usize = 512;
 
+/// The same during a sweep, which writes one batch at each step of the disk guard.
+const FORGOTTEN_PER_SWEEP: usize = 4096;
+
 /// Keys that are not durable, forgotten by one claim, at most.
 const FORGOTTEN_PER_CLAIM: usize = 1024;
 
+/// Asks for a batch if rows of forgotten keys remain, and ends the sweep otherwise.
+pub(super) fn sweep(shared: &StoreState, engine: &Engine) {
+    let forgotten = shared.index.lock().forgotten;
+    // A failed read is remembered by the engine, and the next quiet period tries again.
+    let has_work = shared.stop_reason().is_none() && has_rows(engine, forgotten) == Ok(true);
+    shared.index.lock().sweeps_keys = has_work;
+    let mut inbox = shared.inbox.lock();
+    if has_work && !inbox.closing && inbox.units.is_empty() {
+        inbox.push(Unit::default(), Vec::new());
+        shared.arrived.notify_one();
+    }
+}
+
+/// Takes the next step of a sweep, if one is under way, and forgets more non-persistent keys.
+pub(super) fn continue_sweep(shared: &StoreState, engine: &Engine) {
+    let mut index = shared.index.lock();
+    let (forgotten, is_sweeping) = (index.forgotten, index.sweeps_keys);
+    index.forget_keys(forgotten);
+    drop(index);
+    if is_sweeping {
+        sweep(shared, engine);
+    }
+}
+
+fn has_rows(engine: &Engine, forgotten: Timestamp) -> Result<bool, StoreError> {
+    if forgotten == Timestamp(0) {
+        return Ok(false);
+    }
+    let (low, _) = engine.meta::<BoundsRow>(&layout::bounds(Space::Dedup))?.low;
+    // In this case a batch would remove nothing.
+    if forgotten.0 <= low {
+        return Ok(false);
+    }
+    let start = layout::dedup_until(low, &[]);
+    let end = layout::dedup_until(forgotten.0.saturating_add(1), &[]);
+    let first = engine
+        .scan(&engine.view(), Space::Dedup, &start, &end)
+        .next();
+    Ok(first.transpose()?.is_some())
+}
+
 impl Batch {
-    /// Plans the end of keys that are forgotten, when there is something to write at all.
+    /// Plans the end of keys that are forgotten, if the batch is written anyway or sweeps.
     ///
     /// # Errors
     /// A failed read.
@@ -25,9 +72,14 @@ impl Batch {
         engine: &Engine,
         index: &Index,
     ) -> Result<(), StoreError> {
-        if !self.is_durable() || index.forgotten.0 <= self.progress.dedup_low {
+        if index.forgotten.0 <= self.progress.dedup_low || !(self.is_durable() || index.sweeps_keys)
+        {
             return Ok(());
         }
+        let rows_max = match self.is_durable() {
+            true => FORGOTTEN_PER_BATCH,
+            false => FORGOTTEN_PER_SWEEP,
+        };
         let start = layout::dedup_until(self.progress.dedup_low, &[]);
         let end = layout::dedup_until(index.forgotten.0.saturating_add(1), &[]);
         let mut low = index.forgotten.0;
@@ -39,7 +91,7 @@ impl Batch {
             let Some((until, dedup_key)) = layout::split_dedup_until(&key) else {
                 continue;
             };
-            if looked_at == FORGOTTEN_PER_BATCH {
+            if looked_at == rows_max {
                 low = until;
                 break;
             }

@@ -156,6 +156,8 @@ pub(super) struct Index {
     pub(super) damaged: QuickSet<u64>,
     /// Keys that end at or before it are forgotten.
     pub(super) forgotten: Timestamp,
+    /// Even a batch that writes nothing else removes the rows of forgotten keys.
+    pub(super) sweeps_keys: bool,
     /// Takes have hidden ready messages that expired at or before this time.
     pub(super) expired_hidden: Option<Timestamp>,
     /// Rows that each window may hold while there is room.
@@ -201,6 +203,7 @@ impl Index {
             cached: MessageCache::default(),
             damaged: QuickSet::default(),
             forgotten: Timestamp(0),
+            sweeps_keys: false,
             expired_hidden: None,
             window_rows: window_rows.max(1),
             loaded_rows: 0,

@@ -20,6 +20,9 @@ use crate::disk::{failed, is_damage, sync_folder, unless_missing};
 /// The size at which a compaction begins the next table, in bytes.
 const TABLE_BYTES: u64 = 64 * 1024 * 1024;
 
+/// A smaller keyspace is not rewritten just to drop its removed rows, in bytes.
+const REWRITTEN_BYTES_MIN: u64 = 1024 * 1024;
+
 /// Tables that gather in a tree's first level before they are merged.
 const UNMERGED_USUAL: u8 = 8;
 /// With so many, folds wait for a compaction that is under way.
@@ -147,6 +150,22 @@ impl Trees {
             .copied()
             .min()
             .unwrap_or_else(|| self.shared.visible.get())
+    }
+
+    /// Returns whether rewriting a keyspace would drop half of its rows. Ordinary compaction waits
+    /// for more tables, which an idle store never writes.
+    fn is_mostly_removed(&self, space: Space) -> bool {
+        // The store reclaims these two itself, as it must weigh their size against the free space.
+        if matches!(space, Space::Body | Space::Ready) || !self.pinned.lock().is_empty() {
+            return false;
+        }
+        let (mut bytes, mut rows, mut tombstones) = (0, 0, 0);
+        for table in self.tree(space).rows.current_version().iter_tables() {
+            bytes += table.metadata.file_size;
+            rows += table.metadata.item_count;
+            tombstones += table.tombstone_count();
+        }
+        bytes >= REWRITTEN_BYTES_MIN && tombstones > 0 && tombstones * 3 >= rows
     }
 
     fn change(
@@ -280,10 +299,11 @@ impl Tables for LsmTables {
                 continue;
             }
             let (before, oldest) = (self.version(space), self.0.oldest_read());
-            match self
-                .0
-                .change(space, |tree| tree.compact(strategy.clone(), oldest))
-            {
+            let compact = |tree: &AnyTree| match self.0.is_mostly_removed(space) {
+                true => tree.major_compact(TABLE_BYTES, oldest),
+                false => tree.compact(strategy.clone(), oldest),
+            };
+            match self.0.change(space, compact) {
                 Ok(()) => merged = merged.map(|any| any || self.version(space) != before),
                 // The other trees are merged all the same.
                 Err(error) if is_damage(&error) => merged = Err(error),

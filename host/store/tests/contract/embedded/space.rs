@@ -11,7 +11,7 @@ use oncue_store::{Store, Take};
 
 use super::files::contents;
 use super::{new_home, open, options};
-use crate::rig::{Harness, Rig, ids, next, queue, remove, settle};
+use crate::rig::{END, Harness, NOW, Rig, ids, next, queue, remove, settle};
 
 const LARGE: usize = 500_000;
 /// Just enough to stand in a blob file.
@@ -206,4 +206,57 @@ fn a_fold_syncs_the_folder_of_a_new_blob_file() {
     );
     assert!(tables.ingest(Space::Body, &one_row()).is_err());
     assert_eq!(tables.size(Space::Body).total, 0);
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_merge_of_bodies_syncs_the_folder_of_blob_files_before_its_manifest() {
+    use super::failing_disk::{Call, fail_once};
+
+    let home = new_home();
+    let tables = LsmTables::open(home.path(), 0).unwrap();
+    for _ in 0..2 {
+        tables.ingest(Space::Body, &one_row()).unwrap();
+    }
+    let before = contents(&home.path().join("body"));
+    let blobs = home.path().join("body/blobs");
+    fail_once(Call::Fsync, &blobs, 0, rustix::io::Errno::IO);
+    assert!(tables.reclaim(Space::Body).is_err());
+    assert!(contents(&home.path().join("body")) == before);
+}
+
+#[test]
+fn an_idle_store_gives_the_space_of_expired_keys_back() {
+    let home = new_home();
+    let store = Arc::new(open(home.path()));
+    let mut rig = Rig::new(Opened(store.clone()));
+    let q = rig.define("q");
+    let put = |number: u64| {
+        let (key, until) = (format!("{number:05}").repeat(40), NOW.after(1 + number));
+        rig.draft(&q).key(&key, None, until).into_put()
+    };
+    let unit = Unit {
+        puts: (0..5000).map(put).collect(),
+        ..Unit::default()
+    };
+    rig.commit(unit).unwrap();
+    rig.draft(&q).key("kept", None, END.after(1)).send();
+    store.fold_all().unwrap();
+    store.close();
+    let key_bytes = || -> usize {
+        let files = contents(&home.path().join("tables/dedup/tables"));
+        files.values().map(Vec::len).sum()
+    };
+    assert!(key_bytes() > 1 << 20);
+    let store = drained(home.path(), options());
+    assert!(store.claim_due(OwnerId(2), END, 0).unwrap().is_empty());
+    for _ in 0..6 {
+        store.step_disk_guard();
+        store.step_committer();
+        store.step_fold();
+    }
+    assert!(key_bytes() < 10_000, "{}", key_bytes());
+    assert!(store.key(&q, "kept", END).unwrap().is_some());
+    store.step_disk_guard();
+    assert!(!store.step_committer(), "the sweep goes on without work");
 }
