@@ -187,10 +187,8 @@ impl Original {
         assert_eq!(code, 1, "{text}");
         let (code, text) = home.offline(&["repair", "--accept-loss"]);
         if code != 0 {
-            assert!(
-                text.contains("beyond repair") || text.contains("[store-version]"),
-                "{text}"
-            );
+            // The file "format" holds no data, and the refusal says how to replace it.
+            assert!(text.contains("[store-version]"), "{text}");
             return "refused";
         }
         assert!(

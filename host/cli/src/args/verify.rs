@@ -17,8 +17,8 @@ Examples:
   oncue repair --data-dir ./data --accept-loss    keeps all that can be read
 
 What unreadable commits put is gone afterwards, and what they removed may be back. The damaged \
-files and a report stay in store/damaged-N. A damaged keyspace is copied, which needs as much room \
-again.";
+files, a report and a list of the lost messages, idempotency keys and definitions stay in \
+store/damaged-N. A damaged keyspace is copied, which needs as much room again.";
 
 /// Arguments of `verify`.
 #[derive(Args, Debug)]

@@ -43,6 +43,14 @@ pub(super) fn repair(context: &Context, cli: &Cli, args: &RepairArgs) -> Result<
     }
     let losses = opened.accepted_losses();
     drop(opened);
+    if !context.screen.is_json() {
+        // Printed at once, because the check that follows is slow and may be interrupted.
+        context.screen.end_progress();
+        for line in &losses {
+            context.screen.line(line)?;
+        }
+        context.screen.flush()?;
+    }
     report(
         context,
         &store,
@@ -100,7 +108,7 @@ fn report(
         answer["accepted-losses"] = json!(losses);
         screen.json(&answer)?;
     } else {
-        for line in losses.iter().chain(&verdict.remarks) {
+        for line in &verdict.remarks {
             screen.line(line)?;
         }
     }

@@ -50,7 +50,9 @@ impl Fold<'_> {
                 );
             }
             if !rows.is_empty() {
+                let newest = self.overlay.read().end.number;
                 self.log.before_fold()?;
+                self.tables.set_newest_batch(space, newest)?;
                 self.tables.ingest(space, &rows)?;
                 fail_point::abort_at(fail_point::FOLD_ABORT);
             }

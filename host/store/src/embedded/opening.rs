@@ -3,14 +3,14 @@
 
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::codec::is_genuine;
 use super::data_dir::{DataDir, ENGINE_FOLDER, Marker, NEW_TABLES_FOLDER, TABLES_FOLDER};
+use super::legacy;
 use super::options::{EmbeddedOptions, OpenError};
-use super::{legacy, rebuild};
-use crate::disk::{is_damage, sync_folder, unless_missing};
+use crate::disk::{entries, is_damage, sync_folder, unless_missing};
 use crate::fail_point;
 use crate::log::FileLog;
 use crate::tables::{self, LsmTables, Space, files};
@@ -31,16 +31,18 @@ pub(super) fn open_tables(
         dir.path().join(ENGINE_FOLDER),
     );
     let is_unused = is_log_unused(dir)?;
+    let repairs = || {
+        let is_interrupted = dir.has(Marker::Rebuilding).map_err(disk);
+        is_interrupted.map(|it| it || options.accept_loss)
+    };
+    if repairs()? {
+        dir.archive.resume().map_err(disk)?;
+    }
     if is_unused && !folder.try_exists().map_err(disk)? {
         make_tables(dir, options)?;
     }
-    if !folder.join(Space::Meta.name()).exists() && !dir.has(Marker::Rebuilding).map_err(disk)? {
-        return Err(dir.beyond_repair("\"tables/meta\" is missing".to_owned()));
-    }
-    if options.accept_loss || dir.has(Marker::Rebuilding).map_err(disk)? {
-        for space in Space::ALL {
-            salvage_if_damaged(dir, &folder, space)?;
-        }
+    if repairs()? {
+        salvage_damaged(dir, &folder)?;
     }
     let tables = open_checked(dir, &folder, options)?;
     dir.write_format().map_err(disk)?;
@@ -76,7 +78,9 @@ pub(super) fn open_checked(
             .map_or(Ok(()), |what| Err(dir.damaged(what)))
     };
     for space in Space::ALL {
-        refuse(files::check(&folder.join(space.name())).map_err(unreadable)?)?;
+        let tree = folder.join(space.name());
+        refuse(files::check(&tree).map_err(unreadable)?)?;
+        refuse(tables::find_misplaced(&tree, space, is_genuine, 1).map_err(unreadable)?)?;
     }
     let tables = LsmTables::open(folder, options.cache_bytes).map_err(unreadable)?;
     for space in Space::ALL {
@@ -92,40 +96,85 @@ pub(super) fn open_checked(
     Ok(tables)
 }
 
-/// Replaces a damaged tree by one with its readable rows, and moves it to the archive.
-fn salvage_if_damaged(dir: &DataDir, folder: &Path, space: Space) -> Result<(), OpenError> {
+/// Replaces each damaged tree by one with its readable rows, and moves it to the archive.
+fn salvage_damaged(dir: &DataDir, folder: &Path) -> Result<(), OpenError> {
     let disk = |error| dir.disk_error(error);
-    let tree = folder.join(space.name());
-    let new = tree.with_extension("new");
-    if !tree.exists() && new.exists() {
-        // An earlier try has died between its two renames.
-        fs::rename(&new, &tree).map_err(disk)?;
+    let mut damaged = Vec::new();
+    for space in Space::ALL {
+        let tree = folder.join(space.name());
+        let new = tree.with_extension("new");
+        if !tree.exists() && new.exists() {
+            // An earlier try has died between its two renames.
+            fs::rename(&new, &tree).map_err(disk)?;
+        }
+        let flaw = tables::inspect(&tree, space, is_genuine).map_err(disk)?;
+        damaged.extend(dir.describe(flaw)?.map(|what| (space, what)));
     }
-    let Some(what) = dir.describe(tables::inspect(&tree, space, is_genuine).map_err(disk)?)? else {
-        return Ok(());
-    };
-    let replace = || {
-        unless_missing(fs::remove_dir_all(&new))?;
-        fs::create_dir_all(&tree)?;
-        let rows = tables::salvage(&tree, &new, space, is_genuine).inspect_err(|_| {
-            // It may have filled the disk.
-            let _ = fs::remove_dir_all(&new);
-        })?;
-        sync_folder(folder)?;
-        fail_point::abort_at(fail_point::SALVAGE_ABORT);
-        dir.archive
-            .report(&[match rebuild::DERIVED.contains(&space) {
-                true => format!("{what}; this index is made anew, without a loss"),
-                false => format!("{what}; {rows} rows of \"{}\" could be read", space.name()),
-            }])?;
-        dir.set(Marker::Rebuilding)?;
-        dir.archive.keep(space.name(), |to| fs::rename(&tree, to))?;
-        fail_point::abort_at(fail_point::SALVAGE_ABORT);
-        fs::rename(&new, &tree)?;
-        fail_point::abort_at(fail_point::SALVAGE_ABORT);
-        sync_folder(folder)
-    };
-    replace().map_err(disk)
+    for (index, (space, what)) in damaged.iter().enumerate() {
+        // A file of this tree may be in one that is archived already, or in one that will be.
+        let archived = dir.archive.folder();
+        let archived = archived.as_deref().map_or(Ok(Vec::new()), entries);
+        let mut others = archived.map_err(disk)?;
+        others.retain(|path| path.is_dir());
+        let later = damaged[index + 1..].iter();
+        others.extend(later.map(|(space, _)| folder.join(space.name())));
+        salvage(dir, folder, *space, what, &others).map_err(disk)?;
+    }
+    Ok(())
+}
+
+fn salvage(
+    dir: &DataDir,
+    folder: &Path,
+    space: Space,
+    what: &str,
+    others: &[PathBuf],
+) -> io::Result<()> {
+    let (name, tree) = (space.name(), folder.join(space.name()));
+    let new = tree.with_extension("new");
+    unless_missing(fs::remove_dir_all(&new))?;
+    fs::create_dir_all(&tree)?;
+    let rows = tables::salvage((&tree, others), &new, space, is_genuine).inspect_err(|_| {
+        // It may have filled the disk.
+        let _ = fs::remove_dir_all(&new);
+    })?;
+    sync_folder(folder)?;
+    fail_point::abort_at(fail_point::SALVAGE_ABORT);
+    dir.archive.report(&[match risk(space) {
+        Some(risk) => format!("{what}; {rows} rows of \"{name}\" could be read; {risk}"),
+        None => format!("{what}; this index is rebuilt from the messages that can be read"),
+    }])?;
+    dir.set(Marker::Rebuilding)?;
+    dir.archive.keep(name, |to| fs::rename(&tree, to))?;
+    fail_point::abort_at(fail_point::SALVAGE_ABORT);
+    fs::rename(&new, &tree)?;
+    fail_point::abort_at(fail_point::SALVAGE_ABORT);
+    sync_folder(folder)
+}
+
+/// Returns what unreadable rows of a keyspace can cost, or `None` for an index that is rebuilt.
+fn risk(space: Space) -> Option<&'static str> {
+    Some(match space {
+        Space::Body => "messages may be missing, and removed ones may be back",
+        Space::Place => {
+            "messages may have lost their delay, lease or attempts, and dead letters may be back \
+             in the queue of their put"
+        }
+        Space::Dedup => "idempotency keys may be missing, so a repeated put may be stored twice",
+        Space::Tasks => "task records may be missing",
+        Space::State => "values in the state of plugins may be missing or outdated",
+        Space::Meta => {
+            "definitions, pauses and schedule positions may be missing or outdated, and a queue \
+             may have lost its name and its idempotency keys"
+        }
+        Space::Ready
+        | Space::Requeued
+        | Space::Group
+        | Space::Due
+        | Space::Expiry
+        | Space::Parked
+        | Space::Correlation => return None,
+    })
 }
 
 fn make_tables(dir: &DataDir, options: &EmbeddedOptions) -> Result<(), OpenError> {

@@ -6,21 +6,23 @@
 //! the number of messages: nothing else in the store does.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::ops::Range;
 
 use oncue_core::message::Attempts;
 use oncue_core::names::QueueName;
 use oncue_core::queue::Counts;
 use oncue_core::unit_of_work::RecordKind;
 
+use super::archive::Archive;
 use super::body_row::BodyRow;
+use super::census;
+use super::check::split_state;
 use super::codec::{BoundsRow, GroupCountsRow, Location, PlaceRow, ProgressRow, QueueRow};
-use super::engine::{Engine, View, WriteFault};
+use super::engine::{Change, Engine, View, WriteFault};
 use super::facts::{Facts, Placement};
 use super::group_plan::GroupWork;
 use super::layers::Extent;
 use super::layout::{self, Key, QueueNo, Space};
-use super::look::{PART_BYTES, read_body_row, read_parts};
+use super::losses::{self, Losses};
 use super::plan::{Batch, Planned, Progress};
 use crate::StoreError;
 
@@ -31,7 +33,7 @@ const CHUNK: usize = 4096;
 const LOST_COMMITS_MAX: u64 = 1 << 32;
 
 /// Keyspaces that hold nothing but what follows from bodies and places.
-pub(super) const DERIVED: [Space; 7] = [
+const DERIVED: [Space; 7] = [
     Space::Ready,
     Space::Requeued,
     Space::Group,
@@ -43,78 +45,74 @@ pub(super) const DERIVED: [Space; 7] = [
 
 struct Rebuild<'a> {
     engine: &'a Engine,
-    places: HashMap<u64, (QueueNo, PlaceRow)>,
+    /// The sequence and the queue of each place row, sorted.
+    places: Vec<(u64, QueueNo)>,
+    progress: ProgressRow,
     queues: BTreeMap<QueueNo, QueueRow>,
     counts_by_group: HashMap<Key, GroupCountsRow>,
 }
 
-/// Makes everything anew.
-/// Describes each queue whose depth is not what it was counted as, and what was left out.
+/// Removes what is left of lost messages, and rebuilds all indexes and counts. Reports each queue
+/// whose depth has changed or whose definition is lost.
 ///
 /// # Errors
 /// A failed read or write; it can be tried again.
-pub(super) fn rebuild(engine: &Engine) -> Result<Vec<String>, StoreError> {
+pub(super) fn rebuild(engine: &Engine, lost: &Losses, archive: &Archive) -> Result<(), StoreError> {
+    remove_lost(engine, lost)?;
     engine.fold(Extent::All, u64::MAX)?;
     let view = engine.frozen();
-    let mut queues = read_queues(engine, &view)?;
+    let mut queues = census::read_queues(engine, &view)?;
     rename_twins(&mut queues);
     let mut depths = BTreeMap::new();
     for (number, row) in &mut queues {
         depths.insert(*number, std::mem::take(&mut row.counts).depth());
         row.cursors.clear();
     }
+    let mut places = Vec::new();
+    census::scan_entries(engine, &view, Space::Place, |queue, sequence| {
+        places.push((sequence, queue));
+    })?;
+    places.sort_unstable();
+    let mut progress: ProgressRow = engine.meta(layout::PROGRESS_KEY).unwrap_or_default();
+    progress.next_queue = progress.next_queue.max(lost.next_queue);
     let mut rebuild = Rebuild {
         engine,
-        places: read_places(engine, &view)?,
+        places,
+        progress,
         queues,
         counts_by_group: HashMap::new(),
     };
     for space in DERIVED {
         engine.tables.clear(space).map_err(WriteFault::from)?;
     }
-    let mut lost = 0_u64;
-    let mut batch = Batch::new(Progress::default());
-    let mut planned = 0;
-    for key in engine.keys(&view, Space::Body) {
-        let Ok(sequence) = key?.try_into().map(u64::from_be_bytes) else {
-            continue;
-        };
-        let body = match read_whole(engine, &view, sequence) {
-            Err(StoreError::Corrupt(_) | StoreError::Gone) => {
-                rebuild.drop_body(&view, sequence)?;
-                lost += 1;
-                continue;
-            }
-            read => read?,
-        };
-        rebuild.plan(&mut batch, &view, &body)?;
-        planned += 1;
-        if planned % CHUNK == 0 {
-            rebuild.write(std::mem::replace(
-                &mut batch,
-                Batch::new(Progress::default()),
-            ))?;
-        }
-    }
-    rebuild.write(batch)?;
+    rebuild.index_messages(&view)?;
     rebuild.drop_stale_places(&view)?;
     rebuild.add_defined_queues(&view)?;
+    // The old counts are overwritten next, and an interrupted repair could not compare them again.
+    rebuild.report(&view, &depths, archive)?;
     rebuild.finish(&view)?;
     engine.fold(Extent::All, u64::MAX)?;
-    let mut changes = Vec::new();
-    for (number, row) in &rebuild.queues {
-        let counted = depths.get(number).copied().unwrap_or(0);
-        let (name, depth) = (&row.name, row.counts.depth());
-        if depth != counted {
-            changes.push(format!(
-                "queue \"{name}\" has depth {depth}; its last readable count was {counted}"
-            ));
-        }
+    Ok(())
+}
+
+/// Removes the idempotency keys of lost messages, and then the remains of their bodies.
+fn remove_lost(engine: &Engine, lost: &Losses) -> Result<(), StoreError> {
+    let keys = lost.keys.iter();
+    let mut rows: Vec<Change> = keys
+        .map(|key| ((Space::Dedup, key.as_slice().into()), None))
+        .collect();
+    for sequence in lost.messages.keys() {
+        let start = layout::body(*sequence);
+        let end = layout::after_prefix(&start);
+        let remains = engine.view().scan(Space::Body, &start, &end).flatten();
+        rows.extend(remains.map(|(key, _)| ((Space::Body, key), None)));
     }
-    if lost > 0 {
-        changes.push(format!("messages left out as unreadable: {lost}"));
-    }
-    Ok(changes)
+    write_in_chunks(engine, &rows)
+}
+
+fn write_in_chunks(engine: &Engine, rows: &[Change]) -> Result<(), StoreError> {
+    let mut chunks = rows.chunks(CHUNK);
+    Ok(chunks.try_for_each(|rows| engine.write(rows.to_vec()))?)
 }
 
 fn empty_queue(name: String) -> QueueRow {
@@ -135,72 +133,26 @@ fn rename_twins(queues: &mut BTreeMap<QueueNo, QueueRow>) {
     }
 }
 
-/// The rows of a range, but for damaged ones. A read that fails is no reason to give a row up.
-fn read_rows<T: serde::de::DeserializeOwned>(
-    engine: &Engine,
-    view: &View,
-    space: Space,
-    range: Range<Key>,
-    mut keep: impl FnMut(&[u8], T),
-) -> Result<(), StoreError> {
-    for row in engine.scan(view, space, &range.start, &range.end) {
-        match row.and_then(|(key, record)| Ok((record.decode(space, &key)?, key))) {
-            Ok((row, key)) => keep(&key, row),
-            Err(StoreError::Corrupt(why)) => tracing::error!(why, "a damaged row is left out"),
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(())
-}
-
-pub(super) fn read_places(
-    engine: &Engine,
-    view: &View,
-) -> Result<HashMap<u64, (QueueNo, PlaceRow)>, StoreError> {
-    let all = layout::place(0, u8::MAX, 0)..layout::place(QueueNo::MAX, 0, u64::MAX);
-    let mut places = HashMap::new();
-    read_rows(engine, view, Space::Place, all, |key, row| {
-        places
-            .extend(layout::split_place(key).map(|(queue, _, sequence)| (sequence, (queue, row))));
-    })?;
-    Ok(places)
-}
-
-pub(super) fn read_queues(
-    engine: &Engine,
-    view: &View,
-) -> Result<BTreeMap<QueueNo, QueueRow>, StoreError> {
-    let all = layout::queues_prefix()..layout::after_prefix(&layout::queues_prefix());
-    let mut queues = BTreeMap::new();
-    read_rows(engine, view, Space::Meta, all, |key, row| {
-        queues.extend(layout::tagged_queue(key).map(|number| (number, row)));
-    })?;
-    Ok(queues)
-}
-
-/// The row of a body all of whose parts can be read.
-pub(super) fn read_whole(
-    engine: &Engine,
-    view: &View,
-    sequence: u64,
-) -> Result<BodyRow, StoreError> {
-    let row = read_body_row(engine, view, sequence)?.ok_or(StoreError::Gone)?;
-    for part in 0..u64::from(row.parts) {
-        read_parts(engine, view, sequence, part * PART_BYTES, 1)?;
-    }
-    Ok(row)
-}
-
 impl Rebuild<'_> {
-    /// Removes what is left of a message that cannot be read.
-    fn drop_body(&self, view: &View, sequence: u64) -> Result<(), StoreError> {
-        let start = layout::body(sequence);
-        let pairs = view.scan(Space::Body, &start, &layout::after_prefix(&start));
-        let rows: Vec<_> = pairs
-            .flatten()
-            .map(|(key, _)| ((Space::Body, key), None))
-            .collect();
-        Ok(self.engine.write(rows)?)
+    /// Returns the queue that a place row names for a message. If several do, the last one counts.
+    fn placed_in(&self, sequence: u64) -> Option<QueueNo> {
+        let behind = self.places.partition_point(|(it, _)| *it <= sequence);
+        let (found, queue) = self.places[..behind].last()?;
+        (*found == sequence).then_some(*queue)
+    }
+
+    fn index_messages(&mut self, view: &View) -> Result<(), StoreError> {
+        let new_batch = || Batch::new(Progress::default());
+        let (mut batch, mut planned) = (new_batch(), 0);
+        census::scan_bodies(self.engine, view, |_, body| {
+            self.plan(&mut batch, view, &body.map_err(StoreError::Corrupt)?)?;
+            planned += 1;
+            if planned % CHUNK == 0 {
+                self.write(std::mem::replace(&mut batch, new_batch()))?;
+            }
+            Ok(())
+        })?;
+        self.write(batch)
     }
 
     /// Removes places whose messages are gone, or stand in another queue too.
@@ -208,33 +160,56 @@ impl Rebuild<'_> {
         let mut stale = Vec::new();
         for key in self.engine.keys(view, Space::Place) {
             let key = key?;
-            if let Some((queue, _, sequence)) = layout::split_place(&key)
-                && (self
-                    .places
-                    .get(&sequence)
-                    .is_none_or(|(chosen, _)| *chosen != queue)
-                    || read_body_row(self.engine, &self.engine.view(), sequence)?.is_none())
-            {
+            let Some((queue, _, sequence)) = layout::split_place(&key) else {
+                continue;
+            };
+            let body = || self.engine.get(view, Space::Body, &layout::body(sequence));
+            if self.placed_in(sequence) != Some(queue) || body()?.is_none() {
                 stale.push(((Space::Place, key.into()), None));
             }
         }
-        Ok(stale
-            .chunks(CHUNK)
-            .try_for_each(|rows| self.engine.write(rows.to_vec()))?)
+        write_in_chunks(self.engine, &stale)
+    }
+
+    fn report(
+        &self,
+        view: &View,
+        depths: &BTreeMap<QueueNo, i64>,
+        archive: &Archive,
+    ) -> Result<(), StoreError> {
+        let (mut changes, mut undefined) = (Vec::new(), Vec::new());
+        for (number, row) in &self.queues {
+            let (name, depth) = (&row.name, row.counts.depth());
+            match depths.get(number) {
+                Some(counted) if *counted == depth => {}
+                Some(counted) => changes.push(format!(
+                    "queue \"{name}\" has depth {depth}; its last readable count was {counted}"
+                )),
+                None => changes.push(format!(
+                    "queue \"{name}\" has depth {depth}; its count is lost"
+                )),
+            }
+            if !census::is_defined(self.engine, view, name)? {
+                undefined.push(format!("{} queue={name}", losses::DEFINITION));
+            }
+        }
+        archive.report(&changes).map_err(WriteFault::from)?;
+        losses::record(archive, undefined)
     }
 
     /// A queue whose definition has outlived its row is there, and empty.
     fn add_defined_queues(&mut self, view: &View) -> Result<(), StoreError> {
         let known: BTreeSet<String> = self.queues.values().map(|row| row.name.clone()).collect();
-        let progress: ProgressRow = self.engine.meta(layout::PROGRESS_KEY).unwrap_or_default();
         for key in self.engine.keys(view, Space::Meta) {
             if let Some((RecordKind::Queue, name)) = layout::split_record(&key?)
                 && !known.contains(name)
                 && name.parse::<QueueName>().is_ok()
             {
                 let next = self.queues.last_key_value().map_or(0, |(last, _)| last + 1);
-                self.queues
-                    .insert(next.max(progress.next_queue), empty_queue(name.to_owned()));
+                self.queues.insert(
+                    next.max(self.progress.next_queue),
+                    empty_queue(name.to_owned()),
+                );
             }
         }
         Ok(())
@@ -243,8 +218,14 @@ impl Rebuild<'_> {
     /// Plans the indexes of one message.
     fn plan(&mut self, batch: &mut Batch, view: &View, body: &BodyRow) -> Result<(), StoreError> {
         let sequence = body.header.id.sequence.0;
-        let place = self.places.get(&sequence);
-        let queue = place.map_or(body.queue, |(queue, _)| *queue);
+        let placed_in = self.placed_in(sequence);
+        let queue = placed_in.unwrap_or(body.queue);
+        let facts = Facts::new(queue, &body.header, body.parts);
+        let key = layout::place(queue, facts.priority, sequence);
+        let place = match placed_in {
+            Some(_) => self.engine.get(view, Space::Place, &key)?,
+            None => None,
+        };
         self.queues
             .entry(queue)
             .or_insert_with(|| empty_queue(format!("recovered-{queue}")));
@@ -253,15 +234,15 @@ impl Rebuild<'_> {
             Err(StoreError::Corrupt(_)) => false,
             read => read?.is_some(),
         };
-        let placement = match place {
-            Some((
-                _,
-                PlaceRow {
-                    location, attempts, ..
-                },
-            )) => Placement {
-                location: *location,
-                attempts: *attempts,
+        let placement = match place
+            .map(|row| row.decode(Space::Place, &key))
+            .transpose()?
+        {
+            Some(PlaceRow {
+                location, attempts, ..
+            }) => Placement {
+                location,
+                attempts,
                 placed: true,
                 dead,
             },
@@ -272,7 +253,6 @@ impl Rebuild<'_> {
                 dead,
             },
         };
-        let facts = Facts::new(queue, &body.header, body.parts);
         if let Some(name) = &facts.group {
             let key = layout::group_counts(queue, name);
             let group_counts = || self.counts_by_group.get(&key).cloned().unwrap_or_default();
@@ -320,11 +300,25 @@ impl Rebuild<'_> {
                 &BoundsRow { low: (0, 0), total },
             );
         }
-        let mut progress: ProgressRow = self.engine.meta(layout::PROGRESS_KEY).unwrap_or_default();
-        progress.commit += LOST_COMMITS_MAX;
+        let progress = ProgressRow {
+            commit: self.progress.commit.max(self.last_revision(view)) + LOST_COMMITS_MAX,
+            ..self.progress
+        };
         batch.put_row(Space::Meta, layout::PROGRESS_KEY.to_vec(), &progress);
         self.engine.write(batch.changes())?;
         Ok(())
+    }
+
+    /// Returns the highest revision of any state. Meta may have lost the count of commits.
+    fn last_revision(&self, view: &View) -> u64 {
+        let rows = self
+            .engine
+            .scan(view, Space::State, &[], layout::PAST_ALL_KEYS);
+        let revisions = rows.flatten().filter_map(|(key, record)| {
+            let (revision, _) = split_state(&key, record.payload()).ok()?;
+            Some(revision.0)
+        });
+        revisions.max().unwrap_or(0)
     }
 
     fn task_bytes(&self, view: &View) -> u64 {

@@ -10,11 +10,12 @@ use super::codec::{FoldRow, FormatRow, Record, encode};
 use super::data_dir::{DataDir, FORMAT, Marker};
 use super::engine::{Change, Engine, WriteFault};
 use super::index::Index;
-use super::layout::{FOLD_KEY, FORMAT_KEY, OPENING_KEY, Space};
+use super::layout::{self, FOLD_KEY, FORMAT_KEY, OPENING_KEY, PAST_ALL_KEYS, Space};
+use super::losses::{self, Suspects};
 use super::options::{EmbeddedOptions, OpenError};
 use super::plan::Progress;
 use super::{loading, rebuild};
-use crate::log::{FileLog, Findings, is_segment};
+use crate::log::{Anchor, FileLog, Findings, is_segment};
 use crate::tables::Tables;
 use crate::{Recovered, fail_point};
 
@@ -47,7 +48,7 @@ pub(super) fn open(
 ) -> Result<Opened, OpenError> {
     let disk = |error| dir.disk_error(error);
     let damaged = |error| dir.store_error(error);
-    let (engine, findings) = replay(dir, tables, options)?;
+    let (engine, findings, suspects) = replay(dir, tables, options)?;
     let rebuilds = options.accept_loss || dir.has(Marker::Rebuilding).map_err(disk)?;
     dir.refuse_losses(&findings.losses, rebuilds)?;
     for remark in &findings.remarks {
@@ -55,7 +56,10 @@ pub(super) fn open(
     }
     let seen: u32 = engine.meta(OPENING_KEY).map_err(damaged)?;
     let opening = match rebuilds {
-        true => accept_loss(dir, &engine, seen, &findings.losses, draw(options))?,
+        true => {
+            dir.archive.report(&findings.losses).map_err(disk)?;
+            accept_loss(dir, &engine, seen, &suspects, draw(options))?
+        }
         false => claim(dir, &engine, seen)?,
     };
     let origin = match stored(dir, engine.tables.as_ref(), FORMAT_KEY)? {
@@ -81,38 +85,72 @@ pub(super) fn open(
     })
 }
 
-/// An engine that shows all that can be read, and what cannot.
+/// Returns an engine that shows all that can be read, and a description of what cannot.
 pub(super) fn replay(
     dir: &DataDir,
     tables: Arc<dyn Tables>,
     options: &EmbeddedOptions,
-) -> Result<(Engine, Findings), OpenError> {
+) -> Result<(Engine, Findings, Suspects), OpenError> {
+    let disk = |error| dir.disk_error(error);
+    let mut losses = Vec::new();
     let folded = match stored(dir, tables.as_ref(), FOLD_KEY)? {
         Some(folded) => folded,
-        None => begin_log(dir, tables.as_ref(), options)?,
+        None if FileLog::is_unused(dir.disk.as_ref()).map_err(disk)? => {
+            begin_log(dir, tables.as_ref(), options)?
+        }
+        None => {
+            losses.push("\"tables/meta\" has lost its position in the log".to_owned());
+            let Anchor { salt, start } = Anchor::recover(dir.disk.as_ref()).map_err(disk)?;
+            FoldRow {
+                salt: salt.unwrap_or_else(|| draw(options)),
+                position: start,
+                ..FoldRow::default()
+            }
+        }
     };
     let log = Arc::new(file_log(dir, folded.salt, options));
     let engine = Engine::new(log, tables, &folded, options.layer_bytes);
     let mut findings = engine.replay().map_err(|error| dir.read_error(error))?;
     let (end, newest) = (findings.end.number, folded.newest);
     if findings.losses.is_empty() && end < newest {
-        findings.losses.push(format!(
+        losses.push(format!(
             "the log ends with batch {end}, and the tables know of batch {newest}"
         ));
     }
-    // A salvaged tree counts its versions anew, and its loss is reported already.
-    let is_salvaged = dir
-        .has(Marker::Rebuilding)
-        .map_err(|error| dir.disk_error(error))?;
-    for (space, version) in Space::ALL.into_iter().zip(folded.versions) {
-        if engine.tables.version(space) < version && !is_salvaged {
-            findings.losses.push(format!(
-                "\"tables/{}\" is older than the other tables",
-                space.name()
+    let suspects = compare_tables(dir, &engine, &folded, &mut losses).map_err(disk)?;
+    findings.losses.extend(losses);
+    Ok((engine, findings, suspects))
+}
+
+/// Finds the keyspaces that are older than meta, or newer than both meta and the log.
+fn compare_tables(
+    dir: &DataDir,
+    engine: &Engine,
+    folded: &FoldRow,
+    losses: &mut Vec<String>,
+) -> io::Result<Suspects> {
+    let mut suspects = Suspects::default();
+    let known = engine.end().number.max(folded.newest);
+    for space in Space::ALL {
+        let name = space.name();
+        let expected = folded.versions.get(space as usize).copied().unwrap_or(0);
+        if dir.archive.has(name) {
+            // A salvaged tree counts its versions anew, and its loss is reported already.
+            suspects.stale.insert(space);
+        } else if engine.tables.version(space) < expected {
+            suspects.stale.insert(space);
+            losses.push(format!("\"tables/{name}\" is older than the other tables"));
+        }
+        let batch = engine.tables.newest_batch(space)?;
+        if batch > known {
+            suspects.ahead.insert(space);
+            losses.push(format!(
+                "\"tables/{name}\" is newer than the log (it was written at batch {batch}), as in \
+                 a copy of a running host's files; its commits are incomplete"
             ));
         }
     }
-    Ok((engine, findings))
+    Ok(suspects)
 }
 
 fn file_log(dir: &DataDir, salt: u32, options: &EmbeddedOptions) -> FileLog {
@@ -133,9 +171,6 @@ fn begin_log(
     options: &EmbeddedOptions,
 ) -> Result<FoldRow, OpenError> {
     let disk = |error| dir.disk_error(error);
-    if !FileLog::is_unused(dir.disk.as_ref()).map_err(disk)? {
-        return Err(dir.beyond_repair("\"tables/meta\" does not know the log".to_owned()));
-    }
     let format: Option<FormatRow> = stored(dir, tables, FORMAT_KEY)?;
     let origin = format.map_or_else(|| draw(options), |format| format.origin);
     let folded = FoldRow {
@@ -208,22 +243,19 @@ fn accept_loss(
     dir: &DataDir,
     engine: &Engine,
     seen: u32,
-    losses: &[String],
+    suspects: &Suspects,
     origin: u32,
 ) -> Result<u32, OpenError> {
     let disk = |error| dir.disk_error(error);
     tracing::warn!("a loss is accepted; indexes and counts are made anew");
-    dir.archive.report(losses).map_err(disk)?;
-    for name in dir
-        .disk
-        .list()
-        .map_err(disk)?
-        .iter()
-        .filter(|name| is_segment(name))
-    {
-        dir.archive
-            .keep(name, |to| std::fs::hard_link(dir.path().join(name), to))
-            .map_err(disk)?;
+    let damaged = |error| dir.store_error(error);
+    let lost = losses::survey(engine, suspects, &dir.archive).map_err(damaged)?;
+    for name in dir.disk.list().map_err(disk)? {
+        if is_segment(&name) && !dir.archive.has(&name) {
+            dir.archive
+                .keep(&name, |to| std::fs::hard_link(dir.path().join(&name), to))
+                .map_err(disk)?;
+        }
     }
     dir.set(Marker::Rebuilding).map_err(disk)?;
     let lost_openings = if dir.archive.lines().is_empty() {
@@ -231,10 +263,14 @@ fn accept_loss(
     } else {
         LOST_OPENINGS_MAX
     };
+    let seen = seen.max(last_opening_with_messages(engine));
     let opening = claim(dir, engine, seen.saturating_add(lost_openings))?;
-    let changes = rebuild::rebuild(engine).map_err(|error| dir.store_error(error))?;
+    rebuild::rebuild(engine, &lost, &dir.archive).map_err(damaged)?;
     engine.forget_damage();
-    dir.archive.report(&changes).map_err(disk)?;
+    for space in Space::ALL {
+        let end = engine.end().number;
+        engine.tables.set_newest_batch(space, end).map_err(disk)?;
+    }
     if dir.archive.lines().is_empty() {
         tracing::warn!("every message that was counted is there; leave --accept-loss out again");
     }
@@ -253,7 +289,16 @@ fn accept_loss(
         )
         .map_err(disk)?;
     dir.clear(Marker::Rebuilding).map_err(disk)?;
+    dir.archive.finish().map_err(disk)?;
     Ok(opening)
+}
+
+/// Returns the opening in which the newest message was put. Meta may have lost the count.
+fn last_opening_with_messages(engine: &Engine) -> u32 {
+    let mut bodies = engine.view().scan(Space::Body, &[], PAST_ALL_KEYS);
+    let last = bodies.next_back().and_then(Result::ok);
+    let sequence = last.and_then(|(key, _)| layout::first_number(&key));
+    sequence.map_or(0, |sequence| (sequence >> SEQUENCE_BITS) as u32)
 }
 
 /// A number that two stores share with a chance of one in four thousand million.

@@ -1,23 +1,32 @@
 //! Reads a whole store that no host has open, and says what is wrong with it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
 use serde::Serialize;
+use xxhash_rust::xxh3::xxh3_64;
 
+use super::census::{self, INDEXES, Origins};
 use super::codec::is_genuine;
 use super::data_dir::{DataDir, FORMAT, Marker, TABLES_FOLDER};
 use super::engine::Engine;
-use super::facts::Facts;
 use super::layout::{PAST_ALL_KEYS, QueueNo, Space};
 use super::options::{EmbeddedOptions, OpenError};
-use super::{EmbeddedStore, legacy, look, opening, rebuild, recovery};
+use super::{EmbeddedStore, legacy, opening, recovery};
 use crate::StoreError;
 use crate::tables::{self, LsmTables};
 
 /// Faults that are described.
 const FAULTS_MAX: usize = 32;
+
+const MORE_FAULTS: &str = "there are more faults than are listed here";
+
+/// Each block is read once, so a large cache would only take memory.
+const CACHE_BYTES_MAX: u64 = 1024 * 1024;
+
+/// The number of buckets of a [`Balance`].
+const BUCKETS: usize = 1 << 16;
 
 /// What was found in a store.
 #[derive(Debug, Default, Serialize)]
@@ -47,6 +56,13 @@ impl EmbeddedStore {
             }
             checked => checked?,
         }
+        let repairs = dir.archive.folders();
+        for folder in repairs.map_err(|error| dir.disk_error(error))? {
+            verdict.remarks.push(format!(
+                "a repair has left its report and the damaged files in \"{}\"",
+                folder.display()
+            ));
+        }
         Ok(verdict)
     }
 
@@ -59,7 +75,11 @@ impl EmbeddedStore {
 
 impl Verdict {
     fn fault(&mut self, what: String) {
-        if self.faults.len() < FAULTS_MAX && !self.faults.contains(&what) {
+        let what = match self.faults.len() < FAULTS_MAX {
+            true => what,
+            false => MORE_FAULTS.to_owned(),
+        };
+        if !self.faults.contains(&what) {
             self.faults.push(what);
         }
     }
@@ -94,10 +114,13 @@ impl Verdict {
             self.fault("a repair was interrupted; the next start or repair finishes it".to_owned());
         }
         if !self.faults.is_empty() {
+            let remark = "the log and the messages were not checked, as the tables cannot be used";
+            self.remarks.push(remark.to_owned());
             return Ok(());
         }
-        let tables = LsmTables::open(&folder, options.cache_bytes).map_err(disk)?;
-        let (engine, findings) = recovery::replay(dir, Arc::new(tables), options)?;
+        let cache_bytes = options.cache_bytes.min(CACHE_BYTES_MAX);
+        let tables = LsmTables::open(&folder, cache_bytes).map_err(disk)?;
+        let (engine, findings, _) = recovery::replay(dir, Arc::new(tables), options)?;
         self.faults.extend(findings.losses);
         self.remarks.extend(findings.remarks);
         self.check_rows(&engine)
@@ -105,8 +128,9 @@ impl Verdict {
             .map_err(|error| dir.store_error(error))
     }
 
+    /// Checks all rows except bodies.
     fn check_rows(&mut self, engine: &Engine) -> Result<(), StoreError> {
-        for space in Space::ALL {
+        for space in Space::ALL.into_iter().filter(|it| *it != Space::Body) {
             for row in engine.scan(&engine.view(), space, &[], PAST_ALL_KEYS) {
                 self.rows += u64::from(self.read(row)?.is_some());
             }
@@ -114,42 +138,37 @@ impl Verdict {
         Ok(())
     }
 
-    /// Every message is whole and has its place, and every queue has as many as it counts.
+    /// Checks that every message is intact and has one index entry, and that the counts agree.
     fn check_messages(&mut self, engine: &Engine) -> Result<(), StoreError> {
         let view = engine.view();
-        let places = rebuild::read_places(engine, &view)?;
-        let mut depths: BTreeMap<QueueNo, i64> = BTreeMap::new();
-        for key in engine.keys(&view, Space::Body) {
-            let Ok(sequence) = key?.try_into().map(u64::from_be_bytes) else {
-                continue;
-            };
-            let Some(body) = self.read(rebuild::read_whole(engine, &view, sequence))? else {
-                continue;
-            };
-            let queue = places
-                .get(&sequence)
-                .map_or(body.queue, |(queue, _)| *queue);
-            let facts = Facts::new(queue, &body.header, body.parts);
-            match self
-                .read(look::read_placement(engine, &view, &facts))?
-                .flatten()
-            {
-                Some(_) => *depths.entry(queue).or_default() += 1,
-                None => self.fault(format!("message {} is in no queue's index", body.header.id)),
+        let mut balance = Balance(vec![0; BUCKETS]);
+        self.rows += census::scan_bodies(engine, &view, |sequence, body| {
+            balance.add(sequence, 1);
+            match body {
+                Ok(_) => self.messages += 1,
+                Err(what) => self.fault(what),
             }
-            self.messages += 1;
+            Ok(())
+        })?;
+        let mut depths: BTreeMap<QueueNo, i64> = BTreeMap::new();
+        for space in INDEXES {
+            census::scan_entries(engine, &view, space, |queue, sequence| {
+                balance.add(sequence, -1);
+                *depths.entry(queue).or_default() += 1;
+            })?;
         }
-        for (number, row) in rebuild::read_queues(engine, &view)? {
+        for (number, row) in census::read_queues(engine, &view)? {
             self.queues += 1;
-            let (name, counted, found) = (
-                row.name,
-                row.counts.depth(),
-                depths.remove(&number).unwrap_or(0),
-            );
+            let (name, counted) = (row.name, row.counts.depth());
+            let found = depths.remove(&number).unwrap_or(0);
             if counted != found {
                 self.fault(format!(
                     "queue \"{name}\" counts {counted} messages and has {found}"
                 ));
+            }
+            if !census::is_defined(engine, &view, &name)? && self.remarks.len() < FAULTS_MAX {
+                let remark = format!("queue \"{name}\" has no definition; define it again");
+                self.remarks.push(remark);
             }
         }
         if !depths.is_empty() {
@@ -158,6 +177,62 @@ impl Verdict {
                 depths.values().sum::<i64>()
             ));
         }
+        self.name_unmatched(engine, &balance)
+    }
+
+    /// Scans again for the messages in the first buckets that do not balance.
+    fn name_unmatched(&mut self, engine: &Engine, balance: &Balance) -> Result<(), StoreError> {
+        let uneven = (0..BUCKETS).filter(|bucket| balance.0[*bucket] != 0);
+        let uneven: BTreeSet<usize> = uneven.take(FAULTS_MAX + 1).collect();
+        if uneven.is_empty() {
+            return Ok(());
+        }
+        let (view, mut origins) = (engine.view(), Origins::default());
+        let mut tally: BTreeMap<u64, (u32, u32)> = BTreeMap::new();
+        census::scan_bodies(engine, &view, |sequence, body| {
+            if let Ok(body) = body {
+                origins.learn(body.header.id);
+            }
+            if uneven.contains(&Balance::bucket(sequence)) {
+                tally.entry(sequence).or_default().0 += 1;
+            }
+            Ok(())
+        })?;
+        for space in INDEXES {
+            census::scan_entries(engine, &view, space, |_, sequence| {
+                if uneven.contains(&Balance::bucket(sequence)) {
+                    tally.entry(sequence).or_default().1 += 1;
+                }
+            })?;
+        }
+        for (sequence, bodies_and_entries) in tally {
+            let what = match bodies_and_entries {
+                (1, 1) => continue,
+                (0, _) => "is in a queue's index, but its body is missing",
+                (_, 0) => "is in no queue's index",
+                _ => "is in the indexes more than once",
+            };
+            self.fault(format!("message {} {what}", origins.describe(sequence)));
+        }
         Ok(())
+    }
+}
+
+/// Compares the sequences of bodies with those of index entries, which come in another order, in
+/// constant memory. Each bucket sums the hashes of its sequences, and is 0 if both sides agree.
+struct Balance(Vec<i64>);
+
+impl Balance {
+    fn hash(sequence: u64) -> u64 {
+        xxh3_64(&sequence.to_le_bytes())
+    }
+
+    fn bucket(sequence: u64) -> usize {
+        Self::hash(sequence) as usize % BUCKETS
+    }
+
+    fn add(&mut self, sequence: u64, sign: i64) {
+        let sum = &mut self.0[Self::bucket(sequence)];
+        *sum = sum.wrapping_add(Self::hash(sequence).cast_signed().wrapping_mul(sign));
     }
 }

@@ -3,6 +3,7 @@
 //! A store reads the log from where its tables end, claims it, and appends. What has been folded
 //! into the tables is cut off. The log does not know what a batch holds.
 
+mod anchor;
 mod file;
 mod frame;
 mod high_water;
@@ -13,10 +14,11 @@ use std::io;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::anchor::Anchor;
 pub use self::file::FileLog;
 pub use self::frame::Frame;
 pub(crate) use self::high_water::{FILE as HIGH_WATER_FILE, HighWater};
-pub(crate) use self::segment::is_segment;
+pub(crate) use self::segment::{is_segment, name as segment_name};
 
 /// The end of a batch in the log. The default is the start of an empty log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,9 +9,9 @@ use lsm_tree::{AbstractTree, AnyTree, ValueType};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::Space;
+use super::blocks::{IsGenuine, keyspace_of};
 use super::files::{self, Flaw};
 use super::lsm_config::Shared;
-use super::salvage::IsGenuine;
 use crate::disk::is_damage;
 
 /// Bytes read at once.
@@ -29,10 +29,29 @@ pub(crate) fn inspect(
     if let Some(flaw) = files::check(folder)? {
         return Ok(Some(flaw));
     }
+    if let Some(flaw) = find_misplaced(folder, space, is_genuine, usize::MAX)? {
+        return Ok(Some(flaw));
+    }
     match Shared::new(0).open(folder, space) {
         Err(error) if is_damage(&error) => Ok(Some(Flaw::Broken(folder.to_owned()))),
         tree => inspect_open(&tree?, space, is_genuine, u64::MAX),
     }
+}
+
+/// Returns a table of another keyspace, if the closed tree holds one. Opening the tree would delete
+/// that table. At most `blocks_max` blocks of each file are read.
+pub(crate) fn find_misplaced(
+    folder: &Path,
+    space: Space,
+    is_genuine: IsGenuine,
+    blocks_max: usize,
+) -> io::Result<Option<Flaw>> {
+    for path in files::of_rows(folder)? {
+        if keyspace_of(&path, is_genuine, blocks_max)?.is_some_and(|found| found != space) {
+            return Ok(Some(Flaw::Broken(path)));
+        }
+    }
+    Ok(None)
 }
 
 /// The first flaw among those files of an open tree that fit into `bytes_max` together.

@@ -277,6 +277,14 @@ impl Tables for LsmTables {
         self.0.tree(space).version()
     }
 
+    fn set_newest_batch(&self, space: Space, batch: u64) -> io::Result<()> {
+        stamp::write(&self.0.tree(space).folder, batch).map_err(|error| named(space, error))
+    }
+
+    fn newest_batch(&self, space: Space) -> io::Result<u64> {
+        stamp::read(&self.0.tree(space).folder).map_err(|error| named(space, error))
+    }
+
     fn size(&self, space: Space) -> Size {
         let version = self.0.tree(space).rows.current_version();
         let without_blobs = version.iter_levels().map(|level| level.size()).sum();

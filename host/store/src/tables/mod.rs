@@ -3,6 +3,7 @@
 //!
 //! Damage is an error of the kind `InvalidData`.
 
+mod blocks;
 pub(crate) mod files;
 mod inspection;
 mod lsm;
@@ -11,13 +12,14 @@ mod map;
 mod removed;
 mod salvage;
 mod space;
+mod stamp;
 
 use std::io;
 use std::sync::Arc;
 
 pub use lsm_tree::Slice;
 
-pub(crate) use self::inspection::inspect;
+pub(crate) use self::inspection::{find_misplaced, inspect};
 pub use self::lsm::LsmTables;
 pub(crate) use self::lsm_config::to_io;
 pub use self::map::MapTables;
@@ -59,6 +61,16 @@ pub trait Tables: Rows {
 
     /// A number that rises with each write, by which files of an earlier time are noticed.
     fn version(&self, space: Space) -> u64;
+
+    /// Records that the keyspace may hold rows of the log's batches up to this number.
+    fn set_newest_batch(&self, _space: Space, _batch: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Returns the number that [`Self::set_newest_batch`] has recorded, or a lower one.
+    fn newest_batch(&self, _space: Space) -> io::Result<u64> {
+        Ok(0)
+    }
 
     fn size(&self, space: Space) -> Size;
 

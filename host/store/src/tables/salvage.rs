@@ -1,48 +1,39 @@
-//! Makes a new tree of what can still be read of a damaged one.
+//! Makes a new tree from the readable rows of a damaged one.
 //!
-//! Every block of a table has a checksum and every row a number. So the rows are found without
-//! manifest, index or the end of a file, and damage costs only the blocks that it has hit.
+//! File names are bare numbers, so files that were put back by hand may be in the wrong folder.
+//! The files of all damaged trees are therefore searched, and assigned by their contents.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Seek, SeekFrom};
+use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use lsm_tree::file::MAGIC_BYTES;
 use lsm_tree::merge::Merger;
-use lsm_tree::table::block::BlockType;
-use lsm_tree::table::block::decoder::ParsedItem;
-use lsm_tree::table::{Block, DataBlock};
-use lsm_tree::{AbstractTree, CompressionType, InternalValue, ValueType};
+use lsm_tree::{AbstractTree, InternalValue, ValueType};
 
+use super::blocks::{IsGenuine, ReadableRows, keyspace_of};
 use super::lsm_config::{Shared, to_io};
-use super::{Slice, Space, files};
-use crate::disk::{entries, is_damage};
+use super::{Slice, Space, files, stamp};
+use crate::disk::{is_damage, sync_folder};
 
-/// What stands before a blob's key in its file, in bytes.
+/// The bytes with which a blob file begins.
+const BLOB_MAGIC: &[u8] = b"BLOB";
+
+/// The bytes before a blob's key in its file.
 const BLOB_HEADER_BYTES: u64 = 38;
 
-/// Whether a row was written under this key in this keyspace.
-pub(crate) type IsGenuine = fn(Space, &[u8], &Slice) -> bool;
-
-/// Writes the readable rows of the tree `from` to a new tree `to`, and counts them.
+/// Writes the readable rows of the tree `from` to a new tree `to`, and returns their number.
+/// `others` are the other damaged trees, which may hold files of this one.
 pub(crate) fn salvage(
-    from: &Path,
+    (from, others): (&Path, &[PathBuf]),
     to: &Path,
     space: Space,
     is_genuine: IsGenuine,
 ) -> io::Result<u64> {
-    let mut tables = Vec::new();
-    for path in entries(&from.join(files::TABLES))? {
-        let file = BufReader::new(File::open(path)?);
-        let rows = Vec::new().into_iter();
-        tables.push(ReadableRows {
-            file,
-            rows,
-            space,
-            is_genuine,
-        });
-    }
+    let sources = Sources::find(from, others, space, is_genuine)?;
+    let tables = sources.tables.iter();
+    let tables = tables.map(|path| ReadableRows::open(path, space, is_genuine));
+    let tables = tables.collect::<io::Result<Vec<_>>>()?;
     let (mut last, mut count) = (Slice::empty(), 0);
     // The newest row of a key comes first.
     let mut keep = |item: InternalValue| -> lsm_tree::Result<Option<InternalValue>> {
@@ -53,10 +44,9 @@ pub(crate) fn salvage(
         last = key.clone();
         let row = match item.key.value_type {
             ValueType::Value => Some(item.value),
-            ValueType::Indirection => match read_blob(from, &key, &item.value) {
-                Err(error) if is_damage(&error) => None,
-                read => Some(read?).filter(|row| is_genuine(space, &key, row)),
-            },
+            ValueType::Indirection => {
+                sources.read_blob(&key, &item.value, |row| is_genuine(space, &key, row))?
+            }
             _ => None,
         };
         count += u64::from(row.is_some());
@@ -67,75 +57,80 @@ pub(crate) fn salvage(
     if let Some((tables, blobs)) = tree.flush_to_tables(rows).map_err(to_io)?
         && !tables.is_empty()
     {
+        if space == Space::Body {
+            sync_folder(&to.join(files::BLOBS))?;
+        }
         tree.register_tables(&tables, blobs.as_deref(), None, &[], 0)
             .map_err(to_io)?;
     }
+    stamp::write(to, stamp::read(from)?)?;
     Ok(count)
 }
 
-fn read_blob(tree: &Path, key: &[u8], address: &[u8]) -> io::Result<Slice> {
-    // Three numbers of variable length, as postcard writes them too.
-    let (offset, number, length): (u64, u64, u32) =
-        postcard::from_bytes(address).map_err(|_| io::ErrorKind::InvalidData)?;
-    let file = File::open(tree.join(files::BLOBS).join(number.to_string()))?;
-    let mut row = vec![0; length as usize];
-    file.read_exact_at(
-        &mut row,
-        offset.saturating_add(BLOB_HEADER_BYTES + key.len() as u64),
-    )?;
-    Ok(row.into())
+/// The files that hold rows of one keyspace.
+#[derive(Default)]
+struct Sources {
+    tables: Vec<PathBuf>,
+    blobs: Vec<PathBuf>,
 }
 
-/// The rows in the whole blocks of one table.
-struct ReadableRows {
-    file: BufReader<File>,
-    rows: std::vec::IntoIter<InternalValue>,
-    space: Space,
-    is_genuine: IsGenuine,
-}
-
-impl ReadableRows {
-    fn next_block(&mut self) -> io::Result<Option<DataBlock>> {
-        loop {
-            self.file.skip_until(MAGIC_BYTES[0])?;
-            if self.file.fill_buf()?.is_empty() {
-                return Ok(None);
-            }
-            let behind_first_byte = self.file.stream_position()?;
-            self.file.seek_relative(-1)?;
-            match Block::from_reader(&mut self.file, CompressionType::None).map_err(to_io) {
-                Ok(block) if block.header.block_type == BlockType::Data => {
-                    return Ok(Some(DataBlock::new(block)));
+impl Sources {
+    fn find(
+        from: &Path,
+        others: &[PathBuf],
+        space: Space,
+        is_genuine: IsGenuine,
+    ) -> io::Result<Self> {
+        let mut sources = Self::default();
+        let (own_tables, own_blobs) = (from.join(files::TABLES), from.join(files::BLOBS));
+        for tree in others.iter().map(PathBuf::as_path).chain([from]) {
+            for path in files::of_rows(tree)? {
+                match keyspace_of(&path, is_genuine, usize::MAX)? {
+                    Some(found) if found == space => sources.tables.push(path),
+                    Some(_) => {}
+                    None if path.starts_with(&own_blobs) || is_blob_file(&path)? => {
+                        sources.blobs.push(path);
+                    }
+                    None if path.starts_with(&own_tables) => sources.tables.push(path),
+                    None => {}
                 }
-                Ok(_) => {}
-                Err(error) if is_damage(&error) => {
-                    self.file.seek(SeekFrom::Start(behind_first_byte))?;
-                }
-                Err(error) => return Err(error),
             }
         }
+        Ok(sources)
+    }
+
+    /// Reads a large row from the file that its address names, or else from any other blob file.
+    fn read_blob(
+        &self,
+        key: &[u8],
+        address: &[u8],
+        is_genuine: impl Fn(&Slice) -> bool,
+    ) -> io::Result<Option<Slice>> {
+        // Three numbers of variable length, as postcard writes them too.
+        let Ok((offset, number, length)) = postcard::from_bytes::<(u64, u64, u32)>(address) else {
+            return Ok(None);
+        };
+        let offset = offset.saturating_add(BLOB_HEADER_BYTES + key.len() as u64);
+        let name = number.to_string();
+        let named = self.blobs.iter().filter(|path| files::name(path) == name);
+        for path in named.chain(&self.blobs) {
+            let mut row = vec![0; length as usize];
+            match File::open(path)?.read_exact_at(&mut row, offset) {
+                Err(error) if is_damage(&error) => continue,
+                read => read?,
+            }
+            if let Some(row) = Some(row.into()).filter(&is_genuine) {
+                return Ok(Some(row));
+            }
+        }
+        Ok(None)
     }
 }
 
-impl Iterator for ReadableRows {
-    type Item = lsm_tree::Result<InternalValue>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        while self.rows.len() == 0 {
-            let block = match self.next_block() {
-                Ok(block) => block?,
-                Err(error) => return Some(Err(error.into())),
-            };
-            let mut rows: Vec<_> = block
-                .iter()
-                .map(|row| row.materialize(block.as_slice()))
-                .collect();
-            rows.retain(|row| {
-                row.key.value_type != ValueType::Value
-                    || (self.is_genuine)(self.space, &row.key.user_key, &row.value)
-            });
-            self.rows = rows.into_iter();
-        }
-        self.rows.next().map(Ok)
-    }
+fn is_blob_file(path: &Path) -> io::Result<bool> {
+    let mut start = Vec::new();
+    File::open(path)?
+        .take(BLOB_MAGIC.len() as u64)
+        .read_to_end(&mut start)?;
+    Ok(start == BLOB_MAGIC)
 }

@@ -27,6 +27,7 @@ mod folding;
 mod log_damage;
 mod log_shortage;
 mod opening;
+mod repair;
 mod space;
 mod together;
 mod uncommitted;

@@ -1,0 +1,253 @@
+//! What `verify` and `repair` find, save and report.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use oncue_core::message::MessageId;
+use oncue_core::unit_of_work::{RecordKind, Unit};
+use oncue_store::Store;
+use oncue_store::embedded::{EmbeddedStore, OpenError, Verdict};
+use oncue_store::tables::{LsmTables, Space, Tables};
+
+use super::files::{MESSAGES, assert_sound, contents, fold, messages, tamper, try_open};
+use super::upgrade::open_elsewhere;
+use super::{At, Embedded, StoreDir, copy, new_home, open, options};
+use crate::rig::{END, NOW, Rig, queue, remove};
+
+/// A closed and folded store. The message with the key "handled" was removed.
+struct Keyed {
+    home: StoreDir,
+    /// The key of each message is its index. The first body is in a blob file.
+    ids: Vec<MessageId>,
+}
+
+impl Keyed {
+    fn new() -> Self {
+        let (mut rig, home) = Embedded::rig(options());
+        let q = rig.define("q");
+        rig.draft(&q).key("handled", None, END).send();
+        rig.take_and(&q, remove());
+        let put = |index: usize| {
+            let body = vec![b'x'; if index == 0 { 20_000 } else { 10 }];
+            let draft = rig.draft(&q).body(body);
+            draft.key(&index.to_string(), None, END).into_put()
+        };
+        let unit = Unit {
+            puts: (0..MESSAGES).map(put).collect(),
+            ..Unit::default()
+        };
+        let answers = rig.commit(unit).unwrap().puts;
+        rig.store().close();
+        fold(&home);
+        let ids = answers.iter().map(|answer| answer.id).collect();
+        Self { home, ids }
+    }
+}
+
+fn first_file(home: &Path, folder: &str) -> PathBuf {
+    let mut files = contents(&home.join("tables").join(folder));
+    files.pop_first().unwrap().0
+}
+
+fn flip(file: &Path, at: usize) {
+    let mut bytes = fs::read(file).unwrap();
+    bytes[at] ^= 1;
+    fs::write(file, bytes).unwrap();
+}
+
+fn has_key(store: &EmbeddedStore, key: &str) -> bool {
+    store.key(&queue("q"), key, NOW).unwrap().is_some()
+}
+
+fn read(home: &Path, file: &str) -> String {
+    fs::read_to_string(home.join("damaged-1").join(file)).unwrap_or_default()
+}
+
+fn verify(home: &Path) -> Verdict {
+    EmbeddedStore::verify(home, &options()).unwrap()
+}
+
+#[test]
+fn a_repair_lists_lost_messages_and_drops_only_their_keys() {
+    for folder in ["body/tables", "body/blobs"] {
+        let Keyed { home, ids } = Keyed::new();
+        flip(&first_file(&home, folder), 300);
+        let store = try_open(&home, true).unwrap();
+        let (left, list) = (messages(&store), read(&home, "lost.txt"));
+        assert!((1..MESSAGES).contains(&left.len()));
+        for (key, id) in ids.iter().enumerate() {
+            assert_eq!(has_key(&store, &key.to_string()), left.contains(id));
+            for entry in [
+                format!("lost-message id={id} queue=q\n"),
+                format!("dropped-key id={id} queue=q key=\"{key}\"\n"),
+            ] {
+                assert_eq!(list.contains(&entry), !left.contains(id), "{entry}");
+            }
+        }
+        assert!(has_key(&store, "handled") && !list.contains("handled"));
+    }
+}
+
+#[test]
+fn keys_of_messages_that_are_lost_with_their_index_are_kept_and_listed() {
+    let Keyed { home, ids } = Keyed::new();
+    for folder in ["body/tables", "ready/tables"] {
+        fs::remove_file(first_file(&home, folder)).unwrap();
+    }
+    assert!(has_key(&try_open(&home, true).unwrap(), "7"));
+    let entry = format!("doubtful-key id={} queue=q key=\"7\"", ids[7]);
+    assert!(read(&home, "lost.txt").contains(&entry));
+}
+
+#[test]
+fn an_outdated_index_does_not_cost_a_handled_message_its_key() {
+    let Keyed { home, .. } = Keyed::new();
+    let earlier = new_home();
+    copy(&home.join("tables/ready"), earlier.path());
+    Rig::new(At(home.to_path_buf(), options())).take_and(&queue("q"), remove());
+    fold(&home);
+    fs::remove_dir_all(home.join("tables/ready")).unwrap();
+    copy(earlier.path(), &home.join("tables/ready"));
+    let store = try_open(&home, true).unwrap();
+    assert_sound(&store, MESSAGES - 1);
+    assert!(has_key(&store, "0"));
+    assert_eq!(read(&home, "lost.txt"), "");
+}
+
+#[test]
+fn a_keyspace_that_is_newer_than_the_log_is_refused() {
+    for space in ["body", "dedup", "ready"] {
+        let Keyed { home, .. } = Keyed::new();
+        let (slow_copy, tree) = (new_home(), Path::new("tables").join(space));
+        let slow_copy = slow_copy.path();
+        copy(&home, slow_copy);
+        let rig = Rig::new(At(home.to_path_buf(), options()));
+        rig.draft(&queue("q")).key("late", None, END).send();
+        drop(rig);
+        fold(&home);
+        fs::remove_dir_all(slow_copy.join(&tree)).unwrap();
+        copy(&home.join(&tree), &slow_copy.join(&tree));
+
+        let cause = format!("\"tables/{space}\" is newer than the log");
+        assert!(verify(slow_copy).faults[0].contains(&cause));
+        let refusal = try_open(slow_copy, false).err().unwrap();
+        assert!(matches!(refusal, OpenError::Lost { what, .. } if what.contains(&cause)));
+        try_open(slow_copy, true).unwrap().close();
+        assert_eq!(verify(slow_copy).faults, [""; 0]);
+        let is_listed = read(slow_copy, "lost.txt").contains("key=\"late\"");
+        assert_eq!(is_listed, space == "dedup");
+    }
+}
+
+/// Merges meta into one table, and returns that.
+fn merged_meta(home: &Path) -> PathBuf {
+    let tables = LsmTables::open(&home.join("tables"), 0).unwrap();
+    assert!(tables.reclaim(Space::Meta).unwrap());
+    drop(tables);
+    assert_eq!(contents(&home.join("tables/meta/tables")).len(), 1);
+    first_file(home, "meta/tables")
+}
+
+#[test]
+fn a_flipped_bit_in_the_only_table_of_meta_costs_no_message_and_one_row_at_most() {
+    let Keyed { home: original, .. } = Keyed::new();
+    let table = merged_meta(&original);
+    let table = table.strip_prefix(&*original).unwrap();
+    for at in (0..220).step_by(11) {
+        let home = new_home();
+        copy(&original, home.path());
+        flip(&home.path().join(table), at);
+        let recovered = try_open(home.path(), true).unwrap().recovered();
+        let mut counts = recovered.counts.iter();
+        let (name, _) = counts.find(|(_, it)| it.depth() > 0).unwrap();
+        let is_defined = recovered.records.iter().any(|it| it.0 == RecordKind::Queue);
+        assert!(*name == queue("q") || is_defined, "byte {at}");
+        let verdict = verify(home.path());
+        assert_eq!(verdict.faults, [""; 0], "byte {at}");
+        assert_eq!(verdict.messages, MESSAGES as u64, "byte {at}");
+    }
+}
+
+#[test]
+fn without_meta_the_tables_and_the_log_still_give_all_messages() {
+    for has_high_water in [true, false] {
+        let Keyed { home, ids } = Keyed::new();
+        let in_log = Rig::new(At(home.to_path_buf(), options())).put(&queue("q"));
+        fs::remove_dir_all(home.join("tables/meta")).unwrap();
+        if !has_high_water {
+            fs::remove_file(home.join("high-water")).unwrap();
+        }
+        let refusal = try_open(&home, false).err().unwrap();
+        assert!(matches!(refusal, OpenError::Damaged { .. }));
+        let store = try_open(&home, true).unwrap();
+        assert_eq!(messages(&store), [ids, vec![in_log]].concat());
+        assert!(store.next_id().sequence > in_log.sequence);
+        assert_eq!(read(&home, "lost.txt"), "lost-definition queue=q\n");
+        assert!(!read(&home, "report.txt").contains("another copy"));
+        store.close();
+        assert_sound(&open(&home), MESSAGES + 1);
+    }
+}
+
+#[test]
+fn files_in_the_wrong_folder_are_found() {
+    for (one, other, is_swapped) in [
+        ("body/tables", "ready/tables", true),
+        ("body/blobs", "dedup/tables", true),
+        ("body/tables", "body/blobs", true),
+        ("dedup/tables", "ready/tables", false),
+    ] {
+        let Keyed { home, .. } = Keyed::new();
+        let (one, other) = (first_file(&home, one), first_file(&home, other));
+        let spare = other.with_file_name("999");
+        fs::rename(&one, &spare).unwrap();
+        if is_swapped {
+            fs::rename(&other, &one).unwrap();
+            fs::rename(&spare, &other).unwrap();
+        }
+        assert!(try_open(&home, false).is_err() && !verify(&home).faults.is_empty());
+        let store = try_open(&home, true).unwrap();
+        assert_sound(&store, MESSAGES);
+        assert!(has_key(&store, "handled") && has_key(&store, "0"));
+        assert_eq!(read(&home, "lost.txt"), "");
+    }
+}
+
+#[test]
+fn an_interrupted_repair_ends_with_the_same_report_and_list() {
+    let Keyed { home: original, .. } = Keyed::new();
+    flip(&first_file(&original, "body/tables"), 300);
+    let outcome = |point: &str| {
+        let home = new_home();
+        let home = home.path();
+        copy(&original, home);
+        assert!(point.is_empty() || !open_elsewhere(home, point, true));
+        let mut lines = try_open(home, true).unwrap().accepted_losses();
+        assert!(lines.remove(0).contains("damaged-1") && !home.join("damaged-2").exists());
+        (lines, read(home, "lost.txt"))
+    };
+    let uninterrupted = outcome("");
+    for point in [
+        "salvage.step.abort",
+        "fold.keyspace.abort",
+        "commit.after-sync.abort",
+    ] {
+        for count in 1..=3 {
+            let point = format!("{point}:{count}");
+            assert_eq!(outcome(&point), uninterrupted, "{point}");
+        }
+    }
+}
+
+#[test]
+fn verify_names_a_message_without_a_body_and_one_without_an_index_entry() {
+    for (space, fault) in [
+        (Space::Body, "its body is missing"),
+        (Space::Ready, "in no queue's index"),
+    ] {
+        let Keyed { home, ids } = Keyed::new();
+        tamper(&home, space, |_| Some(None));
+        let is_it = |it: &String| it.contains(&ids[0].to_string()) && it.contains(fault);
+        assert!(verify(&home).faults.iter().any(is_it));
+    }
+}
