@@ -65,12 +65,7 @@ fn messages_ids_state_and_keys_go_into_a_shared_store_and_come_back() {
     );
     assert_eq!((b.stop(), a.stop()), (0, 0));
 
-    for line in [
-        "backup again",
-        "verify",
-        "repair --accept-loss",
-        "restore out",
-    ] {
+    for line in ["verify", "repair --accept-loss", "restore out"] {
         expect(&other, &format!("{line} --data-dir data"), 4, "only a copy");
     }
     fs::remove_dir_all(other.data().join("copy")).unwrap();

@@ -18,6 +18,9 @@ of plugins, definitions, positions of schedules and records of failed tasks. It 
 Not in it: non-persistent messages, plugins with their kept versions and rollbacks, tokens, \
 secrets, settings and the audit log.
 
+On a shared store, --data-dir saves the host's own copy, which may lack the newest commits. Use it \
+only when the database is lost.
+
 FILE appears only when it is whole. If a backup of a running host is interrupted, the same command \
 goes on from FILE.partial within ten minutes, and begins again later.";
 

@@ -13,7 +13,8 @@
 //! | `check`, `plan`, `group_plan`, `forget` | units of work become one batch |
 //! | `committer`, `prepared`, `apply` | the batch becomes durable, then visible |
 //! | `opening`, `recovery`, `loading` | opening |
-//! | `verify`, `rebuild`, `archive`, `legacy` | finding damage, going on after it; older formats |
+//! | `verify`, `census`, `losses`, `rebuild`, `archive` | finding damage, and repairing it |
+//! | `legacy`, `salvaged_copy` | older formats; a shared store's copy without its database |
 //! | `data_dir`, `disk_guard`, `options` | the directory, the disk's room |
 //! | `shared`, `drivers` | the threads |
 //! | `follower`, `copy`, `owning`, `base` | on a log that [hosts share](crate::cluster) |
@@ -75,6 +76,7 @@ mod recent;
 mod reclaim;
 mod recovery;
 mod restore;
+mod salvaged_copy;
 mod select;
 mod shared;
 mod snapshot;
@@ -98,6 +100,7 @@ use parking_lot::{Mutex, MutexGuard};
 pub use self::follower::{Follower, Step};
 pub use self::legacy::copy::OlderCopy;
 pub use self::options::{EmbeddedOptions, OpenError};
+pub use self::salvaged_copy::SalvagedCopy;
 pub use self::verify::Verdict;
 
 use self::committer::Committer;

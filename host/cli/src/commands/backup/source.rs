@@ -1,5 +1,6 @@
 //! Where the bytes of a backup come from: a running host, or the directory of a stopped one.
 
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::Duration;
 
@@ -7,14 +8,14 @@ use oncue_core::code::Code;
 use oncue_manager::{Clock as _, SystemClock};
 use oncue_store::Store as _;
 use oncue_store::backup::Backup;
-use oncue_store::embedded::{EmbeddedStore, OlderCopy, OpenError};
+use oncue_store::embedded::{EmbeddedStore, OlderCopy, OpenError, SalvagedCopy};
 use oncue_store::random::Random;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::values::{at, plain};
 
 use super::store_options;
 use crate::client::{Client, Request};
-use crate::serve::home::{check_user, refuse_copy, store_path};
+use crate::serve::home::{COPY, STORE, check_user, store_path};
 
 /// Seconds between the tries for one piece.
 const PAUSES: [u64; 3] = [1, 2, 4];
@@ -29,6 +30,11 @@ pub(super) enum Source<'a> {
         _store: Box<Opened>,
         /// What was opened in place of an older format, which the older version must still open.
         _copy: Option<Box<OlderCopy>>,
+    },
+    /// A stopped host's copy of a shared store.
+    Copy {
+        backup: Box<Backup>,
+        _copy: Box<SalvagedCopy>,
     },
 }
 
@@ -77,10 +83,9 @@ impl<'a> Source<'a> {
 
     pub(super) fn directory(data: &Path) -> Result<Self, Failure> {
         check_user(data)?;
-        refuse_copy(
-            data,
-            "leave out --data-dir, and back up through any host that runs",
-        )?;
+        if data.join(COPY).exists() && !data.join(STORE).exists() {
+            return Self::copy(data);
+        }
         let (path, data) = (store_path(data)?, data.display());
         let why_not = match path.read_dir().map(|mut entries| entries.next()) {
             Ok(entry) => entry.is_none().then(|| "it is empty".to_owned()),
@@ -109,12 +114,7 @@ impl<'a> Source<'a> {
             failure
         });
         let store = Box::new(Opened(opened?));
-        let snapshot = store
-            .0
-            .snapshot()
-            .map_err(failed)?
-            .expect("a store on disk has snapshots");
-        let backup = Box::new(Backup::new(snapshot, SystemClock.now(), &Random::default()));
+        let backup = begin_backup(&store.0)?;
         Ok(Self::Directory {
             backup,
             _store: store,
@@ -122,11 +122,34 @@ impl<'a> Source<'a> {
         })
     }
 
+    fn copy(data: &Path) -> Result<Self, Failure> {
+        let copy = SalvagedCopy::open(&data.join(COPY), &store_options());
+        let copy = copy.map_err(|error| match error {
+            OpenError::InUse { .. } => {
+                let message = format!(
+                    "a host runs on \"{}\"; leave out --data-dir to ask it, or stop it if its \
+                     database is lost",
+                    data.display()
+                );
+                Failure::coded(Code::StoreInUse, message)
+            }
+            other => failed(other),
+        })?;
+        for warning in copy.warnings() {
+            // Even with --quiet, because this backup must not pass for a complete one.
+            let _ = writeln!(io::stderr(), "warning: {warning}");
+        }
+        Ok(Self::Copy {
+            backup: begin_backup(copy.store())?,
+            _copy: Box::new(copy),
+        })
+    }
+
     /// The next bytes; none at the end.
     pub(super) fn read_at(&mut self, offset: u64) -> Result<Vec<u8>, Failure> {
         match self {
             Self::Host { client, id } => fetch(client, id, offset),
-            Self::Directory { backup, .. } => Ok(backup
+            Self::Directory { backup, .. } | Self::Copy { backup, .. } => Ok(backup
                 .read_at(offset)
                 .map_err(failed)?
                 .unwrap_or_default()
@@ -140,6 +163,13 @@ impl<'a> Source<'a> {
             let _ = client.send(Request::delete(&["backups", &id]));
         }
     }
+}
+
+fn begin_backup(store: &EmbeddedStore) -> Result<Box<Backup>, Failure> {
+    let snapshot = store.snapshot().map_err(failed)?;
+    let snapshot = snapshot.expect("a store on disk has snapshots");
+    let backup = Backup::new(snapshot, SystemClock.now(), &Random::default());
+    Ok(Box::new(backup))
 }
 
 fn fetch(client: &Client, id: &str, offset: u64) -> Result<Vec<u8>, Failure> {

@@ -63,7 +63,8 @@ fn copy_store(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
+/// Copies a folder of trees, or one tree. Only the small files take room.
+pub(in crate::embedded) fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
     // Tables and blob files are never written again.
     if from.ends_with(files::TABLES) || from.ends_with(files::BLOBS) {
         return super::link(from, to);
