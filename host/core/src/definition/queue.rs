@@ -339,7 +339,8 @@ attributes! {
     target_failures = target.failures: u32, "target.failures",
         Integer { min: 2, max: MAX_CIRCUIT_FAILURES }, "5",
         "The circuit opens when so many different messages have failed and are the majority of \
-         the latest: 5 means 5 of 9.";
+         the latest: 5 means 5 of 9. With fewer messages, so many failed attempts in a row open \
+         it.";
     target_pause = target.pause: u64, "target.pause", DELAY, "5s",
         "The time until the first probe. It doubles with each probe that fails.";
     target_max_pause = target.max_pause: u64, "target.max-pause", DELAY, "5m",

@@ -3,8 +3,13 @@
 //! Only other messages can tell the two apart. So the circuit counts messages, not attempts; probes
 //! go to the message that was tried least lately; and a last attempt is charged only once another
 //! message has succeeded since the attempt before, or the grace is over.
+//!
+//! A queue may offer fewer than `target.failures` different messages, so a streak of failed
+//! attempts opens the circuit too. Such an outage is unconfirmed: it could be a few bad messages.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use serde::{Deserialize, Serialize};
 
 use crate::definition::TargetAttributes;
 use crate::message::{Message, Sequence};
@@ -20,27 +25,53 @@ const MAX_REMEMBERED: usize = 10_000;
 const MAX_CANDIDATES: usize = 1_000;
 
 /// An attempt that did not succeed.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub struct FailedCall {
     pub task: TaskId,
-    /// Its message; of a unit that fails as a whole, the first.
-    pub message: Sequence,
+    /// Its message; of a unit that fails as a whole, the first. `None` if the handler failed
+    /// before its first get.
+    pub message: Option<Sequence>,
     pub outcome: Outcome,
     /// If charged, it takes the message to its backout threshold.
     pub is_last: bool,
 }
 
-/// An open circuit.
-#[derive(Clone, Copy, Debug)]
+/// An open circuit. The serialized form is stored, without the state of the probes.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub struct Outage {
     pub since: Timestamp,
     /// No probe starts before.
+    #[serde(skip)]
     pub next_probe: Timestamp,
+    #[serde(skip)]
     pub failed_probes: u32,
     /// The task that probes now.
+    #[serde(skip)]
     pub probe: Option<TaskId>,
     /// The latest failure.
     pub last: FailedCall,
+    /// Whether `target.failures` different messages have failed. Until then the pause between
+    /// probes does not grow and the grace applies, so a few bad messages cannot block the target.
+    pub is_confirmed: bool,
+}
+
+/// The failed attempts since the last success.
+#[derive(Debug, Default)]
+struct Streak {
+    attempts: usize,
+    /// The different messages, up to `target.failures`. Each failure without one counts as another.
+    messages: Vec<Option<Sequence>>,
+}
+
+impl Streak {
+    fn add(&mut self, message: Option<Sequence>, limit: usize) {
+        self.attempts += 1;
+        if self.messages.len() < limit && (message.is_none() || !self.messages.contains(&message)) {
+            self.messages.push(message);
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -57,6 +88,7 @@ pub struct Circuit {
     outage: Option<Outage>,
     /// The latest messages, each once, and whether it failed.
     latest: VecDeque<(Sequence, bool)>,
+    streak: Streak,
     failing: BTreeMap<Sequence, Failing>,
     calls: u64,
     /// The number of the latest call that succeeded.
@@ -107,6 +139,27 @@ impl Circuit {
     pub fn close(&mut self) {
         self.outage = None;
         self.latest.clear();
+        self.streak = Streak::default();
+    }
+
+    /// Returns whether the task should skip to a message that has not failed yet.
+    ///
+    /// This applies to a probe, and while a few messages fail in turn: if a call takes longer than
+    /// the retry delay, those are always first in the queue and no other message would be tried.
+    #[must_use]
+    pub fn chooses_message(&self, task: TaskId) -> bool {
+        match self.outage {
+            Some(outage) => outage.probe == Some(task),
+            None => (2..self.streak.attempts).contains(&self.streak.messages.len()),
+        }
+    }
+
+    /// Reopens the circuit after a restart or failover.
+    pub(super) fn restore(&mut self, outage: Outage, next_probe: Timestamp) {
+        self.outage = Some(Outage {
+            next_probe,
+            ..outage
+        });
     }
 
     /// How many messages to choose a probe from, so that one of them has not failed yet.
@@ -135,6 +188,7 @@ impl Circuit {
         self.calls += 1;
         self.last_success = self.calls;
         self.failing.remove(&message);
+        self.streak = Streak::default();
         // A call that began before the circuit opened says nothing of the present.
         if self.is_probe(task) {
             self.close();
@@ -150,26 +204,41 @@ impl Circuit {
         now: Timestamp,
     ) -> bool {
         let is_deferred_probe = call.outcome == Outcome::Deferred && self.is_probe(call.task);
-        if !may_be_outage(call.outcome) && !is_deferred_probe {
+        // Any limit can be hit because of an outage: a retry loop runs out of fuel, for example.
+        if !call.outcome.is_charged() && !is_deferred_probe {
             return false;
         }
-        let (fails_for, others_succeed) = self.remember(call.message, now);
+        let (fails_for, others_succeed) = call
+            .message
+            .map_or((0, false), |message| self.remember(message, now));
         let has_grace = fails_for < limits.grace;
+        if others_succeed && self.outage.is_none() {
+            return false;
+        }
+        let limit = limits.failures as usize;
+        self.streak.add(call.message, limit);
+        let different = self.streak.messages.len();
         if let Some(outage) = &mut self.outage {
-            let is_alone = outage.last.message == call.message;
+            outage.is_confirmed |= different >= limit;
+            let may_be_poison = !outage.is_confirmed || outage.last.message == call.message;
             outage.last = call;
             if outage.probe.take_if(|task| *task == call.task).is_some() {
                 outage.failed_probes = outage.failed_probes.saturating_add(1);
-                let pause = doubled(limits.pause, outage.failed_probes, limits.max_pause);
-                outage.next_probe = now.after(pause);
+                let doublings = if outage.is_confirmed {
+                    outage.failed_probes
+                } else {
+                    0
+                };
+                outage.next_probe = now.after(doubled(limits.pause, doublings, limits.max_pause));
             }
-            return !is_deferred_probe && (has_grace || !is_alone);
+            return !is_deferred_probe && (has_grace || !may_be_poison);
         }
-        if others_succeed {
-            return false;
+        if let Some(message) = call.message {
+            self.note(message, true, limits);
         }
-        self.note(call.message, true, limits);
-        if self.failures().0 < limits.failures as usize {
+        let is_confirmed = self.failures().0 >= limit || different >= limit;
+        let is_suspected = self.streak.attempts >= limit && different > 1;
+        if !is_confirmed && !is_suspected {
             return call.is_last && has_grace;
         }
         self.opened += 1;
@@ -179,6 +248,7 @@ impl Circuit {
             failed_probes: 0,
             probe: None,
             last: call,
+            is_confirmed,
         });
         true
     }
@@ -205,12 +275,4 @@ impl Circuit {
         self.latest.push_front((message, failed));
         self.latest.truncate(limits.failures as usize * 2 - 1);
     }
-}
-
-/// How a handler ends when what it calls is down. An uncaught exception is a trap.
-fn may_be_outage(outcome: Outcome) -> bool {
-    matches!(
-        outcome,
-        Outcome::Retry | Outcome::BackedOut | Outcome::Trapped | Outcome::PastDeadline
-    )
 }

@@ -2,7 +2,8 @@
 //!
 //! It is asked twice: by the loop between steps 12 and 14 ([`Target::admit`]), and by a running
 //! task before it takes messages ([`Target::allow`]). A task that is refused ends, so nothing waits
-//! with a slot or a message in hand; its queue lines up behind the others. Nothing here is durable.
+//! with a slot or a message in hand; its queue lines up behind the others. Only an open circuit is
+//! stored.
 
 mod circuit;
 mod explain;
@@ -17,6 +18,7 @@ use crate::admission::Ledger;
 use crate::definition::TargetAttributes;
 use crate::message::Sequence;
 use crate::names::{QueueName, TargetName};
+use crate::outcome::Outcome;
 use crate::queue_table::QueueEntry;
 use crate::time::{Millis, Timestamp};
 use crate::trigger::process::{Ask, End, Report};
@@ -44,6 +46,8 @@ struct Running {
     /// It has yet to take its first message, which was counted at its start.
     is_new: bool,
     was_refused: bool,
+    /// Whether a failure before its first get was counted.
+    failed_early: bool,
 }
 
 /// One target and its queues.
@@ -165,6 +169,7 @@ impl Target {
             started: now,
             is_new: true,
             was_refused: false,
+            failed_early: false,
         };
         self.tasks.insert(task, running);
     }
@@ -239,6 +244,30 @@ impl Target {
     pub fn failed(&mut self, call: FailedCall, now: Timestamp) -> Option<Millis> {
         let is_excused = self.limits.breaker && self.circuit.failed(call, &self.limits, now);
         is_excused.then_some(self.limits.pause)
+    }
+
+    /// Counts the failure of a task that has not asked for a message yet, such as a trigger-style
+    /// handler that connects to the target first. Does nothing for any other task.
+    pub fn failed_before_first_get(&mut self, task: TaskId, outcome: Outcome, now: Timestamp) {
+        if let Some(running) = self.tasks.get_mut(&task)
+            && running.is_new
+            && !std::mem::replace(&mut running.failed_early, true)
+        {
+            let call = FailedCall {
+                task,
+                message: None,
+                outcome,
+                is_last: false,
+            };
+            self.failed(call, now);
+        }
+    }
+
+    /// Reopens a circuit that was open before a restart, unless the breaker has been turned off.
+    pub fn restore_outage(&mut self, outage: Outage, now: Timestamp) {
+        if self.limits.breaker {
+            self.circuit.restore(outage, now.after(self.limits.pause));
+        }
     }
 
     /// Its name.

@@ -105,7 +105,7 @@ pub enum Command {
     QueueMetrics(QueuesWanted, Answer<QueuesView>),
     /// What handlers call.
     Targets(Answer<TargetsView>),
-    /// Probe or close a circuit. Nothing of it is durable.
+    /// Probe or close a circuit.
     Circuit(
         TargetName,
         CircuitAction,

@@ -40,6 +40,7 @@ impl Manager {
         self.refresh_components();
         attach(self);
         self.recover_channels(recovered)?;
+        self.recover_circuits(recovered);
         self.suspect(in_flight).await?;
         self.follow_wall_clock();
         Inheritance::pass_on(&self.shared);

@@ -3,7 +3,9 @@
 //! A target exists while a queue names it. The rules are [`oncue_core::target`]; a running task's
 //! side is [`crate::tasks::target`].
 
-use std::collections::BTreeMap;
+mod stored;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use oncue_core::admission::Ledger;
@@ -31,6 +33,8 @@ pub(crate) struct Targets {
     by_name: BTreeMap<TargetName, SharedTarget>,
     by_queue: BTreeMap<QueueName, SharedTarget>,
     by_task: BTreeMap<TaskId, SharedTarget>,
+    /// The open circuits that have a row in the store, and whether the row says "confirmed".
+    stored: BTreeMap<TargetName, bool>,
 }
 
 impl Targets {
@@ -99,8 +103,9 @@ impl Manager {
         }
     }
 
-    /// Has the first queue in the target's line asked, and brings its alarm up to date.
+    /// Has the first queue in the target's line asked, and brings its alarm and row up to date.
     pub(crate) fn target_changed(&mut self, name: &TargetName, now: Timestamp) {
+        self.store_circuit(name);
         let raised = self.targets.by_name.get(name).and_then(|target| {
             let target = target.lock();
             if let Some(next) = target.waiting().next() {
@@ -139,7 +144,8 @@ impl Manager {
     pub(crate) fn sweep_targets(&mut self, now: Timestamp) {
         let all = self.targets.by_name.iter();
         let open = all.filter(|(_, target)| target.lock().circuit.outage().is_some());
-        for name in open.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+        let names = open.map(|(name, _)| name).chain(self.targets.stored.keys());
+        for name in names.cloned().collect::<BTreeSet<_>>() {
             self.target_changed(&name, now);
         }
         let tasks = self.targets.by_task.keys();

@@ -221,6 +221,8 @@ impl TaskSession {
                 // Those of other queues too: it may be one of them that makes the units fail.
                 let sequences = taken.iter().map(|taken| taken.message.header.id.sequence);
                 self.queue_state.failed_together(sequences);
+            } else if is_blamed(&report.end) {
+                self.tell_failure_without_message(outcome(&report.end));
             }
             let (outcome, detail) = (self.outcome(&report.end), detail(&report.end));
             self.progress

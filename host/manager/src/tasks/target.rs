@@ -73,7 +73,11 @@ impl TaskSession {
     ) -> Result<Option<Vec<Message>>, PortError> {
         let (allowed, candidates) = {
             let mut target = target.lock();
-            let chooses = target.circuit.is_probe(self.spec.id) && !self.has_whole_units();
+            let chooses = target.circuit.chooses_message(self.spec.id) && !self.has_whole_units();
+            let wanted = match wanted {
+                Wanted::NewUnit(_) if chooses => Wanted::NewUnit(1),
+                wanted => wanted,
+            };
             let candidates = chooses.then(|| target.circuit.candidates());
             (
                 target.allow(self.spec.id, wanted, self.shared.now()),
@@ -125,7 +129,7 @@ impl TaskSession {
     ) -> Option<Vec<Option<Disposition>>> {
         let call = FailedCall {
             task: self.spec.id,
-            message: members.first()?.message.header.id.sequence,
+            message: Some(members.first()?.message.header.id.sequence),
             outcome,
             is_last: members.iter().any(|member| member.attempts_left <= 1),
         };
@@ -136,6 +140,13 @@ impl TaskSession {
                 .map(|kept| Some(backout::uncharged(case, trouble, pause, kept)))
                 .collect(),
         )
+    }
+
+    /// Reports that the handler failed without holding a message.
+    pub(crate) fn tell_failure_without_message(&self, outcome: Outcome) {
+        self.tell(|target| {
+            target.failed_before_first_get(self.spec.id, outcome, self.shared.now())
+        });
     }
 
     /// Tells the target, if there is one, and the loop if that opens or closes its circuit.

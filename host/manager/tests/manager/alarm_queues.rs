@@ -2,8 +2,9 @@
 
 use oncue_core::alarm::outbox::{MAX_WAITING, Notice, Outbox, PERIOD};
 use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
 use oncue_manager::ManagerConfig;
-use oncue_store::CommitError;
+use oncue_store::{CommitError, Store as _};
 use serde_json::Value;
 
 use crate::circuits::outage;
@@ -124,6 +125,16 @@ fn a_new_receiver_hears_what_stands_and_a_restart_clears_what_is_over() {
     let mut rig = outage(&[], 5);
     rig.define("mail", RECEIVES);
     rig.advance(60_000);
+    // Without its row the circuit is closed after the restart, so the alarm is over.
+    let without_circuit = rig.memory.commit(Unit {
+        records: vec![RecordChange {
+            kind: RecordKind::Host,
+            name: "circuit/bank".to_owned(),
+            value: None,
+        }],
+        ..Unit::default()
+    });
+    rig.drive(without_circuit).unwrap();
     let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
     rig.define("q", &[("trigger", "none")]);
     rig.advance(60_000);

@@ -1,6 +1,6 @@
 //! The circuit breaker: an outage makes no dead letters, and a poison message no outage.
 
-use oncue_core::outcome::{CallEnd, Failure};
+use oncue_core::outcome::{CallEnd, Failure, Outcome};
 use oncue_manager::ManagerConfig;
 use oncue_manager::contract::port::{Got, PutOptions};
 use oncue_manager::contract::target::CircuitAction;
@@ -193,4 +193,110 @@ fn a_trigger_style_probe_gets_one_message_and_its_commit_closes_the_circuit() {
     rig.drive(task.commit()).unwrap();
     assert!(rig.alarm("circuit-open").is_none());
     assert_eq!((rig.depth(DEAD), circuit(&mut rig)), (0, "closed"));
+}
+
+/// Runs one trigger-style task whose call takes 30 seconds. Returns the body that it got.
+fn slow_call(rig: &mut Rig, handler: fn(&str) -> CallEnd) -> String {
+    let task = rig.next_task();
+    let body = rig.got(&task);
+    rig.advance(30_000);
+    rig.end(&task, handler(&body));
+    // Past the back-off between tasks, and short of the first probe.
+    rig.advance(4_000);
+    body
+}
+
+fn with_default_breaker() -> Rig {
+    let mut rig = Rig::new();
+    rig.trigger_plugin("q", &[], &[("q", &BREAKER[..1])]);
+    rig
+}
+
+#[test]
+fn a_target_that_hangs_opens_the_circuit_although_retries_are_first_in_the_queue() {
+    let mut rig = with_default_breaker();
+    fill(&mut rig, "q", 40);
+    for _ in 0..5 {
+        assert_eq!(circuit(&mut rig), "closed");
+        slow_call(&mut rig, down);
+    }
+    assert_eq!((rig.depth(DEAD), circuit(&mut rig)), (0, "open"));
+}
+
+#[test]
+fn two_messages_that_hang_in_turn_do_not_open_the_circuit_while_good_ones_wait() {
+    let mut rig = with_default_breaker();
+    for body in ["poison", "poison"].into_iter().chain(["good"; 9]) {
+        rig.put("q", body);
+    }
+    while rig.depth("q") > 0 {
+        slow_call(&mut rig, only_good);
+    }
+    assert_eq!(rig.bodies(DEAD), ["poison"; 2]);
+    assert_eq!(targets(&mut rig)[0].opened, 0);
+}
+
+#[test]
+fn two_failing_messages_open_the_circuit_but_do_not_block_it_for_good() {
+    let mut rig = outage(&[], 2);
+    for _ in 0..10 {
+        rig.advance(5_000);
+        assert!(!run(&mut rig, down).is_empty(), "the pause does not grow");
+    }
+    assert_eq!((rig.depth(DEAD), circuit(&mut rig)), (0, "open"));
+    for _ in 0..2 {
+        rig.advance(HOUR);
+        run(&mut rig, down);
+    }
+    assert_eq!(rig.depth(DEAD), 2, "the grace is over");
+}
+
+#[test]
+fn every_charged_outcome_counts_towards_an_outage() {
+    for outcome in Outcome::ALL.into_iter().filter(|it| it.is_charged()) {
+        let mut rig = sharing(BREAKER);
+        fill(&mut rig, "q", 9);
+        while rig.waiting() > 0 {
+            rig.run(|_| CallEnd::Stopped {
+                outcome,
+                detail: String::new(),
+                backtrace: None,
+            });
+        }
+        let found = (rig.depth(DEAD), circuit(&mut rig));
+        assert_eq!(found, (0, "open"), "{outcome:?}");
+    }
+}
+
+#[test]
+fn a_handler_that_fails_before_its_first_get_opens_the_circuit() {
+    let mut rig = with_default_breaker();
+    rig.put("q", "good");
+    for _ in 0..5 {
+        rig.advance(60_000);
+        let task = rig.next_task();
+        rig.end(&task, retry());
+    }
+    assert_eq!(circuit(&mut rig), "open");
+    rig.advance(60_000);
+    slow_call(&mut rig, only_good);
+    assert_eq!((rig.depth("q"), circuit(&mut rig)), (0, "closed"));
+}
+
+#[test]
+fn a_restart_leaves_an_open_circuit_open_and_a_closed_one_closed() {
+    let restart = |rig: Rig| {
+        let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+        let bank: Pairs<'_> = &[("target.name", "bank")];
+        rig.plugin("q", &[], &[("q", bank), ("other", bank)]);
+        rig
+    };
+    let mut rig = restart(outage(&[], 20));
+    assert_eq!((rig.waiting(), circuit(&mut rig)), (0, "open"));
+    assert!(rig.alarm("circuit-open").is_some());
+    rig.advance(5_000);
+    assert_eq!(run(&mut rig, down).len(), 1);
+    rig.advance(10_000);
+    assert_eq!(rig.run_all().len(), 20);
+    assert_eq!(circuit(&mut restart(rig)), "closed");
 }
