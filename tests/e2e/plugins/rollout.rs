@@ -163,6 +163,18 @@ fn a_person_ends_a_rollout_either_way() {
     serves(&host, "p", &version(1));
 }
 
+#[test]
+fn a_paused_rollout_gives_a_third_version_no_messages() {
+    let (home, host) = rolling_out(&version(2), "rollout.share=50 rollout.time=never");
+    run(&host, "process alter p rollout.share=0", 0);
+    home.write("p.wasm", version(3));
+    run(&host, "plugin wait p", 0);
+    let next = &plugin_view(&host, "p")["rollout"]["next"];
+    assert_eq!(next["digest"], digest(&version(3)));
+    assert_eq!(next["share"], 0);
+    serves(&host, "p", &version(1));
+}
+
 fn page_at(host: &Host, path: &str) -> String {
     String::from_utf8(host.get(path).expect(200).body).expect("text")
 }

@@ -56,8 +56,8 @@ impl Manager {
         self.stop_tasks(|running| self.is_outdated(running));
     }
 
-    /// Its process goes, with what an operator laid over it kept for the next drop; its queues
-    /// stay.
+    /// Removes its process, but keeps the operator's attributes and pause for the next version.
+    /// Its queues stay.
     fn plugin_removed(
         &mut self,
         update: PluginUpdate,
@@ -73,7 +73,8 @@ impl Manager {
             overlay: overlay.unwrap_or_default(),
             ..ProcessDefinition::default()
         };
-        let staged = if left == ProcessDefinition::default() {
+        let is_paused = known.is_some_and(|entry| entry.paused);
+        let staged = if left == ProcessDefinition::default() && !is_paused {
             Self::stage_process_removal(process.clone())
         } else {
             self.stage_definitions(vec![(process.clone(), left)], Vec::new(), now)

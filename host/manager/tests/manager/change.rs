@@ -234,6 +234,19 @@ fn a_removed_plugin_takes_its_process_along_and_leaves_its_queues() {
 }
 
 #[test]
+fn a_paused_process_stays_paused_when_its_plugin_is_removed_and_dropped_again() {
+    let mut rig = echo(&[]);
+    let handle = rig.handle.clone();
+    rig.ask(handle.pause_process(process_name("echo"), true))
+        .unwrap();
+    rig.put("echo", "one");
+    rig.update(update("echo", PluginState::Removed, &[], &[]))
+        .unwrap();
+    rig.plugin("echo", &[], &[("echo", &[])]);
+    assert_eq!((rig.waiting(), rig.reason("echo")), (0, Some("paused")));
+}
+
+#[test]
 fn pauses_hold_at_three_levels_and_each_is_resumed_alone() {
     let mut rig = echo(&[]);
     let handle = rig.handle.clone();

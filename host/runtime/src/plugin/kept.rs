@@ -50,6 +50,14 @@ pub(crate) struct Pin {
     pub(crate) rollout: Option<Box<KeptRollout>>,
 }
 
+impl Pin {
+    /// Returns whether this is a rollout that has been neither promoted nor taken back.
+    pub(crate) fn is_open_rollout(&self) -> bool {
+        let rollout = self.rollout.as_ref();
+        rollout.is_some_and(|rollout| rollout.taken_back.is_none())
+    }
+}
+
 /// How far a rollout has come.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeptRollout {

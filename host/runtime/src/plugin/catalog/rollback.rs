@@ -102,7 +102,12 @@ impl PluginEntry {
             return actions;
         };
         let file = self.wanted.as_ref().and_then(Candidate::digest);
-        if file.is_some_and(|file| pin.instead_of != *file) || self.wanted.is_none() {
+        let replacement = file.filter(|file| **file != pin.instead_of);
+        if pin.is_open_rollout() && replacement.is_some_and(|file| *file != pin.component) {
+            // The rollout stays open; `begin_rollout` gives it the next version that passes.
+            return actions;
+        }
+        if replacement.is_some() || self.wanted.is_none() {
             self.unpin();
             let text = format!("plugin \"{plugin}\": its file changed meanwhile");
             actions.extend(self.give_up(Code::PluginRefused, text));

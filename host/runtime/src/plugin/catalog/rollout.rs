@@ -1,7 +1,7 @@
 //! Rollouts: the current version is pinned while the one in the file gets a share of the messages.
 //!
-//! As with a rollback, the pin outlives a restart and ends when the file changes. A third version
-//! replaces the next one, and is compared with the current one from the beginning.
+//! As with a rollback, the pin survives a restart. A third version replaces the next one, even if
+//! the rollout is paused, and is compared with the current one from the beginning.
 
 use oncue_core::code::Code;
 use oncue_core::definition::{ProcessAttributes, Style};
@@ -153,9 +153,19 @@ impl PluginEntry {
 
     /// Pins the current version if another has just passed its check and is to get a share.
     pub(super) fn begin_rollout(&mut self, plugin: &PluginName) -> Option<Action> {
-        let (key, newest) = (self.file_key()?, self.record.versions.first()?);
+        let key = self.file_key()?;
         let has_passed = matches!(self.checks.get(&key), Some(VersionCheck::Passed(_)));
-        if self.record.pin.is_some() || !has_passed || newest.component == key.component {
+        if self.is_pinned() || !has_passed {
+            return None;
+        }
+        // Only an open rollout outlives its file. It goes on whatever the share is: 0 means paused.
+        if let Some(pin) = &mut self.record.pin {
+            pin.instead_of = key.component;
+            pin.rollout = Some(Box::default());
+            return Some(Action::Remember(plugin.clone(), self.record.clone()));
+        }
+        let newest = self.record.versions.first()?;
+        if newest.component == key.component {
             return None;
         }
         let current = match &self.good {

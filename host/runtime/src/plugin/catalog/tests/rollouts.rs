@@ -143,3 +143,26 @@ fn a_packed_version_is_not_run_under_other_attributes_than_its_own() {
         assert_eq!(host.next().expect("a rollout").style.is_ok(), is_shared);
     }
 }
+
+#[test]
+fn a_third_version_replaces_the_next_one_of_a_paused_rollout() {
+    for (is_restarted, files) in [
+        (false, &["three"][..]),
+        (true, &["three"]),
+        (false, &["bad", "three"]),
+        (true, &["bad", "three"]),
+    ] {
+        let mut host = Host::rolling_out();
+        for file in files {
+            if is_restarted {
+                host = Host::after_restart(host.records);
+            }
+            host.files(&[
+                ("p.toml", "[process]\nrollout.share = 0\n"),
+                ("p.wasm", file),
+            ]);
+            host.work(&[file]);
+        }
+        host.check_both("one", "three");
+    }
+}
