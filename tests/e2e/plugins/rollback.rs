@@ -1,7 +1,10 @@
 //! Back to the version before, until the file changes.
 
-use super::{digest, handles, host_with_version_1, plugin_view, serves, version};
-use crate::host::oncue;
+use super::{
+    MANIFEST, digest, handles, host_with_version_1, plugin_view, quarantined, serves, version,
+};
+use crate::backup::expect;
+use crate::host::{Dirs, oncue};
 use crate::wait::until;
 
 #[test]
@@ -34,6 +37,30 @@ fn a_rollback_pins_the_version_before_until_the_file_changes() {
     until("the version before to be listed", || {
         plugin_view(&host, "p")["previous"][0] == digest(&version(1)).as_str()
     });
+}
+
+#[test]
+fn a_version_that_was_rolled_back_gets_no_message_after_a_restore() {
+    let (home, host) = host_with_version_1();
+    home.write("p.wasm", version(2));
+    serves(&host, "p", &version(2));
+    assert_eq!(oncue(&host, &["plugin", "rollback", "p"]).0, 0);
+    let new = Dirs::new();
+    expect(
+        &new,
+        &format!("backup b --url {}", host.url),
+        0,
+        "backed up",
+    );
+    expect(&new, "restore b --data-dir data", 0, "");
+    new.write("p.toml", MANIFEST);
+    new.write("p.wasm", version(2));
+    let restored = new.start();
+    let reason = quarantined(&restored, "p");
+    assert!(reason.contains(&digest(&version(1))[..12]), "{reason}");
+    let id = restored.put("p", b"waits");
+    new.write("p.wasm", version(1));
+    assert_eq!(restored.record_of("p", &id)["digest"], digest(&version(1)));
 }
 
 #[test]

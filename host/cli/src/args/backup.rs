@@ -13,10 +13,11 @@ Examples:
   oncue backup - | gzip > monday.backup.gz
 
 In it, as of one moment: persistent messages in every state, leases, idempotency keys, the state \
-of plugins, definitions, positions of schedules and records of failed tasks. It is not encrypted.
+of plugins, definitions, pauses, open circuits, rollbacks, rollouts, positions of schedules and \
+records of failed tasks. It is not encrypted.
 
-Not in it: non-persistent messages, plugins with their kept versions and rollbacks, tokens, \
-secrets, settings and the audit log.
+Not in it: non-persistent messages, plugin files and their kept versions, tokens, secrets, \
+settings and the audit log.
 
 On a shared store, --data-dir saves the host's own copy, which may lack the newest commits. Use it \
 only when the database is lost.

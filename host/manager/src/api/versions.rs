@@ -1,8 +1,12 @@
 //! An operator's word on which version of a plugin serves. A file that was just dropped is loaded
 //! first: it would else undo the decision.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use oncue_core::code::Code;
 use oncue_core::names::PluginName;
+use oncue_core::unit_of_work::Unit;
 use tokio::sync::oneshot;
 
 use super::Handle;
@@ -31,6 +35,34 @@ impl Handle {
             PluginCommand::Promote(name, version, answer)
         })
         .await
+    }
+
+    /// Returns the rollbacks and rollouts that the store has, in the plugins directory's format.
+    #[must_use]
+    pub fn plugin_pins(&self) -> BTreeMap<PluginName, Bytes> {
+        self.shared.plugin_pins.stored()
+    }
+
+    /// Sets or clears a plugin's pin. [`Self::save_plugin_pins`] makes the change durable.
+    pub fn set_plugin_pin(&self, plugin: &PluginName, pin: Option<Bytes>) {
+        self.shared.plugin_pins.set(plugin, pin);
+    }
+
+    /// Commits the pins that have changed, if any.
+    ///
+    /// # Errors
+    /// The store cannot write. The next call tries again.
+    pub async fn save_plugin_pins(&self) -> Result<(), ApiError> {
+        let records = self.shared.plugin_pins.unsaved();
+        if !records.is_empty() {
+            let unit = Unit {
+                records,
+                ..Unit::default()
+            };
+            self.shared.store.commit(unit).await?;
+            self.shared.plugin_pins.mark_saved();
+        }
+        Ok(())
     }
 
     async fn change_version(

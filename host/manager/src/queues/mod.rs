@@ -16,6 +16,7 @@ pub mod in_flight;
 pub(crate) mod lease_end;
 pub(crate) mod own_name;
 pub mod pending;
+mod plugin_pins;
 mod recent;
 pub(crate) mod route;
 mod state;
@@ -114,6 +115,7 @@ pub struct ManagerState {
     pub stop: Notify,
     stopping: AtomicU8,
     pub(crate) backups: backups::Backups,
+    pub(crate) plugin_pins: plugin_pins::PluginPins,
     pub(crate) homes: homes::Homes,
     pub(crate) channels: channel::Channels,
     /// Tells it from others in this process.
@@ -223,6 +225,7 @@ impl ManagerState {
             stop: Notify::new(),
             stopping: AtomicU8::new(0),
             backups: backups::Backups::default(),
+            plugin_pins: plugin_pins::PluginPins::default(),
             homes: homes::Homes::default(),
             channels,
             number: recent::number(),

@@ -36,6 +36,7 @@ impl Manager {
     ) -> Result<(), ApiError> {
         self.recover(recovered)?;
         self.recover_drained(recovered)?;
+        self.shared.plugin_pins.recover(recovered);
         self.notice_upgrade(recovered);
         self.refresh_components();
         attach(self);

@@ -3,6 +3,7 @@
 //! Events of the file system are hints; looks are the truth. Everything reaches the thread through
 //! one bounded inbox, and it never waits for a compilation.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,13 +20,13 @@ use oncue_manager::panics::contain;
 use oncue_manager::{ApiError, Handle};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{mpsc, watch};
-use tracing::info;
+use tracing::{info, warn};
 
 use super::bounds::{COMPILE_MEMORY, COMPILE_TIMEOUT, MAX_COMMANDS, RESCAN, SETTLE, SLOW_FILE};
 use super::catalog::{Capacity, NotPassed, Passed, Trial, Update};
 use super::compile::{Cancelled, CompileBounds, Compiler};
 use super::keeper::Keeper;
-use super::kept::Source;
+use super::kept::{Pin, Source};
 use super::loader::{Loader, cache_in};
 use super::schedule::Schedule;
 use super::seam;
@@ -354,13 +355,7 @@ impl Thread {
         handle: &Handle,
         inbox: mpsc::Sender<Event>,
     ) {
-        let publish = async |update: Update| {
-            let update = seam::update(&config.directory, &update);
-            handle
-                .plugin_changed(update)
-                .await
-                .map_err(|refusal| refusal.to_string())
-        };
+        let publish = async |update: Update| publish(handle, &config.directory, update).await;
         let unload = Box::new(move |digest: &super::Digest| {
             components.remove(digest.as_str());
         });
@@ -373,6 +368,7 @@ impl Thread {
             unload,
         )
         .with_keys(config.keys.clone())
+        .with_stored_pins(stored_pins(handle))
         .with_shared(config.shared.clone());
         let workers = self.idle;
         let mut schedule = Schedule::new(&config, inbox);
@@ -455,6 +451,8 @@ impl Thread {
         handle: &Handle,
     ) {
         if schedule.begin_look() {
+            // The first failure was logged.
+            let _ = handle.save_plugin_pins().await;
             keeper.retry(schedule.now()).await;
         }
         keeper.look(schedule.now()).await;
@@ -489,6 +487,29 @@ impl Thread {
             self.idle_signal.changed.notify_all();
         }
     }
+}
+
+/// Stores the plugin's pin, so that the next backup has it, and passes the update to the manager.
+async fn publish(handle: &Handle, directory: &Path, update: Update) -> Result<(), String> {
+    let pin = update.pin.as_ref();
+    let pin = pin.map(|pin| serde_json::to_vec(pin).expect("a pin is plain data"));
+    handle.set_plugin_pin(&update.plugin, pin.map(Into::into));
+    if let Err(error) = handle.save_plugin_pins().await {
+        warn!(%error, "a rollback or rollout is not stored yet, so backups lack it; retrying");
+    }
+    let changed = handle.plugin_changed(seam::update(directory, &update));
+    changed.await.map_err(|refusal| refusal.to_string())
+}
+
+fn stored_pins(handle: &Handle) -> BTreeMap<PluginName, Pin> {
+    let mut pins = BTreeMap::new();
+    for (plugin, bytes) in handle.plugin_pins() {
+        match serde_json::from_slice(&bytes) {
+            Ok(pin) => drop(pins.insert(plugin, pin)),
+            Err(error) => warn!(%plugin, %error, "the stored rollback or rollout cannot be read"),
+        }
+    }
+    pins
 }
 
 /// A plugin's `rollout.share`, where its manifest does not have the last word. While that cannot

@@ -21,7 +21,7 @@ use super::catalog::{
     Update,
 };
 use super::digest::Digest;
-use super::kept::{Record, Source, VersionArchive};
+use super::kept::{Pin, Record, Source, VersionArchive};
 use super::scan::{self, Content, FileKind, FileStamp, classify};
 use super::settle::{Moment, Settler};
 use super::shared::{SharedPlugins, View};
@@ -105,6 +105,12 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
 
     pub(crate) fn with_shared(mut self, shared: Option<Arc<SharedPlugins>>) -> Self {
         self.shared = shared;
+        self
+    }
+
+    /// Takes in the rollbacks and rollouts that the store has.
+    pub(crate) fn with_stored_pins(mut self, pins: BTreeMap<PluginName, Pin>) -> Self {
+        self.catalog.set_stored_pins(pins);
         self
     }
 
@@ -377,7 +383,7 @@ impl<T: AsyncFnMut(Update) -> Result<(), String>> Keeper<T> {
             match action {
                 Action::Check(trial) => self.trials.push_back(*trial),
                 Action::Publish(update) => {
-                    let answer = (self.publish)(self.catalog.with_tally((*update).clone())).await;
+                    let answer = (self.publish)(self.catalog.with_record((*update).clone())).await;
                     actions.extend(self.catalog.published(*update, answer));
                 }
                 Action::Remember(plugin, record) => {

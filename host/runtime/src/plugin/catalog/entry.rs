@@ -301,7 +301,7 @@ impl PluginEntry {
     /// Forgets checks of versions that nobody asks for any more.
     pub(super) fn prune(&mut self, plugin: &PluginName) {
         let mut wanted: BTreeSet<Key> = self.key(plugin).into_iter().collect();
-        wanted.extend(self.rollout().and_then(|_| self.file_key()));
+        wanted.extend(self.file_key().filter(|_| self.can_be_promoted(plugin)));
         wanted.extend(self.good.as_ref().map(|good| good.key.clone()));
         if self.may_restore && self.good.is_none() {
             wanted.extend(self.record.versions.iter().filter_map(|version| {

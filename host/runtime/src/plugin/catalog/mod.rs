@@ -9,12 +9,14 @@
 //!   it serves on.
 //! - Two plugins never claim one queue: the bound one goes on; if none is bound, neither is.
 //! - A rollback pins a content until the file has another. So does a rollout, until it is promoted.
+//!   If the pinned content cannot be loaded, the file's does not serve in its place.
 
 mod candidate;
 mod entry;
 mod rollback;
 mod rollout;
 mod stalled;
+mod stored_pins;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -30,7 +32,7 @@ use oncue_manager::contract::plugin::{IgnoredFile, LoadStage, Loading};
 
 use super::bounds::MAX_IGNORED;
 use super::digest::Digest;
-use super::kept::Record;
+use super::kept::{Pin, Record};
 use super::manifest::Definitions;
 use super::scan::classify;
 pub use candidate::Capacity;
@@ -91,6 +93,8 @@ pub(crate) struct Update {
     pub(crate) facts: Vec<(String, String)>,
     /// Only news: what serves is as it was told before, and another version is being found out.
     pub(crate) is_interim: bool,
+    /// The pin that the store should have; set by [`Catalog::with_record`].
+    pub(crate) pin: Option<Pin>,
 }
 
 /// The fact of a plugin that a rollback holds at a version.
@@ -156,6 +160,8 @@ pub(crate) struct Catalog {
     entries: BTreeMap<PluginName, PluginEntry>,
     /// Remembered plugins that have not been seen since the start.
     records: BTreeMap<PluginName, Record>,
+    /// The store's pins that have not been compared with a file yet.
+    stored_pins: BTreeMap<PluginName, Pin>,
     /// File names that were warned of.
     nameless: BTreeSet<String>,
 }
@@ -169,6 +175,7 @@ impl Catalog {
             restless: BTreeSet::new(),
             entries: BTreeMap::new(),
             records,
+            stored_pins: BTreeMap::new(),
             nameless: BTreeSet::new(),
         }
     }
@@ -256,6 +263,7 @@ impl Catalog {
             _ if update.state == Runnable::Removed => {
                 // The files are gone whatever the manager says.
                 self.entries.remove(&plugin);
+                self.stored_pins.remove(&plugin);
                 actions.push(Action::Forget(plugin));
                 actions.extend(answer.err().map(Action::Warn));
             }
@@ -287,6 +295,7 @@ impl Catalog {
             if entry.is_some_and(|entry| self.is_arriving(plugin, entry)) {
                 continue;
             }
+            actions.extend(self.adopt_stored_pin(plugin));
             if let Some(entry) = self.entries.get_mut(plugin) {
                 actions.extend(entry.settle_pin(plugin));
                 actions.extend(entry.begin_rollout(plugin));

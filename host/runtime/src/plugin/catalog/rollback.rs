@@ -95,7 +95,7 @@ impl PluginEntry {
         Ok(())
     }
 
-    /// Ends a pin whose file has changed or whose version cannot be served.
+    /// Ends a pin whose file has changed, and a pending rollback whose version cannot be served.
     pub(super) fn settle_pin(&mut self, plugin: &PluginName) -> Vec<Action> {
         let mut actions = Vec::new();
         let Some(pin) = &self.record.pin else {
@@ -114,8 +114,8 @@ impl PluginEntry {
             actions.push(Action::Remember(plugin.clone(), self.record.clone()));
             return actions;
         }
-        // A fault of the current version promotes nothing.
-        if pin.rollout.is_some() {
+        // Once a pin is in effect, a fault of the pinned version promotes nothing.
+        if self.waiting.is_none() {
             return actions;
         }
         let check = self.key(plugin).and_then(|key| self.checks.get(&key));
@@ -137,6 +137,9 @@ impl PluginEntry {
         let Some(pin) = self.record.pin.take() else {
             return;
         };
+        // The file may bring the bytes of a pinned version that was missing.
+        self.checks
+            .retain(|_, check| !matches!(check, VersionCheck::Deferred { .. }));
         let versions = &mut self.record.versions;
         if let Some(at) = versions
             .iter()

@@ -33,8 +33,12 @@ impl Catalog {
         }
     }
 
-    /// An update with the kept counts. They are added last because they are no news by themselves.
-    pub(crate) fn with_tally(&self, mut update: Update) -> Update {
+    /// Adds the kept counts and the pin. They are added last because they are no news by
+    /// themselves.
+    pub(crate) fn with_record(&self, mut update: Update) -> Update {
+        if update.state != Runnable::Removed {
+            update.pin = self.pin_to_store(&update.plugin);
+        }
         let entry = self.entries.get(&update.plugin);
         if let Some(Next::Running(next)) = &mut update.next
             && let Some(kept) = entry.and_then(PluginEntry::rollout)
@@ -72,8 +76,8 @@ impl Catalog {
             let fact = "is not in the plugins directory; see the list of plugins";
             return refuse(Code::UnknownPlugin, fact);
         };
-        let (Some(_), Some(wanted), Some(key)) = (entry.rollout(), &entry.wanted, entry.file_key())
-        else {
+        let key = entry.file_key().filter(|_| entry.can_be_promoted(plugin));
+        let (Some(wanted), Some(key)) = (&entry.wanted, key) else {
             let fact = "has no next version; one is rolled out when its file changes while \
                         rollout.share is above 0";
             return refuse(Code::NoRollout, fact);
@@ -142,6 +146,23 @@ impl PluginEntry {
         self.pin()?.rollout.as_deref()
     }
 
+    /// Returns whether the operator may promote the file: during a rollout, and after a rollback to
+    /// a version that cannot be loaded.
+    pub(super) fn can_be_promoted(&self, plugin: &PluginName) -> bool {
+        let pinned_has_failed = || {
+            let check = self.key(plugin).and_then(|key| self.checks.get(&key));
+            matches!(
+                check,
+                Some(
+                    VersionCheck::Failed(_)
+                        | VersionCheck::Deferred { .. }
+                        | VersionCheck::Asked { before: Some(_) }
+                )
+            )
+        };
+        self.rollout().is_some() || (self.is_pinned() && pinned_has_failed())
+    }
+
     /// What the files hold, whatever is pinned.
     pub(super) fn file_key(&self) -> Option<Key> {
         let wanted = self.wanted.as_ref()?;
@@ -197,8 +218,8 @@ impl PluginEntry {
         plugin: &PluginName,
         current: CheckStatus,
     ) -> (CheckStatus, Option<Next>, Option<Trial>) {
-        let (Some(kept), Some(wanted), Some(key)) = (self.rollout(), &self.wanted, self.file_key())
-        else {
+        let pin = self.pin().filter(|_| self.can_be_promoted(plugin));
+        let (Some(pin), Some(wanted), Some(key)) = (pin, &self.wanted, self.file_key()) else {
             return (current, None, None);
         };
         let definitions = wanted.definitions.clone().unwrap_or_default();
@@ -212,14 +233,22 @@ impl PluginEntry {
             CheckStatus::Passed(current) => current,
             CheckStatus::Pending(_) => return (current, None, trial),
             CheckStatus::Failed(reason, again) => {
+                let state = if pin.is_open_rollout() {
+                    "is being rolled out"
+                } else {
+                    "was rolled back"
+                };
+                let pinned = pin.component.short();
                 let reason = format!(
-                    "the version before {short} cannot serve during its rollout (oncue plugin \
-                     promote {plugin} goes on without it): {reason}"
+                    "version {short} {state}, and the version before it, {pinned}, cannot be \
+                     loaded (put {pinned} into the plugins directory, or let {short} serve with \
+                     oncue plugin promote {plugin}): {reason}"
                 );
                 return (CheckStatus::Failed(reason, again), None, trial);
             }
         };
-        let next = match (&kept.taken_back, checked) {
+        let taken_back = self.rollout().and_then(|kept| kept.taken_back.as_ref());
+        let next = match (taken_back, checked) {
             (Some(reason), _) => Next::TakenBack(format!(
                 "\"{file}\" version {short} was taken back: {reason}; drop a mended one, or accept \
                  this with oncue plugin rollback {plugin} [{}]",

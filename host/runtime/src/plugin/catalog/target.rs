@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use oncue_core::names::{PluginName, QueueName};
 
+use super::super::digest::Digest;
 use super::super::manifest::Definitions;
 use super::candidate::{Candidate, Capacity, Key, attributes};
 use super::entry::{Good, Passed, PluginEntry, RefusedUpdate, VersionCheck};
@@ -223,7 +224,11 @@ impl PluginEntry {
         if !self.may_restore {
             return Restored::Nothing;
         }
-        for version in &self.record.versions {
+        // Versions that are newer than a pinned one were rolled back.
+        let pin = self.record.pin.as_ref();
+        let versions = self.record.versions.iter();
+        let is_rolled_back = |kept: &Digest| pin.is_some_and(|pin| pin.component != *kept);
+        for version in versions.skip_while(|version| is_rolled_back(&version.component)) {
             let kept = Candidate::kept(plugin, version);
             let (Ok(definitions), Some(component)) = (&kept.definitions, kept.digest()) else {
                 continue;
@@ -308,6 +313,7 @@ impl PluginEntry {
             previous,
             facts: Vec::new(),
             is_interim: false,
+            pin: None,
         }
     }
 }

@@ -11,6 +11,7 @@ use super::*;
 mod claims;
 mod dropping;
 mod packed;
+mod restores;
 mod rollouts;
 mod versions;
 

@@ -29,7 +29,7 @@ impl Host {
     fn next(&self) -> Option<NextVersion> {
         match self
             .catalog
-            .with_tally(self.published[&name("p")].clone())
+            .with_record(self.published[&name("p")].clone())
             .next?
         {
             Next::Running(next) => Some(*next),

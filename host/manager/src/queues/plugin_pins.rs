@@ -1,0 +1,68 @@
+//! The store's copy of each plugin's rollback or rollout, which puts it into every backup.
+//!
+//! The plugins directory owns the pins and their format. The manager only stores them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use oncue_core::names::PluginName;
+use oncue_core::unit_of_work::{RecordChange, RecordKind};
+use oncue_store::Recovered;
+use parking_lot::Mutex;
+
+const ROW_PREFIX: &str = "plugin-pin/";
+
+#[derive(Default)]
+struct Pins {
+    stored: BTreeMap<PluginName, Bytes>,
+    /// Changes that are not durable yet; `None` deletes the row.
+    unsaved: BTreeMap<PluginName, Option<Bytes>>,
+}
+
+#[derive(Default)]
+pub(crate) struct PluginPins(Mutex<Pins>);
+
+impl PluginPins {
+    pub(crate) fn recover(&self, recovered: &Recovered) {
+        let rows = recovered.records.iter().filter_map(|(kind, name, pin)| {
+            let plugin = name.strip_prefix(ROW_PREFIX);
+            let plugin = plugin.filter(|_| *kind == RecordKind::Host)?;
+            Some((PluginName::new(plugin).ok()?, pin.clone()))
+        });
+        self.0.lock().stored = rows.collect();
+    }
+
+    pub(crate) fn stored(&self) -> BTreeMap<PluginName, Bytes> {
+        self.0.lock().stored.clone()
+    }
+
+    pub(crate) fn set(&self, plugin: &PluginName, pin: Option<Bytes>) {
+        let mut pins = self.0.lock();
+        if pins.stored.get(plugin) != pin.as_ref() || pins.unsaved.contains_key(plugin) {
+            pins.unsaved.insert(plugin.clone(), pin);
+        }
+    }
+
+    /// Returns the rows to commit.
+    pub(crate) fn unsaved(&self) -> Vec<RecordChange> {
+        let pins = self.0.lock();
+        let rows = pins.unsaved.iter().map(|(plugin, pin)| RecordChange {
+            kind: RecordKind::Host,
+            name: format!("{ROW_PREFIX}{plugin}"),
+            value: pin.clone(),
+        });
+        rows.collect()
+    }
+
+    /// Records that the rows of [`Self::unsaved`] are durable. The plugins directory is the only
+    /// writer, so nothing has changed in between.
+    pub(crate) fn mark_saved(&self) {
+        let mut pins = self.0.lock();
+        for (plugin, pin) in std::mem::take(&mut pins.unsaved) {
+            match pin {
+                Some(pin) => pins.stored.insert(plugin, pin),
+                None => pins.stored.remove(&plugin),
+            };
+        }
+    }
+}

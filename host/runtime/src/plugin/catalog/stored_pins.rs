@@ -1,0 +1,65 @@
+//! Pins in the store: a second copy of each rollback and rollout, which is part of every backup.
+//!
+//! The record beside the kept versions is normally as recent as the store's copy. After a restore,
+//! or if the record is lost, the copy keeps a version that was rolled back from serving. The
+//! components themselves are not in the store.
+
+use std::collections::BTreeMap;
+
+use oncue_core::names::PluginName;
+use oncue_core::rollout::Tally;
+
+use super::super::digest::Digest;
+use super::super::kept::Pin;
+use super::entry::PluginEntry;
+use super::{Action, Catalog};
+
+impl Catalog {
+    /// Sets the pins that the store had at the start. Call it before the first file settles.
+    pub(crate) fn set_stored_pins(&mut self, pins: BTreeMap<PluginName, Pin>) {
+        self.stored_pins = pins;
+    }
+
+    /// Returns the pin that the store should have. It leaves out a rollout's counts, which change
+    /// all the time.
+    pub(super) fn pin_to_store(&self, plugin: &PluginName) -> Option<Pin> {
+        let entry = self.entries.get(plugin)?;
+        let mut pin = self
+            .stored_pins
+            .get(plugin)
+            .or(entry.record.pin.as_ref())?
+            .clone();
+        if let Some(rollout) = &mut pin.rollout {
+            rollout.tally = Tally::default();
+        }
+        Some(pin)
+    }
+
+    /// Takes over the store's pin if the record lacks it. Waits until the plugin's file is known.
+    pub(super) fn adopt_stored_pin(&mut self, plugin: &PluginName) -> Option<Action> {
+        let entry = self.entries.get_mut(plugin)?;
+        let file = entry.wanted.as_ref()?.digest()?;
+        let stored = self.stored_pins.remove(plugin)?;
+        if !entry.lacks(&stored, file) {
+            return None;
+        }
+        entry.record.pin = Some(stored);
+        Some(Action::Remember(plugin.clone(), entry.record.clone()))
+    }
+}
+
+impl PluginEntry {
+    /// Returns whether the stored pin restrains `file` in a way that the record does not.
+    fn lacks(&self, stored: &Pin, file: &Digest) -> bool {
+        let newest = self.record.versions.first();
+        let has_served = newest.is_some_and(|version| version.component == *file);
+        if stored.instead_of != *file {
+            return stored.is_open_rollout() && self.record.pin.is_none() && !has_served;
+        }
+        match self.pin() {
+            Some(own) => own.is_open_rollout() && !stored.is_open_rollout(),
+            // The next version of a rollout only becomes the newest by a promotion, which is later.
+            None => !(has_served && stored.rollout.is_some()),
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! A version that was rolled back does not serve again because something else is lost.
+
+use super::*;
+
+/// A host that has rolled back from "two" to "late one". After a restart, [`Host::work`] cannot
+/// load that version if it is named.
+fn rolled_back() -> Host {
+    let mut host = Host::new();
+    for text in ["late one", "two"] {
+        host.files(&[("p.wasm", text)]);
+        host.work(&[]);
+    }
+    let actions = host.catalog.rollback(&name("p"), 1);
+    host.perform(actions);
+    host.turn();
+    host.work(&[]);
+    host.check("p", "ready late one");
+    host
+}
+
+/// Starts with the store of `old`, and with these records of kept versions.
+fn restored(old: &Host, records: BTreeMap<PluginName, Record>) -> Host {
+    let pin = old.catalog.pin_to_store(&name("p")).expect("a pin");
+    let mut host = Host::after_restart(records);
+    host.catalog.set_stored_pins([(name("p"), pin)].into());
+    host
+}
+
+#[test]
+fn nothing_serves_while_the_pinned_version_cannot_be_loaded() {
+    let old = rolled_back();
+    for records in [BTreeMap::new(), old.records.clone()] {
+        let mut host = restored(&old, records);
+        host.files(&[("p.wasm", "two")]);
+        host.work(&["late one"]);
+        host.check("p", "quarantined");
+        let record = host.catalog.promoted(&name("p"), "").expect("promoted");
+        host.catalog.set_record(&name("p"), record);
+        host.turn();
+        host.check("p", "ready two");
+        assert_eq!(host.catalog.pin_to_store(&name("p")), None);
+    }
+}
+
+#[test]
+fn the_stand_in_for_a_bad_manifest_is_not_the_version_that_was_rolled_back() {
+    let mut host = Host::after_restart(rolled_back().records);
+    host.files(&[("p.toml", "no manifest"), ("p.wasm", "two")]);
+    host.work(&[]);
+    host.check("p", "quarantined late one");
+}
+
+#[test]
+fn a_stored_rollback_does_not_apply_to_another_file() {
+    let mut host = restored(&rolled_back(), BTreeMap::new());
+    host.files(&[("p.wasm", "three")]);
+    host.work(&[]);
+    host.check("p", "ready three");
+    assert_eq!(host.catalog.pin_to_store(&name("p")), None);
+}
