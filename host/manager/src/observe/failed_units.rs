@@ -1,8 +1,8 @@
 //! The last failed units of work: their messages, the state they read, the answers they got and
 //! what they had put, so that an author can run a failure again.
 //!
-//! In memory only, bounded by bytes and count, the oldest go first: a restart loses them, and they
-//! cost neither a write nor a byte on disk.
+//! In memory only, bounded by bytes, count and `task-records-age`. The oldest go first. A restart
+//! loses them, and they cost neither a write nor a byte on disk.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -158,6 +158,13 @@ impl Failures {
                 *bytes -= old.bytes;
             }
         }
+    }
+
+    /// Drops the units that failed before `limit`, by the wall clock.
+    pub fn drop_before(&self, limit: Timestamp) {
+        let (units, bytes) = &mut *self.kept.lock();
+        units.retain(|unit| unit.time >= limit);
+        *bytes = units.iter().map(|unit| unit.bytes).sum();
     }
 
     /// All that are kept of a task, the oldest first.

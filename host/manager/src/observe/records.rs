@@ -9,9 +9,6 @@ use parking_lot::Mutex;
 use crate::contract::task::TaskId;
 use crate::contract::task_record::TaskRecord;
 
-/// Records that are dropped at a time because of their age.
-pub const MAX_DROPPED: usize = 10_000;
-
 /// Recent task records in memory, bounded by bytes.
 #[derive(Debug)]
 pub struct Records {
@@ -43,14 +40,17 @@ impl Records {
         record
     }
 
-    /// Drops the oldest that were started before `limit`, up to [`MAX_DROPPED`].
+    /// Drops the records of tasks that started before `limit`. Records are in the order in which
+    /// the tasks ended, so an old one can be anywhere.
     pub fn drop_before(&self, limit: Timestamp) {
-        let mut kept = self.kept.lock();
-        for _ in 0..MAX_DROPPED {
-            let old = kept.0.pop_front_if(|record| record.started < limit);
-            let Some(old) = old else { return };
-            kept.1 -= size(&old);
-        }
+        let (records, bytes) = &mut *self.kept.lock();
+        records.retain(|record| {
+            let is_old = record.started < limit;
+            if is_old {
+                *bytes -= size(record);
+            }
+            !is_old
+        });
     }
 
     /// All of them, newest first.

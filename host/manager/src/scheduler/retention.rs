@@ -10,7 +10,7 @@ use oncue_store::StoreError;
 use super::main_loop::Manager;
 use crate::contract::task_record::TaskRecord;
 
-/// How often old records are looked for, milliseconds.
+/// Longest time between two checks for old records, milliseconds. A short age shortens it.
 const LOOK_PERIOD: Millis = 60_000;
 
 /// When there are more than one unit may drop, the next one comes so soon, milliseconds.
@@ -55,14 +55,18 @@ impl Retention {
 impl Manager {
     /// Drops records that are too old. The work of one call is bounded.
     pub(crate) fn retain_records(&mut self, now: Timestamp) {
-        if now < self.records_looked || self.host.store_stopped || self.host.draining {
+        if now < self.records_looked {
             return;
         }
-        self.records_looked = now.after(LOOK_PERIOD);
+        self.records_looked = now.after(LOOK_PERIOD.min(self.retention.age / 60));
         let Some(limit) = now.0.checked_sub(self.retention.age).map(Timestamp) else {
             return;
         };
         self.shared.records.drop_before(limit);
+        self.shared.failures.drop_before(self.shared.to_wall(limit));
+        if self.host.store_stopped || self.host.draining {
+            return;
+        }
         match self.oldest_kept(limit) {
             Ok(Some(from)) => {
                 let unit = Unit {

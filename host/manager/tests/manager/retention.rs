@@ -141,3 +141,16 @@ fn records_of_earlier_times_are_found_behind_many_others() {
         "each once, the newest first"
     );
 }
+
+#[test]
+fn a_short_age_also_applies_to_the_message_bodies_that_are_kept_in_memory() {
+    let mut rig = failing(config(64 << 20, 5_000));
+    fail(&mut rig);
+    let (handle, id) = (rig.handle.clone(), rig.records()[0].id);
+    rig.advance(4_000);
+    assert!(rig.ask(handle.failed_unit(id, None)).is_ok());
+    rig.advance(2_000);
+    assert!(rig.records().is_empty());
+    assert!(rig.ask(handle.failed_unit(id, None)).is_err());
+    assert!(rig.ask(handle.recording(id, None)).is_err());
+}
