@@ -6,6 +6,9 @@ use crate::time::{Millis, Timestamp};
 const SLOT: Millis = 300_000;
 const SLOTS: usize = 12;
 
+/// How long a failure counts as recent.
+pub const WINDOW: Millis = SLOT * SLOTS as u64;
+
 /// So many removals without a failure are a recovery, however many failed before.
 const RECOVERED_AFTER: u64 = 100;
 

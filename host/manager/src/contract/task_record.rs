@@ -57,7 +57,8 @@ pub struct TaskRecord {
     pub worker: Option<WorkerName>,
     /// How it ended; `None` while it runs.
     pub outcome: Option<Outcome>,
-    /// Why, in a sentence, when there is more to say than the outcome.
+    /// Why, in a sentence, when there is more to say than the outcome. While the task runs, its
+    /// latest failure.
     pub detail: Option<String>,
     /// Backtrace of the last trap.
     pub backtrace: Option<String>,
@@ -86,9 +87,13 @@ pub struct TaskRecord {
 }
 
 impl TaskRecord {
-    /// See [`Outcome::fails_task`].
+    /// Returns whether the task has failed (see [`Outcome::fails_task`]), or runs and has had a
+    /// failure.
     #[must_use]
     pub fn has_failed(&self) -> bool {
-        self.outcome.is_some_and(|it| it.fails_task(self.failed))
+        match self.outcome {
+            Some(outcome) => outcome.fails_task(self.failed),
+            None => self.detail.is_some(),
+        }
     }
 }

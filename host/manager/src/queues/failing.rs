@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::backout::Trouble;
 use oncue_core::cause;
-use oncue_core::failing::{Evidence, LastHour};
+use oncue_core::failing::{Evidence, LastHour, WINDOW};
 use oncue_core::message::DeadLetterReason;
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
@@ -153,11 +153,28 @@ impl ManagerState {
         let holder = holder.unwrap_or_else(QueueName::dead_letter);
         let census = self.failing.censuses.lock().get(&holder).copied();
         let more_dead_letters = census.is_some_and(|census| census.is_partial);
+        let removals_since = state.removals().saturating_sub(attempts.removals);
+        let mut last = LastFailure {
+            time: self.to_wall(attempts.last.time),
+            ..attempts.last
+        };
+        let mut has_dead_letters = dead.is_some() || more_dead_letters;
+        // Once the message of the last failure has left the queue, its cause may be fixed. What is
+        // still wrong shows in the dead letters.
+        if counts.retrying == 0
+            && removals_since > 0
+            && census.is_some_and(|census| self.is_current(&census, &holder))
+            && let Some(newest) = dead.as_ref().map(|dead| &dead.last)
+            && (newest.reason, &newest.words) != (last.reason, &last.words)
+        {
+            has_dead_letters = self.wall().since(newest.time) < WINDOW;
+            last = newest.clone();
+        }
         let evidence = Evidence {
             attempts: last_hour,
             is_retrying: counts.retrying > 0,
-            has_work_left: counts.depth() > 0 || dead.is_some() || more_dead_letters,
-            removals_since: state.removals().saturating_sub(attempts.removals),
+            has_work_left: counts.depth() > 0 || has_dead_letters,
+            removals_since,
         };
         let recent = FailuresView {
             failing: evidence.is_failing(),
@@ -165,11 +182,15 @@ impl ManagerState {
             dead_letters: 0,
             more_dead_letters,
             holder: Some(holder),
-            last: LastFailure {
-                time: self.to_wall(attempts.last.time),
-                ..attempts.last
-            },
+            last,
         };
         Some(dead.into_iter().fold(recent, FailuresView::and))
+    }
+
+    /// Returns whether the census counted all dead letters that `holder` has now.
+    fn is_current(&self, census: &Census, holder: &QueueName) -> bool {
+        let (depth, removals, _) = census.of;
+        let state = self.queue_state(holder).filter(|_| !census.is_partial);
+        state.is_some_and(|state| (state.depth(), state.removals()) == (depth, removals))
     }
 }

@@ -365,8 +365,11 @@ impl Manager {
                     .progress
                     .lock()
                     .record(&session.spec, session.started);
+                if !record.has_failed() {
+                    (record.detail, record.backtrace) = (None, None);
+                }
                 // Nothing of its end is settled while it runs.
-                (record.outcome, record.detail, record.backtrace) = (None, None, None);
+                record.outcome = None;
                 // Of the calls that have ended; memory is known at the task's end.
                 record.cost.fuel = session.fuel.load(Ordering::Relaxed);
                 record.steps = running.trace.numbers();

@@ -103,7 +103,8 @@ impl Progress {
         }
     }
 
-    /// Notes that something went wrong: the latest is the task's outcome.
+    /// Notes that something went wrong: the latest is the task's outcome, but a deferral does not
+    /// hide a failure.
     pub fn fail(
         &mut self,
         id: Option<MessageId>,
@@ -113,6 +114,9 @@ impl Progress {
     ) {
         if let Some(id) = id {
             self.note(id, outcome, Some(detail.clone()));
+        }
+        if outcome == Outcome::Deferred && self.outcome.is_some_and(Outcome::is_failure) {
+            return;
         }
         self.outcome = Some(outcome);
         self.unrecorded = true;

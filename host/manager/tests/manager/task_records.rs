@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
 
-use oncue_core::outcome::{CallEnd, Outcome};
+use oncue_core::outcome::{CallEnd, Failure, Outcome};
 use oncue_manager::ManagerConfig;
 use oncue_manager::api::TaskFilter;
 use oncue_manager::contract::task::TaskCost;
@@ -13,7 +13,7 @@ use oncue_manager::tasks::{TaskSession, trigger_style};
 use parking_lot::Mutex;
 
 use crate::rig::Rig;
-use crate::values::{report, trapped};
+use crate::values::{report, retry, trapped};
 
 const PEAK: u64 = 5 << 20;
 
@@ -90,10 +90,31 @@ fn a_task_that_is_just_ending_is_shown_with_its_cost() {
 }
 
 #[test]
-fn a_task_is_not_among_the_failed_before_its_end() {
-    let (mut rig, _session) = failed_task();
+fn a_running_task_is_among_the_failed_from_its_first_failure_on() {
+    let mut rig = Rig::new();
+    rig.trigger_plugin("q", &[], &[("q", &[])]);
+    rig.put("q", "poison");
+    let session = rig.next_task();
+    rig.got(&session);
     assert!(failed(&mut rig).is_empty());
+    rig.drive(session.backout());
+    let found = failed(&mut rig);
+    assert_eq!((found.len(), found[0].outcome), (1, None));
     assert_eq!(rig.records().len(), 1);
+}
+
+#[test]
+fn a_deferral_does_not_hide_an_earlier_failure_of_the_task() {
+    let mut rig = Rig::new();
+    rig.plugin("q", &[], &[("q", &[])]);
+    rig.put("q", "fails");
+    rig.put("q", "is deferred");
+    let bodies = rig.run(|body| match body {
+        "fails" => retry(),
+        _ => CallEnd::Failed(Failure::Defer(1_000)),
+    });
+    assert_eq!(bodies.len(), 2);
+    assert_eq!(failed(&mut rig)[0].outcome, Some(Outcome::Retry));
 }
 
 #[test]

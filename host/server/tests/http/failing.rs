@@ -65,6 +65,20 @@ async fn a_queue_is_failing_until_messages_get_through_and_listed_first_while_it
 }
 
 #[tokio::test]
+async fn the_cause_of_a_message_that_got_through_later_is_not_named() {
+    let server = host("").await;
+    pass(&server, Some("bad address")).await;
+    server.clock.advance(1);
+    pass(&server, Some("printer offline")).await;
+    let redrive = "/v1/queues/oncue.dead-letter/redrive";
+    let filter = json!({"detail": "printer"});
+    server.json("POST", redrive, filter).await.is(200);
+    settle(&server, None).await;
+    let view = server.get("/v1/queues/z").await.is(200).json();
+    assert_eq!(view["failures"]["last"]["cause"], "bad address");
+}
+
+#[tokio::test]
 async fn a_queue_leads_to_its_dead_letters_on_a_backout_queue() {
     let server = host("a").await;
     pass(&server, Some("<no> stock")).await;
