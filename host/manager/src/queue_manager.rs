@@ -404,6 +404,7 @@ fn open_in_flight(config: &mut ManagerConfig) -> Result<(InFlight, Vec<Mark>), A
             queue,
             id,
             interrupted: 0,
+            task: None,
         });
         return Ok((InFlight::in_memory().map_err(internal)?, marks.collect()));
     }

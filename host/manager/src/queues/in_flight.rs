@@ -13,6 +13,7 @@ use std::path::Path;
 use memmap2::MmapMut;
 use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::QueueName;
+use oncue_core::trigger::TaskId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +25,7 @@ const SLOTS: usize = 8192;
 const SLOTS_IN_MEMORY: usize = 256;
 
 /// Bytes of one slot: a used flag, the length of the queue's name, the interrupted count,
-/// origin, sequence, the name.
+/// origin, sequence, the name, the task.
 const SLOT: usize = 160;
 
 const USED: usize = 0;
@@ -33,6 +34,8 @@ const INTERRUPTED: usize = 2;
 const ORIGIN: usize = 4;
 const SEQUENCE: usize = 8;
 const NAME: usize = 16;
+/// After the longest name. Zero in a file of an older version.
+const TASK: usize = SLOT - 8;
 
 /// A message that a handler works on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +44,9 @@ pub struct Mark {
     pub id: MessageId,
     /// The low byte of its interrupted count then. Once that has risen, the mark is used up.
     pub interrupted: u8,
+    /// The task that holds it; older versions do not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task: Option<TaskId>,
 }
 
 /// The file, or nothing for a volatile manager.
@@ -112,7 +118,13 @@ impl InFlight {
     }
 
     /// Marks a message as in flight; answers its slot.
-    pub fn mark(&self, queue: &QueueName, id: MessageId, interrupted: u32) -> Option<u32> {
+    pub fn mark(
+        &self,
+        queue: &QueueName,
+        id: MessageId,
+        interrupted: u32,
+        task: TaskId,
+    ) -> Option<u32> {
         let mut slots = self.0.as_ref()?.lock();
         let number = slots.free.pop()?;
         let used = u8::from(slots.accuses);
@@ -126,6 +138,8 @@ impl InFlight {
             .copy_from_slice(&id.origin.to_le_bytes());
         *slot.get_mut(NAME_LENGTH)? = u8::try_from(name.len()).ok()?;
         *slot.get_mut(INTERRUPTED)? = interrupted as u8;
+        slot.get_mut(TASK..SLOT)?
+            .copy_from_slice(&task.0.to_le_bytes());
         // The flag last: a process that dies in between leaves an empty slot.
         *slot.get_mut(USED)? = used;
         Some(number)
@@ -170,6 +184,7 @@ fn read(slot: &[u8]) -> Option<Mark> {
     let name = std::str::from_utf8(slot.get(NAME..NAME + length)?).ok()?;
     let origin = u32::from_le_bytes(slot.get(ORIGIN..SEQUENCE)?.try_into().ok()?);
     let sequence = u64::from_le_bytes(slot.get(SEQUENCE..NAME)?.try_into().ok()?);
+    let task = u64::from_le_bytes(slot.get(TASK..SLOT)?.try_into().ok()?);
     let id = MessageId {
         origin,
         sequence: Sequence(sequence),
@@ -178,6 +193,7 @@ fn read(slot: &[u8]) -> Option<Mark> {
         queue: QueueName::new(name).ok()?,
         id,
         interrupted: *slot.get(INTERRUPTED)?,
+        task: (task != 0).then_some(TaskId(task)),
     })
 }
 
@@ -197,8 +213,8 @@ mod tests {
         {
             let (file, before) = InFlight::open(&path).expect("open");
             assert!(before.is_empty());
-            let first = file.mark(&queue, id(1), 0);
-            file.mark(&queue, id(2), 3);
+            let first = file.mark(&queue, id(1), 0, TaskId(8));
+            file.mark(&queue, id(2), 3, TaskId(9));
             file.clear(first);
             // Dropped without clearing: as a killed process leaves it.
         }
@@ -208,7 +224,8 @@ mod tests {
             [Mark {
                 queue,
                 id: id(2),
-                interrupted: 3
+                interrupted: 3,
+                task: Some(TaskId(9))
             }]
         );
         let (_, third) = InFlight::open(&path).expect("open a third time");

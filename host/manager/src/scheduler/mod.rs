@@ -16,6 +16,7 @@ pub(crate) mod holders;
 pub(crate) mod homes;
 pub(crate) mod host_alarms;
 pub mod inheritance;
+mod interrupted_tasks;
 pub(crate) mod machines;
 pub mod main_loop;
 pub mod numbers;

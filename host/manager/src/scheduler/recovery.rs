@@ -42,6 +42,7 @@ impl Manager {
         attach(self);
         self.recover_channels(recovered)?;
         self.recover_circuits(recovered);
+        self.record_interrupted_tasks(recovered, in_flight)?;
         self.suspect(in_flight).await?;
         self.follow_wall_clock();
         Inheritance::pass_on(&self.shared);
@@ -172,7 +173,7 @@ impl Manager {
 
     /// A mark outlasts the commit of its attempt by a moment. A message that is gone, waits or is
     /// leased was settled before the end, and is no suspect.
-    fn is_free(&self, queue: &QueueName, id: MessageId) -> Result<bool, ApiError> {
+    pub(super) fn is_free(&self, queue: &QueueName, id: MessageId) -> Result<bool, ApiError> {
         let state = self.shared.store.find(queue, id)?.map(|found| found.state);
         Ok(matches!(
             state,
@@ -181,7 +182,7 @@ impl Manager {
     }
 
     /// Whether another owner has counted the crash that left this mark.
-    fn is_used_up(&self, mark: &Mark) -> Result<bool, ApiError> {
+    pub(super) fn is_used_up(&self, mark: &Mark) -> Result<bool, ApiError> {
         let found = self.shared.store.find(&mark.queue, mark.id)?;
         Ok(found.is_none_or(|it| it.message.attempts.interrupted_count as u8 != mark.interrupted))
     }

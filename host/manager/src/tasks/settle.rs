@@ -159,9 +159,12 @@ impl TaskSession {
     pub(super) fn mark(&self, delivered: &Delivered) -> Option<u32> {
         let message = &delivered.message;
         let interrupted = message.attempts.interrupted_count;
-        self.shared
-            .in_flight
-            .mark(&delivered.queue, message.header.id, interrupted)
+        self.shared.in_flight.mark(
+            &delivered.queue,
+            message.header.id,
+            interrupted,
+            self.spec.id,
+        )
     }
 
     /// A failed call as the host's failure, if the lease lapsed under this task: the handler may

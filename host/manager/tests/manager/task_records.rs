@@ -131,3 +131,30 @@ fn a_task_that_is_broken_off_after_a_failure_has_one_record_also_after_a_restart
     let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
     assert_eq!(outcomes(&mut rig), [Some(Outcome::Released)]);
 }
+
+#[test]
+fn a_task_that_a_crash_cut_off_has_a_record_under_its_own_id() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let config = || ManagerConfig {
+        in_flight: Some(directory.path().join("in-hand")),
+        ..ManagerConfig::default()
+    };
+    let mut rig = Rig::with(config());
+    rig.trigger_plugin("q", &[], &[("q", &[])]);
+    let message = rig.put("q", "cut off");
+    let session = rig.next_task();
+    rig.got(&session);
+    let task = session.spec().id;
+    // The second start reads the record from the store.
+    for running in [vec![session], Vec::new()] {
+        rig = rig.reopen(config(), running);
+        let [record] = &failed(&mut rig)[..] else {
+            panic!("one record");
+        };
+        assert_eq!(
+            (record.id, record.outcome),
+            (task, Some(Outcome::Interrupted))
+        );
+        assert_eq!(record.messages[0].id.to_string(), message);
+    }
+}

@@ -72,6 +72,11 @@ impl TimeNote {
         }
     }
 
+    /// Returns the steady time at which the note was taken.
+    pub(crate) fn taken_at(&self) -> Timestamp {
+        self.steady
+    }
+
     /// The later of two notes.
     pub(crate) fn or_later(self, other: Self) -> Self {
         if other.steady > self.steady {

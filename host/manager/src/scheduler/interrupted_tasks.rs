@@ -1,0 +1,127 @@
+//! Writes a record for each task that an unclean end of the host cut off.
+//!
+//! A task stores nothing until it fails, so the marks of its messages in flight are all that is
+//! left of it. A task that held no message, or whose marks a power cut erased, gets no record.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oncue_core::message::MessageId;
+use oncue_core::names::QueueName;
+use oncue_core::outcome::Outcome;
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::Unit;
+use oncue_store::Recovered;
+
+use super::checkpoint::Checkpoint;
+use super::main_loop::Manager;
+use crate::contract::error::ApiError;
+use crate::contract::task::{TaskCost, TaskId};
+use crate::contract::task_record::{MessageOutcome, TaskRecord};
+use crate::observe::stored_recordings::{self, StoredRecordings};
+use crate::queues::in_flight::Mark;
+use crate::tasks::progress::MAX_MESSAGE_OUTCOMES;
+
+const DETAIL: &str = "the host ended uncleanly while the task was running, so its times are \
+                      approximate and its counts incomplete";
+
+type Held<'a> = BTreeSet<(MessageId, &'a QueueName)>;
+
+impl Manager {
+    /// Records the tasks of these marks. Call it before their messages become suspects.
+    pub(super) fn record_interrupted_tasks(
+        &mut self,
+        recovered: &Recovered,
+        in_flight: &[Mark],
+    ) -> Result<(), ApiError> {
+        let mut tasks: BTreeMap<TaskId, Held<'_>> = BTreeMap::new();
+        for mark in in_flight {
+            // The task of a message that was settled may have ended normally.
+            if let Some(task) = mark.task
+                && self.queues.get(&mark.queue).is_some()
+                && self.is_free(&mark.queue, mark.id)?
+                && !self.is_used_up(mark)?
+            {
+                let held = tasks.entry(task).or_default();
+                held.insert((mark.id, &mark.queue));
+            }
+        }
+        if !tasks.is_empty() {
+            let last_known = Checkpoint::of(recovered, None)?.time.taken_at();
+            for (task, held) in tasks {
+                self.record_interrupted(task, &held, last_known)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn record_interrupted(
+        &mut self,
+        task: TaskId,
+        held: &Held<'_>,
+        last_known: Timestamp,
+    ) -> Result<(), ApiError> {
+        // An earlier failure of the task has stored a first record.
+        let mut rows = self.shared.store.tasks(Some(task.0.saturating_add(1)), 1)?;
+        let row = rows.pop_if(|(id, _)| *id == task.0).map(|(_, row)| row);
+        let row = row.unwrap_or_default();
+        let stored = serde_json::from_slice(&row).ok();
+        let Some(mut record) = stored.or_else(|| self.empty_record(task, held, last_known)) else {
+            return Ok(());
+        };
+        record.outcome = Some(Outcome::Interrupted);
+        record.detail = Some(DETAIL.to_owned());
+        record.backtrace = None;
+        record.ended = record.ended.max(Some(last_known));
+        record
+            .messages
+            .extend(held.iter().map(|(id, _)| MessageOutcome {
+                id: *id,
+                outcome: Outcome::Interrupted,
+                detail: None,
+            }));
+        record.messages.truncate(MAX_MESSAGE_OUTCOMES);
+        let mut recordings = StoredRecordings::default();
+        for recording in stored_recordings::read(&row) {
+            if let Ok(json) = serde_json::to_vec(&recording) {
+                recordings.add(json.into());
+            }
+        }
+        let unit = Unit {
+            task: recordings.row(&record),
+            keep_tasks: self.retention.keep(0),
+            ..Unit::default()
+        };
+        self.submit(unit, None);
+        self.shared.records.add(record);
+        Ok(())
+    }
+
+    /// Returns what the definitions tell of a task. The version that it ran is unknown.
+    fn empty_record(&self, id: TaskId, held: &Held<'_>, started: Timestamp) -> Option<TaskRecord> {
+        let (queue, process) = held.iter().find_map(|(_, queue)| {
+            let process = self.queues.get(queue)?.attributes.process.clone()?;
+            Some((QueueName::clone(queue), process))
+        })?;
+        Some(TaskRecord {
+            id,
+            queue,
+            plugin: process.to_string(),
+            process,
+            digest: String::new(),
+            worker: None,
+            outcome: None,
+            detail: None,
+            backtrace: None,
+            started,
+            ended: None,
+            committed: 0,
+            failed: 0,
+            messages: Vec::new(),
+            puts: Vec::new(),
+            steps: Vec::new(),
+            start_latency: 0,
+            trace: None,
+            cost: TaskCost::default(),
+        })
+    }
+}
