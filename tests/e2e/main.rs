@@ -14,6 +14,7 @@ mod chance;
 mod channels;
 mod client;
 mod closed_port;
+mod compound_attributes;
 mod console;
 mod damage;
 mod dev;

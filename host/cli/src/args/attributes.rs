@@ -59,6 +59,15 @@ impl<O: Owner> Attributes<O> {
         }
     }
 
+    /// Returns the attributes whose names `keep` accepts.
+    pub(crate) fn only(&self, keep: impl Fn(&str) -> bool) -> Self {
+        let pairs = self.pairs.iter().filter(|(name, _)| keep(name));
+        Self {
+            pairs: pairs.cloned().collect(),
+            owner: PhantomData,
+        }
+    }
+
     /// The patch as JSON, with these attributes reset.
     ///
     /// # Errors

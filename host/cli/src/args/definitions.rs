@@ -27,7 +27,9 @@ Defining a queue again with the same attributes changes nothing.";
 const ALTER_QUEUE: &str = "\
 Examples:
   oncue queue alter orders max-tasks=4
-  oncue queue alter orders --reset max-tasks      the plugin's value shows again";
+  oncue queue alter orders --reset max-tasks      the plugin's value shows again
+  oncue queue alter report schedule.cron=@daily   one part; the rest of the schedule stays
+  oncue queue alter report --reset schedule.body  removes that part";
 
 const DEFINE_PROCESS: &str = "\
 Examples:
@@ -40,6 +42,7 @@ const ALTER_PROCESS: &str = "\
 Examples:
   oncue process alter route-orders memory='128 MiB'
   oncue process alter route-orders --reset memory   the plugin's value shows again
+  oncue process alter route-orders config.region=eu one entry; also grants.environment.NAME
 
 The attributes \"config\" and \"output\" are given as NAME=VALUE only.";
 

@@ -1,6 +1,7 @@
 //! `channel`: the ways to other queue managers.
 
 use oncue_core::code::Code;
+use oncue_core::definition::{Raw, dropped_parts};
 use oncue_core::quantity::parse_millis;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::table::{Cell, Table, Tone};
@@ -32,7 +33,7 @@ pub(super) fn run(context: &Context, command: &ChannelCommand) -> Result<(), Fai
                                or another NAME=VALUE";
                 return Err(Failure::new(Exit::Usage, message));
             }
-            (name, Request::patch(&["channels", name], &patch), "altered")
+            return alter(context, name, &patch);
         }
         ChannelCommand::Delete(args) => {
             let name = args.channel.as_str();
@@ -57,6 +58,25 @@ pub(super) fn run(context: &Context, command: &ChannelCommand) -> Result<(), Fai
         &answer,
         &format!("channel \"{name}\" is {outcome}"),
     )
+}
+
+/// Alters a channel, and warns of the addresses that a new list drops.
+fn alter(context: &Context, name: &str, patch: &Value) -> Result<(), Failure> {
+    let urls = |view: &Value| {
+        let urls = items(at(view, "attributes.url")).iter();
+        [(
+            "url",
+            Raw::List(urls.map(|url| Raw::Text(plain(url))).collect()),
+        )]
+    };
+    let before = urls(&look(context, name)?);
+    let view = context
+        .client
+        .ask(Request::patch(&["channels", name], patch))?;
+    for warning in dropped_parts(&before, &urls(&view), |_| true) {
+        context.screen.say(&format!("warning: {warning}"));
+    }
+    done(context, &view, &format!("channel \"{name}\" is altered"))
 }
 
 fn look(context: &Context, name: &str) -> Result<Value, Failure> {

@@ -5,6 +5,7 @@ use oncue_terminal::render::table::{Cell, Table, Tone};
 use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
 
+use super::parts::DefinitionPatch;
 use super::{Context, attributes, done, short_digest};
 use crate::args::definitions::{AlterProcessArgs, DefineProcessArgs, ProcessArg, ProcessCommand};
 use crate::client::Request;
@@ -100,29 +101,25 @@ pub(super) fn warn(context: &Context, view: &Value) {
 
 fn define(context: &Context, args: &DefineProcessArgs) -> Result<(), Failure> {
     let name = args.process.as_str();
-    let patch = args.attributes.patch(&format!("process \"{name}\""), &[])?;
-    let answer = context
-        .client
-        .send(Request::put(&["processes", name], &patch))?;
+    let (path, whom) = (["processes", name], format!("process \"{name}\""));
+    let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, &[])?;
+    let answer = context.client.send(Request::put(&path, &patch.body))?;
     let what = if answer.status == 201 {
         "is defined"
     } else {
         "was defined; it is as asked now"
     };
     let view = answer.json()?;
-    warn(context, &view);
+    patch.warn(context, &view);
     done(context, &view, &format!("process \"{name}\" {what}"))
 }
 
 fn alter(context: &Context, args: &AlterProcessArgs) -> Result<(), Failure> {
     let name = args.process.as_str();
-    let patch = args
-        .attributes
-        .patch(&format!("process \"{name}\""), &args.reset)?;
-    let view = context
-        .client
-        .ask(Request::patch(&["processes", name], &patch))?;
-    warn(context, &view);
+    let (path, whom) = (["processes", name], format!("process \"{name}\""));
+    let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, &args.reset)?;
+    let view = context.client.ask(Request::patch(&path, &patch.body))?;
+    patch.warn(context, &view);
     done(context, &view, &format!("process \"{name}\" is altered"))
 }
 

@@ -6,6 +6,7 @@ use oncue_terminal::render::time::{duration_cell, format_number, format_timestam
 use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
 
+use super::parts::DefinitionPatch;
 use super::process::warn;
 use super::{Context, attributes, bulk, done, failures, messages};
 use crate::args::definitions::{
@@ -200,29 +201,25 @@ fn counts(view: &Value) -> Table {
 
 fn define(context: &Context, args: &DefineQueueArgs) -> Result<(), Failure> {
     let name = args.queue.as_str();
-    let patch = args.attributes.patch(&format!("queue \"{name}\""), &[])?;
-    let answer = context
-        .client
-        .send(Request::put(&["queues", name], &patch))?;
+    let (path, whom) = (["queues", name], format!("queue \"{name}\""));
+    let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, &[])?;
+    let answer = context.client.send(Request::put(&path, &patch.body))?;
     let what = if answer.status == 201 {
         "is defined"
     } else {
         "was defined; it is as asked now"
     };
     let view = answer.json()?;
-    warn(context, &view);
+    patch.warn(context, &view);
     done(context, &view, &format!("queue \"{name}\" {what}"))
 }
 
 fn alter(context: &Context, args: &AlterQueueArgs) -> Result<(), Failure> {
     let name = args.queue.as_str();
-    let patch = args
-        .attributes
-        .patch(&format!("queue \"{name}\""), &args.reset)?;
-    let answer = context
-        .client
-        .ask(Request::patch(&["queues", name], &patch))?;
-    warn(context, &answer);
+    let (path, whom) = (["queues", name], format!("queue \"{name}\""));
+    let patch = DefinitionPatch::new(context, &path, &whom, &args.attributes, &args.reset)?;
+    let answer = context.client.ask(Request::patch(&path, &patch.body))?;
+    patch.warn(context, &answer);
     done(context, &answer, &format!("queue \"{name}\" is altered"))
 }
 

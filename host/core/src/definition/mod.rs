@@ -18,6 +18,7 @@ mod kind;
 mod layered;
 pub mod limits;
 mod origin;
+mod parts;
 mod pattern;
 mod pool;
 mod process;
@@ -34,6 +35,7 @@ pub use channel::{CHANNEL_ATTRIBUTES, ChannelAttributes, ChannelDefinition, Chan
 pub use fault::{Fault, list_faults, nearest};
 pub use layered::{Layered, Origin, ProcessDefinition, QueueDefinition};
 pub use origin::WebOrigin;
+pub use parts::{dropped_parts, split_part, with_part};
 pub use pattern::Pattern;
 pub use pool::Pool;
 pub use process::{Grants, PROCESS_ATTRIBUTES, ProcessAttributes, ProcessPatch};

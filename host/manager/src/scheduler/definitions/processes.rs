@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use oncue_core::admission::Demand;
 use oncue_core::code::Code;
-use oncue_core::definition::{ProcessDefinition, ProcessPatch};
+use oncue_core::definition::{Patch as _, ProcessDefinition, ProcessPatch, dropped_parts};
 use oncue_core::names::ProcessName;
 use oncue_core::process_table::{ComponentState, ProcessEntry};
 use oncue_core::time::Timestamp;
@@ -31,7 +31,10 @@ impl Manager {
             .map(|entry| entry.definition.clone());
         let made = known.is_none();
         let mut definition = known.unwrap_or_else(|| self.process_of_manifest(&name));
+        let before = definition.resolve().entries();
         definition.alter(patch);
+        let after = definition.resolve().entries();
+        let dropped = dropped_parts(&before, &after, |name| patch.sets(name));
         let faults = definition.check();
         if !faults.is_empty() {
             return Err(invalid(format!("process \"{name}\" is not valid"), faults));
@@ -40,7 +43,9 @@ impl Manager {
         let staged = self.stage_definitions(vec![(name.clone(), definition)], Vec::new(), now);
         Ok(staged.then(move |manager, now| {
             manager.defined("process", name.as_str(), now);
-            Ok((manager.process_view(&name)?, made))
+            let mut view = manager.process_view(&name)?;
+            view.warnings.extend(dropped);
+            Ok((view, made))
         }))
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use oncue_core::alarm::Alarm;
 use oncue_core::code::Code;
-use oncue_core::definition::{Fault, QueueDefinition, QueuePatch};
+use oncue_core::definition::{Fault, Patch as _, QueueDefinition, QueuePatch, dropped_parts};
 use oncue_core::names::QueueName;
 use oncue_core::quantity::number_of;
 use oncue_core::queue::Counts;
@@ -162,10 +162,14 @@ impl Manager {
         let mut definition = entry.definition.clone();
         definition.alter(patch);
         self.check_queue(&name, &definition)?;
+        let (before, after) = (entry.attributes.entries(), definition.resolve().entries());
+        let dropped = dropped_parts(&before, &after, |name| patch.sets(name));
         let staged = self.stage_definitions(Vec::new(), vec![(name.clone(), definition)], now);
         Ok(staged.then(move |manager, now| {
             manager.defined("queue", name.as_str(), now);
-            manager.queue_view(&name, now)
+            let mut view = manager.queue_view(&name, now)?;
+            view.warnings.extend(dropped);
+            Ok(view)
         }))
     }
 

@@ -1,0 +1,93 @@
+//! Changes to one part of a compound attribute, such as `schedule.cron=...` or `config.KEY=...`.
+//!
+//! The host takes such an attribute as a whole, so the command reads the present value and sends it
+//! back with the part changed.
+
+use std::collections::BTreeMap;
+
+use oncue_core::code::Code;
+use oncue_core::definition::{Fault, Raw, split_part, with_part};
+use oncue_terminal::exit::{Exit, Failure};
+use oncue_terminal::render::values::at;
+use serde_json::{Value, json};
+
+use super::Context;
+use crate::args::attributes::{Attributes, Owner};
+use crate::client::Request;
+
+/// The body of a `define` or `alter` request.
+pub(super) struct DefinitionPatch {
+    pub(super) body: Value,
+    /// The attributes of which only parts were given.
+    by_parts: Vec<&'static str>,
+}
+
+impl DefinitionPatch {
+    /// Builds the patch for the definition at `path`. `whom` names it in errors.
+    pub(super) fn new<O: Owner>(
+        context: &Context,
+        path: &[&str],
+        whom: &str,
+        attributes: &Attributes<O>,
+        resets: &[String],
+    ) -> Result<Self, Failure> {
+        let is_whole = |name: &str| part_of::<O>(name).is_none();
+        let whole_resets = Vec::from_iter(resets.iter().filter(|name| is_whole(name)).cloned());
+        let mut body = attributes.only(is_whole).patch(whom, &whole_resets)?;
+        let sets = attributes.pairs.iter();
+        let sets = sets.map(|(name, text)| (name, Some(text.as_str())));
+        let changes = sets.chain(resets.iter().map(|name| (name, None)));
+        let parts = changes.clone();
+        let parts =
+            Vec::from_iter(parts.filter_map(|(name, text)| Some((part_of::<O>(name)?, text))));
+        let mut values: BTreeMap<&'static str, Raw> = BTreeMap::new();
+        let view = if parts.is_empty() {
+            Value::Null
+        } else {
+            present(context, path)?
+        };
+        let refuse = |fault: Fault| {
+            let message = format!("the definition of {whom} has faults");
+            Failure::coded(Code::InvalidDefinition, message).with_faults(vec![fault.to_string()])
+        };
+        for ((attribute, part), text) in parts {
+            if changes.clone().any(|(name, _)| name == attribute) {
+                let fact = "is given as a whole and in parts; do one of them";
+                return Err(refuse(Fault::new(attribute, fact)));
+            }
+            let value = values.entry(attribute).or_insert_with(|| {
+                let value = at(at(&view, "attributes"), attribute);
+                serde_json::from_value(value.clone()).unwrap_or_default()
+            });
+            *value = with_part(attribute, value, part, text).map_err(refuse)?;
+        }
+        let by_parts = values.keys().copied().collect();
+        for (attribute, value) in values {
+            body[attribute] = json!(value);
+        }
+        Ok(Self { body, by_parts })
+    }
+
+    /// Prints the warnings of the host's answer, except for parts that were removed by name.
+    pub(super) fn warn(&self, context: &Context, view: &Value) {
+        let warnings = at(view, "warnings").as_array().into_iter().flatten();
+        for warning in warnings.filter_map(Value::as_str) {
+            let is_about = |name: &&str| warning.starts_with(&format!("\"{name}\" was replaced"));
+            if !self.by_parts.iter().any(is_about) {
+                context.screen.say(&format!("warning: {warning}"));
+            }
+        }
+    }
+}
+
+fn part_of<O: Owner>(name: &str) -> Option<(&'static str, &str)> {
+    split_part(name).filter(|(attribute, _)| O::TABLE.iter().any(|info| info.name == *attribute))
+}
+
+/// Returns the definition's view, or null if it does not exist yet.
+fn present(context: &Context, path: &[&str]) -> Result<Value, Failure> {
+    match context.client.ask(Request::get(path)) {
+        Err(failure) if failure.exit == Exit::NotFound => Ok(Value::Null),
+        answer => answer,
+    }
+}

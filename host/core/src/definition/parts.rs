@@ -1,0 +1,141 @@
+//! The parts of compound attributes: `schedule`, tables such as `config`, and lists.
+//!
+//! A layer of a definition holds such an attribute as a whole. This module finds the parts that a
+//! new value drops, and builds the whole value that results from changing one part.
+
+use super::fault::Fault;
+use super::raw::{Raw, cut_text};
+use crate::schedule::Schedule;
+
+const SCHEDULE: &str = "schedule";
+
+/// The attributes whose parts have names, and so can be set as `ATTRIBUTE.PART`.
+const TABLES: [&str; 3] = [SCHEDULE, "config", "grants.environment"];
+
+/// The table inside a schedule.
+const PROPERTIES: &str = "properties";
+
+/// How many dropped parts a warning names.
+const MAX_NAMED: usize = 20;
+
+/// Splits a name such as `schedule.cron` into the attribute and the part.
+#[must_use]
+pub fn split_part(name: &str) -> Option<(&'static str, &str)> {
+    TABLES
+        .into_iter()
+        .find_map(|table| Some((table, name.strip_prefix(table)?.strip_prefix('.')?)))
+}
+
+/// Returns the named parts of a value. A schedule may be written as a text.
+fn entries(attribute: &str, value: &Raw) -> Vec<(String, Raw)> {
+    match value {
+        Raw::Table(entries) => entries.clone(),
+        Raw::Text(text) if attribute == SCHEDULE => {
+            let Ok(Schedule { cron, zone, .. }) = Schedule::parse(text) else {
+                return Vec::new();
+            };
+            let mut entries = vec![("cron".to_owned(), Raw::Text(cron))];
+            if zone != chrono_tz::Tz::UTC {
+                entries.push(("zone".to_owned(), Raw::text(zone.name())));
+            }
+            entries
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// Returns the attribute's value with one part set, or removed if `text` is `None`.
+///
+/// # Errors
+/// The part to remove is not there. Whether the result is valid is checked when it is parsed.
+pub fn with_part(
+    attribute: &str,
+    value: &Raw,
+    part: &str,
+    text: Option<&str>,
+) -> Result<Raw, Fault> {
+    let mut parts = entries(attribute, value);
+    let property = part.strip_prefix(PROPERTIES);
+    let property = property.and_then(|rest| rest.strip_prefix('.'));
+    let (name, new) = match property.filter(|_| attribute == SCHEDULE) {
+        Some(key) => {
+            let all = value.get(PROPERTIES).unwrap_or(&Raw::Null);
+            let all = with_part(PROPERTIES, all, key, text);
+            (
+                PROPERTIES,
+                Some(all.map_err(|fault| fault.under(&[SCHEDULE]))?),
+            )
+        }
+        None => (part, text.map(Raw::text)),
+    };
+    if new.is_none() && parts.iter().all(|(known, _)| known != name) {
+        let path = format!("{attribute}.{part}");
+        return Err(Fault::new(&path, "is not set, so it cannot be removed"));
+    }
+    parts.retain(|(known, _)| known != name);
+    parts.extend(new.map(|new| (name.to_owned(), new)));
+    Ok(Raw::Table(parts))
+}
+
+/// Returns the identity of each part, and how a warning names it. The values of `config`,
+/// `grants.environment` and properties are left out, because they may be confidential.
+fn named_parts(attribute: &str, value: &Raw) -> Vec<(String, String)> {
+    if let Raw::List(items) = value {
+        let named = |item: &Raw| (item.to_string(), item.shown());
+        return items.iter().map(named).collect();
+    }
+    let mut parts = Vec::new();
+    for (name, value) in entries(attribute, value) {
+        if let Raw::Table(inner) = &value {
+            let names = inner.iter().map(|(key, _)| format!("{name}.{key}"));
+            parts.extend(names.map(|name| (name.clone(), cut_text(&name))));
+        } else if attribute == SCHEDULE {
+            let shown = format!("{name} = {}", value.shown());
+            parts.push((name, shown));
+        } else {
+            let shown = cut_text(&name);
+            parts.push((name, shown));
+        }
+    }
+    parts
+}
+
+/// Returns a warning for each attribute that `is_set` and that has lost parts. `before` and `after`
+/// are the `entries` of the resolved attributes.
+#[must_use]
+pub fn dropped_parts(
+    before: &[(&'static str, Raw)],
+    after: &[(&'static str, Raw)],
+    is_set: impl Fn(&str) -> bool,
+) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for ((attribute, old), (_, new)) in before.iter().zip(after) {
+        if old == new || !is_set(attribute) {
+            continue;
+        }
+        let kept = named_parts(attribute, new);
+        let mut dropped = named_parts(attribute, old);
+        dropped.retain(|(part, _)| kept.iter().all(|(other, _)| other != part));
+        if dropped.is_empty() {
+            continue;
+        }
+        let named = dropped.iter().take(MAX_NAMED);
+        let named = Vec::from_iter(named.map(|(_, shown)| shown.as_str())).join(", ");
+        let more = match dropped.len().saturating_sub(MAX_NAMED) {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        let hint = match *attribute {
+            _ if kept.is_empty() => String::new(),
+            SCHEDULE => "; the command line changes one part with schedule.cron=VALUE".to_owned(),
+            table if TABLES.contains(&table) => {
+                format!("; the command line changes one entry with {table}.KEY=VALUE")
+            }
+            _ => "; list every entry that should stay".to_owned(),
+        };
+        warnings.push(format!(
+            "\"{attribute}\" was replaced as a whole, which dropped {named}{more}{hint}"
+        ));
+    }
+    warnings
+}

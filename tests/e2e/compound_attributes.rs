@@ -1,0 +1,66 @@
+//! `alter` changes one part of a compound attribute, or says which parts it dropped.
+
+use serde_json::json;
+
+use crate::host::{Dirs, Host, oncue};
+
+/// Runs a command that must succeed, and returns what it printed on stderr.
+fn run(host: &Host, line: &str) -> String {
+    let (code, _, said) = oncue(host, &Vec::from_iter(line.split(' ')));
+    assert_eq!(code, 0, "{line}: {said}");
+    said
+}
+
+#[test]
+fn a_schedule_keeps_its_other_parts_or_names_those_that_are_dropped() {
+    let home = Dirs::new();
+    let host = home.start();
+    let schedule = || host.queue("q")["attributes"]["schedule"].clone();
+    host.define(
+        "q",
+        json!({"trigger": "none", "schedule": "@daily Asia/Tokyo"}),
+    );
+    run(
+        &host,
+        "queue alter q schedule.body=go schedule.properties.a.b=c",
+    );
+    run(&host, "queue alter q schedule.cron=@weekly");
+    assert_eq!(
+        schedule(),
+        json!({"cron": "@weekly", "zone": "Asia/Tokyo", "body": "go", "properties": {"a.b": "c"}})
+    );
+    let said = run(&host, "queue alter q --reset schedule.properties.a.b");
+    assert!(!said.contains("warning"), "{said}");
+    assert!(schedule()["properties"].is_null());
+    for wrong in ["schedule.crom=@daily", "--reset=schedule.missed"] {
+        assert_ne!(oncue(&host, &["queue", "alter", "q", wrong]).0, 0);
+    }
+    let said = run(&host, "queue alter q schedule=@monthly");
+    assert!(
+        said.contains("Asia/Tokyo") && said.contains("body"),
+        "{said}"
+    );
+    assert_eq!(schedule(), "@monthly");
+}
+
+#[test]
+fn the_tables_and_lists_of_a_process_lose_no_entry_silently() {
+    let home = Dirs::new();
+    let host = home.start();
+    run(
+        &host,
+        "process define p config=region=eu grants.put=audit,out",
+    );
+    run(
+        &host,
+        "process alter p config.tier=gold grants.environment.TZ=UTC",
+    );
+    let attributes = &host.get("/v1/processes/p").expect(200).json()["attributes"];
+    assert_eq!(
+        attributes["config"],
+        json!({"region": "eu", "tier": "gold"})
+    );
+    assert_eq!(attributes["grants"]["environment"], json!({"TZ": "UTC"}));
+    let said = run(&host, "process alter p config=tier=free grants.put=out");
+    assert!(said.contains("region") && said.contains("audit"), "{said}");
+}
