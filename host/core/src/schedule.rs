@@ -64,6 +64,30 @@ impl Missed {
     }
 }
 
+/// What happens at a scheduled time while the message of the previous run is still on the queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum Overlap {
+    /// Another message is put.
+    #[default]
+    Allow,
+    /// No message is put.
+    Skip,
+}
+
+impl Overlap {
+    /// The words, in the order of the documentation.
+    pub const WORDS: &[(&'static str, Self)] = &[("allow", Self::Allow), ("skip", Self::Skip)];
+
+    /// Returns the word for it.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Allow => "allow",
+            Self::Skip => "skip",
+        }
+    }
+}
+
 /// What is put when. An expression that cannot be read or never falls due is none.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Schedule {
@@ -74,6 +98,8 @@ pub struct Schedule {
     pub zone: Tz,
     /// What becomes of times that were missed.
     pub missed: Missed,
+    /// What happens while the previous run's message is still on the queue.
+    pub overlap: Overlap,
     /// The message's body.
     pub body: String,
     /// Its content type.
@@ -116,6 +142,7 @@ impl Schedule {
             cron: cron.split_whitespace().collect::<Vec<_>>().join(" "),
             zone,
             missed: Missed::Once,
+            overlap: Overlap::Allow,
             body: String::new(),
             content_type: None,
             properties: BTreeMap::new(),

@@ -78,6 +78,8 @@ pub(crate) enum QueueCommand {
 pub(crate) enum ScheduleCommand {
     /// List schedules with their next run: in their own time zone, in yours (TZ) and in UTC
     List,
+    /// Put the message of a queue's schedule now; the next scheduled time stays
+    Run(QueueArg),
 }
 
 /// Arguments of `queue list`.

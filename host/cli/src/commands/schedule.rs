@@ -1,19 +1,37 @@
-//! `schedule list`: when the host itself puts messages.
+//! `schedule`: when the host itself puts messages, and running a schedule by hand.
 
 use oncue_core::schedule::{on_clocks_of, zone};
 use oncue_core::time::Timestamp;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
 use oncue_terminal::render::time::{duration_cell, format_timestamp};
-use oncue_terminal::render::values::{at, cell, items};
+use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
 
-use super::Context;
+use super::{Context, done};
 use crate::args::definitions::ScheduleCommand;
+use crate::client::Request;
 
 /// Runs a command about schedules.
 pub(super) fn run(context: &Context, command: &ScheduleCommand) -> Result<(), Failure> {
-    let ScheduleCommand::List = command;
+    match command {
+        ScheduleCommand::List => list(context),
+        ScheduleCommand::Run(args) => run_now(context, args.queue.as_str()),
+    }
+}
+
+fn run_now(context: &Context, queue: &str) -> Result<(), Failure> {
+    let request = Request::post(&["schedules", queue, "run"]);
+    let answer = context.client.ask(request)?;
+    let id = plain(at(&answer, "id"));
+    done(
+        context,
+        &answer,
+        &format!("queue \"{queue}\": message {id} is put"),
+    )
+}
+
+fn list(context: &Context) -> Result<(), Failure> {
     let answer = context.client.list("schedules", &[], None)?;
     if context.screen.is_json() {
         return context.screen.json(&answer);

@@ -309,8 +309,8 @@ attributes! {
          leaves the queue to it.";
     schedule = schedule: Option<Box<Schedule>>, "schedule", OptionalSchedule, "",
         "Times at which the queue manager itself puts a message: a cron expression with a time \
-         zone (UTC if none is named), or a table of cron, zone, missed, body, content-type and \
-         properties.";
+         zone (UTC if none is named), or a table of cron, zone, missed, overlap, body, \
+         content-type and properties.";
     service_interval = service_interval: u64, "service-interval",
         Millis { min: 0, max: MAX_AGE }, "0s",
         "Raise an alarm when messages wait and none was got for so long. 0s turns it off.";

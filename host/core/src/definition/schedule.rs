@@ -7,13 +7,13 @@ use super::fault::Reader;
 use super::kind::ValueKind;
 use super::limits::{MAX_KEY, MAX_VALUE};
 use super::raw::Raw;
-use crate::schedule::{Missed, Schedule, zone};
+use crate::schedule::{Missed, Overlap, Schedule, zone};
 
 /// A schedule, or empty for none.
 pub(super) struct OptionalSchedule;
 
 /// Members of the table, in the order of the documentation.
-const MEMBERS: &str = "cron, zone, missed, body, content-type and properties";
+const MEMBERS: &str = "cron, zone, missed, overlap, body, content-type and properties";
 
 impl ValueKind<Option<Box<Schedule>>> for OptionalSchedule {
     fn accepts(&self) -> String {
@@ -55,6 +55,9 @@ impl ValueKind<Option<Box<Schedule>>> for OptionalSchedule {
         if schedule.missed != Missed::Once {
             add("missed", Raw::text(schedule.missed.as_str()));
         }
+        if schedule.overlap != Overlap::Allow {
+            add("overlap", Raw::text(schedule.overlap.as_str()));
+        }
         if !schedule.body.is_empty() {
             add("body", Raw::text(schedule.body.as_str()));
         }
@@ -80,11 +83,24 @@ fn text<'a>(value: &'a Raw, max: usize, reader: &mut Reader) -> Option<&'a str> 
     None
 }
 
+/// One of `words`; the default after a fault.
+fn word<T: Copy + Default>(value: &Raw, words: &[(&str, T)], reader: &mut Reader) -> T {
+    let Some(given) = text(value, MAX_KEY, reader) else {
+        return T::default();
+    };
+    if let Some((_, found)) = words.iter().find(|(known, _)| *known == given) {
+        return *found;
+    }
+    let known = Vec::from_iter(words.iter().map(|(word, _)| format!("\"{word}\"")));
+    reader.fault(format!("is {}; use {}", value.shown(), known.join(" or ")));
+    T::default()
+}
+
 fn read_table(entries: &[(String, Raw)], reader: &mut Reader) -> Option<Schedule> {
     let before = reader.count();
     let mut cron = None;
     let mut in_zone = chrono_tz::Tz::UTC;
-    let mut missed = Missed::Once;
+    let (mut missed, mut overlap) = (Missed::Once, Overlap::Allow);
     let (mut body, mut content_type) = (String::new(), None);
     let mut properties = BTreeMap::new();
     let mut seen = BTreeSet::new();
@@ -98,17 +114,8 @@ fn read_table(entries: &[(String, Raw)], reader: &mut Reader) -> Option<Schedule
                 Some(Err(why)) => reader.fault(why),
                 None => {}
             },
-            "missed" => {
-                let word = text(value, MAX_KEY, reader);
-                match Missed::WORDS.iter().find(|(known, _)| Some(*known) == word) {
-                    Some((_, found)) => missed = *found,
-                    None if word.is_some() => {
-                        let shown = value.shown();
-                        reader.fault(format!("is {shown}; use \"once\" or \"skip\""));
-                    }
-                    None => {}
-                }
-            }
+            "missed" => missed = word(value, Missed::WORDS, reader),
+            "overlap" => overlap = word(value, Overlap::WORDS, reader),
             "body" => {
                 body = text(value, MAX_VALUE, reader)
                     .unwrap_or_default()
@@ -139,6 +146,7 @@ fn read_table(entries: &[(String, Raw)], reader: &mut Reader) -> Option<Schedule
     let schedule = schedule.filter(|_| reader.count() == before)?;
     Some(Schedule {
         missed,
+        overlap,
         body,
         content_type,
         properties,

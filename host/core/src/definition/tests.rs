@@ -178,8 +178,8 @@ fn every_fault_of_a_schedule_and_of_the_alarms_is_named() {
              or UTC",
             "\"schedule.missed\" is \"twice\"; use \"once\" or \"skip\"",
             "\"schedule.body\" is 1; use a text",
-            "\"schedule.at\" is no part of a schedule; use cron, zone, missed, body, content-type \
-             and properties",
+            "\"schedule.at\" is no part of a schedule; use cron, zone, missed, overlap, body, \
+             content-type and properties",
             "\"schedule.properties.a\" is 1; use a text, in quotes",
             "\"schedule\" has no cron; say when",
         ],

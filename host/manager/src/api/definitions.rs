@@ -2,6 +2,7 @@
 
 use oncue_core::code::Code;
 use oncue_core::definition::{ProcessPatch, QueuePatch};
+use oncue_core::message::MessageId;
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::quantity::number_of;
 
@@ -38,6 +39,15 @@ impl Handle {
         patch: QueuePatch,
     ) -> Result<QueueView, ApiError> {
         self.try_ask(|answer| Command::AlterQueue(name, patch, answer))
+            .await
+    }
+
+    /// Puts the message of a queue's schedule now, and returns its id.
+    ///
+    /// # Errors
+    /// `unknown-queue`, `not-found` if the queue has no schedule, or the put's refusal.
+    pub async fn run_schedule(&self, name: QueueName) -> Result<MessageId, ApiError> {
+        self.try_ask(|answer| Command::RunSchedule(name, answer))
             .await
     }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use oncue_core::definition::{ProcessPatch, QueuePatch};
+use oncue_core::message::MessageId;
 use oncue_core::names::{ManagerName, PluginName, ProcessName, QueueName, TargetName};
 use tokio::sync::oneshot;
 
@@ -65,6 +66,8 @@ pub enum Command {
     Pause(PauseTarget, bool, Answer<Result<(), ApiError>>),
     /// Turn a queue's trigger on or off.
     Trigger(QueueName, bool, Answer<Result<QueueView, ApiError>>),
+    /// Put the message of a queue's schedule now.
+    RunSchedule(QueueName, Answer<Result<MessageId, ApiError>>),
     /// A plugin changed.
     Plugin(Box<PluginUpdate>, Answer<Result<(), PluginRefusal>>),
     /// The plugins directory has been read for the first time.
@@ -134,6 +137,7 @@ impl Command {
                 | Self::Pause(..)
                 | Self::Drain(..)
                 | Self::Trigger(..)
+                | Self::RunSchedule(..)
                 | Self::Circuit(..)
                 | Self::Plugin(..)
                 | Self::PluginsRead(..)

@@ -109,6 +109,7 @@ impl Manager {
             Command::Pause(target, paused, answer) => answering(self.pause(target, paused), answer),
             Command::Drain(name, on, answer) => answering(self.drain_machine(name, on), answer),
             Command::Trigger(name, on, answer) => answering(self.set_trigger(name, on), answer),
+            Command::RunSchedule(name, answer) => answering(self.run_schedule(name, now), answer),
             Command::Plugin(update, answer) => answering(self.plugin_changed(*update, now), answer),
             Command::PluginsRead(answer) => {
                 self.plugins_read();

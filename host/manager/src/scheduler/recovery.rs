@@ -42,6 +42,7 @@ impl Manager {
         attach(self);
         self.recover_channels(recovered)?;
         self.recover_circuits(recovered);
+        self.recover_last_runs(recovered);
         self.record_interrupted_tasks(recovered, in_flight)?;
         self.suspect(in_flight).await?;
         self.follow_wall_clock();

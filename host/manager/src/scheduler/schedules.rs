@@ -7,6 +7,8 @@
 //!
 //! Schedules alone go by the wall clock: every moment that [`Schedules`] keeps or takes is of it.
 
+mod runs;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
@@ -16,12 +18,14 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use oncue_core::alarm::Alarm;
 use oncue_core::definition::QueueAttributes;
+use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
-use oncue_core::schedule::{DueTime, IN_TIME, Missed, Position, Schedule, Timetable};
+use oncue_core::schedule::{DueTime, IN_TIME, Missed, Overlap, Position, Schedule, Timetable};
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{IdempotencyKey, Put, RecordChange, RecordKind, Unit};
 use oncue_store::Commit;
 
+use self::runs::last_run_row;
 use super::main_loop::Manager;
 use super::rows::row;
 use crate::contract::error::ApiError;
@@ -65,6 +69,8 @@ pub(crate) struct Schedules {
     entries: BTreeMap<QueueName, ScheduleEntry>,
     looks: BTreeSet<(Timestamp, QueueName)>,
     under_way: Vec<(QueueName, Timestamp, Commit)>,
+    /// The message of each schedule's latest run.
+    last_runs: BTreeMap<QueueName, MessageId>,
 }
 
 impl Schedules {
@@ -90,17 +96,20 @@ impl Schedules {
         queue: &QueueName,
         schedule: Option<&Schedule>,
         now: Timestamp,
-    ) -> Option<RecordChange> {
+    ) -> Vec<RecordChange> {
         match (schedule, self.entries.get(queue)) {
             (Some(schedule), known) if known.is_none_or(|known| !known.is_of(schedule)) => {
-                Some(row(RecordKind::Host, &row_name(queue), &Position::at(now)))
+                vec![row(RecordKind::Host, &row_name(queue), &Position::at(now))]
             }
-            (None, Some(_)) => Some(RecordChange {
-                kind: RecordKind::Host,
-                name: row_name(queue),
-                value: None,
-            }),
-            _ => None,
+            (None, Some(_)) => {
+                let position = RecordChange {
+                    kind: RecordKind::Host,
+                    name: row_name(queue),
+                    value: None,
+                };
+                vec![position, last_run_row(queue, None)]
+            }
+            _ => Vec::new(),
         }
     }
 
@@ -114,6 +123,7 @@ impl Schedules {
     ) -> bool {
         let Some(schedule) = schedule else {
             self.forget(queue);
+            self.last_runs.remove(queue);
             return false;
         };
         let known = self.entries.get(queue);
@@ -239,7 +249,8 @@ enum ScheduleAction {
     Skip(Timestamp),
     /// The put cannot be made now, for this reason.
     Refused(String),
-    /// The put, unless another home makes it, and where the schedule is with it.
+    /// The put, unless another home makes it or the last run is unfinished,
+    /// and where the schedule is with it.
     Put(Option<Box<Put>>, Position),
 }
 
@@ -279,10 +290,14 @@ impl Manager {
                     self.turn_alarm(&queue, Alarm::ScheduleRefused, Some(why), now);
                 }
                 ScheduleAction::Put(put, position) => {
-                    let done = row(RecordKind::Host, &row_name(&queue), &position);
+                    let mut records = vec![row(RecordKind::Host, &row_name(&queue), &position)];
+                    if let Some(id) = put.as_ref().map(|put| put.header.id) {
+                        records.push(last_run_row(&queue, Some(id)));
+                        self.schedules.last_runs.insert(queue.clone(), id);
+                    }
                     let commit = self.shared.store.commit(Unit {
                         puts: Vec::from_iter(put.map(|put| *put)),
-                        records: vec![done],
+                        records,
                         ..Unit::default()
                     });
                     self.schedules.look_at(&queue, None);
@@ -326,6 +341,10 @@ impl Manager {
         }
         if schedule.missed == Missed::Skip && now.since(due.at) > IN_TIME {
             return ScheduleAction::Skip(due.at);
+        }
+        if schedule.overlap == Overlap::Skip && self.is_last_run_unfinished(queue) {
+            tracing::info!(%queue, "a scheduled put is skipped: the last run is not finished");
+            return ScheduleAction::Put(None, known.position.done(due.at));
         }
         if !entry.attributes.put {
             return ScheduleAction::Refused(format!(

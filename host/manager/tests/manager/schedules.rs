@@ -1,5 +1,6 @@
 //! Scheduled puts: each time once, over pauses, restarts, refusals and clocks that jump.
 
+use oncue_core::code::Code;
 use oncue_core::time::Timestamp;
 use oncue_manager::ManagerConfig;
 use oncue_manager::scheduler::schedules::{MISSED_PROPERTY, PUT_BY, TIME_PROPERTY};
@@ -283,4 +284,39 @@ fn midnight_is_stored_as_the_first_release_can_read_it() {
     let patch = crate::values::queue_patch(&[("schedule", "@midnight")]);
     let stored = serde_json::to_string(&patch.to_raw()).unwrap();
     assert!(stored.contains("@daily"), "{stored}");
+}
+
+#[test]
+fn a_time_is_skipped_while_the_last_run_waits_also_after_a_restart() {
+    let mut rig = hourly(&[]);
+    let table = serde_json::json!({"schedule": {"cron": "0 * * * *", "overlap": "skip"}});
+    let (handle, patch) = (rig.handle.clone(), serde_json::from_value(table).unwrap());
+    rig.ask(handle.alter_queue(name("q"), patch)).unwrap();
+    rig.advance(HOUR);
+    rig.advance(HOUR);
+    let mut rig = rig.reopen(ManagerConfig::default(), Vec::new());
+    rig.advance(HOUR);
+    assert_eq!(times(&rig, "q"), ["1970-01-01T01:00:00+00:00+0"]);
+    clear(&mut rig);
+    rig.advance(1_000);
+    assert_eq!(rig.depth("q"), 0, "skipped times are not made up for");
+    rig.advance(HOUR);
+    assert_eq!(times(&rig, "q"), ["1970-01-01T04:00:00+00:00+0"]);
+}
+
+#[test]
+fn a_run_by_hand_puts_the_message_each_time_and_leaves_the_next_time() {
+    let mut rig = hourly(&[("max-depth", "2")]);
+    let handle = rig.handle.clone();
+    let codes = [(); 3].map(|()| {
+        rig.ask(handle.run_schedule(name("q")))
+            .err()
+            .map(|it| it.code)
+    });
+    assert_eq!(codes, [None, None, Some(Code::QueueFull)]);
+    assert_eq!(times(&rig, "q"), ["1970-01-01T00:30:00+00:00+0"; 2]);
+    assert_eq!(rig.queue("q").next_scheduled, Some(Timestamp(HOUR)));
+    alter(&mut rig, &[("schedule", "")]);
+    let refusal = rig.ask(handle.run_schedule(name("q"))).unwrap_err();
+    assert_eq!(refusal.code, Code::NotFound);
 }

@@ -143,6 +143,7 @@ pub(crate) fn routes() -> Router<App> {
         .merge(channels::routes())
         .route("/find", get(find::show))
         .route("/schedules", get(schedules::list))
+        .route("/schedules/{queue}/run", post(schedules::run))
         .route("/define", get(define::show).post(define::apply))
         .route("/define/preview", post(define::preview))
         .route("/tokens", get(tokens::list))

@@ -1,7 +1,7 @@
 //! A schedule as the fields of a form, and back.
 
 use oncue_core::definition::{Fault, Raw};
-use oncue_core::schedule::{Missed, Schedule};
+use oncue_core::schedule::{Missed, Overlap, Schedule};
 
 use super::editor::Field;
 use super::params::Params;
@@ -13,6 +13,7 @@ pub(super) fn fields(schedule: Option<&Schedule>, form: &Params) -> Vec<Field> {
     let cron = "Minute, hour, day, month, weekday: 0 6 * * MON-FRI. Or @hourly, @daily, @monthly.";
     let zone = "Such as Europe/Berlin; UTC if empty.";
     let missed = "Times missed while the host was down: put once for all of them, or skip.";
+    let overlap = "While the last run's message is still on the queue: allow another, or skip.";
     let properties = |schedule: &Schedule| {
         let pairs = schedule.properties.iter();
         pairs
@@ -25,6 +26,10 @@ pub(super) fn fields(schedule: Option<&Schedule>, form: &Params) -> Vec<Field> {
         Field {
             choices: Missed::WORDS.iter().map(|(word, _)| *word).collect(),
             ..field("missed", missed, |it| it.missed.as_str().to_owned())
+        },
+        Field {
+            choices: Overlap::WORDS.iter().map(|(word, _)| *word).collect(),
+            ..field("overlap", overlap, |it| it.overlap.as_str().to_owned())
         },
         field("content-type", "Of each message.", |it| {
             it.content_type.clone().unwrap_or_default()

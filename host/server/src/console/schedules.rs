@@ -2,11 +2,14 @@
 
 use askama::Template;
 use axum::extract::State;
+use axum::response::Response;
 
+use super::form::back;
 use super::format;
 use super::frame::Frame;
 use super::page::{PageResult, page};
 use super::params::{Params, address};
+use super::queue_actions::OnQueue;
 use super::viewer::Viewer;
 use crate::app::App;
 use crate::auth::identity::Right;
@@ -20,6 +23,7 @@ struct ScheduleRow {
     /// Until the next run.
     wait: Option<String>,
     alters: bool,
+    operates: bool,
 }
 
 #[derive(Template)]
@@ -40,6 +44,7 @@ pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params)
             .first()
             .map(|run| format::age(run.time.saturating_sub(now))),
         alters: viewer.may_on(Right::Define, &schedule.queue),
+        operates: viewer.may_on(Right::Operate, &schedule.queue),
         schedule,
     });
     let mut rows: Vec<_> = rows.collect();
@@ -50,4 +55,11 @@ pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params)
         defines: viewer.may_open("/define"),
         next: found.next.map(|next| address(PATH, &[("cursor", &next)])),
     })
+}
+
+/// Puts the schedule's message now.
+pub(super) async fn run(it: OnQueue) -> Response {
+    let done = it.app.handle.run_schedule(it.queue.clone()).await;
+    let said = done.map(|id| format!("Message {id} is put to \"{}\".", it.queue));
+    back(&it.app, PATH, said.map_err(Into::into))
 }

@@ -15,8 +15,8 @@ use super::RouteResult;
 use crate::app::App;
 use crate::auth::Who;
 use crate::content::off_the_loop;
-use crate::extract::Query;
-use crate::openapi::Common;
+use crate::extract::{Query, QueuePath};
+use crate::openapi::{Absent, Common, Conflict};
 use crate::wire::page::{Paging, cut};
 
 /// Runs that are listed of each schedule.
@@ -26,7 +26,9 @@ const RUNS: usize = 3;
 const LIST: [&str; 1] = ["schedules"];
 
 pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::default().routes(routes!(list_schedules))
+    OpenApiRouter::default()
+        .routes(routes!(list_schedules))
+        .routes(routes!(run_schedule))
 }
 
 /// A page of the schedules.
@@ -53,6 +55,8 @@ pub(crate) struct QueueSchedule {
     pub(crate) zone: &'static str,
     /// `once` or `skip`: what becomes of missed times.
     pub(crate) missed: &'static str,
+    /// `allow` or `skip`: whether a message is put while the previous one is still on the queue.
+    pub(crate) overlap: &'static str,
     /// The next three runs.
     pub(crate) runs: Vec<ScheduledRun>,
     /// Why a run may come to nothing.
@@ -95,6 +99,7 @@ fn schedule_of(view: QueueView) -> Option<QueueSchedule> {
         cron: schedule.cron.clone(),
         zone: schedule.zone.name(),
         missed: schedule.missed.as_str(),
+        overlap: schedule.overlap.as_str(),
         runs: runs(schedule, view.next_scheduled),
         warnings: obstacles
             .map(|(_, text)| text.to_owned())
@@ -146,4 +151,30 @@ async fn list_schedules(
     query.read(&["cursor", "max"], |name, value| page.read(name, value))?;
     let seen = VisibleQueues::by(move |queue| identity.sees(queue));
     page_of(&app, seen, &page).await.map(Json)
+}
+
+/// A run that was started by hand.
+#[derive(Serialize, ToSchema)]
+struct ManualRun {
+    /// The id of its message.
+    id: String,
+}
+
+/// Puts the schedule's message now, whatever `overlap` says. The next scheduled time stays.
+#[utoipa::path(
+    post, path = "/v1/schedules/{queue}/run", tag = "queues",
+    params(("queue" = String, Path, description = "The queue")),
+    responses(
+        (status = 200, description = "The message is put", body = ManualRun),
+        Common, Absent, Conflict
+    )
+)]
+async fn run_schedule(
+    State(app): State<App>,
+    QueuePath(queue): QueuePath,
+    query: Query,
+) -> RouteResult<Json<ManualRun>> {
+    query.nothing()?;
+    let id = app.handle.run_schedule(queue).await?.to_string();
+    Ok(Json(ManualRun { id }))
 }

@@ -16,6 +16,7 @@ pub(crate) const ROUTES: [&str; 88] = [
     "GET /v1/queues/{queue}/home",
     "POST /v1/queues/{queue}/move",
     "GET /v1/schedules",
+    "POST /v1/schedules/{queue}/run",
     "POST /v1/definitions",
     "POST /v1/definitions/changes",
     "POST /v1/queues/{queue}/messages",

@@ -48,3 +48,33 @@ async fn schedules_are_listed_in_their_zone_page_by_page_to_who_sees_their_queue
         .has_not("/queues/a")
         .has_not("/define");
 }
+
+#[tokio::test]
+async fn a_schedule_is_run_by_hand_with_the_right_to_operate() {
+    let (guarded, admin, made) =
+        Guarded::with(&[("shop", Role::Application, grants(&["a"], &[], &[]))]).await;
+    let patch = json!({"schedule": "@yearly"});
+    guarded
+        .json(&admin, "PATCH", "/v1/queues/a", patch)
+        .await
+        .is(200);
+    for (token, status) in [(&made[0], 403), (&admin, 200)] {
+        guarded
+            .call(token, "POST", "/v1/schedules/a/run")
+            .await
+            .is(status);
+    }
+    guarded
+        .page(&made[0], "/schedules")
+        .await
+        .has_not("Run now");
+    guarded
+        .page(&admin, "/schedules")
+        .await
+        .has("/schedules/a/run");
+    guarded
+        .form(&admin, "/schedules", "/schedules/a/run", "")
+        .await;
+    let view = guarded.call(&admin, "GET", "/v1/queues/a").await.json();
+    assert_eq!(view["depth"], 2);
+}

@@ -65,6 +65,13 @@ pub(super) const TABLE: &[Rule] = &[
     traffic("/v1/units", Somewhere(Put)),
     look("/v1/queues", Someone),
     look("/v1/schedules", Someone),
+    // The message is the one that the schedule's definer chose, so this needs no right to put.
+    change(
+        "POST",
+        "/v1/schedules/{queue}/run",
+        OnQueue(Operate),
+        "schedule-run",
+    ),
     look("/v1/queues/{queue}", SeesQueue),
     // Naming a process needs the right to bind too, another queue the right to define or put.
     change("PUT", "/v1/queues/{queue}", OnQueue(Define), "queue-define"),
