@@ -32,7 +32,19 @@ fn an_open_circuit_is_shown_everywhere_and_obeys_the_command_line() {
     says("target probe bnak", 3, "[unknown-target]");
     says("target probe bank", 0, "probes it");
     until("the probe", || page("/ledger").contains("1 failed probe"));
+    // The six have failed and wait for an hour, so the next probe needs another message.
+    host.put("traps", b"m");
+    let ledger = page("/ledger");
+    assert!(ledger.contains("/targets/bank/probe") && ledger.contains("/targets/bank/close"));
+    let (_, csrf) = ledger.split_once("name=\"csrf\" value=\"").expect("a form");
+    let form = format!("csrf={}", csrf.split('"').next().expect("its token"));
+    let headers = [("content-type", "application/x-www-form-urlencoded")];
+    host.request("POST", "/targets/bank/probe", &headers, form.as_bytes())
+        .expect("the host answers");
+    until("the second probe", || {
+        page("/ledger").contains("2 failed probes")
+    });
     says("target close bank", 0, "is closed");
     host.wait_for_depth("mail", 2);
-    assert_eq!(host.depth("traps"), 6);
+    assert_eq!(host.depth("traps"), 7);
 }

@@ -16,6 +16,7 @@ use super::page::{PageResult, page};
 use super::params::Params;
 use super::viewer::Viewer;
 use crate::app::App;
+use crate::auth::identity::Right;
 
 /// Tasks whose use is summed up.
 const TASKS: usize = 1_000;
@@ -62,6 +63,7 @@ struct LedgerPage {
     headroom: u64,
     processes: Vec<Process>,
     targets: Vec<TargetView>,
+    operates: bool,
     looked_at: usize,
     waiting: Vec<String>,
     more_waiting: usize,
@@ -87,6 +89,7 @@ pub(super) async fn show(State(app): State<App>, viewer: Viewer, params: Params)
         headroom: ledger.refusals.headroom,
         processes: processes(&ledger, &records, &limits),
         targets: app.handle.targets().await?.targets,
+        operates: viewer.may(Right::Operate),
         looked_at: records.iter().filter(|it| it.ended.is_some()).count(),
         waiting: waiting.map(ToString::to_string).collect(),
         more_waiting: ledger.waiting.len().saturating_sub(MAX_WAITING),

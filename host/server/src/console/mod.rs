@@ -10,6 +10,7 @@
 //! | `overview`, `queues`, `queue`, `messages`, `message`, `tasks`, `hosts` | one page each |
 //! | `plugins`, `dead_letters`, `ledger`, `audit`, `schedules`, `tokens`, `find` | the same |
 //! | `channels` | both directions; stop, start and ping |
+//! | `targets` | probe or close a circuit |
 //! | `failures` | what failed, as every page shows it |
 //! | `editor`, `define`, `schedule_fields`, `token_form` | forms with a dry run |
 //! | `frame` | what stands around each page |
@@ -69,6 +70,7 @@ mod rollout;
 mod schedule_fields;
 mod schedules;
 mod spark;
+mod targets;
 mod tasks;
 mod token_form;
 mod tokens;
@@ -141,6 +143,7 @@ pub(crate) fn routes() -> Router<App> {
         .route("/dead-letters/discard", post(dead_letters::discard))
         .route("/dead-letters/export", get(dead_letters::export))
         .merge(channels::routes())
+        .merge(targets::routes())
         .route("/find", get(find::show))
         .route("/schedules", get(schedules::list))
         .route("/schedules/{queue}/run", post(schedules::run))
