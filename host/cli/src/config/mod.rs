@@ -330,7 +330,7 @@ fn read_file(file: &File, faults: &mut Vec<String>) -> std::collections::BTreeMa
             continue;
         }
         match value {
-            Raw::Text(_) | Raw::Integer(_) | Raw::Boolean(_) => {
+            Raw::Text(_) | Raw::Integer(_) | Raw::Float(_) | Raw::Boolean(_) => {
                 found.insert(name, value.to_string());
             }
             Raw::List(labels) if name == "labels" => {
@@ -413,6 +413,16 @@ mod tests {
         assert_eq!(failure.faults.len(), wanted.len(), "{:#?}", failure.faults);
         for (fault, wanted) in failure.faults.iter().zip(wanted) {
             assert!(fault.starts_with(wanted), "{fault}, wanted {wanted}");
+        }
+    }
+
+    #[test]
+    fn a_fraction_needs_no_quotes_where_the_setting_takes_one() {
+        let resolve = |text: &str| Config::resolve(Vec::new(), |_| None, Some(&file(text)));
+        let config = resolve("otlp-ratio = 0.5").expect("settings");
+        assert_eq!(config.text("otlp-ratio"), "0.5");
+        for wrong in ["otlp-ratio = 1.5", "otlp-ratio = nan", "timeout = 0.5"] {
+            assert!(resolve(wrong).is_err(), "{wrong}");
         }
     }
 
