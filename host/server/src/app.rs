@@ -16,10 +16,14 @@ use crate::peers::Peers;
 use crate::pool::Pool;
 use crate::routes::transfers::LargeBatches;
 use crate::security::Security;
+use crate::throttle::IdentityThrottle;
 use crate::workers::{Supplies, Workers};
 
 /// Connections at a time, unless the options say otherwise.
 const MAX_CONNECTIONS: usize = 768;
+
+/// Failed changes of one identity that the audit log records before its rate limit applies.
+const FAILED_CHANGES_BURST: usize = 100;
 
 /// Bounds of the listener. Nothing a client does costs more than these.
 #[derive(Clone, Debug)]
@@ -126,6 +130,8 @@ pub(crate) struct AppInner {
     pub(crate) answers: Arc<Pool>,
     /// Turns at parsing or encoding a large body.
     pub(crate) parsers: Arc<Pool>,
+    /// Limits the audit entries for changes that failed through the caller's fault.
+    pub(crate) failed_changes: IdentityThrottle,
     stopping: watch::Sender<bool>,
     ids: RequestIds,
 }
@@ -157,6 +163,7 @@ impl App {
             large_batches: LargeBatches::new(&options),
             answers: Pool::new(options.body_memory, "bytes for answers", Some("body-limit")),
             parsers: Pool::new(crate::parsing::threads(), "threads for large bodies", None),
+            failed_changes: IdentityThrottle::new(FAILED_CHANGES_BURST),
             stopping: watch::Sender::new(false),
             ids: RequestIds::new(),
             options,

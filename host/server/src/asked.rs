@@ -11,6 +11,7 @@ use crate::audit::{self, AuditDetail, Entry};
 use crate::auth::Caller;
 use crate::auth::identity::{Identity, Right};
 use crate::auth::rights::{MatchedRule, Need, Rule};
+use crate::error::status_of;
 use crate::pool::Holder;
 use crate::security::Peer;
 
@@ -124,13 +125,19 @@ pub(crate) fn note(
     let Some(mut entry) = asked.entry(code, audit_detail.unwrap_or_default()) else {
         return;
     };
-    if is_refusal(code) {
+    let unwritten = if is_refusal(code) {
         let address = asked.peer.map(|peer| peer.0.ip());
-        let Some(unwritten) = security.access.refused(asked.name(), address) else {
-            return;
-        };
-        entry.unwritten = Some(unwritten).filter(|count| *count > 0);
-    }
+        security.access.refused(asked.name(), address)
+    } else if code.is_some_and(|code| status_of(code).is_client_error()) {
+        // A server error is always recorded, because part of the change may have been made.
+        app.failed_changes.check(asked.name().unwrap_or_default())
+    } else {
+        Some(0)
+    };
+    let Some(unwritten) = unwritten else {
+        return;
+    };
+    entry.unwritten = Some(unwritten).filter(|count| *count > 0);
     entry.status = Some(response.status().as_u16());
     entry.request_id = Some(id.to_owned());
     audit.note(&entry);

@@ -1,7 +1,10 @@
-//! Keeps a warning that clients can cause at will from flooding the log.
+//! Rate limits for log lines and audit entries that clients can cause at will.
 
+use std::collections::HashMap;
+use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
+use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
 use parking_lot::Mutex;
 
 /// The least time between two warnings of one kind.
@@ -20,5 +23,39 @@ impl Throttle {
             *last = Some(Instant::now());
         }
         is_due
+    }
+}
+
+/// Events per second that an identity may cause once its burst is used up.
+const SUSTAINED_RATE: NonZeroU32 = NonZeroU32::new(2).expect("above zero");
+
+/// A rate limit for each identity. Only administrators create identities, which bounds its size.
+pub(crate) struct IdentityThrottle {
+    quota: Quota,
+    /// Each identity's limiter, and the number of its events rejected since the last accepted one.
+    by_name: Mutex<HashMap<String, (DefaultDirectRateLimiter, u64)>>,
+}
+
+impl IdentityThrottle {
+    pub(crate) fn new(burst: usize) -> Self {
+        let burst = u32::try_from(burst).ok().and_then(NonZeroU32::new);
+        Self {
+            quota: Quota::per_second(SUSTAINED_RATE).allow_burst(burst.unwrap_or(SUSTAINED_RATE)),
+            by_name: Mutex::default(),
+        }
+    }
+
+    /// Counts an event. Returns `None` if it exceeds the limit, and otherwise the number of events
+    /// that were rejected since the identity's last accepted one.
+    pub(crate) fn check(&self, name: &str) -> Option<u64> {
+        let mut by_name = self.by_name.lock();
+        let (limiter, rejected) = by_name
+            .entry(name.to_owned())
+            .or_insert_with(|| (RateLimiter::direct(self.quota), 0));
+        if limiter.check().is_ok() {
+            return Some(std::mem::take(rejected));
+        }
+        *rejected += 1;
+        None
     }
 }

@@ -1,5 +1,5 @@
 //! The audit log: who changed what, and who was refused. One line of JSON each, in files that are
-//! turned over by size, so that what it takes is bounded.
+//! rotated by size, so that the log is bounded. See [`retention`] for the entries that are dropped.
 //!
 //! It has names, never bodies, tokens or secrets. Messages that are put and got are not in it:
 //! their trace is the putter in each message. A line is written before the answer leaves and is not
@@ -7,6 +7,7 @@
 
 mod back;
 mod read;
+mod retention;
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -80,7 +81,7 @@ pub(crate) struct Entry {
     /// The request's id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) request_id: Option<String>,
-    /// Refusals that were not written before this one: whoever is refused too often fills no log.
+    /// The number of refused or failed requests before this one that the rate limit left out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unwritten: Option<u64>,
 }
@@ -202,7 +203,7 @@ impl Audit {
     fn write(&self, open: &mut Open, line: &[u8]) -> io::Result<()> {
         let length = line.len() as u64;
         if open.length > 0 && open.length + length > self.0.file_bytes {
-            *open = turn_over(&self.0.directory)?;
+            *open = turn_over(&self.0.directory, self.0.file_bytes)?;
         }
         open.file.write_all(line)?;
         open.length += length;
@@ -230,8 +231,14 @@ fn name_of(directory: &Path, number: usize) -> PathBuf {
     }
 }
 
-/// Gives every file the next number; the oldest one goes.
-fn turn_over(directory: &Path) -> io::Result<Open> {
+/// Gives every file the next number. The two oldest files are merged into one of `file_bytes`.
+fn turn_over(directory: &Path, file_bytes: u64) -> io::Result<Open> {
+    let [oldest, newer] = [FILES - 1, FILES - 2].map(|number| name_of(directory, number));
+    if let Err(error) = retention::merge(&oldest, &newer, file_bytes) {
+        // On a full disk, dropping the file is what makes room for new entries.
+        let oldest = oldest.display();
+        tracing::error!("audit file \"{oldest}\" cannot be merged and is dropped whole: {error}");
+    }
     for number in (0..FILES - 1).rev() {
         let moved = std::fs::rename(name_of(directory, number), name_of(directory, number + 1));
         match moved {

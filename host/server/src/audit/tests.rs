@@ -219,3 +219,24 @@ fn a_line_that_is_no_entry_is_passed_over() {
     let page = read(audit.directory(), &query(9)).expect("readable");
     assert_eq!(objects(&page), ["q-1"]);
 }
+
+#[test]
+fn a_flood_from_one_caller_displaces_only_its_own_entries() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let audit = Audit::with(folder.path().join("a"), 2_000).expect("opened");
+    let by = |who, object: &str, result| {
+        audit.note(&Entry::new("queue-clear", object, result).by(who, None));
+    };
+    by(Some("ops"), "by-ops", DONE);
+    by(None, "anonymous", "not-authorized");
+    by(Some("noisy"), "refused", "not-permitted");
+    for number in 0..900 {
+        by(Some("noisy"), &format!("q-{number}"), DONE);
+    }
+    let kept = objects(&read(audit.directory(), &query(1_000)).expect("readable"));
+    assert_eq!(kept[..3], ["by-ops", "anonymous", "refused"]);
+    // The flood has gone through all files several times, and its newest entries have no gap.
+    let newest: Vec<_> = (903 - kept.len()..900).map(|n| format!("q-{n}")).collect();
+    assert!(newest.len() < 300, "{}", newest.len());
+    assert_eq!(kept[3..], newest);
+}

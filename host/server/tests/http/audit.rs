@@ -287,3 +287,18 @@ async fn every_kind_of_change_has_its_entry() {
     }
     assert!(asked > 15, "{asked} changes");
 }
+
+#[tokio::test]
+async fn permitted_requests_that_keep_failing_are_throttled_per_identity() {
+    let reader = ("reader", Role::Application, grants(&[], &[], &["a"]));
+    let (guarded, admin, made) = Guarded::with(&[reader]).await;
+    let path = format!("/v1/queues/a/messages/{}/resend", "0".repeat(24));
+    for _ in 0..MANY {
+        guarded.call(&made[0], "POST", &path).await.is(404);
+    }
+    guarded.call(&admin, "POST", &path).await.is(404);
+    let entries = guarded.audited(&admin).await;
+    let of_reader = entries.iter().filter(|entry| entry["identity"] == "reader");
+    assert!((100..MANY).contains(&of_reader.count()));
+    assert_eq!(entries.last().expect("an entry")["identity"], "admin");
+}

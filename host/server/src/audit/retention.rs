@@ -1,0 +1,92 @@
+//! Decides which old entries are kept when the audit log is full.
+//!
+//! Dropping the oldest file whole would let one busy caller erase what everybody else did. Instead
+//! the two oldest files are merged into one, in which each caller has an equal share. A caller
+//! that needs less than its share loses nothing, however much the others write.
+
+use std::collections::HashMap;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+use serde::Deserialize;
+
+use super::DONE;
+
+/// The fields of an entry that select its share.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Attribution {
+    identity: Option<String>,
+    result: String,
+}
+
+/// An identity, or all anonymous clients, and whether the request succeeded. Failures have a share
+/// of their own, so they cannot displace the same caller's changes.
+type Account = (Option<String>, bool);
+
+fn account_of(line: &[u8]) -> Account {
+    let entry: Attribution = serde_json::from_slice(line).unwrap_or_default();
+    (entry.identity, entry.result == DONE)
+}
+
+/// Replaces `newer` with at most `max_bytes` of the entries of both files. Does nothing unless
+/// both exist. The caller then drops `oldest`.
+pub(super) fn merge(oldest: &Path, newer: &Path, max_bytes: u64) -> io::Result<()> {
+    if !oldest.exists() || !newer.exists() {
+        return Ok(());
+    }
+    let files = [fs::read(oldest)?, fs::read(newer)?];
+    let lines = files
+        .iter()
+        .flat_map(|bytes| bytes.split_inclusive(|byte| *byte == b'\n'))
+        .filter(|line| line.ends_with(b"\n"));
+    let kept = select(lines, max_bytes);
+    let temporary = newer.with_extension("tmp");
+    let replace = || {
+        let mut options = File::options();
+        options.write(true).create(true).truncate(true).mode(0o600);
+        let mut file = options.open(&temporary)?;
+        file.write_all(&kept)?;
+        // A query by time skips files that were last modified before that time.
+        file.set_modified(fs::metadata(newer)?.modified()?)?;
+        file.sync_all()?;
+        fs::rename(&temporary, newer)
+    };
+    replace().inspect_err(|_| {
+        let _ = fs::remove_file(&temporary);
+    })
+}
+
+/// Returns the most recent lines of each account that fit its share, in their original order.
+fn select<'a>(lines: impl Iterator<Item = &'a [u8]>, max_bytes: u64) -> Vec<u8> {
+    let lines: Vec<_> = lines.map(|line| (account_of(line), line)).collect();
+    let mut totals: HashMap<&Account, u64> = HashMap::new();
+    for (account, line) in &lines {
+        *totals.entry(account).or_default() += line.len() as u64;
+    }
+    let share = fair_share(totals.values().copied().collect(), max_bytes);
+    let mut kept = Vec::new();
+    for (account, line) in &lines {
+        let remaining = totals.entry(account).or_default();
+        if *remaining <= share {
+            kept.extend_from_slice(line);
+        }
+        *remaining -= line.len() as u64;
+    }
+    kept
+}
+
+/// Returns the largest limit per account with which all accounts together fit `capacity`.
+fn fair_share(mut totals: Vec<u64>, mut capacity: u64) -> u64 {
+    totals.sort_unstable();
+    for (served, total) in totals.iter().enumerate() {
+        let share = capacity / (totals.len() - served) as u64;
+        if *total > share {
+            return share;
+        }
+        capacity -= total;
+    }
+    u64::MAX
+}
