@@ -6,6 +6,7 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
+use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -14,9 +15,12 @@ use oncue_core::code::Code;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::addresses::network_of;
 use crate::auth::identity::{Identity, LOCAL};
 use crate::error::Problem;
 use crate::throttle::Throttle;
+
+static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
 /// Whose share is charged: a token's, by a keyed hash of its name, or nobody's.
 #[derive(Clone, Copy, Debug, Default)]
@@ -28,8 +32,18 @@ impl Holder {
 
     /// The holder that stands for an identity.
     pub(crate) fn of(identity: &Identity) -> Self {
-        static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-        Self((identity.name != LOCAL).then(|| KEY.hash_one(&identity.name)))
+        Self::named(&identity.name)
+    }
+
+    /// Returns the holder for the identity with this name.
+    #[inline]
+    pub(crate) fn named(name: &str) -> Self {
+        Self((name != LOCAL).then(|| KEY.hash_one(name)))
+    }
+
+    /// Returns the holder for the unauthenticated clients of one network.
+    pub(crate) fn of_address(address: IpAddr) -> Self {
+        Self(Some(KEY.hash_one(network_of(address))))
     }
 
     /// The holder of a request that has passed the guard.
@@ -39,6 +53,11 @@ impl Holder {
             .map(|identity| Self::of(identity))
             .unwrap_or_default()
     }
+}
+
+/// Returns how much one token may hold if the other tokens leave it `available`.
+pub(crate) fn share_of(available: usize) -> usize {
+    available - available.div_ceil(4)
 }
 
 /// The amount, and who holds how much of it.
@@ -190,7 +209,7 @@ impl Share {
         if let Some(token) = self.holder.0 {
             let own = held.by_token.get(&token).copied().unwrap_or(0);
             let left = total.saturating_sub(held.all - own);
-            if own > self.amount && own.saturating_add(rest) > left - left.div_ceil(4) {
+            if own > self.amount && own.saturating_add(rest) > share_of(left) {
                 held.is_wanted = true;
                 return Err(Full::Token(own));
             }

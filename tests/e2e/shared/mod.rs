@@ -4,6 +4,7 @@ mod backup;
 mod broken_lines;
 mod channels;
 mod connecting;
+mod console_forms;
 mod copies;
 mod cycles;
 pub mod database;

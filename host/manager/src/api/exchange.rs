@@ -95,13 +95,8 @@ impl Handle {
         join: Join,
         entrance: Option<Arc<dyn Entrance>>,
     ) -> Result<Response, ApiError> {
-        let Join {
-            protocol,
-            incarnation,
-            term,
-            offer,
-        } = join;
-        check_protocol(protocol)?;
+        check_protocol(join.protocol)?;
+        let (incarnation, term, offer) = (join.incarnation, join.term, join.offer);
         let (identity, timeout) = (rights.identity.clone(), self.joined.timeout);
         let joined = |seat| Response::Joined {
             seat,
@@ -132,6 +127,10 @@ impl Handle {
         }
         if self.shared.phase() != Phase::Running {
             return Err(stopping());
+        }
+        if let Some(entrance) = &entrance {
+            let (own, others) = count_workers(&members, &identity);
+            entrance.admit(own, others)?;
         }
         let clock = Arc::clone(&self.shared.clock);
         let line = Arc::new(Line::new(offer.name.clone(), timeout, clock));
@@ -173,6 +172,14 @@ impl Handle {
         line.receive(poll, rights);
         Ok(line.respond(poll).await)
     }
+}
+
+/// Returns the numbers of connected workers with this identity and with other identities.
+fn count_workers(members: &BTreeMap<u64, Member>, identity: &str) -> (usize, usize) {
+    let connected = || members.values().filter(|member| !member.line.is_lost());
+    let own = connected().filter(|it| it.identity == identity).count();
+    let others = connected().filter(|it| it.identity != identity).count();
+    (own, others)
 }
 
 fn check_protocol(protocol: u32) -> Result<(), ApiError> {

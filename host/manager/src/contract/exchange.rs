@@ -26,6 +26,15 @@ pub(crate) fn longest_hold(timeout: Millis) -> Millis {
 
 /// Where a worker's requests come in. That of its join serves it for as long as it has the seat.
 pub trait Entrance: Send + Sync {
+    /// Decides whether another worker may join with this token. `own` workers are connected with
+    /// the same identity, and `others` with other identities.
+    ///
+    /// # Errors
+    /// The refusal that the worker receives.
+    fn admit(&self, _own: usize, _others: usize) -> Result<(), super::error::ApiError> {
+        Ok(())
+    }
+
     /// The worker has got a new seat.
     fn joined(&self, worker: &WorkerName);
 

@@ -4,9 +4,9 @@
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
-use axum::routing::post;
+use axum::routing::{get, post};
 use oncue_core::code::Code;
 use percent_encoding::{AsciiSet, percent_encode};
 
@@ -23,17 +23,32 @@ use crate::wire::text::QUERY_VALUE;
 /// Where a person comes in.
 pub(crate) const LOGIN: &str = "/login";
 
+/// The path at which a host of a shared store asks the owner whose session a cookie belongs to.
+pub(crate) const SESSION: &str = "/session";
+
+/// The response header of [`SESSION`] that carries the identity's name.
+pub(crate) const IDENTITY_HEADER: &str = "oncue-identity";
+
 /// Longest path that is gone back to, in bytes.
 const MAX_NEXT: usize = 1_000;
 
 /// Longest login form, in bytes: its tokens, and the longest path with every byte escaped.
 const MAX_FORM: usize = 4 << 10;
 
-/// The two routes. They are no part of the API: a program sends its token with each request.
+/// The routes for sessions. They are not in the API, where each request carries a token.
 pub(crate) fn routes() -> Router<App> {
     Router::new()
         .route(LOGIN, post(come_in))
         .route("/logout", post(go))
+        .route(SESSION, get(show_session))
+}
+
+async fn show_session(who: Who) -> impl IntoResponse {
+    let headers = [
+        (IDENTITY_HEADER, who.0.name.clone()),
+        ("cache-control", "no-store".to_owned()),
+    ];
+    (StatusCode::NO_CONTENT, headers)
 }
 
 /// A text as a part of a query.

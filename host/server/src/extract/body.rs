@@ -97,6 +97,11 @@ impl Payload {
         .await
     }
 
+    /// Returns whether the request declares a body that [`Self::buffer`] does not charge.
+    pub(crate) fn is_short(parts: &Parts) -> bool {
+        named_length(&parts.headers).is_some_and(|length| length <= SHORT_BODY as u64)
+    }
+
     /// Reads a body before its route is known. A short one is not charged, as it may be a login.
     pub(crate) fn buffer(
         options: &ServerOptions,
@@ -104,7 +109,7 @@ impl Payload {
         parts: &Parts,
         body: &mut BodyDataStream,
     ) -> impl Future<Output = Result<Self, Problem>> {
-        let is_short = named_length(&parts.headers).is_some_and(|it| it <= SHORT_BODY as u64);
+        let is_short = Self::is_short(parts);
         Self::gather(
             options,
             share,

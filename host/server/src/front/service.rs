@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use axum::body::BodyDataStream;
+use axum::body::{Body, BodyDataStream};
 use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -18,6 +18,7 @@ use tower::Service;
 use super::Front;
 use super::proof::{FORWARDED, Forwarded, Greeting, HELLO};
 use super::request::{Buffered, Kind};
+use crate::auth::login::{IDENTITY_HEADER, SESSION};
 use crate::connections::Activity;
 use crate::error::Problem;
 use crate::extract::Payload;
@@ -63,7 +64,9 @@ impl FrontService {
         let known = front.options.security.access.peek(&parts.headers);
         let known = known.as_deref().map(Holder::of);
         let mut body = body.into_data_stream();
-        let (payload, place) = match self.receive(&parts, &mut body, kind, known).await {
+        let client = forwarded.as_ref().map_or(self.peer, |it| Peer(it.client));
+        let received = self.receive(&parts, &mut body, kind, known, client).await;
+        let (payload, place) = match received {
             Ok(received) => received,
             Err(problem) => {
                 if forwarded.is_some() {
@@ -86,7 +89,7 @@ impl FrontService {
             payload,
             kind,
             arrived: Instant::now(),
-            client: forwarded.as_ref().map_or(self.peer, |it| Peer(it.client)),
+            client,
             holder: known.unwrap_or(Holder::UNKNOWN),
             connection: Arc::clone(&self.connection),
         };
@@ -134,6 +137,7 @@ impl FrontService {
         body: &mut BodyDataStream,
         kind: Kind,
         known: Option<Holder>,
+        client: Peer,
     ) -> Result<(Payload, Option<Share>), Problem> {
         let front = &self.front;
         let occupant = known.filter(|_| kind != Kind::Read);
@@ -155,12 +159,52 @@ impl FrontService {
                 ));
             }
             Some(holder) => front.bodies.share(holder),
-            None => front.unknown_bodies.share(Holder::default()),
+            None => match Box::pin(self.session_holder(parts, kind, client)).await {
+                Some(holder) => front.bodies.share(holder),
+                None => front
+                    .unknown_bodies
+                    .share(Holder::of_address(client.0.ip())),
+            },
         };
         Ok((
             Payload::buffer(&front.options, share, parts, body).await?,
             place,
         ))
+    }
+
+    /// Returns the identity that sends a long console form, so that the form does not compete with
+    /// unauthenticated requests for memory. Only the owner knows the sessions, so it is asked.
+    async fn session_holder(&self, parts: &Parts, kind: Kind, client: Peer) -> Option<Holder> {
+        let is_form = kind != Kind::Read && !parts.headers.contains_key(header::AUTHORIZATION);
+        if !is_form || Payload::is_short(parts) || !parts.headers.contains_key(header::COOKIE) {
+            return None;
+        }
+        let (mut probe, ()) = axum::http::Request::get(SESSION)
+            .body(())
+            .ok()?
+            .into_parts();
+        for name in [header::HOST, header::COOKIE] {
+            for value in parts.headers.get_all(&name) {
+                probe.headers.append(&name, value.clone());
+            }
+        }
+        let front = &self.front;
+        let share = front.unknown_bodies.share(Holder::default());
+        let mut empty = Body::empty().into_data_stream();
+        let payload = Payload::buffer(&front.options, share, &probe, &mut empty).await;
+        let request = Buffered {
+            parts: probe,
+            payload: payload.ok()?,
+            kind: Kind::Read,
+            arrived: Instant::now(),
+            client,
+            holder: Holder::UNKNOWN,
+            connection: Arc::clone(&self.connection),
+        };
+        let _working = self.connection.work();
+        let response = front.deliver(&request, None).await.ok()?;
+        let name = response.headers().get(IDENTITY_HEADER)?;
+        name.to_str().ok().map(Holder::named)
     }
 }
 

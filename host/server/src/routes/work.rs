@@ -73,11 +73,7 @@ async fn exchange(
     });
     let address = peer.map(|Extension(peer)| peer.0.ip());
     let answer = loop {
-        let entrance = Arc::new(AuditedEntrance::new(
-            &app.options,
-            Arc::clone(&who),
-            address,
-        ));
+        let entrance = Arc::new(AuditedEntrance::new(&app, Arc::clone(&who), address));
         let exchange = app
             .handle
             .exchange_by(Some(entrance), rights(&who), body.bytes.clone());

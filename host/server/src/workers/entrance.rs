@@ -1,18 +1,23 @@
-//! Reads the secrets of one worker's tasks, and writes its join and those secrets to the audit log.
+//! Admits one worker, reads the secrets of its tasks, and records both in the audit log.
 
 use std::collections::HashSet;
 use std::hash::BuildHasher as _;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use oncue_core::code::Code;
 use oncue_core::names::WorkerName;
+use oncue_manager::contract::error::ApiError;
 use oncue_manager::contract::exchange::Entrance;
+use oncue_manager::contract::worker::MAX_WORKERS;
 use parking_lot::Mutex;
 
 use super::ReadSecret;
-use crate::app::ServerOptions;
+use crate::app::App;
 use crate::audit::{Audit, DONE, Entry};
-use crate::auth::identity::Identity;
+use crate::auth::identity::{Identity, LOCAL};
+use crate::pool::share_of;
+use crate::throttle::IdentityThrottle;
 
 /// Values that are remembered as written down; with one more all are forgotten.
 const MAX_AUDITED: usize = 4_096;
@@ -20,6 +25,7 @@ const MAX_AUDITED: usize = 4_096;
 pub(crate) struct AuditedEntrance {
     audit: Option<Audit>,
     read: Option<Arc<ReadSecret>>,
+    joins: Arc<IdentityThrottle>,
     who: Arc<Identity>,
     address: Option<IpAddr>,
     /// Keyed hashes of names and values: a line for each task would flush the log.
@@ -27,12 +33,10 @@ pub(crate) struct AuditedEntrance {
 }
 
 impl AuditedEntrance {
-    pub(crate) fn new(
-        options: &ServerOptions,
-        who: Arc<Identity>,
-        address: Option<IpAddr>,
-    ) -> Self {
+    pub(crate) fn new(app: &App, who: Arc<Identity>, address: Option<IpAddr>) -> Self {
+        let options = &app.options;
         Self {
+            joins: Arc::clone(&app.workers.joins),
             audit: options.security.audit.clone(),
             read: options.supplies.as_ref().map(|it| Arc::clone(&it.secret)),
             who,
@@ -49,6 +53,29 @@ impl AuditedEntrance {
 }
 
 impl Entrance for AuditedEntrance {
+    fn admit(&self, own: usize, others: usize) -> Result<(), ApiError> {
+        let name = &self.who.name;
+        // A host without tokens cannot tell its workers' owners apart.
+        if name == LOCAL {
+            return Ok(());
+        }
+        if own > 0 && own >= share_of(MAX_WORKERS.saturating_sub(others)) {
+            let detail = format!(
+                "token \"{name}\" has {own} of the host's {MAX_WORKERS} workers, which is its \
+                 share; stop one of them, or give this worker another token"
+            );
+            return Err(ApiError::new(Code::TooManyWorkers, detail));
+        }
+        if self.joins.check(name).is_none() {
+            let detail = format!(
+                "workers with token \"{name}\" join too often; wait, and check whether one of \
+                 them keeps restarting"
+            );
+            return Err(ApiError::new(Code::RateLimited, detail));
+        }
+        Ok(())
+    }
+
     fn joined(&self, worker: &WorkerName) {
         self.note("worker-join", worker.as_str());
     }

@@ -19,6 +19,7 @@ use crate::app::ServerOptions;
 use crate::error::Problem;
 use crate::extract::Payload;
 use crate::pool::{Holder, Pool};
+use crate::throttle::IdentityThrottle;
 
 pub(crate) const EXCHANGE: &str = "/v1/workers/exchange";
 
@@ -27,6 +28,9 @@ pub(crate) const PIECE_BYTES: usize = 512 << 10;
 
 /// Requests that a worker has open: two exchanges, a component, and one that it gave up.
 const REQUESTS: usize = 4;
+
+/// Joins of one token before its rate limit applies: a full fleet can reconnect twice in a row.
+const JOINS_BURST: usize = 2 * MAX_WORKERS;
 
 /// Memory for the bodies of all exchanges, as a multiple of the longest.
 const BODIES_AT_ONCE: usize = 64;
@@ -55,6 +59,7 @@ impl std::fmt::Debug for Supplies {
 pub(crate) struct Workers {
     pub(crate) places: Arc<Pool>,
     pub(crate) bodies: ExchangeBodies,
+    joins: Arc<IdentityThrottle>,
     /// Starts the manager's end of all exchanges, at the first.
     pub(crate) serving: Once,
 }
@@ -64,6 +69,7 @@ impl Workers {
         Self {
             places: Pool::new(MAX_WORKERS * REQUESTS, "places for workers", None),
             bodies: ExchangeBodies::new(options),
+            joins: Arc::new(IdentityThrottle::new(JOINS_BURST)),
             serving: Once::new(),
         }
     }

@@ -7,7 +7,7 @@ use oncue_core::names::WorkerName;
 use oncue_manager::ManagerConfig;
 use oncue_manager::contract::exchange::{Join, PROTOCOL, Poll, Request, Response, Segment};
 use oncue_manager::contract::link::{decode, encode};
-use oncue_manager::contract::worker::Offer;
+use oncue_manager::contract::worker::{MAX_WORKERS, Offer};
 use oncue_server::auth::identity::{Grants, Role};
 use oncue_server::auth::tokens::{self, Tokens};
 use oncue_server::{ServerOptions, Supplies};
@@ -136,4 +136,44 @@ async fn a_waiting_exchange_is_held_to_its_token_as_that_changes() {
     during(4, orders.len() + fewer.len(), &revoke)
         .await
         .problem(401, "not-authorized");
+}
+
+async fn join(host: &Guarded, token: &str, name: &str, term: u64) -> Answered {
+    let name = WorkerName::new(name).expect("a name");
+    let join = Join {
+        protocol: PROTOCOL,
+        incarnation: 1,
+        term,
+        offer: Offer::new(name, ManagerConfig::default().capacity, 1),
+    };
+    exchange(host, token, Request::Join(join)).await
+}
+
+#[tokio::test]
+async fn the_workers_of_one_token_leave_room_for_those_of_another() {
+    let (host, made) = start().await;
+    for number in 0..MAX_WORKERS / 4 * 3 {
+        join(&host, &made[0], &format!("w{number}"), 0)
+            .await
+            .is(200);
+    }
+    let refused = join(&host, &made[0], "extra", 0).await;
+    assert_eq!(refused.json()["code"], "too-many-workers");
+    // A worker that reconnects replaces itself.
+    join(&host, &made[0], "w0", 1).await.is(200);
+    join(&host, &made[1], "other", 0).await.is(200);
+}
+
+#[tokio::test]
+async fn a_token_whose_workers_join_without_end_is_rate_limited() {
+    let (host, made) = start().await;
+    for term in 0..8 * MAX_WORKERS as u64 {
+        let answer = join(&host, &made[0], "w", term).await;
+        if answer.status == 429 {
+            answer.problem(429, "rate-limited");
+            join(&host, &made[1], "other", 0).await.is(200);
+            return;
+        }
+    }
+    panic!("every join was accepted");
 }

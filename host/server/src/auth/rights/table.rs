@@ -387,6 +387,7 @@ pub(super) const TABLE: &[Rule] = &[
     page("GET", "/login", Nothing),
     page("POST", "/login", Nothing),
     page("POST", "/logout", Someone),
+    page("GET", "/session", Someone),
     page("GET", "/assets/{hash}/{name}", Nothing),
     look("/v1/alarms", Everywhere(Observe)),
     look("/livez", Nothing),
