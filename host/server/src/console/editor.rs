@@ -5,6 +5,7 @@ use askama::Template;
 use oncue_core::code::Code;
 use sha2::{Digest as _, Sha256};
 
+use super::control_characters::{mark_field, restore_field};
 use super::frame::Frame;
 use super::page::{PageError, PageResult, not_done, page};
 use super::params::Params;
@@ -51,6 +52,7 @@ impl Field {
             .get(&format!("was.{name}"))
             .filter(|_| !form.is_on("new"));
         let sent = sent.filter(|text| shown.is_none_or(|shown| digest_of(text) != shown));
+        let sent = sent.map(|text| restore_field(&text, &was));
         Self {
             name,
             typed: sent.filter(|text| *text != lines(&was)),
@@ -65,8 +67,13 @@ impl Field {
         self.typed.as_deref().unwrap_or(&self.was)
     }
 
+    /// Returns the text as the form shows it.
+    fn shown(&self) -> String {
+        mark_field(self.text(), &self.was)
+    }
+
     fn was_digest(&self) -> String {
-        digest_of(&lines(&self.was))
+        digest_of(&lines(&mark_field(&self.was, &self.was)))
     }
 
     fn is_folded(&self) -> bool {

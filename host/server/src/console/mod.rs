@@ -36,6 +36,7 @@ mod assets;
 mod audit;
 mod body;
 mod channels;
+mod control_characters;
 mod csrf;
 mod dead_letter_groups;
 mod dead_letters;

@@ -8,6 +8,7 @@ use axum::response::{Html, IntoResponse, Response};
 use oncue_core::code::Code;
 use oncue_manager::contract::error::ApiError;
 
+use super::control_characters::mark_page;
 use super::frame::Frame;
 use super::viewer::Viewer;
 use crate::error::Problem;
@@ -18,7 +19,7 @@ pub(super) type PageResult = Result<Response, PageError>;
 /// Writes a page.
 pub(super) fn page(template: &impl Template) -> PageResult {
     match template.render() {
-        Ok(text) => Ok(Html(text).into_response()),
+        Ok(text) => Ok(Html(mark_page(text)).into_response()),
         Err(error) => {
             tracing::error!("a page could not be written: {error}");
             Err(PageError(Problem::internal()))
@@ -104,7 +105,7 @@ pub(crate) fn as_error_page(viewer: &Viewer, mut response: Response) -> Response
     .render();
     // The page of errors failed: then the plain sentence.
     let written = written.unwrap_or_else(|_| String::from("the page could not be written"));
-    super::secured((problem.status(), Html(written)).into_response())
+    super::secured((problem.status(), Html(mark_page(written))).into_response())
 }
 
 /// Whether a browser asks for a page.
@@ -138,7 +139,7 @@ pub(crate) fn outage(request: &Parts, problem: &Problem) -> Option<Response> {
         return None;
     }
     let detail = problem.detail().to_owned();
-    let written = OutagePage { detail }.render().ok()?;
+    let written = mark_page(OutagePage { detail }.render().ok()?);
     Some(super::secured(
         (problem.status(), Html(written)).into_response(),
     ))

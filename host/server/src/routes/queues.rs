@@ -277,11 +277,14 @@ async fn delete_queue(
         force = boolean(value)?;
         Ok(())
     })?;
-    // The limits that it sets for a target would end with it, for other queues too.
-    if let Ok(view) = app.handle.queue(queue.clone()).await
-        && view.attributes.target.is_set()
-    {
-        who.must_set(&queue, "target", &Raw::Null)?;
+    // Deleting resets every attribute, and these two affect more than this queue.
+    if let Ok(view) = app.handle.queue(queue.clone()).await {
+        if view.attributes.target.is_set() {
+            who.must_set(&queue, "target", &Raw::Null)?;
+        }
+        if view.attributes.home.is_some() {
+            who.must_set(&queue, "home", &Raw::Null)?;
+        }
     }
     let removed = app.handle.delete_queue(queue, force).await?;
     Ok((

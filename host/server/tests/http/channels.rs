@@ -162,3 +162,24 @@ async fn a_remote_queue_is_explained_by_its_channel_to_those_who_see_that() {
     assert_eq!(explained["queue"], "to.berlin");
     host.call(&shop, "GET", path).await.is(404);
 }
+
+#[tokio::test]
+async fn deleting_a_queue_that_has_a_home_needs_the_right_to_reset_its_home() {
+    let grants = Grants {
+        define: patterns(&["far", "a"]),
+        ..Grants::default()
+    };
+    let (host, admin, made) = Guarded::with(&[("team", Role::Application, grants)]).await;
+    let channel = json!({"url": "https://berlin.example"});
+    host.json(&admin, "PUT", "/v1/channels/berlin", channel)
+        .await
+        .is(201);
+    host.json(&admin, "PUT", "/v1/queues/far", json!({"home": "berlin"}))
+        .await
+        .is(201);
+    host.call(&made[0], "DELETE", "/v1/queues/far")
+        .await
+        .problem(403, "not-permitted");
+    host.call(&made[0], "DELETE", "/v1/queues/a").await.is(204);
+    host.call(&admin, "DELETE", "/v1/queues/far").await.is(204);
+}

@@ -252,3 +252,39 @@ async fn the_console_grants_work_and_transfer_but_neither_adds_nor_drops_a_secre
     grants.secrets.clear();
     assert_eq!(tokens.all()[2].identity.grants, grants);
 }
+
+#[tokio::test]
+async fn direction_characters_are_visible_on_every_page_and_survive_an_edit() {
+    let (host, admin) = Guarded::start().await;
+    let text = "pay \u{202e}001 \u{1b}";
+    let schedule = json!({"cron": "@yearly", "body": text});
+    let attributes = json!({"description": text, "trigger-data": text, "schedule": schedule});
+    host.json(&admin, "PATCH", "/v1/queues/a", attributes)
+        .await
+        .is(200);
+    let record = json!({"reason": "rejected", "queue": "a", "process": text});
+    let letters = json!({"messages": [{"id": "1".repeat(24), "body": "x", "dead-letter": record}]});
+    let dead = "/queues/oncue.dead-letter";
+    host.json(&admin, "POST", &format!("/v1{dead}/import"), letters)
+        .await
+        .is(200);
+    let listed = host
+        .call(&admin, "GET", &format!("/v1{dead}/messages"))
+        .await
+        .json();
+    let id = listed["messages"][0]["id"].as_str().expect("an id");
+    let message = format!("{dead}/messages/{id}");
+    for path in ["/queues/a", "/dead-letters", "/define?name=a", &message] {
+        let page = host.call(&admin, "GET", path).await.is(200);
+        let page = String::from_utf8_lossy(&page.body);
+        assert!(!page.contains(['\u{202e}', '\u{1b}']), "{path}");
+        assert!(page.contains("pay ⟨U+202E⟩001"), "{path}");
+    }
+    host.apply(&admin, "/define", "name=a&description=now+⟨U%2B202E⟩002")
+        .await
+        .is(303);
+    assert_eq!(
+        host.attribute(&admin, "description").await,
+        "now \u{202e}002"
+    );
+}

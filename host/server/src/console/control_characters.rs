@@ -1,0 +1,64 @@
+//! Makes control and text-direction characters visible, so that untrusted text cannot disguise
+//! itself or its surroundings.
+//!
+//! Every rendered page passes through [`mark_page`], so a template cannot forget it. The values of
+//! form fields are exempt because the browser sends them back. A form that shows stored text for
+//! editing uses [`mark_field`] and [`restore_field`].
+
+use std::collections::BTreeSet;
+
+use oncue_core::printable::is_active;
+
+/// The delimiters of form field values. Templates escape `<` and `"` in all data, so data cannot
+/// contain a delimiter.
+const FIELDS: [(&str, &str); 2] = [(" value=\"", "\""), ("<textarea", "</textarea>")];
+
+fn needs_mark(character: char) -> bool {
+    is_active(character) && !matches!(character, '\n' | '\r' | '\t')
+}
+
+fn mark_of(character: char) -> String {
+    format!("⟨U+{:04X}⟩", u32::from(character))
+}
+
+/// Returns the HTML with a visible mark for each such character outside form field values.
+pub(super) fn mark_page(html: String) -> String {
+    if !html.contains(needs_mark) {
+        return html;
+    }
+    let mut marked = String::with_capacity(html.len());
+    let mut rest = html.as_str();
+    while let Some(character) = rest.chars().next() {
+        let field = FIELDS.iter().find_map(|(start, end)| {
+            Some(start.len() + rest.strip_prefix(start)?.find(end)? + end.len())
+        });
+        let (taken, after) = rest.split_at(field.unwrap_or(character.len_utf8()));
+        if needs_mark(character) {
+            marked.push_str(&mark_of(character));
+        } else {
+            marked.push_str(taken);
+        }
+        rest = after;
+    }
+    marked
+}
+
+fn hidden_in(stored: &str) -> BTreeSet<char> {
+    stored.chars().filter(|it| needs_mark(*it)).collect()
+}
+
+/// Returns `text` for a form field, with marks for the hidden characters that `stored` contains.
+pub(super) fn mark_field(text: &str, stored: &str) -> String {
+    hidden_in(stored)
+        .into_iter()
+        .fold(text.to_owned(), |text, it| text.replace(it, &mark_of(it)))
+}
+
+/// Reverses [`mark_field`] on the text that the browser sent back.
+pub(super) fn restore_field(text: &str, stored: &str) -> String {
+    hidden_in(stored)
+        .into_iter()
+        .fold(text.to_owned(), |text, it| {
+            text.replace(&mark_of(it), &it.to_string())
+        })
+}
