@@ -22,6 +22,9 @@ use crate::workers::{Supplies, Workers};
 /// Connections at a time, unless the options say otherwise.
 const MAX_CONNECTIONS: usize = 768;
 
+/// The default of [`ServerOptions::max_closing`].
+const MAX_CLOSING: usize = 1_024;
+
 /// Failed changes of one identity that the audit log records before its rate limit applies.
 const FAILED_CHANGES_BURST: usize = 100;
 
@@ -47,6 +50,8 @@ pub struct ServerOptions {
     /// Connections that changes, gets and streams may occupy. A few more are open, for health
     /// probes and reads; further ones wait in the system's backlog until room is made.
     pub max_connections: usize,
+    /// Further connections that only wait to receive a 503, or to be closed without a reset.
+    pub max_closing: usize,
     /// How long a connection may be silent while a new one waits for its place.
     pub crowded_idle_time: Duration,
     /// How long a connection may stay without a whole request head, or without taking the bytes of
@@ -91,6 +96,7 @@ impl ServerOptions {
             max_changes: connections,
             max_waiting: connections - connections / 3,
             max_connections: connections,
+            max_closing: MAX_CLOSING,
             crowded_idle_time: Duration::from_millis(500),
             idle_time: Duration::from_secs(60),
             handshake_time: Duration::from_secs(10),

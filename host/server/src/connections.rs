@@ -4,7 +4,8 @@
 //! few more are kept open than that. So some connection is always either silent, and is closed for
 //! a newcomer, or about to be answered, and ends with that answer. A health probe gets in either
 //! way, and no request that is worked on is cut off. An answer that waits for its reader is cut off
-//! only when no idle connection is left.
+//! only when no idle connection is left. A connection that is closed before its first response
+//! gets a 503 from [`crate::closing`], because its client has no reason to expect a closed socket.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -18,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::addresses::AddressPlace;
 use crate::app::ServerOptions;
+use crate::closing::Closing;
 use crate::pool::Share;
 use crate::throttle::Throttle;
 
@@ -26,6 +28,9 @@ const MAX_SPARE: usize = 32;
 
 /// How often a newcomer looks again for a connection that has been silent long enough.
 const RETRY: Duration = Duration::from_millis(20);
+
+/// How many times longer a new connection may stay silent when it could not be refused properly.
+const NEW_CONNECTION_FACTOR: u32 = 10;
 
 /// All open connections of a listener.
 pub(crate) struct Connections {
@@ -38,6 +43,15 @@ pub(crate) struct Connections {
     is_crowded: AtomicBool,
     is_cut_off: AtomicBool,
     warnings: Throttle,
+    pub(crate) closing: Closing,
+}
+
+/// The start of a connection's present silence.
+#[derive(Clone, Copy)]
+struct Silence {
+    /// When bytes were last sent on the connection, or it was opened.
+    since: Instant,
+    has_responded: bool,
 }
 
 /// What goes on on one connection.
@@ -47,8 +61,9 @@ pub(crate) struct Activity {
     requests: AtomicUsize,
     /// The place of the event stream that it carries to its end.
     stream: OnceLock<Share>,
-    /// When bytes were last sent on it, or it was opened.
-    last_sent: Mutex<Instant>,
+    silence: Mutex<Silence>,
+    /// The client may still be sending a request that has been answered.
+    has_unread_body: AtomicBool,
     /// An answer waits for room in the socket. Even with a steady reader that takes seconds.
     is_sending: AtomicBool,
     asked_to_close: Arc<Notify>,
@@ -66,7 +81,7 @@ pub(crate) struct Working<'a>(&'a Activity);
 
 impl Connections {
     /// None yet, within the bounds of the options.
-    pub(crate) fn new(options: &ServerOptions) -> Arc<Self> {
+    pub(crate) fn new(options: &ServerOptions, closing: Closing) -> Arc<Self> {
         Arc::new(Self {
             max: options.max_connections,
             grace: options.crowded_idle_time,
@@ -76,6 +91,7 @@ impl Connections {
             is_crowded: AtomicBool::new(false),
             is_cut_off: AtomicBool::new(false),
             warnings: Throttle::default(),
+            closing,
         })
     }
 
@@ -96,7 +112,11 @@ impl Connections {
             all: Arc::clone(self),
             requests: AtomicUsize::new(0),
             stream: OnceLock::new(),
-            last_sent: Mutex::new(Instant::now()),
+            silence: Mutex::new(Silence {
+                since: Instant::now(),
+                has_responded: false,
+            }),
+            has_unread_body: AtomicBool::new(false),
             is_sending: AtomicBool::new(false),
             asked_to_close: Arc::default(),
             of_address: Mutex::default(),
@@ -118,9 +138,11 @@ impl Connections {
         let (open, now) = (self.open.lock(), Instant::now());
         let unoccupied = open.values().filter(|activity| !activity.is_occupied());
         let first = unoccupied.min_by_key(|activity| {
+            let since = activity.silence.lock().since;
             (
                 activity.is_sending.load(Ordering::Relaxed),
-                *activity.last_sent.lock(),
+                !activity.is_silent(now),
+                since,
             )
         });
         match first.filter(|activity| activity.is_silent(now)) {
@@ -163,7 +185,33 @@ impl Activity {
 
     /// Notes that bytes were sent.
     pub(crate) fn sent(&self, now: Instant) {
-        *self.last_sent.lock() = now;
+        *self.silence.lock() = Silence {
+            since: now,
+            has_responded: true,
+        };
+    }
+
+    /// Notes that the TLS handshake is complete.
+    pub(crate) fn greeted(&self, now: Instant) {
+        self.silence.lock().since = now;
+    }
+
+    /// Returns whether the connection has had no response yet, and the server is not stopping.
+    pub(crate) fn awaits_first_response(&self) -> bool {
+        !self.silence.lock().has_responded && !self.all.is_cut_off.load(Ordering::SeqCst)
+    }
+
+    /// Notes that a response is sent although the request's body was not read to its end.
+    pub(crate) fn leave_body_unread(&self) {
+        self.has_unread_body.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_unread_body(&self) -> bool {
+        self.has_unread_body.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn closing(&self) -> &Closing {
+        &self.all.closing
     }
 
     /// Notes whether bytes of an answer wait for room in the socket.
@@ -191,7 +239,13 @@ impl Activity {
     }
 
     fn is_silent(&self, now: Instant) -> bool {
-        !self.is_occupied() && now.duration_since(*self.last_sent.lock()) >= self.all.grace
+        let silence = *self.silence.lock();
+        let grace = if silence.has_responded || !self.all.closing.is_full() {
+            self.all.grace
+        } else {
+            self.all.grace.saturating_mul(NEW_CONNECTION_FACTOR)
+        };
+        !self.is_occupied() && now.duration_since(silence.since) >= grace
     }
 }
 

@@ -181,6 +181,9 @@ async fn answer(
     let is_unread = read.is_some_and(|read| !read.load(Ordering::SeqCst));
     if is_unread || connection.is_some_and(Activity::should_give_way) {
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+        if let Some(connection) = connection.filter(|_| is_unread) {
+            connection.leave_body_unread();
+        }
     }
     response
 }

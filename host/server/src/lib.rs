@@ -31,6 +31,7 @@
 //! | `tls` | certificates, read again when they change |
 //! | `openapi` | the document, made from the handlers |
 //! | `listener`, `connections`, `addresses` | connections, how many of whom, and the stop |
+//! | `socket`, `closing` | a socket with or without TLS; closing one without losing a response |
 
 #![forbid(unsafe_code)]
 
@@ -40,6 +41,7 @@ mod asked;
 mod audit;
 pub mod auth;
 mod bulk;
+mod closing;
 mod connections;
 mod console;
 mod content;
@@ -66,6 +68,7 @@ mod pool;
 mod request_span;
 mod routes;
 mod security;
+mod socket;
 mod stream;
 mod throttle;
 mod tls;

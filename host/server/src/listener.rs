@@ -19,14 +19,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::futures::OwnedNotified;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
-use tokio_rustls::Accept;
-use tokio_rustls::server::TlsStream;
 use tower::Service;
 
 use crate::addresses::Addresses;
 use crate::app::{App, ServerOptions};
+use crate::closing::{Closing, Limit};
 use crate::connections::{Activity, ConnectionSlot, Connections};
 use crate::security::{Peer, Security};
+use crate::socket::Stream;
 use crate::throttle::Throttle;
 use crate::tls::Tls;
 
@@ -119,7 +119,7 @@ where
     let refused = |error| io::Error::new(io::ErrorKind::AddrNotAvailable, error);
     check_address(listener.local_addr()?, &options.security).map_err(refused)?;
     listener.set_nonblocking(true)?;
-    let connections = Connections::new(options);
+    let connections = Connections::new(options, Closing::new(options).await);
     let listener = BoundedListener {
         inner: TcpListener::from_std(listener)?,
         connections: Arc::clone(&connections),
@@ -198,6 +198,10 @@ impl Listener for BoundedListener {
                                 address.ip()
                             );
                         }
+                        let stream = Stream::new(stream, self.tls.as_ref());
+                        self.connections
+                            .closing
+                            .refuse(stream, Limit::PerAddress, false);
                         continue;
                     };
                     if let Err(error) = stream.set_nodelay(true) {
@@ -220,42 +224,6 @@ impl Listener for BoundedListener {
     }
 }
 
-/// The bytes of a connection, in the clear or not.
-enum Stream {
-    Plain(TcpStream),
-    /// TLS is being agreed on.
-    Greeting(Box<Accept<TcpStream>>),
-    Secure(Box<TlsStream<TcpStream>>),
-}
-
-impl Stream {
-    /// Agrees on TLS, where that is still to be done.
-    fn poll_greeted(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
-        let Self::Greeting(accept) = self else {
-            return Poll::Ready(Ok(false));
-        };
-        let greeted = ready!(Pin::new(&mut **accept).poll(context));
-        if let Err(error) = &greeted {
-            tracing::debug!("a connection could not agree on TLS: {error}");
-        }
-        *self = Self::Secure(Box::new(greeted?));
-        Poll::Ready(Ok(true))
-    }
-
-    /// What bytes are read from and written to, once TLS is agreed on.
-    fn open(&mut self) -> Pin<&mut dyn Io> {
-        match self {
-            Self::Plain(stream) => Pin::new(stream),
-            Self::Secure(stream) => Pin::new(&mut **stream),
-            Self::Greeting(_) => unreachable!("a stream is greeted before it is used"),
-        }
-    }
-}
-
-trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
-
 /// A connection that is closed when nothing happens on it for too long: no request is worked on,
 /// and no byte of an answer could be sent. Bytes that come in do not count, so a request head that
 /// comes in drops is cut off too, and so is a greeting.
@@ -271,15 +239,12 @@ struct Connection {
 
 impl Connection {
     fn new(stream: TcpStream, listener: &BoundedListener, place: ConnectionSlot) -> Self {
-        let (stream, first) = match &listener.tls {
-            Some(tls) => {
-                let accept = Box::new(tls.acceptor().accept(stream));
-                (Stream::Greeting(accept), listener.handshake_time)
-            }
-            None => (Stream::Plain(stream), listener.idle_time),
+        let first = match listener.tls {
+            Some(_) => listener.handshake_time,
+            None => listener.idle_time,
         };
         Self {
-            stream,
+            stream: Stream::new(stream, listener.tls.as_ref()),
             other: Some(0),
             idle_time: listener.idle_time,
             idle: Box::pin(tokio::time::sleep(first)),
@@ -291,7 +256,11 @@ impl Connection {
     /// Has the connection in a state in which it can be used.
     fn poll_greeted(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.stream.poll_greeted(context) {
-            Poll::Ready(Ok(true)) => self.moved(),
+            Poll::Ready(Ok(true)) => {
+                let now = Instant::now();
+                self.place.activity.greeted(now);
+                self.idle.as_mut().reset(now + self.idle_time);
+            }
             Poll::Ready(Ok(false)) => {}
             Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
             Poll::Pending => return self.poll_too_long(context).map(Err),
@@ -322,7 +291,14 @@ impl Connection {
     /// Called when nothing can be read or written now: ready when that has lasted too long.
     fn poll_too_long(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         while self.asked_to_close.as_mut().poll(context).is_ready() {
-            if self.place.activity.must_close() {
+            let activity = &self.place.activity;
+            if activity.must_close() {
+                if activity.awaits_first_response() {
+                    let (stream, has_begun) = (self.stream.take(), self.other != Some(0));
+                    activity
+                        .closing()
+                        .refuse(stream, Limit::AllConnections, has_begun);
+                }
                 return Poll::Ready(io::ErrorKind::ConnectionAborted.into());
             }
             self.asked_to_close
@@ -413,10 +389,14 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if let Stream::Greeting(_) = self.stream {
+        if let Stream::Greeting(_) | Stream::Closed = self.stream {
             return Poll::Ready(Ok(()));
         }
         let polled = self.stream.open().poll_shutdown(context);
+        if matches!(polled, Poll::Ready(Ok(()))) && self.place.activity.has_unread_body() {
+            let stream = self.stream.take();
+            self.place.activity.closing().linger(stream);
+        }
         self.or_too_long(polled, context)
     }
 }

@@ -74,6 +74,7 @@ impl FrontService {
                     let rest = async { while let Some(Ok(_)) = body.frame().await {} };
                     let _ = tokio::time::timeout(front.options.body_time, rest).await;
                 }
+                self.connection.leave_body_unread();
                 return closing(front.finish(&parts.headers, Err(problem)));
             }
         };

@@ -6,7 +6,7 @@ use oncue_server::ServerOptions;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::listener::{CLOSE, Listening, listen, rest, send};
+use crate::listener::{CLOSE, Listening, assert_is_refused, listen, rest, send};
 
 /// Ends a test that would otherwise hang; shorter than the server's own time limits.
 const WAIT_MAX: Duration = Duration::from_secs(40);
@@ -118,4 +118,20 @@ async fn idle_connections_are_closed_before_a_download_or_a_newcomer() {
     newcomer.write_all(CLOSE.as_bytes()).await.expect("sent");
     assert!(rest(newcomer).await.contains("200 OK"));
     assert!(rest(download).await.len() > length);
+}
+
+#[tokio::test]
+async fn a_new_connection_that_loses_its_place_gets_a_503_for_its_request() {
+    let options = ServerOptions {
+        crowded_idle_time: Duration::ZERO,
+        handshake_time: WAIT_MAX,
+        ..ServerOptions::for_connections(1)
+    };
+    let listening = listen(options).await;
+    let mut slow = send(listening.address, "").await;
+    assert!(ask(&listening, "GET /livez").await.contains("200 OK"));
+    let put = format!("POST /v1/queues/q/messages HTTP/1.1\r\ncontent-length: 1\r\n{CLOSE}x");
+    slow.write_all(put.as_bytes()).await.expect("sent");
+    assert_is_refused(&rest(slow).await);
+    assert!(listening.server.ids("q").await.is_empty());
 }

@@ -140,10 +140,8 @@ async fn connections_of_one_address_are_bounded() {
     let mut begun = [0; 12];
     first.read_exact(&mut begun).await.expect("an answer");
     assert_eq!(&begun, b"HTTP/1.1 200");
-    let second = TcpStream::connect(listening.address)
-        .await
-        .expect("a connection");
-    assert_eq!(rest(second).await, "");
+    let second = send(listening.address, &live).await;
+    crate::listener::assert_is_refused(&rest(second).await);
     drop(first);
     // The place is free once the server has seen the end.
     let mut answer = String::new();

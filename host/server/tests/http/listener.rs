@@ -52,6 +52,15 @@ pub(crate) async fn rest(mut stream: TcpStream) -> String {
     String::from_utf8_lossy(&text).into_owned()
 }
 
+#[track_caller]
+pub(crate) fn assert_is_refused(response: &str) {
+    assert!(response.starts_with("HTTP/1.1 503"), "{response}");
+    assert!(response.contains("\r\nretry-after: 1\r\n"), "{response}");
+    let (_, body) = response.split_once("\r\n\r\n").expect("a body");
+    let problem: serde_json::Value = serde_json::from_str(body).expect("JSON");
+    assert_eq!(problem["code"], "too-many-requests");
+}
+
 pub(crate) const CLOSE: &str = "host: localhost\r\nconnection: close\r\n\r\n";
 
 #[tokio::test]
@@ -169,7 +178,7 @@ async fn connections_past_the_bound_wait() {
 }
 
 #[tokio::test]
-async fn connections_past_an_addresss_own_bound_are_closed_at_once() {
+async fn connections_past_an_addresss_own_bound_get_a_503() {
     let options = ServerOptions {
         max_connections_per_address: Some(1),
         ..ServerOptions::default()
@@ -177,7 +186,7 @@ async fn connections_past_an_addresss_own_bound_are_closed_at_once() {
     let listening = listen(options).await;
     let live = format!("GET /livez HTTP/1.1\r\n{CLOSE}");
     let held = send(listening.address, "GET /livez HTTP/1.1\r\n").await;
-    assert_eq!(rest(send(listening.address, &live).await).await, "");
+    assert_is_refused(&rest(send(listening.address, &live).await).await);
     drop(held);
     // Its place is free as soon as the server has seen that it is gone.
     for _ in 0..10_000 {
@@ -185,7 +194,7 @@ async fn connections_past_an_addresss_own_bound_are_closed_at_once() {
         if answer.starts_with("HTTP/1.1 200") {
             return;
         }
-        assert_eq!(answer, "");
+        assert_is_refused(&answer);
     }
     panic!("its place is never free again");
 }
@@ -243,4 +252,22 @@ async fn an_answer_before_the_body_was_read_says_that_the_connection_ends() {
     assert!(closes("POST /v1/nothing", "").await);
     assert!(!closes("POST /v1/queues/q/messages", "ab").await);
     assert!(!closes("POST /v1/queues/unknown/messages", "ab").await);
+}
+
+#[tokio::test]
+async fn a_client_that_sends_its_whole_body_before_reading_gets_an_early_refusal() {
+    let options = ServerOptions {
+        body_limit: 1_000,
+        ..ServerOptions::default()
+    };
+    let listening = listen(options).await;
+    // More than the system buffers for a connection.
+    let body = vec![b'x'; 8 << 20];
+    let head = format!(
+        "POST /v1/queues/q/messages HTTP/1.1\r\ncontent-length: {}",
+        body.len()
+    );
+    let mut stream = send(listening.address, &format!("{head}\r\n{CLOSE}")).await;
+    stream.write_all(&body).await.expect("no reset");
+    assert!(rest(stream).await.starts_with("HTTP/1.1 413"));
 }

@@ -1,0 +1,145 @@
+//! Closes connections so that the client gets a response instead of a reset.
+//!
+//! A connection for which the listener has no room waits here for its request and gets a 503. A
+//! connection with an unread request body is drained first, because closing a socket with unread
+//! data resets it, and the client may then lose the response. Neither counts toward
+//! `max-connections`; both are bounded in number and time.
+
+use std::future::poll_fn;
+use std::io::{self, Write as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::to_bytes;
+use bytes::Bytes;
+use oncue_core::code::Code;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::app::ServerOptions;
+use crate::error::Problem;
+use crate::socket::Stream;
+use crate::wire::header::REQUEST_ID;
+
+/// How long the rest of a request is read and discarded after the response.
+const DRAIN_TIME: Duration = Duration::from_secs(2);
+
+/// The request id of a 503 from here. The request is never parsed, so its own id is unknown.
+const REFUSED_ID: &str = "connection-refused";
+
+/// Why a connection is refused.
+#[derive(Clone, Copy)]
+pub(crate) enum Limit {
+    AllConnections,
+    PerAddress,
+}
+
+/// The connections that are being closed.
+pub(crate) struct Closing {
+    capacity: usize,
+    permits: Arc<Semaphore>,
+    /// How long a refused connection may take to send its request.
+    request_time: Duration,
+    all_connections: Bytes,
+    per_address: Bytes,
+}
+
+impl Closing {
+    pub(crate) async fn new(options: &ServerOptions) -> Self {
+        Self {
+            capacity: options.max_closing,
+            permits: Arc::new(Semaphore::new(options.max_closing)),
+            request_time: options.handshake_time.min(options.idle_time),
+            all_connections: response("the host has no free connection", "max-connections").await,
+            per_address: response(
+                "this address has too many connections",
+                "connections-per-address",
+            )
+            .await,
+        }
+    }
+
+    /// Returns whether a connection that is refused now could not wait for its request.
+    pub(crate) fn is_full(&self) -> bool {
+        self.capacity > 0 && self.permits.available_permits() == 0
+    }
+
+    /// Responds with 503 to the first request on a connection, and closes it.
+    pub(crate) fn refuse(&self, mut stream: Stream, limit: Limit, has_request_begun: bool) {
+        let response = match limit {
+            Limit::AllConnections => self.all_connections.clone(),
+            Limit::PerAddress => self.per_address.clone(),
+        };
+        let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
+            // Most clients still read a response that arrives before their request.
+            if let Stream::Plain(stream) = stream {
+                let _ = stream.into_std().and_then(|mut it| it.write_all(&response));
+            }
+            return;
+        };
+        let request_time = self.request_time;
+        tokio::spawn(async move {
+            let _permit = permit;
+            let sent = timeout(
+                request_time,
+                respond(&mut stream, &response, has_request_begun),
+            );
+            if matches!(sent.await, Ok(Ok(()))) {
+                drain(stream).await;
+            }
+        });
+    }
+
+    /// Closes a connection whose response is sent, once the client has stopped sending.
+    pub(crate) fn linger(&self, stream: Stream) {
+        if let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() {
+            tokio::spawn(async move {
+                let _permit = permit;
+                drain(stream).await;
+            });
+        }
+    }
+}
+
+/// Returns a whole HTTP response with status 503.
+async fn response(fact: &str, setting: &str) -> Bytes {
+    let detail =
+        format!("{fact}, and the request was not processed; try again, or raise {setting}");
+    let problem = Problem::new(Code::TooManyRequests, detail);
+    let (parts, body) = problem.write(REFUSED_ID).into_parts();
+    let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
+    let mut head = format!(
+        "HTTP/1.1 {}\r\nconnection: close\r\ncontent-length: {}\r\n{REQUEST_ID}: {REFUSED_ID}\r\n",
+        parts.status,
+        body.len()
+    );
+    for (name, value) in &parts.headers {
+        head.extend([
+            name.as_str(),
+            ": ",
+            value.to_str().unwrap_or_default(),
+            "\r\n",
+        ]);
+    }
+    [head.as_bytes(), b"\r\n", &body].concat().into()
+}
+
+async fn respond(stream: &mut Stream, response: &[u8], has_request_begun: bool) -> io::Result<()> {
+    poll_fn(|context| stream.poll_greeted(context)).await?;
+    let mut stream = stream.open();
+    if !has_request_begun {
+        stream.read_u8().await?;
+    }
+    stream.write_all(response).await?;
+    stream.shutdown().await
+}
+
+async fn drain(mut stream: Stream) {
+    // The connection is closed however this ends.
+    let _ = timeout(
+        DRAIN_TIME,
+        tokio::io::copy(&mut stream.open(), &mut tokio::io::sink()),
+    )
+    .await;
+}

@@ -1,0 +1,68 @@
+//! An accepted socket, with or without TLS.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio_rustls::Accept;
+use tokio_rustls::server::TlsStream;
+
+use crate::tls::Tls;
+
+/// The bytes of a connection, in the clear or not.
+pub(crate) enum Stream {
+    Plain(TcpStream),
+    /// TLS is being agreed on.
+    Greeting(Box<Accept<TcpStream>>),
+    Secure(Box<TlsStream<TcpStream>>),
+    /// The socket was handed over to be closed.
+    Closed,
+}
+
+impl Stream {
+    pub(crate) fn new(stream: TcpStream, tls: Option<&Tls>) -> Self {
+        match tls {
+            Some(tls) => Self::Greeting(Box::new(tls.acceptor().accept(stream))),
+            None => Self::Plain(stream),
+        }
+    }
+
+    /// Takes the socket out and leaves [`Self::Closed`].
+    pub(crate) fn take(&mut self) -> Self {
+        std::mem::replace(self, Self::Closed)
+    }
+
+    /// Agrees on TLS, where that is still to be done.
+    #[inline]
+    pub(crate) fn poll_greeted(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
+        let accept = match self {
+            Self::Greeting(accept) => accept,
+            Self::Closed => return Poll::Ready(Err(io::ErrorKind::NotConnected.into())),
+            Self::Plain(_) | Self::Secure(_) => return Poll::Ready(Ok(false)),
+        };
+        let greeted = ready!(Pin::new(&mut **accept).poll(context));
+        if let Err(error) = &greeted {
+            tracing::debug!("a connection could not agree on TLS: {error}");
+        }
+        *self = Self::Secure(Box::new(greeted?));
+        Poll::Ready(Ok(true))
+    }
+
+    /// What bytes are read from and written to, once TLS is agreed on.
+    #[inline]
+    pub(crate) fn open(&mut self) -> Pin<&mut dyn Io> {
+        match self {
+            Self::Plain(stream) => Pin::new(stream),
+            Self::Secure(stream) => Pin::new(&mut **stream),
+            Self::Greeting(_) | Self::Closed => {
+                unreachable!("a stream is greeted before it is used")
+            }
+        }
+    }
+}
+
+pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
