@@ -21,6 +21,7 @@ pub mod fairness;
 pub mod home;
 pub mod lineage;
 pub mod message;
+pub mod message_limits;
 pub mod names;
 pub mod outcome;
 pub mod placement;

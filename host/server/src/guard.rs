@@ -35,6 +35,7 @@ use crate::homes;
 use crate::origin;
 use crate::pool::{Holder, Share};
 use crate::request_span::RequestSpan;
+use crate::response_memory;
 use crate::routes::messages;
 use crate::security::Peer;
 use crate::stream;
@@ -148,10 +149,7 @@ async fn answer(
         Ok((_place, occupied)) => {
             let mut response = match &put {
                 Some(queue) => contained(pin!(messages::put_to(app, queue, request)), &span).await,
-                None if app.handle.has_homes() => {
-                    contained(homes::route(app, routes, request).as_mut(), &span).await
-                }
-                None => contained(Box::pin(routes.oneshot(request)).as_mut(), &span).await,
+                None => routed(app, routes, request, &asked, &span).await,
             };
             if let Some((connection, occupied)) = connection.zip(occupied) {
                 stream::keep_connection(&mut response, connection, occupied);
@@ -184,6 +182,30 @@ async fn answer(
         if let Some(connection) = connection.filter(|_| is_unread) {
             connection.leave_body_unread();
         }
+    }
+    response
+}
+
+/// Passes a request to the router, and counts the memory of a large response to a read.
+async fn routed(
+    app: &App,
+    routes: Router,
+    request: Request,
+    asked: &AuditedRequest,
+    span: &RequestSpan<'_>,
+) -> Response {
+    // What needs no token is static, and anonymous clients must not be able to fill the memory.
+    let is_counted = request.method() == Method::GET
+        && asked
+            .rule
+            .is_some_and(|rule| rule.need != rights::Need::Nothing);
+    let response = if app.handle.has_homes() {
+        contained(homes::route(app, routes, request).as_mut(), span).await
+    } else {
+        contained(Box::pin(routes.oneshot(request)).as_mut(), span).await
+    };
+    if is_counted {
+        return response_memory::count(&app.answers, asked.holder(), response);
     }
     response
 }

@@ -1,16 +1,21 @@
 //! Messages with their bodies as JSON. Large ones are encoded off the async workers, and count
 //! against a bound until the client has read them.
 
+use std::sync::Arc;
+
+use axum::Extension;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use oncue_core::message::{Body, Message};
+use oncue_core::message_limits::metadata_bytes;
 use oncue_manager::api::Handle;
 
 use crate::app::App;
 use crate::error::Problem;
 use crate::parsing::{self, IN_PLACE};
-use crate::pool::{Holder, Share};
+use crate::pool::Holder;
+use crate::response_memory::{self, Counted, UNCOUNTED};
 use crate::routes::RouteResult;
 use crate::wire::message::{MessageContext, MessageJson};
 
@@ -36,18 +41,8 @@ pub(crate) struct JsonAnswer {
     shape: Shape,
     /// A body that does not fit is `None`.
     messages: Vec<(MessageJson, Option<Body>)>,
-}
-
-/// An encoded answer, which holds its share of memory until its last byte is sent.
-struct Charged {
-    json: String,
-    _share: Share,
-}
-
-impl AsRef<[u8]> for Charged {
-    fn as_ref(&self) -> &[u8] {
-        self.json.as_bytes()
-    }
+    /// Bytes of their properties and dead-letter records.
+    metadata: u64,
 }
 
 impl JsonAnswer {
@@ -55,33 +50,51 @@ impl JsonAnswer {
         shape: Shape,
         messages: impl IntoIterator<Item = (&'a Message, MessageContext<'a>)>,
     ) -> Self {
-        let mut left = MAX_JSON_BODIES;
+        let (mut left, mut metadata) = (MAX_JSON_BODIES, 0);
         let messages = messages.into_iter().map(|(message, context)| {
             let body = (message.body.len() <= left).then(|| message.body.clone());
             left -= body.as_ref().map_or(0, Body::len);
+            metadata += metadata_bytes(message);
             (MessageJson::new(message, context), body)
         });
+        let messages = messages.collect();
         Self {
             shape,
-            messages: messages.collect(),
+            messages,
+            metadata,
         }
     }
 
     /// # Errors
-    /// `too-many-requests` while unread answers fill their memory, or as [`Self::encode`].
+    /// As [`Self::encode_counted`].
     pub(crate) async fn respond(self, app: &App, holder: Holder) -> RouteResult<Response> {
+        let body = self.encode_counted(app, holder).await?;
+        let content_type = [(
+            header::CONTENT_TYPE,
+            HeaderValue::from_static("application/json"),
+        )];
+        Ok((content_type, Extension(Counted), body).into_response())
+    }
+
+    /// Returns the JSON, which holds its share of the memory for responses until it is dropped.
+    ///
+    /// # Errors
+    /// `too-many-requests` while unread answers fill their memory, or as [`Self::encode`].
+    pub(crate) async fn encode_counted(self, app: &App, holder: Holder) -> RouteResult<Bytes> {
         let (mut share, size) = (app.answers.share(holder), self.size());
         if size > IN_PLACE {
             let wait = app.options.body_wait.saturating_mul(WAIT_FACTOR);
             share.grow(size, size, wait).await?;
         }
         let json = self.encode(app, holder).await?;
-        let body = Bytes::from_owner(Charged {
-            json,
-            _share: share,
-        });
-        let content_type = HeaderValue::from_static("application/json");
-        Ok(([(header::CONTENT_TYPE, content_type)], body).into_response())
+        if json.len() <= IN_PLACE {
+            return Ok(json.into());
+        }
+        // Base64 and field names are tolerated, but escapes can make a text six times as long.
+        if json.len() > 2 * (size + UNCOUNTED) {
+            share.grow_now(json.len() - size)?;
+        }
+        Ok(response_memory::holding(json.into(), Arc::new(share)))
     }
 
     /// # Errors
@@ -98,9 +111,10 @@ impl JsonAnswer {
         self.messages.iter().filter_map(|(_, body)| body.as_ref())
     }
 
-    /// Bytes of the bodies, before base64 and escapes.
+    /// Bytes of the bodies and metadata, before base64 and escapes.
     fn size(&self) -> usize {
-        usize::try_from(self.bodies().map(Body::len).sum::<u64>()).unwrap_or(usize::MAX)
+        usize::try_from(self.metadata + self.bodies().map(Body::len).sum::<u64>())
+            .unwrap_or(usize::MAX)
     }
 
     fn write(self, handle: &Handle) -> RouteResult<String> {

@@ -12,6 +12,7 @@
 //! | `parsing` | large bodies are parsed on threads of their own |
 //! | `content` | a message's body as an answer, whole or in parts |
 //! | `json_answer` | messages with their bodies as JSON |
+//! | `response_memory` | bounds the memory of responses that are not read yet |
 //! | `guard`, `request_span` | request ids, who asks, bounds, panics |
 //! | `front` | on a shared store: holds requests, and forwards them to its owner |
 //! | [`peer`], `dial` | requests to other hosts |
@@ -66,6 +67,7 @@ pub mod peer;
 mod peers;
 mod pool;
 mod request_span;
+mod response_memory;
 mod routes;
 mod security;
 mod socket;

@@ -177,6 +177,15 @@ impl Share {
         }
     }
 
+    /// Takes `more` without waiting.
+    ///
+    /// # Errors
+    /// `too-many-requests` when there is no room.
+    pub(crate) fn grow_now(&mut self, more: usize) -> Result<(), Problem> {
+        self.try_grow(more, more)
+            .map_err(|full| self.pool.refusal(full))
+    }
+
     async fn wait_to_grow(
         &mut self,
         more: usize,

@@ -13,6 +13,7 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use oncue_core::cursor;
 use oncue_core::message::{Body, Message, MessageId, Sequence};
+use oncue_core::message_limits::fitting_metadata;
 use oncue_core::names::QueueName;
 use oncue_core::queue::model::{self, LaidOut, Model, Over, Selection, State, Want};
 use oncue_core::time::Timestamp;
@@ -273,15 +274,19 @@ impl Store for MemoryStore {
             None => None,
         };
         self.run(|model| {
-            let page = model.browse(
-                &browse.queue,
-                after,
-                browse.max,
-                browse.now,
-                browse.ready_only,
-            );
-            let (messages, next) =
-                page.ok_or_else(|| StoreError::UnknownQueue(browse.queue.clone()))?;
+            let unknown = || StoreError::UnknownQueue(browse.queue.clone());
+            let (queue, now, ready_only) = (&browse.queue, browse.now, browse.ready_only);
+            // Bodies are shared and not copied, so only metadata can end a page early.
+            let page = model.browse(queue, after, browse.max, now, ready_only);
+            let (messages, _) = page.ok_or_else(unknown)?;
+            let max = fitting_metadata(messages.iter().map(|(message, _)| *message));
+            let max = if max < messages.len() {
+                max
+            } else {
+                browse.max
+            };
+            let page = model.browse(queue, after, max, now, ready_only);
+            let (messages, next) = page.ok_or_else(unknown)?;
             let messages = messages.into_iter().map(browsed).collect();
             Ok(Page {
                 messages,

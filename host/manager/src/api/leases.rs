@@ -7,6 +7,7 @@ use std::time::Duration;
 use oncue_core::backout::Trouble;
 use oncue_core::code::Code;
 use oncue_core::message::{Message, MessageId};
+use oncue_core::message_limits::fitting_metadata;
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Disposition, LeaseToken, Settle, Unit};
@@ -431,6 +432,10 @@ impl Handle {
 
 /// How many of the first messages fit into one get; at least one.
 fn fitting(messages: &[Message], max_bytes: u64) -> usize {
+    if messages.len() == 1 {
+        return 1;
+    }
+    let messages = &messages[..fitting_metadata(messages)];
     let mut bytes = 0;
     let fits = |message: &&Message| {
         bytes += message.body.len();

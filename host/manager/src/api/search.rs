@@ -2,6 +2,7 @@
 //! amount of work, and its cursor says where the next goes on.
 
 use oncue_core::message::{Body, Message};
+use oncue_core::message_limits::{MAX_LIST_METADATA, metadata_bytes};
 use oncue_core::names::QueueName;
 use oncue_core::search::{self, MAX_SEARCH, PREVIEW_BYTES, SearchText};
 use oncue_store::{Browsed, StoreError};
@@ -9,7 +10,6 @@ use oncue_store::{Browsed, StoreError};
 use super::Handle;
 use super::messages::MAX_PAGE;
 use crate::contract::error::ApiError;
-use crate::contract::put::property_bytes;
 
 /// Messages that one call looks at.
 const MAX_SCANNED: usize = 10_000;
@@ -48,11 +48,21 @@ pub struct SearchPage {
     pub next: Option<String>,
 }
 
+impl SearchPage {
+    fn is_large(&self) -> bool {
+        let sizes = self
+            .messages
+            .iter()
+            .map(|(it, _)| metadata_bytes(&it.message));
+        sizes.sum::<u64>() >= MAX_LIST_METADATA
+    }
+}
+
 impl Search {
     /// The bytes that a look at a message reads.
     fn cost(&self, Browsed { message, .. }: &Browsed) -> u64 {
         let most = if self.text.is_some() { u64::MAX } else { PART };
-        message.body.len().min(most) + property_bytes(&message.header.properties)
+        message.body.len().min(most) + metadata_bytes(message)
     }
 }
 
@@ -68,7 +78,7 @@ impl Handle {
         };
         let max = search.max.clamp(1, MAX_PAGE);
         let (mut step, mut bytes) = (STEP, 0);
-        while found.messages.len() < max && found.scanned < MAX_SCANNED {
+        while found.messages.len() < max && found.scanned < MAX_SCANNED && !found.is_large() {
             // A cursor can only stand at the end of a page, so all of a page must fit.
             let wanted = step
                 .min(max - found.messages.len())

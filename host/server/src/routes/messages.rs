@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::{FromRequestParts as _, Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
@@ -253,8 +253,8 @@ pub(super) struct PageJson {
 
 /// Looks at messages without taking them. Bodies are left out.
 ///
-/// With `search` or `preview` one request looks at no more than 10 000 messages or 32 MiB, so a
-/// page may be short or empty and still have a `next`.
+/// A page ends at 4 MiB of properties and dead-letter records, and one request reads no more than
+/// 10 000 messages or 32 MiB of bodies. So a page may be short or empty and still have a `next`.
 #[utoipa::path(
     get, path = "/v1/queues/{queue}/messages", tag = "messages",
     params(
@@ -275,7 +275,7 @@ async fn browse_messages(
     Who(identity): Who,
     query: Query,
     headers: HeaderMap,
-) -> RouteResult<Json<PageJson>> {
+) -> RouteResult<Response> {
     let mut search = Search {
         text: None,
         cursor: None,
@@ -294,29 +294,35 @@ async fn browse_messages(
         }
         Ok(())
     })?;
-    let (handle, name) = (app.handle.clone(), queue.clone());
     let reads_bodies = preview || search.text.is_some();
-    let page = if reads_bodies {
-        let read = move || handle.search(&name, &search);
-        parsing::on_a_thread(&app, Holder::of(&identity), read).await??
-    } else {
-        let read = move || handle.browse(&name, search.cursor, search.max, search.ready_only);
-        let page = content::off_the_loop(read).await??;
-        SearchPage {
-            scanned: page.messages.len(),
-            messages: page.messages.into_iter().map(|one| (one, None)).collect(),
+    let shared = app.clone();
+    // Reading and encoding on the few threads for large bodies bounds the pages in the making.
+    let read = move || {
+        let page = if reads_bodies {
+            shared.handle.search(&queue, &search)?
+        } else {
+            let page =
+                shared
+                    .handle
+                    .browse(&queue, search.cursor, search.max, search.ready_only)?;
+            SearchPage {
+                scanned: page.messages.len(),
+                messages: page.messages.into_iter().map(|one| (one, None)).collect(),
+                next: page.next,
+            }
+        };
+        let messages = page.messages.into_iter().map(|(mut browsed, preview)| {
+            crate::homes::name_reply_for(&shared, &headers, &mut browsed.message.header);
+            MessageJson::listed(&queue, &browsed, preview)
+        });
+        let page = PageJson {
+            messages: messages.collect(),
+            scanned: reads_bodies.then_some(page.scanned),
             next: page.next,
-        }
+        };
+        Ok(Json(page).into_response())
     };
-    let messages = page.messages.into_iter().map(|(mut browsed, preview)| {
-        crate::homes::name_reply_for(&app, &headers, &mut browsed.message.header);
-        MessageJson::listed(&queue, &browsed, preview)
-    });
-    Ok(Json(PageJson {
-        messages: messages.collect(),
-        scanned: reads_bodies.then_some(page.scanned),
-        next: page.next,
-    }))
+    parsing::on_a_thread(&app, Holder::of(&identity), read).await?
 }
 
 /// One message, which stays where it is. The body is the body, its fields are headers; with

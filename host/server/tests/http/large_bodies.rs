@@ -130,3 +130,61 @@ async fn a_consumer_that_cannot_browse_leases_only_bodies_that_fit_its_answer() 
     assert_eq!(next.body.len(), 16 << 20);
     assert_eq!(next.header("oncue-backout-count"), "0");
 }
+
+/// Puts messages whose properties are 60 kB each.
+async fn put_with_large_properties(server: &Server, count: usize) {
+    let put = json!({"queue": "q", "body": "x", "properties": {"p": "v".repeat(60_000)}});
+    let unit = json!({"puts": vec![put; count]});
+    server.json("POST", "/v1/units", unit).await.is(201);
+}
+
+#[tokio::test]
+async fn pages_and_gets_end_at_a_byte_limit_and_miss_no_message() {
+    let server = Server::start().await;
+    server.queue("q").await;
+    put_with_large_properties(&server, 150).await;
+    for query in ["max=1000", "max=1000&preview=true"] {
+        let (mut seen, mut cursor) = (0, String::new());
+        loop {
+            let page = server
+                .get(&format!("/v1/queues/q/messages?{query}{cursor}"))
+                .await;
+            assert!(page.body.len() < 8 << 20, "{query}: {}", page.body.len());
+            let page = page.is(200).json();
+            seen += page["messages"].as_array().expect("messages").len();
+            let Some(next) = page["next"].as_str() else {
+                break;
+            };
+            cursor = format!("&cursor={next}");
+        }
+        assert_eq!(seen, 150, "{query}");
+    }
+    let mut lists = Vec::new();
+    for _ in 0..3 {
+        let list = server
+            .post("/v1/queues/q/get?max=1000")
+            .await
+            .is(200)
+            .json();
+        lists.push(list.as_array().expect("a list").len());
+    }
+    assert_eq!(lists, [70, 70, 10]);
+}
+
+#[tokio::test]
+async fn unread_pages_count_against_the_memory_for_responses() {
+    let options = ServerOptions {
+        body_memory: 1 << 20,
+        ..ServerOptions::default()
+    };
+    let server = Server::with(options).await;
+    server.queue("q").await;
+    put_with_large_properties(&server, 10).await;
+    let browse = "/v1/queues/q/messages";
+    let request = Request::get(browse).body(Body::empty()).expect("a request");
+    let unread = server.router.clone().oneshot(request).await;
+    server.get(browse).await.problem(503, "too-many-requests");
+    server.get(&format!("{browse}?max=1")).await.is(200);
+    drop(unread);
+    server.get(browse).await.is(200);
+}

@@ -7,6 +7,7 @@ use std::ops::Bound;
 
 use oncue_core::cursor;
 use oncue_core::message::MAX_PRIORITY;
+use oncue_core::message_limits::PageSize;
 use oncue_core::names::QueueName;
 
 use super::codec::{IndexRow, Location, PlaceRow, Record, corrupt};
@@ -95,7 +96,7 @@ impl Index {
         let from = browse.cursor.as_deref();
         let from = from.map(|text| Cursor::read(text, &browse.queue));
         let from = from.transpose()?;
-        let mut page = Page::default();
+        let (mut page, mut size) = (Page::default(), PageSize::default());
         let mut last = from;
         let mut looked_at = 0;
         for section in SECTIONS {
@@ -120,7 +121,7 @@ impl Index {
                         Next::Found(found) => found,
                     };
                 let here = (MAX_PRIORITY - found.facts.priority, found.facts.sequence);
-                if page.messages.len() >= browse.max {
+                if page.messages.len() >= browse.max || size.is_full() {
                     page.next = last.map(|cursor| cursor.write(&browse.queue));
                     return Ok(page);
                 }
@@ -135,6 +136,7 @@ impl Index {
                     found.placement.location,
                     found.holder.is_some(),
                 )?;
+                size.add(&found.message);
                 page.messages.push(Browsed {
                     message: found.message,
                     state,
