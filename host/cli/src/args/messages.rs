@@ -136,6 +136,8 @@ pub(crate) enum MessageCommand {
     Show(ShowMessageArgs),
     /// Show a message, on whichever queue it is
     Find(IdArg),
+    /// Search the messages of all queues for a text
+    Search(SearchArgs),
     /// Show a message's way from queue to queue: what led to it, what came of it
     Lineage(IdArg),
     /// Put an edited copy of a message; the original stays
@@ -145,6 +147,21 @@ pub(crate) enum MessageCommand {
     Remove(RemoveMessageArgs),
     /// Free a parked message: it is tried again
     Release(MessageArgs),
+}
+
+/// Arguments of `message search`.
+#[derive(Args, Debug)]
+pub(crate) struct SearchArgs {
+    /// The text to find in bodies, fields and properties, ignoring case
+    #[arg(value_name = "TEXT")]
+    pub(crate) text: String,
+    /// Show up to so many messages
+    #[arg(long, value_name = "NUMBER", default_value_t = 100,
+        value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    pub(crate) max: u32,
+    /// Continue where an earlier search ended
+    #[arg(long, value_name = "CURSOR")]
+    pub(crate) cursor: Option<String>,
 }
 
 /// One message of a queue.

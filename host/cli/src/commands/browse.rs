@@ -8,7 +8,7 @@ use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
 
 use super::Context;
-use crate::args::messages::BrowseArgs;
+use crate::args::messages::{BrowseArgs, SearchArgs};
 use crate::client::Request;
 
 /// Longest text of a putter in a column, in characters.
@@ -20,7 +20,9 @@ pub(super) const DETAIL_LENGTH: usize = 60;
 /// Shows one page of messages.
 pub(super) fn run(context: &Context, args: &BrowseArgs) -> Result<(), Failure> {
     let name = args.queue.as_str();
-    let page = read(context, args)?;
+    let page = read(context, args.cursor.clone(), args.max, || {
+        request(context, name, args.search.as_deref()).query("ready", args.ready.then_some(true))
+    })?;
     if context.screen.is_json() {
         return context.screen.json(&page);
     }
@@ -30,8 +32,23 @@ pub(super) fn run(context: &Context, args: &BrowseArgs) -> Result<(), Failure> {
         (None, true) => format!("queue \"{name}\" has no message that is ready"),
         (None, false) => format!("queue \"{name}\" is empty"),
     };
-    context.screen.table(&table(&page), &none)?;
-    if let Some(next) = at(&page, "next").as_str() {
+    show(context, &page, &table(&page), &none)
+}
+
+/// Shows the messages of all queues that contain a text.
+pub(super) fn search(context: &Context, args: &SearchArgs) -> Result<(), Failure> {
+    let request = || Request::get(&["messages"]).query("search", Some(&args.text));
+    let page = read(context, args.cursor.clone(), args.max, request)?;
+    if context.screen.is_json() {
+        return context.screen.json(&page);
+    }
+    let none = "no message on a queue that you may browse contains that text";
+    show(context, &page, &table_with(&page, true), none)
+}
+
+fn show(context: &Context, page: &Value, table: &Table, none: &str) -> Result<(), Failure> {
+    context.screen.table(table, none)?;
+    if let Some(next) = at(page, "next").as_str() {
         context
             .screen
             .say(&format!("more messages: --cursor {next}"));
@@ -47,24 +64,30 @@ pub(super) fn request(context: &Context, queue: &str, search: Option<&str>) -> R
 }
 
 /// A full page: where the host stops at its bound on work, it is asked to go on.
-fn read(context: &Context, args: &BrowseArgs) -> Result<Value, Failure> {
-    let (mut cursor, max) = (args.cursor.clone(), args.max as usize);
-    let (mut found, mut scanned) = (Vec::new(), 0_u64);
+fn read(
+    context: &Context,
+    mut cursor: Option<String>,
+    max: u32,
+    request: impl Fn() -> Request,
+) -> Result<Value, Failure> {
+    let (mut found, mut scanned, max) = (Vec::new(), 0_u64, max as usize);
     loop {
-        let request = request(context, args.queue.as_str(), args.search.as_deref())
+        let request = request()
             .query("max", Some(max - found.len()))
-            .query("cursor", cursor.as_ref())
-            .query("ready", args.ready.then_some(true));
+            .query("cursor", cursor.as_ref());
         let mut page = context.client.ask(request)?;
-        let Some(more) = at(&page, "scanned").as_u64() else {
-            return Ok(page);
-        };
-        scanned = scanned.saturating_add(more);
+        let more = at(&page, "scanned").as_u64();
+        scanned = scanned.saturating_add(more.unwrap_or_default());
         found.extend_from_slice(items(&page));
         let next = at(&page, "next").as_str().map(str::to_owned);
+        if !page.is_object() {
+            return Ok(page);
+        }
         if next.is_none() || found.len() >= max {
             page["messages"] = found.into();
-            page["scanned"] = scanned.into();
+            if more.is_some() {
+                page["scanned"] = scanned.into();
+            }
             return Ok(page);
         }
         if next == cursor {
@@ -79,11 +102,18 @@ fn read(context: &Context, args: &BrowseArgs) -> Result<Value, Failure> {
 
 /// Messages as a table; columns that nobody fills are left out.
 pub(super) fn table(page: &Value) -> Table {
+    table_with(page, false)
+}
+
+fn table_with(page: &Value, has_queues: bool) -> Table {
     let messages = items(page);
     let has = |field: &str| messages.iter().any(|message| !at(message, field).is_null());
     let (groups, correlations) = (has("group"), has("correlation-id"));
     let dead = has("dead-letter");
     let mut titles = vec!["MESSAGE", "STATE", ">PRI", "PUT", ">SIZE", ">BACKOUTS"];
+    if has_queues {
+        titles.insert(0, "QUEUE");
+    }
     titles.extend(groups.then_some("GROUP"));
     titles.extend(correlations.then_some("CORRELATION-ID"));
     titles.extend(dead.then_some("REASON"));
@@ -105,6 +135,9 @@ pub(super) fn table(page: &Value) -> Table {
             cell(message, "size"),
             cell(message, "backout-count"),
         ];
+        if has_queues {
+            row.insert(0, cell(message, "queue"));
+        }
         row.extend(groups.then(|| cut("group")));
         row.extend(correlations.then(|| cut("correlation-id")));
         row.extend(dead.then(|| reason(message)));

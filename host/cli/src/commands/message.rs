@@ -27,6 +27,7 @@ pub(super) fn run(context: &Context, command: &MessageCommand) -> Result<(), Fai
     match command {
         MessageCommand::Show(args) => show(context, args),
         MessageCommand::Find(args) => find(context, args),
+        MessageCommand::Search(args) => super::browse::search(context, args),
         MessageCommand::Lineage(args) => super::lineage::run(context, args),
         MessageCommand::Resend(args) => super::resend::run(context, args),
         MessageCommand::Remove(args) => remove(context, args),

@@ -1,6 +1,8 @@
 //! A browse that reads bodies, to show a part of each or to find a text. One call does a bounded
 //! amount of work, and its cursor says where the next goes on.
 
+use oncue_core::code::Code;
+use oncue_core::cursor;
 use oncue_core::message::{Body, Message};
 use oncue_core::message_limits::{MAX_LIST_METADATA, metadata_bytes};
 use oncue_core::names::QueueName;
@@ -10,6 +12,7 @@ use oncue_store::{Browsed, StoreError};
 use super::Handle;
 use super::messages::MAX_PAGE;
 use crate::contract::error::ApiError;
+use crate::contract::status::VisibleQueues;
 
 /// Messages that one call looks at.
 const MAX_SCANNED: usize = 10_000;
@@ -25,6 +28,12 @@ const PART: u64 = 1 << 20;
 
 /// Bytes by which parts overlap, so that no match falls between two.
 const OVERLAP: u64 = 4 * MAX_SEARCH as u64;
+
+/// Queues that one search of all queues looks at.
+const MAX_QUEUES: usize = 1_000;
+
+/// The list that the cursors of a search of all queues belong to.
+const ALL_QUEUES: [&str; 1] = ["messages of all queues"];
 
 /// What to look for.
 #[derive(Clone, Debug)]
@@ -49,6 +58,10 @@ pub struct SearchPage {
 }
 
 impl SearchPage {
+    fn has_room(&self, max: usize) -> bool {
+        self.messages.len() < max && self.scanned < MAX_SCANNED && !self.is_large()
+    }
+
     fn is_large(&self) -> bool {
         let sizes = self
             .messages
@@ -76,9 +89,62 @@ impl Handle {
             next: search.cursor.clone(),
             ..SearchPage::default()
         };
+        self.search_queue(queue, search, &mut found, &mut 0)?;
+        Ok(found)
+    }
+
+    /// Searches the visible queues in the order of their names, with the work limits of a single
+    /// [`Handle::search`]. Returns the matches and the queue of each. Blocks while it reads.
+    ///
+    /// # Errors
+    /// `invalid-cursor`, or a failed read.
+    pub fn search_all(
+        &self,
+        visible: &VisibleQueues,
+        search: &Search,
+    ) -> Result<(SearchPage, Vec<QueueName>), ApiError> {
+        let (first, mut within) = match &search.cursor {
+            Some(text) => read_cursor(text)?,
+            None => ("", None),
+        };
+        let mut names = Vec::new();
+        self.shared.each_queue_state(|queue| {
+            if queue.depth() > 0 && queue.name.as_str() >= first && visible.has(&queue.name) {
+                names.push(queue.name.clone());
+            }
+        });
+        names.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
+        let (mut page, mut queues, mut bytes) = (SearchPage::default(), Vec::new(), 0);
+        for (index, name) in names.into_iter().enumerate() {
+            page.next = within.take().filter(|_| name.as_str() == first);
+            let is_done = index < MAX_QUEUES
+                && match self.search_queue(&name, search, &mut page, &mut bytes) {
+                    // The queue was deleted after it was listed.
+                    Err(error) if error.code == Code::UnknownQueue => true,
+                    is_done => is_done?,
+                };
+            queues.resize(page.messages.len(), name.clone());
+            let within = page.next.take().unwrap_or_default();
+            if !is_done {
+                page.next = Some(cursor::seal(&ALL_QUEUES, &format!("{name}~{within}")));
+                break;
+            }
+        }
+        Ok((page, queues))
+    }
+
+    /// Adds matches from `found.next` on, and counts the `bytes` that it reads. Returns whether it
+    /// reached the end of the queue before a limit.
+    fn search_queue(
+        &self,
+        queue: &QueueName,
+        search: &Search,
+        found: &mut SearchPage,
+        bytes: &mut u64,
+    ) -> Result<bool, ApiError> {
         let max = search.max.clamp(1, MAX_PAGE);
-        let (mut step, mut bytes) = (STEP, 0);
-        while found.messages.len() < max && found.scanned < MAX_SCANNED && !found.is_large() {
+        let mut step = STEP;
+        while found.has_room(max) {
             // A cursor can only stand at the end of a page, so all of a page must fit.
             let wanted = step
                 .min(max - found.messages.len())
@@ -90,7 +156,7 @@ impl Handle {
                 .iter()
                 .map(|browsed| search.cost(browsed))
                 .sum();
-            if bytes + cost > MAX_BYTES {
+            if *bytes + cost > MAX_BYTES {
                 if found.scanned > 0 {
                     break;
                 }
@@ -99,21 +165,24 @@ impl Handle {
                     continue;
                 }
             }
-            bytes += cost;
+            *bytes += cost;
             found.scanned += count;
             for browsed in page.messages {
-                match self.add_match(browsed, search, &mut found) {
+                match self.add_match(browsed, search, found) {
                     Ok(()) | Err(StoreError::Gone) => {}
                     Err(error) => return Err(error.into()),
                 }
             }
             found.next = page.next;
+            if found.next.is_none() {
+                return Ok(true);
+            }
             // A short page has used up the store's own bound on work.
-            if found.next.is_none() || count < wanted {
+            if count < wanted {
                 break;
             }
         }
-        Ok(found)
+        Ok(false)
     }
 
     fn add_match(
@@ -153,4 +222,11 @@ impl Handle {
         }
         Ok(None)
     }
+}
+
+/// Returns the queue at which a search of all queues continues, and the cursor within that queue.
+fn read_cursor(text: &str) -> Result<(&str, Option<String>), ApiError> {
+    let place = cursor::open(&ALL_QUEUES, text).and_then(|place| place.split_once('~'));
+    let (queue, within) = place.ok_or(StoreError::BadCursor)?;
+    Ok((queue, (!within.is_empty()).then(|| within.to_owned())))
 }

@@ -10,7 +10,8 @@ use oncue_manager::contract::task::TaskId;
 
 use super::frame::Frame;
 use super::page::{PageError, PageResult, page};
-use super::params::Params;
+use super::params::{Params, address};
+use super::search;
 use super::viewer::Viewer;
 use crate::app::App;
 use crate::auth::identity::Right;
@@ -31,6 +32,8 @@ struct FindPage {
     frame: Frame,
     text: String,
     hits: Vec<Hit>,
+    /// The address of a search for the same text in the messages of all queues.
+    in_messages: Option<String>,
 }
 
 /// Lists the hits; with `go`, opens the first.
@@ -40,7 +43,9 @@ pub(super) async fn show(State(app): State<App>, viewer: Viewer, params: Params)
     if let Some(Hit { kind, name, .. }) = hits.first().filter(|_| params.is_on("go")) {
         return Ok(Redirect::to(&format!("/{kind}s/{name}")).into_response());
     }
+    let is_offered = !text.is_empty() && viewer.may_open(search::PATH);
     page(&FindPage {
+        in_messages: is_offered.then(|| address(search::PATH, &[("find", &text)])),
         frame: Frame::bare("/find", &viewer),
         text,
         hits,

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `overview`, `queues`, `queue`, `messages`, `message`, `tasks`, `hosts` | one page each |
 //! | `plugins`, `dead_letters`, `ledger`, `audit`, `schedules`, `tokens`, `find` | the same |
+//! | `search` | finds messages in all queues |
 //! | `channels` | both directions; stop, start and ping |
 //! | `targets` | probe or close a circuit |
 //! | `failures` | what failed, as every page shows it |
@@ -70,6 +71,7 @@ mod resend;
 mod rollout;
 mod schedule_fields;
 mod schedules;
+mod search;
 mod spark;
 mod targets;
 mod tasks;
@@ -108,6 +110,7 @@ pub(crate) fn routes() -> Router<App> {
         .route("/queues/{queue}", get(queue::show))
         .route("/queues/{queue}/messages", get(messages::browse))
         .route("/queues/{queue}/messages/{id}", get(message::show))
+        .route(search::PATH, get(search::show))
         .route("/messages/{id}", get(lineage::find))
         .route(
             "/queues/{queue}/messages/{id}/resend",

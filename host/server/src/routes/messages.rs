@@ -33,7 +33,7 @@ use crate::wire::unit::PutAnswerJson;
 use crate::wire::{header as names, put};
 
 /// Messages of one page when nothing else is asked for.
-const DEFAULT_PAGE: usize = 100;
+pub(super) const DEFAULT_PAGE: usize = 100;
 
 /// Most messages of one page.
 const MAX_PAGE: u64 = 1_000;
@@ -242,13 +242,13 @@ fn put_code(faults: &[Fault]) -> Code {
 pub(super) struct PageJson {
     /// The messages, by priority and then arrival; those that wait come last. Gets differ: they
     /// take the members of a group, and all of a `fifo` queue, by arrival alone.
-    messages: Vec<MessageJson>,
+    pub(super) messages: Vec<MessageJson>,
     /// How many messages were looked at; only with `search` or `preview`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    scanned: Option<usize>,
+    pub(super) scanned: Option<usize>,
     /// Where the next page starts; absent at the end.
     #[serde(skip_serializing_if = "Option::is_none")]
-    next: Option<String>,
+    pub(super) next: Option<String>,
 }
 
 /// Looks at messages without taking them. Bodies are left out.

@@ -33,6 +33,7 @@ mod processes;
 mod queues;
 pub(crate) mod repairs;
 pub(crate) mod schedules;
+mod search;
 mod targets;
 pub(crate) mod tasks;
 pub(crate) mod transfers;
@@ -56,6 +57,7 @@ fn all() -> OpenApiRouter<App> {
         .merge(messages::routes())
         .merge(dead_letters::routes())
         .merge(lineage::routes())
+        .merge(search::routes())
         .merge(repairs::routes())
         .merge(units::routes())
         .merge(channels::routes())

@@ -118,7 +118,7 @@ async fn each_role_is_refused_what_it_has_no_right_to() {
         .iter()
         .filter(|route| route.starts_with("GET "))
         .count();
-    let messages_and_audit = 6;
+    let messages_and_audit = 7;
     assert_eq!(
         refused["observer"],
         ROUTES.len() - looks + messages_and_audit + backups + components

@@ -6,7 +6,7 @@ use crate::harness::Server;
 use crate::schema::Document;
 
 /// Every route of the API. The order is that of the formats' table.
-pub(crate) const ROUTES: [&str; 88] = [
+pub(crate) const ROUTES: [&str; 89] = [
     "GET /v1/queues",
     "PUT /v1/queues/{queue}",
     "GET /v1/queues/{queue}",
@@ -26,6 +26,7 @@ pub(crate) const ROUTES: [&str; 88] = [
     "DELETE /v1/queues/{queue}/messages/{id}",
     "POST /v1/queues/{queue}/messages/{id}/release",
     "POST /v1/queues/{queue}/messages/{id}/resend",
+    "GET /v1/messages",
     "GET /v1/messages/{id}",
     "GET /v1/messages/{id}/lineage",
     "POST /v1/queues/{queue}/retry",

@@ -2,10 +2,12 @@
 
 use bytes::Bytes;
 use oncue_manager::contract::port::{PutOptions, PutRequest};
+use oncue_server::auth::identity::Role;
 use serde_json::{Value, json};
 
 use crate::console;
 use crate::dead_letters::started;
+use crate::guarded::{Guarded, grants};
 use crate::harness::Server;
 
 pub(crate) async fn put_many(server: &Server, queue: &str, body: impl Into<Bytes>, count: usize) {
@@ -109,4 +111,60 @@ async fn a_search_is_bounded_in_bytes_and_finds_a_text_across_two_parts_of_a_bod
         pages(&server, "search=needle").await,
         json!([[2, 2], [1, 1]])
     );
+}
+
+#[tokio::test]
+async fn a_search_of_all_queues_shares_one_work_limit_and_its_cursor_misses_none() {
+    let server = started().await;
+    put_many(&server, "q", "needle", 3).await;
+    put_many(&server, "q", "hay", 9_000).await;
+    put_many(&server, "r", "hay", 2_000).await;
+    put_many(&server, "r", "needle", 1).await;
+    for max in [2, 3, 100] {
+        let (mut queues, mut scanned, mut cursor) = (Vec::new(), 0, String::new());
+        loop {
+            let path = format!("/v1/messages?search=NEEDLE&max={max}{cursor}");
+            let page = server.get(&path).await.is(200).json();
+            let found = page["messages"].as_array().expect("messages");
+            queues.extend(found.iter().map(|message| message["queue"].clone()));
+            let more = page["scanned"].as_u64().expect("a count");
+            assert!(more <= 10_000 && found.len() <= max);
+            scanned += more;
+            let Some(next) = page["next"].as_str() else {
+                break;
+            };
+            cursor = format!("&cursor={next}");
+        }
+        assert_eq!(queues, ["q", "q", "q", "r"]);
+        assert_eq!(scanned, 11_004);
+    }
+    server
+        .get("/v1/messages?cursor=q~")
+        .await
+        .problem(400, "invalid-cursor");
+    console::get(&server, "/find?q=needle")
+        .await
+        .has("/messages?find=needle");
+    console::get(&server, "/messages?find=needle")
+        .await
+        .has("3 found in 10000")
+        .has("Search further");
+}
+
+#[tokio::test]
+async fn a_search_of_all_queues_neither_finds_nor_counts_what_may_not_be_browsed() {
+    let reader = ("reader", Role::Application, grants(&["a"], &[], &["b"]));
+    let (guarded, admin, made) = Guarded::with(&[reader]).await;
+    for queue in ["a", "b"] {
+        put_many(&guarded.server, queue, "needle", 1).await;
+    }
+    for (token, queues) in [(&admin, vec!["a", "b"]), (&made[0], vec!["b"])] {
+        let page = guarded
+            .call(token, "GET", "/v1/messages?search=needle")
+            .await
+            .is(200)
+            .json();
+        assert_eq!(column(&page["messages"], "queue"), json!(queues));
+        assert_eq!(page["scanned"], queues.len());
+    }
 }

@@ -123,6 +123,7 @@ pub(super) const TABLE: &[Rule] = &[
         "queue-redrive",
     ),
     // Only queues that may be browsed are looked at.
+    look("/v1/messages", Somewhere(Browse)),
     look("/v1/messages/{id}", Somewhere(Browse)),
     look("/v1/messages/{id}/lineage", Somewhere(Browse)),
     change(

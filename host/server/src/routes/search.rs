@@ -1,0 +1,71 @@
+//! Searches the messages of all queues that the caller may browse.
+
+use axum::Json;
+use axum::extract::State;
+use axum::response::{IntoResponse as _, Response};
+use oncue_core::search::SearchText;
+use oncue_manager::api::{MAX_PAGE, Search};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::RouteResult;
+use super::messages::{DEFAULT_PAGE, PageJson};
+use crate::app::App;
+use crate::auth::Who;
+use crate::extract::Query;
+use crate::openapi::Common;
+use crate::parsing::on_a_thread;
+use crate::pool::Holder;
+use crate::wire::fields::{integer, text};
+use crate::wire::message::MessageJson;
+
+pub(super) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::default().routes(routes!(search_messages))
+}
+
+/// Searches every queue of this queue manager that the caller may browse, in the order of their
+/// names.
+///
+/// One request reads no more than 10 000 messages or 32 MiB, so a page may be short or empty and
+/// still have a `next`.
+#[utoipa::path(
+    get, path = "/v1/messages", tag = "messages",
+    params(
+        ("search" = Option<String>, Query,
+            description = "Only messages with this text in body, fields, properties or \
+                           dead-letter record, ignoring case; all messages if left out"),
+        ("cursor" = Option<String>, Query, description = "`next` of the page before"),
+        ("max" = Option<u32>, Query, description = "At most so many, 1 to 1000; 100 if left out")
+    ),
+    responses((status = 200, description = "A page", body = PageJson), Common)
+)]
+async fn search_messages(State(app): State<App>, who: Who, query: Query) -> RouteResult<Response> {
+    let mut search = Search {
+        text: None,
+        cursor: None,
+        max: DEFAULT_PAGE,
+        ready_only: false,
+    };
+    query.read(&["search", "cursor", "max"], |name, value| {
+        match name {
+            "search" => search.text = Some(SearchText::new(text(value)?)?),
+            "cursor" => search.cursor = Some(text(value)?.to_owned()),
+            _ => search.max = integer(value, 1, MAX_PAGE as u64)?,
+        }
+        Ok(())
+    })?;
+    let (handle, visible) = (app.handle.clone(), who.browsable());
+    let read = move || {
+        let (page, queues) = handle.search_all(&visible, &search)?;
+        let found = page.messages.into_iter().zip(&queues);
+        let messages =
+            found.map(|((browsed, preview), queue)| MessageJson::listed(queue, &browsed, preview));
+        let page = PageJson {
+            messages: messages.collect(),
+            scanned: Some(page.scanned),
+            next: page.next,
+        };
+        Ok(Json(page).into_response())
+    };
+    on_a_thread(&app, Holder::of(&who.0), read).await?
+}
