@@ -123,3 +123,23 @@ fn the_bound_on_connections_is_a_setting_that_the_log_names() {
         until(warning, || host.log().contains(warning));
     }
 }
+
+#[test]
+fn the_idle_timeout_is_a_setting_whose_default_outlasts_common_proxies() {
+    let home = Dirs::new();
+    let refused = home.try_start(&["--idle-timeout", "0s"], &[]).err();
+    assert!(refused.is_some_and(|log| log.contains("from 1s to 24h")));
+    let host = home.start_with(&["--idle-timeout", "1s"], &[]);
+    let (_, settings, _) = crate::host::oncue(&host, &["config", "show"]);
+    let default = settings.lines().find(|line| line.contains("idle-timeout"));
+    assert!(
+        default.is_some_and(|line| line.contains("120s")),
+        "{settings}"
+    );
+    let address = host.url.trim_start_matches("http://");
+    let mut idle = TcpStream::connect(address).expect("a connection");
+    let before_the_default = Duration::from_secs(50);
+    idle.set_read_timeout(Some(before_the_default))
+        .expect("a timeout");
+    assert_eq!(idle.read(&mut [0]).expect("closed by the host"), 0);
+}

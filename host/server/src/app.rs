@@ -98,7 +98,8 @@ impl ServerOptions {
             max_connections: connections,
             max_closing: MAX_CLOSING,
             crowded_idle_time: Duration::from_millis(500),
-            idle_time: Duration::from_secs(60),
+            // Longer than the 60 s of nginx and AWS load balancers, so that they close first.
+            idle_time: Duration::from_secs(120),
             handshake_time: Duration::from_secs(10),
             max_connections_per_address: None,
             stop_time: Duration::from_secs(10),

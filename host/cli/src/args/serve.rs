@@ -151,6 +151,9 @@ pub(crate) struct ServeArgs {
     /// Connections of each address [default: a quarter of all; this machine has no bound]
     #[arg(long, value_name = "NUMBER")]
     connections_per_address: Option<String>,
+    /// Close a connection that is idle for this long; keep it above a proxy's [default: 120s]
+    #[arg(long, value_name = "TIME")]
+    idle_timeout: Option<String>,
     /// Requests a second of each identity; 0 is no limit [default: 0]
     #[arg(long, value_name = "NUMBER")]
     rate_limit: Option<String>,
@@ -219,6 +222,7 @@ impl ServeArgs {
                 "connections-per-address",
                 self.connections_per_address.clone(),
             ),
+            ("idle-timeout", self.idle_timeout.clone()),
             ("rate-limit", self.rate_limit.clone()),
             ("insecure-http", on(self.insecure_http)),
             ("volatile", on(self.volatile)),

@@ -468,7 +468,10 @@ mod tests {
                 | SettingKind::Share => {
                     config.text(resolved.setting.name);
                 }
-                SettingKind::Size | SettingKind::SizeOrAuto | SettingKind::Millis => {
+                SettingKind::Size
+                | SettingKind::SizeOrAuto
+                | SettingKind::Millis
+                | SettingKind::Timeout => {
                     config.number(resolved.setting.name);
                 }
                 SettingKind::Switch => assert!(!config.is_on(resolved.setting.name)),

@@ -28,6 +28,8 @@ pub(crate) enum SettingKind {
     Size,
     /// A time such as `30s`.
     Millis,
+    /// A time from one second to one day.
+    Timeout,
     /// A number from 0 to 1.
     Share,
     /// `true` or `false`.
@@ -266,6 +268,12 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "Connections of each address. auto: a quarter of all.",
     ),
     setting(
+        "idle-timeout",
+        "120s",
+        SettingKind::Timeout,
+        "When an idle connection is closed. Keep it above that of a proxy in front.",
+    ),
+    setting(
         "rate-limit",
         "0",
         SettingKind::Size,
@@ -356,6 +364,11 @@ pub(super) fn read(kind: SettingKind, text: &str) -> Result<Value, String> {
         },
         SettingKind::Millis => match parse_millis(text) {
             Ok(millis) => Ok(Value::Number(Some(millis))),
+            Err(error) => Err(format!("it {}", error.fact())),
+        },
+        SettingKind::Timeout => match parse_millis(text) {
+            Ok(millis @ 1_000..=86_400_000) => Ok(Value::Number(Some(millis))),
+            Ok(_) => Err("use a time from 1s to 24h".to_owned()),
             Err(error) => Err(format!("it {}", error.fact())),
         },
         SettingKind::Share => match text.parse::<f64>() {

@@ -8,9 +8,10 @@ use crate::config::Config;
 /// Open files kept for the store, for plugins and for the listener's spare connections.
 const OTHER_FILES: u64 = 768;
 
-/// The setting `max-connections`, as far as the system allows it.
-pub(super) fn bound(config: &Config) -> usize {
-    let usual = ServerOptions::default().max_connections as u64;
+/// Returns the options for `max-connections`, as far as the limit on open files allows.
+pub(super) fn options(config: &Config) -> ServerOptions {
+    let defaults = ServerOptions::default();
+    let (usual, closing) = (defaults.max_connections as u64, defaults.max_closing as u64);
     let mut bound = config.number("max-connections").unwrap_or(usual);
     // A follower has one to the owner for each of a client.
     let files_each = if config.optional("store").is_some() {
@@ -19,7 +20,7 @@ pub(super) fn bound(config: &Config) -> usize {
         1
     };
     let needed = bound.saturating_mul(files_each).saturating_add(OTHER_FILES);
-    let files = raise_open_files(needed);
+    let files = raise_open_files(needed.saturating_add(closing));
     let allowed = (files_for_connections(files) / files_each).max(1);
     if allowed < bound {
         bound = allowed;
@@ -37,7 +38,11 @@ pub(super) fn bound(config: &Config) -> usize {
              max-connections too"
         );
     }
-    usize::try_from(bound).unwrap_or(usize::MAX)
+    let count = |number| usize::try_from(number).unwrap_or(usize::MAX);
+    ServerOptions {
+        max_closing: count(closing.min(files.saturating_sub(needed))),
+        ..ServerOptions::for_connections(count(bound))
+    }
 }
 
 /// How many of so many open files connections may take; of very few a quarter.

@@ -55,7 +55,7 @@ pub(crate) fn server_options(
     deadline: Duration,
     security: Security,
 ) -> ServerOptions {
-    let defaults = ServerOptions::for_connections(connections::bound(config));
+    let defaults = connections::options(config);
     let limit = config
         .number("body-limit")
         .unwrap_or(defaults.body_limit as u64);
@@ -66,6 +66,7 @@ pub(crate) fn server_options(
         supplies: Some(for_workers::supplies(config)),
         // Half of the time is for the tasks, whatever the requests do.
         stop_time: MAX_STOP_TIME.min(deadline / 2),
+        idle_time: config.duration("idle-timeout"),
         max_connections_per_address: config.number("connections-per-address").map(bytes),
         security,
         peers: Some(peers::of(config, tokio::runtime::Handle::current())),
