@@ -1,6 +1,7 @@
 //! The served OpenAPI document, tried by schemathesis: requests that fit it and requests that do
 //! not, against a host with queues, a dead letter and plugins. No answer is a server error, and
-//! none is one that the document does not name.
+//! none is one that the document does not name. A client that is generated from the document can
+//! put, get and acknowledge.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -111,4 +112,55 @@ fn the_document_is_true_of_a_host_with_tokens() {
     // Messages come as our own JSON, so the checks that the tool's file turns off apply.
     let as_json = ["--header", "Accept: application/json", "--checks", "all"];
     try_document(&host, &[&["--header", &header], &as_json[..]].concat());
+}
+
+#[test]
+fn a_generated_python_client_puts_gets_and_acknowledges() {
+    let tools = root().join("target/openapi-client/bin");
+    if !tools.exists() {
+        let why = "target/openapi-client is not there; run .ci/tools";
+        assert!(std::env::var_os(NEEDED).is_none(), "{why}");
+        eprintln!("\n*** NO CLIENT IS GENERATED: {why} ***\n");
+        return;
+    }
+    let home = Dirs::new();
+    let host = home.start();
+    host.define_plain("orders");
+    let rights = ["--put", "*", "--get", "orders", "--browse", "orders"];
+    let shop = token(
+        &home,
+        &[&["shop", "--role", "application"], &rights[..]].concat(),
+    );
+    until("the token to be asked for", || {
+        host.get("/v1/status").status == 401
+    });
+    let folder = tempfile::tempdir().expect("a directory");
+    let document = host.get("/openapi.json").expect(200).json().to_string();
+    std::fs::write(folder.path().join("openapi.json"), document).expect("written");
+    let run = |program: &str, arguments: &[&str]| {
+        let output = Command::new(tools.join(program))
+            .args(arguments)
+            .current_dir(folder.path())
+            // The generator formats its output with the ruff beside it.
+            .env("PATH", &tools)
+            .env("PYTHONPATH", folder.path())
+            .output()
+            .expect("it runs");
+        let printed = [output.stdout, output.stderr].concat();
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&printed)
+        );
+    };
+    let generate = "generate --path openapi.json --meta none --output-path oncue_client";
+    run(
+        "openapi-python-client",
+        &generate.split(' ').collect::<Vec<_>>(),
+    );
+    let script = root().join("tests/document/use_client.py");
+    run(
+        "python",
+        &[script.to_str().expect("UTF-8"), &host.url, &shop],
+    );
 }

@@ -1,14 +1,9 @@
 //! Bodies of requests, and messages' own bodies in answers.
 
 use utoipa::openapi::path::Operation;
-use utoipa::openapi::schema::{AnyOfBuilder, SchemaType};
-use utoipa::openapi::{Content, ObjectBuilder, RefOr, Required, Schema};
-
-/// The media type of our own JSON, and of messages whose putters said so.
-const JSON: &str = "application/json";
-
-/// The media type of an answer that is a message's own body.
-const ANY: &str = "*/*";
+use utoipa::openapi::{
+    Content, KnownFormat, ObjectBuilder, RefOr, Required, Schema, SchemaFormat, Type,
+};
 
 /// A body that may be left out is not `null` when it is there.
 pub(super) fn plain(operation: &mut Operation) {
@@ -25,26 +20,29 @@ pub(super) fn plain(operation: &mut Operation) {
     }
 }
 
-/// Where an answer is a message's own body, JSON may be that body, of any shape.
-pub(super) fn own(operation: &mut Operation) {
-    for response in operation.responses.responses.values_mut() {
-        let RefOr::T(response) = response else {
-            continue;
-        };
-        if !response.content.contains_key(ANY) {
-            continue;
-        }
-        if let Some(RefOr::T(content)) = response.content.get_mut(JSON)
-            && let Some(ours) = content.schema.take()
+/// Declares bodies of bytes as binary. They are derived from `Vec<u8>` as arrays of integers, which
+/// a client generator cannot send.
+pub(super) fn binary(operation: &mut Operation) {
+    let request = match &mut operation.request_body {
+        Some(RefOr::T(body)) => Some(&mut body.content),
+        _ => None,
+    };
+    let responses = operation.responses.responses.values_mut();
+    let responses = responses.filter_map(|response| match response {
+        RefOr::T(response) => Some(&mut response.content),
+        RefOr::Ref(_) => None,
+    });
+    let request = request.into_iter().flat_map(|contents| contents.iter_mut());
+    for (media_type, content) in request.chain(responses.flat_map(|it| it.iter_mut())) {
+        if let RefOr::T(content) = content
+            && !media_type.ends_with("json")
+            && matches!(content.schema, Some(RefOr::T(Schema::Array(_))))
         {
-            let body = ObjectBuilder::new()
-                .schema_type(SchemaType::AnyValue)
-                .description(Some(
-                    "The body of a message whose content type is JSON, where the accept header \
-                     does not name JSON",
-                ));
-            let either = AnyOfBuilder::new().item(ours).item(body).build();
-            content.schema = Some(RefOr::T(Schema::AnyOf(either)));
+            let format = SchemaFormat::KnownFormat(KnownFormat::Binary);
+            let bytes = ObjectBuilder::new()
+                .schema_type(Type::String)
+                .format(Some(format));
+            content.schema = Some(RefOr::T(Schema::Object(bytes.build())));
         }
     }
 }

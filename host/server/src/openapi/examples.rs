@@ -14,6 +14,7 @@ fn of_parameter(name: &str, path: &str) -> Option<Value> {
         "queue" => json!("orders"),
         "process" | "plugin" => json!("route-orders"),
         "channel" | "sender" => json!("berlin"),
+        "accept" => json!("application/json"),
         "choice" => json!("set-aside"),
         "digest" => json!("cc98870281e6"),
         "id" | "message" => json!("00c0ffee0000000000000042"),

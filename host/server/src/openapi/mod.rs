@@ -179,7 +179,7 @@ pub(crate) fn finish(mut document: OpenApi) -> OpenApi {
             };
             say_right(operation, &method, path);
             bodies::plain(operation);
-            bodies::own(operation);
+            bodies::binary(operation);
             parameters::describe(operation, path);
             examples::add(operation, method.as_str(), path);
             for response in operation.responses.responses.values_mut() {

@@ -41,6 +41,11 @@ fn schema_of(name: &str, path: &str) -> Option<Object> {
         "queue" if path.starts_with("/metrics") => return None,
         "queue" | "oncue-reply-to" => text(QUEUE),
         "process" | "plugin" | "target" | "channel" | "sender" => text(NAME),
+        // Generated clients send the default, so that they get the one form that they can parse.
+        "accept" => ObjectBuilder::new()
+            .schema_type(Type::String)
+            .default(Some("application/json".into()))
+            .build(),
         "choice" => word(["resend", "set-aside"]),
         "id" | "message" => text("^[0-9a-f]{24}$"),
         "token" => text("^[0-9a-f]{32}([.].+)?$"),

@@ -59,6 +59,9 @@ pub(super) fn routes() -> OpenApiRouter<App> {
         ("id" = Option<String>, Query, description = "Only this message"),
         ("correlation-id" = Option<String>, Query,
             description = "Only messages with this correlation id"),
+        ("accept" = Option<String>, Header,
+            description = "Send `application/json` to get the message as JSON. Without it, the \
+                           response is the message's own body, which may be JSON of any shape"),
         ("traceparent" = Option<String>, Header,
             description = "The caller's place in a trace: linked from the messages' traces")
     ),

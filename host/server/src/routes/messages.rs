@@ -80,7 +80,9 @@ pub(super) fn routes() -> OpenApiRouter<App> {
         ("oncue-property-NAME" = Option<String>, Header,
             description = "A property; any NAME, as often as you like")
     ),
-    request_body(content = Vec<u8>, content_type = "*/*", description = "The message's body"),
+    request_body(content = Vec<u8>, content_type = "application/octet-stream",
+        description = "The message's body. Any other content type is accepted too, and is stored \
+                       with the message"),
     responses(
         (status = 201, description = "The message is durable", body = PutAnswerJson,
             headers(("location" = String, description = "The message's path"))),
@@ -331,7 +333,10 @@ async fn browse_messages(
     get, path = "/v1/queues/{queue}/messages/{id}", tag = "messages",
     params(
         ("queue" = String, Path, description = "The queue"),
-        ("id" = String, Path, description = "The message")
+        ("id" = String, Path, description = "The message"),
+        ("accept" = Option<String>, Header,
+            description = "Send `application/json` to get the message as JSON. Without it, the \
+                           response is the message's own body, which may be JSON of any shape")
     ),
     responses(
         (status = 200, description = "The message", content(

@@ -228,3 +228,31 @@ async fn every_documented_route_is_served() {
         );
     }
 }
+
+#[test]
+fn bytes_are_declared_as_binary_and_a_get_asks_for_json_by_default() {
+    let Document(document) = Document::new();
+    let put = &document["paths"]["/v1/queues/{queue}/messages"]["post"]["requestBody"];
+    assert_eq!(
+        put["content"]["application/octet-stream"]["schema"]["format"],
+        "binary"
+    );
+    let mut raw_messages = 0;
+    for (route, operation) in operations(&document) {
+        let content = operation["responses"]["200"]["content"].as_object();
+        for (media_type, media) in content.into_iter().flatten() {
+            let is_bytes = media["schema"]["items"]["type"] == "integer";
+            assert!(media_type.ends_with("json") || !is_bytes, "{route}");
+            if media_type == "*/*" {
+                let parameters = operation["parameters"].as_array().expect("parameters");
+                let accept = parameters.iter().find(|it| it["name"] == "accept");
+                assert_eq!(
+                    accept.expect(&route)["schema"]["default"],
+                    "application/json"
+                );
+                raw_messages += 1;
+            }
+        }
+    }
+    assert_eq!(raw_messages, 2);
+}

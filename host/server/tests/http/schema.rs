@@ -100,10 +100,6 @@ impl Document {
                 .ok_or_else(|| format!("{at}: no {name}"))?;
             return self.check_value(target, value, at, depth - 1);
         }
-        // A message's own body, which may be anything, is not held to the document.
-        if let Some(ours) = schema["anyOf"].as_array().and_then(|all| all.first()) {
-            return self.check_value(ours, value, at, depth - 1);
-        }
         if let Some(choices) = schema["oneOf"].as_array() {
             let faults: Vec<String> = choices
                 .iter()
