@@ -1,8 +1,11 @@
 //! How handlers of other languages fail, and what their authors find of it in `oncue task show`:
 //! the language's own words, and where it happened as far as the language says.
 
+use std::fs;
+use std::path::Path;
+
 use super::cases::MOST_FUEL;
-use super::project::{build, has, large_plugin};
+use super::project::{Project, build, build_from, copy_into, has, large_plugin};
 use crate::host::{Dirs, Host, oncue};
 use crate::work::{outcome_of, task};
 
@@ -65,12 +68,21 @@ fn check_then(language: &str, tools: &[&str], failures: &[Failure<'_>], more: fn
     if !has(tools) {
         return;
     }
-    let project = build(&format!("{language}/fails"));
+    check_project(
+        language,
+        &build(&format!("{language}/fails")),
+        failures,
+        more,
+    );
+}
+
+fn check_project(language: &str, project: &Project, failures: &[Failure<'_>], more: fn(&Host)) {
     let home = Dirs::new();
     project.drop_into(&home);
     let host = home.start();
     host.define_plain("fails.out");
-    large_plugin(&host, "fails");
+    let view = large_plugin(&host, "fails");
+    assert!(!view["facts"].to_string().contains("unguarded"), "{view}");
     for failure in failures {
         failure.check(&host);
     }
@@ -150,13 +162,35 @@ fn the_go_failures_are_readable() {
     check("go", &["go"], &failures);
 }
 
-#[test]
-fn the_javascript_failures_are_readable() {
-    let dropped = |body| Failure {
+/// A handler without the template's event loop, which the host ends before it drops a promise.
+fn dropped(body: &[u8]) -> Failure<'_> {
+    Failure {
         body,
         outcome: "trapped",
         words: &["promise", "oncue new"],
-    };
+    }
+}
+
+#[test]
+fn a_size_build_of_componentize_qjs_0_5_is_guarded() {
+    if !has(&["npm"]) {
+        return;
+    }
+    let place = tempfile::tempdir().expect("a temporary directory");
+    let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("sample-plugins/languages");
+    copy_into(&samples.join("javascript/fails"), place.path());
+    let settings = place.path().join("oncue-project.toml");
+    let tool = "build = \"npx --yes --prefer-offline componentize-qjs@0.5.0 --opt-size";
+    let text = fs::read_to_string(&settings).expect("the project");
+    fs::write(settings, text.replace("build = \"componentize-qjs", tool)).expect("written");
+    let project = build_from(place.path(), "javascript-fails-0.5");
+    let bodies = ["awaits", "throws in async", "waits for ever", "queues"];
+    let failures = bodies.map(|body| dropped(body.as_bytes()));
+    check_project("javascript", &project, &failures, draws_anew);
+}
+
+#[test]
+fn the_javascript_failures_are_readable() {
     let failures = [
         Failure {
             body: b"panic",

@@ -354,8 +354,8 @@ impl PluginFiles {
                 let def = style::find(fit.judgement.style);
                 report.world = def.map(|def| def.world.to_owned());
                 report.style = Some(fit.judgement.style.to_string());
+                report.warnings.extend(fit.judgement.warnings());
                 report.why = Some(fit.judgement.why);
-                report.warnings.extend(fit.judgement.warning);
                 report.compile_time = Some(fit.compile_time.map_or(0, millis));
             }
             Err(NotPassed::Refused(reason) | NotPassed::Host(reason)) => {

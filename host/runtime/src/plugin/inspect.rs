@@ -165,7 +165,7 @@ pub fn inspect(
         Ok(judgement) => {
             inspection.style = Some(judgement.style.to_string());
             inspection.why.clone_from(&judgement.why);
-            inspection.warnings.extend(judgement.warning.clone());
+            inspection.warnings.extend(judgement.warnings());
             let def = style::find(judgement.style);
             inspection.world = def.map(|def| def.world.to_owned());
         }
@@ -188,9 +188,9 @@ pub fn inspect(
             definitions: alone(&name, definitions),
             attributes,
             loaded,
+            warnings: judgement.warnings(),
             why: judgement.why,
             compile_time: None,
-            warnings: judgement.warning.into_iter().collect(),
         }
     });
     Ok(Inspected { inspection, plugin })

@@ -111,7 +111,7 @@ impl Loader {
         }
         let known = components.get(digest.as_str());
         let fit = self.prepare(&bytes, digest, file, &trial.attributes, known)?;
-        if let Some(warning) = &fit.judgement.warning {
+        for warning in fit.judgement.warnings() {
             warn!("{warning}");
         }
         let passed = Passed {

@@ -51,6 +51,7 @@ mod signatures;
 mod single;
 mod storage;
 mod supply;
+mod toolchain;
 mod unsupported;
 mod watch;
 #[cfg_attr(not(target_os = "linux"), path = "writers_unknown.rs")]

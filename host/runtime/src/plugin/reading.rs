@@ -20,6 +20,7 @@ use wasmparser::{Parser, Payload, ValidPayload, Validator, WasmFeatures};
 
 use super::contract::{Function, Type};
 use super::module::malformed;
+use super::toolchain;
 
 /// The first four bytes of every WASM file.
 const MAGIC: &[u8; 4] = b"\0asm";
@@ -37,6 +38,8 @@ const MAX_TYPE_BYTES: usize = 16 << 20;
 pub(crate) struct Interfaces {
     pub(crate) imports: Vec<Import>,
     pub(crate) exports: Vec<Export>,
+    /// Why the host cannot guard against its toolchain's faults, as the rest of a sentence.
+    pub(crate) unguarded: Option<String>,
 }
 
 /// Something that must be there for the component.
@@ -93,9 +96,11 @@ fn read_as(bytes: &[u8], subject: &str) -> Result<Interfaces, String> {
         return Err(refuse(text.to_owned()));
     }
     let too_large = "has types that are too large to be read; export only the handler";
-    walk(bytes)
+    let mut interfaces = walk(bytes)
         .map_err(|error| refuse(malformed(&error, bytes.len(), "component")))?
-        .ok_or_else(|| refuse(too_large.to_owned()))
+        .ok_or_else(|| refuse(too_large.to_owned()))?;
+    interfaces.unguarded = toolchain::unguarded(bytes, &interfaces);
+    Ok(interfaces)
 }
 
 /// What the first bytes tell of a file that is no component.

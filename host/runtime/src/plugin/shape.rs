@@ -21,6 +21,19 @@ pub(crate) struct Judgement {
     pub(crate) why: String,
     /// What is accepted and perhaps not meant.
     pub(crate) warning: Option<String>,
+    /// Why the host cannot guard against the faults of the component's toolchain.
+    pub(crate) unguarded: Option<String>,
+}
+
+impl Judgement {
+    /// Returns all warnings about the component.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        self.warning
+            .iter()
+            .chain(&self.unguarded)
+            .cloned()
+            .collect()
+    }
 }
 
 /// Judges a component that is to be called in the style `wanted` ([`Style::Auto`]: as it can be).
@@ -60,6 +73,7 @@ pub(crate) fn judge(
         style: def.style,
         why: format!("exports {}", by.full()),
         warning: is_chosen_of_several.then(|| several(&fits, file)),
+        unguarded: (interfaces.unguarded.as_ref()).map(|text| format!("\"{file}\" {text}")),
     })
 }
 

@@ -129,7 +129,7 @@ pub fn load_single(
         version: seam::version(&files.name, &digest, fit.judgement.style),
         warnings: manifest::warnings(&definitions)
             .into_iter()
-            .chain(fit.judgement.warning)
+            .chain(fit.judgement.warnings())
             .collect(),
         component: files.component,
         manifest: files.manifest,

@@ -4,7 +4,10 @@
 use std::borrow::Cow;
 
 use wasm_encoder::{ConstExpr, Encode, GlobalType, SectionId, ValType};
-use wasmparser::{BinaryReader, FromReader, FunctionBody, SectionLimited};
+use wasmparser::{
+    BinaryReader, FromReader, FuncType, FunctionBody, Import, ImportSectionReader, SectionLimited,
+    TypeSectionReader,
+};
 
 /// Bytes of the magic number and the version.
 const HEADER: usize = 8;
@@ -79,6 +82,20 @@ impl<'a> Binary<'a> {
         section.ok()?.into_iter().map(Result::ok).collect()
     }
 
+    /// Returns the imports of a module.
+    pub(super) fn imports(&self) -> Option<Vec<Import<'_>>> {
+        let reader = BinaryReader::new(self.all(SectionId::Import).next()?, 0);
+        let imports = ImportSectionReader::new(reader).ok()?.into_imports();
+        imports.map(Result::ok).collect()
+    }
+
+    /// Returns the types of a module that has only function types.
+    pub(super) fn function_types(&self) -> Option<Vec<FuncType>> {
+        let reader = BinaryReader::new(self.all(SectionId::Type).next()?, 0);
+        let types = TypeSectionReader::new(reader).ok()?;
+        types.into_iter_err_on_gc_types().map(Result::ok).collect()
+    }
+
     /// Replaces the content of a section.
     pub(super) fn replace(&mut self, id: SectionId, content: Vec<u8>) -> Option<()> {
         *self.all_mut(id).next()? = content.into();
@@ -125,6 +142,11 @@ impl<'a> Binary<'a> {
         }
         self.replace(SectionId::Code, code)
     }
+}
+
+/// Returns whether `marker` occurs anywhere in `bytes`.
+pub(crate) fn contains(bytes: &[u8], marker: &[u8]) -> bool {
+    memchr::memmem::find(bytes, marker).is_some()
 }
 
 /// A value in the binary format.

@@ -6,14 +6,18 @@
 //! below the heap, which can therefore grow to the task's memory limit.
 //!
 //! Go reads that end from `runtime.firstmoduledata`, whose fields up to `end` are the same in all
-//! versions that build for WASI. A program in which it is not found is refused.
+//! versions in [`KNOWN_VERSIONS`]. A program in which it is not found is refused. A program of
+//! another version, or with an adapter that is not recognised, loads with a warning.
 
 use std::borrow::Cow;
 
 use wasm_encoder::{BlockType, ConstExpr, Encode, InstructionSink, SectionId};
-use wasmparser::{Data, DataKind, Export, FunctionBody, MemoryType, Operator};
+use wasmparser::{Data, DataKind, Export, FunctionBody, MemoryType, Operator, TypeRef};
 
-use super::binary::{Binary, encoded};
+use super::binary::{Binary, contains, encoded};
+
+/// The minor versions of Go 1 whose `runtime.moduledata` is known.
+const KNOWN_VERSIONS: std::ops::RangeInclusive<u8> = 21..=27;
 
 /// Bytes of a page.
 const PAGE: i32 = 64 << 10;
@@ -61,14 +65,79 @@ pub(super) fn separate(modules: &mut [&mut Cow<'_, [u8]>]) -> Result<(), String>
     Ok(())
 }
 
+/// Checks the result of [`separate`]. Returns a warning, as the rest of a sentence about the file,
+/// if the heap and the adapter may still overlap.
+pub(super) fn unverified(modules: &[&mut Cow<'_, [u8]>]) -> Option<String> {
+    let program = modules.iter().find(|module| is_go(module))?;
+    let allocators = modules
+        .iter()
+        .filter_map(|module| are_allocators_confined(module));
+    let (problem, fix) = match allocators.reduce(|all, one| all && one)? {
+        true if version(program).is_some_and(|minor| KNOWN_VERSIONS.contains(&minor)) => {
+            return None;
+        }
+        true => ("is of a Go version", "build it with Go 1.25 to 1.27"),
+        false => (
+            "is a Go program with a WASI adapter",
+            "deploy the core module that go build wrote, which the host adapts itself",
+        ),
+    };
+    Some(format!(
+        "{problem} that this host does not know, so its heap and the WASI adapter may overwrite \
+         each other; {fix}"
+    ))
+}
+
+/// Returns the highest minor version that the program names, as in `go1.27.3`.
+fn version(program: &[u8]) -> Option<u8> {
+    const PREFIX: &[u8] = b"go1.";
+    let minor = |at: usize| {
+        let digits = program.get(at + PREFIX.len()..)?.get(..2)?;
+        str::from_utf8(digits).ok()?.parse::<u8>().ok()
+    };
+    memchr::memmem::find_iter(program, PREFIX)
+        .filter_map(minor)
+        .max()
+}
+
+/// Returns whether all functions that grow an imported memory start with the code of [`confine`],
+/// or `None` if the module has no such function.
+fn are_allocators_confined(bytes: &[u8]) -> Option<bool> {
+    let module = Binary::read(bytes)?;
+    let imports = module.imports()?;
+    imports
+        .iter()
+        .find(|it| matches!(it.ty, TypeRef::Memory(_)))?;
+    let bodies: Vec<FunctionBody<'_>> = module.items(SectionId::Code)?;
+    let allocators = bodies.iter().filter_map(|body| {
+        let operators = body.get_operators_reader().into_iter().flatten();
+        let mut operators = operators.map_while(Result::ok);
+        let start: Vec<_> = operators.by_ref().take(3).collect();
+        let is_confined = matches!(
+            start[..],
+            [
+                Operator::GlobalGet { .. },
+                Operator::I32Const { .. },
+                Operator::I32Eq
+            ]
+        );
+        let grows = start
+            .into_iter()
+            .chain(operators)
+            .any(|it| matches!(it, Operator::MemoryGrow { .. }));
+        grows.then_some(is_confined)
+    });
+    allocators.reduce(|all, one| all && one)
+}
+
 /// Whether the standard Go compiler made it: by its sections, or where those are stripped by a
-/// name that its runtime has in the data.
+/// name or an error message that its runtime has in the data.
 fn is_go(bytes: &[u8]) -> bool {
-    const SYMBOL: &[u8] = b"runtime.sysReserveOS";
+    const MARKERS: [&[u8]; 2] = [b"runtime.sysReserveOS", b"all goroutines are asleep"];
     Binary::read(bytes).is_some_and(|module| {
         let mut data = module.all(SectionId::Data);
         module.custom("go:buildid").is_some()
-            || data.any(|data| memchr::memmem::find(data, SYMBOL).is_some())
+            || data.any(|data| MARKERS.iter().any(|marker| contains(data, marker)))
     })
 }
 

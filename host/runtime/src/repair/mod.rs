@@ -4,12 +4,16 @@
 //! [`go`] keeps Go's heap and the WASI adapter apart; [`quickjs`] seeds random numbers and ends a
 //! handler whose promises would be dropped. Any other component passes unchanged. The result is
 //! validated and sandboxed like the original: nothing here is trusted.
+//!
+//! Each guard recognises its toolchain separately from the internals that it patches. A component
+//! of that toolchain which the patch does not fit is reported by [`unguarded`].
 
 use std::borrow::Cow;
 
 use wasm_encoder::ComponentSectionId;
 
 use self::binary::Binary;
+pub(crate) use self::binary::contains;
 
 mod binary;
 mod go;
@@ -18,7 +22,7 @@ pub(crate) mod quickjs;
 /// The version of all that the host does to a file before the compiler sees it: this module,
 /// `plugin::adapt`, `plugin::reading` and the adapter. It is a part of every key of the cache, so
 /// raise it with any change of their results.
-pub(crate) const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 2;
 
 /// Levels of components within components that are looked through; composition makes a few.
 const MAX_DEPTH: usize = 32;
@@ -29,26 +33,40 @@ const MAX_DEPTH: usize = 32;
 /// # Errors
 /// A fault that is recognised and cannot be corrected, as the rest of a sentence about the file.
 pub(crate) fn repair(component: &[u8]) -> Result<Cow<'_, [u8]>, String> {
-    Ok(repaired(component, 0)?.map_or(Cow::Borrowed(component), Cow::Owned))
+    let corrected = repaired(component, 0, &mut None)?;
+    Ok(corrected.map_or(Cow::Borrowed(component), Cow::Owned))
 }
 
-/// `None` when there is nothing to correct.
-fn repaired(bytes: &[u8], depth: usize) -> Result<Option<Vec<u8>>, String> {
+/// Returns a warning, as the rest of a sentence about the file, if the component needs a guard that
+/// [`repair`] cannot apply with certainty.
+pub(crate) fn unguarded(component: &[u8]) -> Option<String> {
+    let mut warning = None;
+    // A component that is refused needs no warning; compiling it reports the error.
+    repaired(component, 0, &mut warning).ok()?;
+    warning
+}
+
+/// `None` when there is nothing to correct. Keeps the first warning.
+fn repaired(
+    bytes: &[u8],
+    depth: usize,
+    warning: &mut Option<String>,
+) -> Result<Option<Vec<u8>>, String> {
     let Some(mut component) = Binary::read(bytes).filter(|_| depth < MAX_DEPTH) else {
         return Ok(None);
     };
     for inner in component.all_mut(ComponentSectionId::Component) {
-        if let Some(corrected) = repaired(inner, depth + 1)? {
+        if let Some(corrected) = repaired(inner, depth + 1, warning)? {
             *inner = corrected.into();
         }
     }
     let mut modules: Vec<_> = component.all_mut(ComponentSectionId::CoreModule).collect();
-    for module in &mut modules {
-        if let Some(corrected) = quickjs::guard(module) {
-            **module = corrected.into();
-        }
-    }
+    let of_quickjs = quickjs::guard(&mut modules);
     go::separate(&mut modules)?;
+    *warning = warning
+        .take()
+        .or(of_quickjs)
+        .or_else(|| go::unverified(&modules));
     Ok(component.is_changed().then(|| component.write()))
 }
 

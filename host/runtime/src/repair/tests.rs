@@ -23,7 +23,7 @@ fn a_change_of_the_adaptation_comes_with_a_new_version() {
     assert_eq!(
         (VERSION, made.as_str()),
         (
-            1,
+            2,
             "b4006ac8e4906c4a192c94a3e57b63f69a9c2048ba20c9ea832069eb78b26e12"
         ),
         "caches hold what the version before made: raise VERSION, then note both here"
@@ -58,4 +58,74 @@ fn a_truncated_component_is_left_to_the_validator() {
     for length in (0..whole.len()).step_by(7) {
         assert!(matches!(repair(&whole[..length]), Ok(Cow::Borrowed(_))));
     }
+}
+
+#[test]
+fn a_go_program_of_an_unknown_version_is_reported() {
+    let warning = |version: &str| {
+        let data = format!(r#"{LAYOUT} (data (i32.const 64) "go1.21 {version}")"#);
+        unguarded(&go_program(&data).expect("adapted"))
+    };
+    assert_eq!(warning("go1.27.3"), None);
+    assert!(
+        warning("go1.28.0")
+            .expect("a warning")
+            .contains("Go version")
+    );
+}
+
+#[test]
+fn a_go_program_with_an_unknown_adapter_is_reported() {
+    let text = r#"(component
+      (core module (@custom "go:buildid" "go1.27.3") (memory 3))
+      (core module (import "env" "memory" (memory 0))
+        (func (export "allocate") (result i32) (memory.grow (i32.const 1)))))"#;
+    let warning = unguarded(&wat::parse_str(text).expect("a component"));
+    assert!(warning.expect("a warning").contains("with a WASI adapter"));
+}
+
+/// The functions that the guard looks for in QuickJS, reduced to what it recognises them by.
+const QUICKJS: &str = r#"(component (core module
+  (import "wasi:clocks/wall-clock@0.2.0" "now" (func (param i32)))
+  (import "env" "__stack_pointer" (global (mut i32)))
+  (memory 1) (global i32 (i32.const 0)) (data (i32.const 0) "<arg_var>")
+  (func (export "wit_dylib_export_call"))
+  (func $settle (param i32 i64 i64 i32)
+    (drop (select (i32.const 2) (i32.const 1) (local.get 3)))
+    (drop (call $enqueue (local.get 0) (local.get 0) (local.get 0) (local.get 0))))
+  (func $then (param i32 i64 i32 i32) (result i32)
+    (call $enqueue (local.get 0) (local.get 0) (local.get 0) (local.get 0)))
+  (func $enqueue (param i32 i32 i32 i32) (result i32) (i32.const 0))
+  (func $random (param i32 i64 i32 i32) (result i64)
+    (i64.or (i64.mul (i64.load offset=280 (local.get 0)) (i64.const 0x2545f4914f6cdd1d))
+      (i64.const 0x3ff0000000000000)))))"#;
+
+#[test]
+fn a_quickjs_runtime_is_guarded_once() {
+    let original = wat::parse_str(QUICKJS).expect("a component");
+    assert_eq!(unguarded(&original), None);
+    let guarded = repair(&original).expect("guarded");
+    assert!(contains(&guarded, quickjs::GUARD.as_bytes()));
+    let mut validator = wasmparser::Validator::new();
+    validator.validate_all(&guarded).expect("valid");
+    assert!(matches!(repair(&guarded), Ok(Cow::Borrowed(_))));
+}
+
+#[test]
+fn a_quickjs_runtime_in_which_a_function_is_not_found_is_reported() {
+    let warning = |known: &str, changed: &str| {
+        unguarded(&wat::parse_str(QUICKJS.replace(known, changed)).expect("a component"))
+    };
+    let second_then = "(func (param i32 i64 i32 i32) (result i32)
+        (call $enqueue (i32.const 0) (i32.const 0) (i32.const 0) (i32.const 0))) (func $then";
+    for (known, changed) in [
+        ("(i32.const 2)", "(i32.const 3)"),
+        ("(func $then", second_then),
+        ("0x2545f4914f6cdd1d", "5"),
+        ("wall-clock", "system-clock"),
+    ] {
+        let warning = warning(known, changed).expect(known);
+        assert!(warning.contains("componentize-qjs"), "{warning}");
+    }
+    assert_eq!(warning("wit_dylib_export_call", "embeds-it-itself"), None);
 }

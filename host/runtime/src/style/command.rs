@@ -21,7 +21,9 @@ use wasmtime_wasi::I32Exit;
 use wasmtime_wasi::p2::bindings::exports::wasi::cli::run::GuestIndices;
 
 use self::pipes::{Body, Capture};
-use super::{Bound, CallResult, Caller, Calling, GuestSetup, HandlerExport, StyleDef, output};
+use super::{
+    Bound, CallResult, Caller, Calling, GuestSetup, HandlerExport, StyleDef, output, unawaited,
+};
 use crate::interfaces::Guest;
 use crate::plugin::contract::{Function, Type};
 use crate::sink::Log;
@@ -61,9 +63,10 @@ fn run() -> Function {
 }
 
 fn bind(pre: &InstancePre<Guest>) -> wasmtime::Result<Bound> {
-    Ok(Bound::EachMessage(Box::new(CommandStyle(
-        GuestIndices::new(pre)?,
-    ))))
+    Ok(unawaited::bind_checked(
+        pre,
+        CommandStyle(GuestIndices::new(pre)?),
+    ))
 }
 
 struct CommandStyle(GuestIndices);

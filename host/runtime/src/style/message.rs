@@ -47,16 +47,11 @@ fn bind(pre: &InstancePre<Guest>) -> wasmtime::Result<Bound> {
             Err(_) => return Err(error),
         },
     };
-    let is_python = unawaited::is_python(pre);
-    Ok(Bound::EachMessage(Box::new(OnMessage {
-        export,
-        is_python,
-    })))
+    Ok(unawaited::bind_checked(pre, OnMessage { export }))
 }
 
 struct OnMessage {
     export: Export,
-    is_python: bool,
 }
 
 /// How the message is handed over.
@@ -110,8 +105,5 @@ async fn call(
             handler.call_handle(&mut *store, given).await?
         }
     };
-    if bound.is_python && answer.is_ok() {
-        return Ok(unawaited::check(&store.data().log));
-    }
     Ok(answer.map_err(failure))
 }

@@ -28,7 +28,7 @@ mod output;
 mod sending;
 mod spin_sqs;
 mod trigger;
-mod unawaited;
+pub(crate) mod unawaited;
 mod wasi_http;
 mod wasi_messaging;
 mod wasmcloud_messaging;

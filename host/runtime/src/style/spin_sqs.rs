@@ -15,7 +15,7 @@ use wasmtime::component::{
 };
 use wasmtime::{Store, StoreContextMut};
 
-use super::{Bound, CallResult, Caller, Calling, HandlerExport, Offer, StyleDef};
+use super::{Bound, CallResult, Caller, Calling, HandlerExport, Offer, StyleDef, unawaited};
 use crate::interfaces::Guest;
 use crate::interfaces::types::MAX_REASON;
 use crate::plugin::contract;
@@ -101,7 +101,7 @@ struct HandleQueueMessage(ComponentExportIndex);
 fn bind(pre: &InstancePre<Guest>) -> wasmtime::Result<Bound> {
     let index = pre.component().get_export_index(None, HANDLE);
     let index = index.ok_or_else(|| wasmtime::format_err!("no export {HANDLE}"))?;
-    Ok(Bound::EachMessage(Box::new(HandleQueueMessage(index))))
+    Ok(unawaited::bind_checked(pre, HandleQueueMessage(index)))
 }
 
 impl HandleQueueMessage {

@@ -2,20 +2,73 @@
 //! which has not run. The template runs it; for components built without the template's entry
 //! module, the interpreter's warning on standard error is the only sign, and it fails the call.
 
-use oncue_core::outcome::Failure;
-use wasmtime::component::InstancePre;
+use std::sync::Arc;
 
+use oncue_core::outcome::Failure;
+use oncue_manager::contract::task::Delivered;
+use wasmtime::component::{Instance, InstancePre};
+use wasmtime::{Store, StoreContextMut};
+
+use super::{Bound, Caller, Calling, GuestSetup};
 use crate::interfaces::Guest;
 use crate::sink::{Log, cut};
 
 /// The most of a coroutine's name that goes into a reason, in bytes.
 const MAX_NAME: usize = 200;
 
-/// Whether componentize-py made the component: it leaves the export by which it initialised it.
+/// The interface and function through which componentize-py initialised the component.
+pub(crate) const INIT_EXPORT: (&str, &str) = ("exports", "init");
+
+/// The end of the interpreter's warning.
+pub(crate) const WARNING_END: &str = "' was never awaited";
+
+/// Binds a caller, with the check after each call if the component is Python's.
+pub(super) fn bind_checked(pre: &InstancePre<Guest>, caller: impl Caller + 'static) -> Bound {
+    match is_python(pre) {
+        true => Bound::EachMessage(Box::new(Checked(caller))),
+        false => Bound::EachMessage(Box::new(caller)),
+    }
+}
+
+/// Applies [`check`] to the successful calls of another caller.
+struct Checked<C>(C);
+
+impl<C: Caller> Caller for Checked<C> {
+    fn check(
+        &self,
+        store: StoreContextMut<'_, Guest>,
+        instance: &Instance,
+    ) -> wasmtime::Result<()> {
+        self.0.check(store, instance)
+    }
+
+    fn prepare(&self, guest: &mut GuestSetup<'_>) {
+        self.0.prepare(guest);
+    }
+
+    fn call<'a>(
+        &'a self,
+        store: &'a mut Store<Guest>,
+        instance: &'a Instance,
+        message: &'a Arc<Delivered>,
+    ) -> Calling<'a> {
+        Box::pin(async move {
+            let answer = self.0.call(&mut *store, instance, message).await?;
+            Ok(answer.and_then(|()| check(&store.data().log)))
+        })
+    }
+}
+
+/// Returns whether componentize-py made the component.
 pub(super) fn is_python(pre: &InstancePre<Guest>) -> bool {
     let component = pre.component();
-    let interface = component.get_export_index(None, "exports");
-    interface.is_some_and(|within| component.get_export_index(Some(&within), "init").is_some())
+    let (interface, function) = INIT_EXPORT;
+    let interface = component.get_export_index(None, interface);
+    interface.is_some_and(|within| {
+        component
+            .get_export_index(Some(&within), function)
+            .is_some()
+    })
 }
 
 /// Fails a call in which a coroutine was dropped.
@@ -23,7 +76,7 @@ pub(super) fn check(log: &Log) -> Result<(), Failure> {
     let errors = log.error_tail();
     let dropped = errors.lines().find_map(|line| {
         let (_, rest) = line.split_once(": RuntimeWarning: coroutine '")?;
-        rest.strip_suffix("' was never awaited")
+        rest.strip_suffix(WARNING_END)
     });
     let Some(name) = dropped else {
         return Ok(());

@@ -20,7 +20,7 @@ use wasmtime_wasi_http::p2::bindings::exports::wasi::http::incoming_handler::Gue
 use wasmtime_wasi_http::p2::bindings::http::types::Scheme;
 
 use self::answer::{Answered, Progress};
-use super::{Bound, CallResult, Caller, Calling, HandlerExport, StyleDef};
+use super::{Bound, CallResult, Caller, Calling, HandlerExport, StyleDef, unawaited};
 use crate::classify::Stop;
 use crate::interfaces::Guest;
 use crate::plugin::contract;
@@ -45,7 +45,7 @@ pub(super) const DEF: StyleDef = StyleDef {
 
 fn bind(pre: &InstancePre<Guest>) -> wasmtime::Result<Bound> {
     let indices = GuestIndices::new(pre)?;
-    Ok(Bound::EachMessage(Box::new(IncomingHandler(indices))))
+    Ok(unawaited::bind_checked(pre, IncomingHandler(indices)))
 }
 
 struct IncomingHandler(GuestIndices);

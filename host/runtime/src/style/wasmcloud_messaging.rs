@@ -16,7 +16,7 @@ use wasmtime::component::{
 use wasmtime::{AsContextMut, Store, StoreContextMut};
 
 use super::sending::{exported, function, put, queue_name, refusal};
-use super::{Bound, CallResult, Caller, Calling, HandlerExport, Offer, StyleDef};
+use super::{Bound, CallResult, Caller, Calling, HandlerExport, Offer, StyleDef, unawaited};
 use crate::interfaces::Guest;
 use crate::interfaces::types::retry;
 use crate::plugin::contract::{Function, Type, primitive, record};
@@ -146,7 +146,7 @@ fn incoming(guest: &Guest, message: &Delivered) -> wasmtime::Result<BrokerMessag
 
 fn bind(pre: &InstancePre<Guest>) -> wasmtime::Result<Bound> {
     let index = exported(pre, HANDLER, FUNCTION)?;
-    Ok(Bound::EachMessage(Box::new(Handler(index))))
+    Ok(unawaited::bind_checked(pre, Handler(index)))
 }
 
 struct Handler(ComponentExportIndex);

@@ -18,7 +18,7 @@ use wasmtime::{AsContextMut, Store, StoreContextMut};
 
 use self::message::Message;
 use super::sending::{exported, function};
-use super::{Bound, CallResult, Caller, Calling, HandlerExport, Offer, StyleDef};
+use super::{Bound, CallResult, Caller, Calling, HandlerExport, Offer, StyleDef, unawaited};
 use crate::interfaces::Guest;
 use crate::interfaces::types::retry;
 use crate::plugin::contract::{Function, Type, primitive};
@@ -133,7 +133,7 @@ fn bind(pre: &InstancePre<Guest>) -> wasmtime::Result<Bound> {
     let mut known = DEF.exports.iter();
     let index = known.find_map(|wanted| exported(pre, &wanted.full(), FUNCTION).ok());
     let index = index.ok_or_else(|| wasmtime::Error::msg("no incoming-handler is exported"))?;
-    Ok(Bound::EachMessage(Box::new(IncomingHandler(index))))
+    Ok(unawaited::bind_checked(pre, IncomingHandler(index)))
 }
 
 struct IncomingHandler(ComponentExportIndex);

@@ -1,0 +1,95 @@
+//! Reports a component whose toolchain needs a guard that the host cannot apply to it.
+//!
+//! Some toolchains let a handler succeed although its work was dropped. The host guards against
+//! that, and each guard depends on the toolchain's internals. A component that a guard does not fit
+//! still loads, because it may be correct, but with a warning and a standing alarm.
+
+use super::reading::{ExportKind, Interfaces};
+use crate::repair::{self, contains};
+use crate::style::unawaited::{INIT_EXPORT, WARNING_END};
+
+/// The name of the module that componentize-py adds to the interpreter.
+const PYTHON_MARKER: &[u8] = b"componentize_py_runtime";
+
+/// The interpreter with which the guard against dropped coroutines is tested.
+const KNOWN_PYTHON: &[u8] = b"libpython3.14";
+
+/// Returns the warning, as the rest of a sentence about the file.
+pub(super) fn unguarded(component: &[u8], interfaces: &Interfaces) -> Option<String> {
+    repair::unguarded(component).or_else(|| unguarded_python(component, interfaces))
+}
+
+/// Checks everything that [`crate::style::unawaited`] relies on.
+fn unguarded_python(component: &[u8], interfaces: &Interfaces) -> Option<String> {
+    if !contains(component, PYTHON_MARKER) {
+        return None;
+    }
+    let (interface, function) = INIT_EXPORT;
+    let is_recognised = interfaces.exports.iter().any(|export| {
+        export.name == interface
+            && matches!(&export.kind, ExportKind::Interface(all) if all.contains_key(function))
+    });
+    let is_known = is_recognised
+        && contains(component, KNOWN_PYTHON)
+        && contains(component, WARNING_END.as_bytes());
+    let mut imports = interfaces.imports.iter();
+    let has_stderr = imports.any(|import| import.name.starts_with("wasi:cli/stderr@"));
+    let (problem, fix) = match (is_known, has_stderr) {
+        (true, true) => return None,
+        (true, false) => ("has no standard error", "without --stub-wasi"),
+        (false, _) => (
+            "has a componentize-py runtime that this host does not know",
+            "with componentize-py 0.25",
+        ),
+    };
+    Some(format!(
+        "{problem}, so a message may commit although a Python coroutine was never awaited; build \
+         it {fix}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::reading;
+
+    const DATA: &str = "componentize_py_runtime libpython3.14.so ' was never awaited";
+    const STDERR: &str = r#"(import "wasi:cli/stderr@0.2.0" (instance))"#;
+
+    fn warning(data: &str, import: &str, export: &str) -> Option<String> {
+        let text = format!(
+            r#"(component {import}
+              (core module $m (memory 1) (data (i32.const 0) "{data}") (func (export "f")))
+              (core instance $i (instantiate $m))
+              (func $f (canon lift (core func $i "f")))
+              (instance $e (export "{export}" (func $f)))
+              (export "exports" (instance $e)))"#
+        );
+        let bytes = wat::parse_str(text).expect("a component");
+        reading::read(&bytes, "p.wasm").expect("read").unguarded
+    }
+
+    #[test]
+    fn a_python_component_that_the_guard_does_not_fit_is_reported() {
+        assert_eq!(warning(DATA, STDERR, "init"), None);
+        assert_eq!(warning("another language", "", "start"), None);
+        for (data, import, export, fix) in [
+            (DATA, "", "init", "--stub-wasi"),
+            (DATA, STDERR, "start", "componentize-py 0.25"),
+            (
+                &DATA.replace("3.14", "3.15"),
+                STDERR,
+                "init",
+                "componentize-py 0.25",
+            ),
+            (
+                &DATA.replace("awaited", "run"),
+                STDERR,
+                "init",
+                "componentize-py 0.25",
+            ),
+        ] {
+            let warning = warning(data, import, export).expect("a warning");
+            assert!(warning.contains(fix), "{warning}");
+        }
+    }
+}

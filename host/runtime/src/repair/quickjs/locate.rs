@@ -1,0 +1,198 @@
+//! Finds the functions of QuickJS that the guard patches.
+//!
+//! The runtime has no names, and its code differs between versions of componentize-qjs, between
+//! its speed and size builds, and between the packages for each operating system. So each function
+//! is found by its signature, its characteristic instructions and its place in the call graph. A
+//! function counts as found only if exactly one matches.
+
+use std::collections::BTreeSet;
+
+use wasm_encoder::SectionId;
+use wasmparser::ValType::{I32, I64};
+use wasmparser::{FuncType, FunctionBody, Import, Operator, TypeRef, ValType};
+
+use super::super::binary::Binary;
+
+/// The multiplier of the xorshift64* generator behind `Math.random`.
+const XORSHIFT_MULTIPLIER: i64 = 0x2545_f491_4f6c_dd1d;
+
+/// The bits of the double 1.0, with which `Math.random` converts its result.
+const DOUBLE_ONE: i64 = 0x3ff0_0000_0000_0000;
+
+/// The most callers of a helper that only the promise code uses. General helpers have a dozen or
+/// more.
+const MAX_HELPER_CALLERS: usize = 8;
+
+/// The runtime's imports and functions.
+pub(super) struct Runtime<'a> {
+    imports: Vec<Import<'a>>,
+    functions: Vec<Function>,
+    pub(super) imported_functions: u32,
+    pub(super) imported_globals: u32,
+}
+
+/// A function that the runtime defines.
+struct Function {
+    index: u32,
+    signature: FuncType,
+    callees: BTreeSet<u32>,
+    marks: Marks,
+}
+
+/// Characteristic instructions in a function's body.
+#[derive(Default)]
+struct Marks {
+    /// It computes `is_reject ? REJECTED : FULFILLED` from its fourth parameter.
+    selects_promise_state: bool,
+    has_xorshift: bool,
+    has_double_one: bool,
+    /// The offset of the first field that it accesses through its first parameter.
+    first_field: Option<u64>,
+}
+
+impl<'a> Runtime<'a> {
+    /// Returns `None` for a malformed module.
+    pub(super) fn read(module: &'a Binary<'_>) -> Option<Self> {
+        let imports = module.imports()?;
+        let imported_functions = u32::try_from(imports.iter().filter(is_function).count()).ok()?;
+        let imported_globals = u32::try_from(imports.iter().filter(is_global).count()).ok()?;
+        let types = module.function_types()?;
+        let declared: Vec<u32> = module.items(SectionId::Function)?;
+        let bodies: Vec<FunctionBody<'_>> = module.items(SectionId::Code)?;
+        let numbered = (imported_functions..).zip(declared.into_iter().zip(&bodies));
+        let functions = numbered.map(|(index, (signature, body))| {
+            Function::read(index, types.get(signature as usize)?.clone(), body)
+        });
+        Some(Self {
+            imports,
+            functions: functions.collect::<Option<_>>()?,
+            imported_functions,
+            imported_globals,
+        })
+    }
+
+    /// Returns the index of an imported function. `interface` is its name without the version.
+    pub(super) fn imported_function(&self, interface: &str, name: &str) -> Option<u32> {
+        let mut functions = self.imports.iter().filter(is_function);
+        let found = functions
+            .position(|it| it.name == name && it.module.split('@').next() == Some(interface));
+        u32::try_from(found?).ok()
+    }
+
+    /// Returns the index of the global `__stack_pointer`.
+    pub(super) fn stack_pointer(&self) -> Option<u32> {
+        let mut globals = self.imports.iter().filter(is_global);
+        u32::try_from(globals.position(|it| it.name == "__stack_pointer")?).ok()
+    }
+
+    /// Finds `fulfill_or_reject_promise(ctx, promise, value, is_reject)`.
+    pub(super) fn settle(&self) -> Option<u32> {
+        let candidates = self.with_signature(&[I32, I64, I64, I32], &[]);
+        only(candidates.filter(|it| it.marks.selects_promise_state)).map(|it| it.index)
+    }
+
+    /// Finds `JS_EnqueueJob`, which `settle` calls. Builds that inline it have no such function.
+    pub(super) fn enqueue(&self, settle: u32) -> Option<u32> {
+        let helpers = self.promise_helpers(settle);
+        let candidates = self.with_signature(&[I32, I32, I32, I32], &[I32]);
+        only(candidates.filter(|it| helpers.contains(&it.index))).map(|it| it.index)
+    }
+
+    /// Finds `perform_promise_then`, which shares a helper with `settle`.
+    pub(super) fn then(&self, settle: u32) -> Option<u32> {
+        let helpers = self.promise_helpers(settle);
+        let candidates = self.with_signature(&[I32, I64, I32, I32], &[I32]);
+        only(candidates.filter(|it| !it.callees.is_disjoint(&helpers))).map(|it| it.index)
+    }
+
+    /// Finds `js_math_random(ctx, ...)` and the offset of `random_state` in `JSContext`.
+    pub(super) fn random(&self) -> Option<(u32, u64)> {
+        let generator = only(self.functions.iter().filter(|it| it.marks.has_xorshift))?.index;
+        let candidates = self.with_signature(&[I32, I64, I32, I32], &[I64]);
+        let found = only(candidates.filter(|it| {
+            it.marks.has_double_one && (it.index == generator || it.callees.contains(&generator))
+        }))?;
+        Some((found.index, found.marks.first_field?))
+    }
+
+    fn with_signature(
+        &self,
+        parameters: &[ValType],
+        results: &[ValType],
+    ) -> impl Iterator<Item = &Function> {
+        let functions = self.functions.iter();
+        functions.filter(move |it| {
+            it.signature.params() == parameters && it.signature.results() == results
+        })
+    }
+
+    /// Returns the callees of `settle` that few other functions call.
+    fn promise_helpers(&self, settle: u32) -> BTreeSet<u32> {
+        let settle = self.functions.iter().filter(|it| it.index == settle);
+        let callees = settle.flat_map(|it| it.callees.iter().copied());
+        let is_rare = |callee: &u32| {
+            let mut callers = self
+                .functions
+                .iter()
+                .filter(|it| it.callees.contains(callee));
+            callers.nth(MAX_HELPER_CALLERS).is_none()
+        };
+        callees.filter(is_rare).collect()
+    }
+}
+
+impl Function {
+    fn read(index: u32, signature: FuncType, body: &FunctionBody<'_>) -> Option<Self> {
+        use Operator::{Call, I32Add, I32Const, I64Const, I64Load, LocalGet, Select};
+
+        let (mut callees, mut marks) = (BTreeSet::new(), Marks::default());
+        let mut recent = [const { Operator::Nop }; 4];
+        for operator in body.get_operators_reader().ok()? {
+            let [_, third_last, second_last, last] = recent;
+            recent = [third_last, second_last, last, operator.ok()?];
+            match &recent {
+                [.., Call { function_index }] => {
+                    callees.insert(*function_index);
+                }
+                [.., I64Const { value }] => {
+                    marks.has_xorshift |= *value == XORSHIFT_MULTIPLIER;
+                    marks.has_double_one |= *value == DOUBLE_ONE;
+                }
+                [
+                    I32Const { value: 2 },
+                    I32Const { value: 1 },
+                    LocalGet { local_index: 3 },
+                    Select,
+                ] => {
+                    marks.selects_promise_state = true;
+                }
+                [.., LocalGet { local_index: 0 }, I64Load { memarg }] => {
+                    marks.first_field = marks.first_field.or(Some(memarg.offset));
+                }
+                [_, LocalGet { local_index: 0 }, I32Const { value }, I32Add] => {
+                    marks.first_field = marks.first_field.or_else(|| u64::try_from(*value).ok());
+                }
+                _ => {}
+            }
+        }
+        Some(Self {
+            index,
+            signature,
+            callees,
+            marks,
+        })
+    }
+}
+
+fn is_function(import: &&Import<'_>) -> bool {
+    matches!(import.ty, TypeRef::Func(_) | TypeRef::FuncExact(_))
+}
+
+fn is_global(import: &&Import<'_>) -> bool {
+    matches!(import.ty, TypeRef::Global(_))
+}
+
+/// Returns the item if there is exactly one.
+fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
+    items.next().filter(|_| items.next().is_none())
+}

@@ -1,0 +1,178 @@
+//! Guards the QuickJS runtime that `componentize-qjs --sync` puts into every component.
+//!
+//! That runtime never runs what waits for a promise and never looks at a rejected one, so an
+//! `async` handler would commit without its work. And its random numbers are seeded at build time,
+//! so every instance would draw the same. The templates bring promises and random numbers of their
+//! own; this is for components built without those, and for what slips past them.
+//!
+//! The runtime has no hooks, so the guard patches the functions that [`locate`] finds. If one is
+//! not found, the others are still patched and the component is reported as unguarded.
+
+use std::borrow::Cow;
+
+use wasm_encoder::{BlockType, InstructionSink, MemArg, NameMap, NameSection, SectionId};
+
+use self::locate::Runtime;
+use super::binary::{Binary, contains};
+
+mod locate;
+
+/// The name that a backtrace shows for the functions that end a handler.
+pub(crate) const GUARD: &str = "oncue:dropped-promise";
+
+/// What a handler did that was ended there, as the rest of a sentence about it.
+pub(crate) const DROPPED_PROMISE: &str = "waited for a promise or rejected one (async, await, \
+    then), which QuickJS drops when the handler returns; move the handler into a fresh project of \
+    \"oncue new\", whose build runs promises, or write it without them";
+
+const UNKNOWN_RUNTIME: &str = "has a componentize-qjs runtime that this host cannot fully guard, \
+    so a message may commit although a promise was dropped or rejected, and Math.random may \
+    repeat in every instance; build it with componentize-qjs 0.4.5 or 0.5.0";
+
+/// One of the atoms that every QuickJS engine has in its data.
+const ENGINE_MARKER: &[u8] = b"<arg_var>";
+
+/// Names that the bindings of componentize-qjs leave in imports and exports. A program that embeds
+/// QuickJS by itself has neither, and runs its own promises.
+const BINDING_MARKERS: [&[u8]; 2] = [b"componentize_qjs", b"wit_dylib"];
+
+/// Marks a runtime that has all patches, so that it is not patched twice.
+const GUARDED_SECTION: &str = "oncue:guarded";
+
+/// Guards the runtime, if it is among the modules of one component. Returns a warning, as the rest
+/// of a sentence about the file, if the guard is incomplete.
+pub(super) fn guard(modules: &mut [&mut Cow<'_, [u8]>]) -> Option<String> {
+    let has = |marker: &[u8]| modules.iter().any(|module| contains(module, marker));
+    if !has(ENGINE_MARKER) || !BINDING_MARKERS.into_iter().any(has) {
+        return None;
+    }
+    let engine = modules.iter_mut().max_by_key(|module| code_size(module))?;
+    if Binary::read(engine)?.custom(GUARDED_SECTION).is_some() {
+        return None;
+    }
+    let Some((patched, is_complete)) = patch(engine) else {
+        return Some(UNKNOWN_RUNTIME.to_owned());
+    };
+    **engine = patched.into();
+    (!is_complete).then(|| UNKNOWN_RUNTIME.to_owned())
+}
+
+fn code_size(bytes: &[u8]) -> Option<usize> {
+    Binary::read(bytes)?
+        .all(SectionId::Code)
+        .next()
+        .map(<[u8]>::len)
+}
+
+/// Returns the patched runtime, and whether every function was found.
+fn patch(bytes: &[u8]) -> Option<(Vec<u8>, bool)> {
+    let original = Binary::read(bytes)?;
+    let runtime = Runtime::read(&original)?;
+    let position = |function: u32| (function - runtime.imported_functions) as usize;
+    let mut module = Binary::read(bytes)?;
+
+    let seeding = Seeding::find(&runtime);
+    if let Some(seeding) = &seeding {
+        let is_seeded = module
+            .add_variable(0)?
+            .checked_add(runtime.imported_globals)?;
+        module.prepend(position(seeding.random), &seeding.instructions(is_seeded))?;
+    }
+
+    let (mut always, mut if_rejected) = (Vec::new(), Vec::new());
+    InstructionSink::new(&mut always).unreachable();
+    let mut sink = InstructionSink::new(&mut if_rejected);
+    sink.local_get(3).if_(BlockType::Empty).unreachable().end();
+    let settle = runtime.settle();
+    let mut traps = [
+        (settle.and_then(|settle| runtime.enqueue(settle)), &always),
+        (settle.and_then(|settle| runtime.then(settle)), &always),
+        (settle, &if_rejected),
+    ];
+    // A name section lists functions in the order of their indices.
+    traps.sort_unstable();
+    let mut guards = NameMap::new();
+    for (function, trap) in traps {
+        if let Some(function) = function {
+            module.prepend(position(function), trap)?;
+            guards.append(function, GUARD);
+        }
+    }
+    let mut names = NameSection::new();
+    names.functions(&guards);
+    module.add_custom("name", &names.as_custom().data);
+
+    let is_complete = seeding.is_some() && traps.iter().all(|(function, _)| function.is_some());
+    if is_complete {
+        module.add_custom(GUARDED_SECTION, &[]);
+    }
+    Some((module.write(), is_complete))
+}
+
+/// What is needed to seed `Math.random` in each instance.
+struct Seeding {
+    random: u32,
+    /// Where `JSContext` has its `random_state`, in bytes.
+    state_offset: u64,
+    stack_pointer: u32,
+    source: SeedSource,
+}
+
+/// An imported function that writes at most 16 bytes to the address that it is given.
+enum SeedSource {
+    InsecureSeed(u32),
+    /// Version 0.5 imports no random numbers. QuickJS itself seeds from this clock too.
+    WallClock(u32),
+}
+
+impl Seeding {
+    fn find(runtime: &Runtime<'_>) -> Option<Self> {
+        let (random, state_offset) = runtime.random()?;
+        let seed = runtime.imported_function("wasi:random/insecure-seed", "insecure-seed");
+        let clock = runtime.imported_function("wasi:clocks/wall-clock", "now");
+        Some(Self {
+            random,
+            state_offset,
+            stack_pointer: runtime.stack_pointer()?,
+            source: seed
+                .map(SeedSource::InsecureSeed)
+                .or_else(|| clock.map(SeedSource::WallClock))?,
+        })
+    }
+
+    /// Returns instructions that set the state of the generator the first time that they run.
+    fn instructions(&self, is_seeded: u32) -> Vec<u8> {
+        /// An odd multiplier that spreads close readings of the clock over all 64 bits.
+        const SPREAD: i64 = 0x1e37_79b9_7f4a_7c15;
+        let at = |offset, align| MemArg {
+            offset,
+            align,
+            memory_index: 0,
+        };
+        // The seed is written just below the stack, where nothing lives.
+        let scratch = |sink: &mut InstructionSink<'_>| {
+            sink.global_get(self.stack_pointer).i32_const(16).i32_sub();
+        };
+        let (SeedSource::InsecureSeed(source) | SeedSource::WallClock(source)) = self.source;
+        let mut code = Vec::new();
+        let mut sink = InstructionSink::new(&mut code);
+        sink.global_get(is_seeded).i32_eqz().if_(BlockType::Empty);
+        scratch(&mut sink);
+        sink.call(source).local_get(0);
+        scratch(&mut sink);
+        sink.i64_load(at(0, 3));
+        if matches!(self.source, SeedSource::WallClock(_)) {
+            // The record has seconds, then nanoseconds.
+            sink.i64_const(1_000_000_000).i64_mul();
+            scratch(&mut sink);
+            sink.i64_load32_u(at(8, 2)).i64_add();
+            sink.i64_const(SPREAD).i64_mul();
+        }
+        // A state of zero would stay zero.
+        sink.i64_const(1)
+            .i64_or()
+            .i64_store(at(self.state_offset, 3));
+        sink.i32_const(1).global_set(is_seeded).end();
+        code
+    }
+}
