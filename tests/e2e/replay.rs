@@ -299,3 +299,18 @@ fn an_export_warns_that_its_case_sends_real_requests() {
         assert_eq!(talk.contains("really sends"), !origins.is_empty(), "{talk}");
     }
 }
+
+#[test]
+fn a_success_is_inconclusive_if_the_failed_version_succeeds_too() {
+    let desk = Desk::with(&["echo"]);
+    let mut recording = desk.recording(&desk.fails("echo", "x"));
+    // As if a busy host had ended a call that was going well.
+    recording["outcome"] = json!("past-deadline");
+    recording["calls"] = json!([]);
+    desk.write("late.json", recording.to_string());
+    let manifest = "[process]\ndeadline = \"17s\"\n[process.grants]\nput = [\"echo.out\"]\n";
+    desk.write("longer.toml", manifest);
+    let fix = ["late.json", "--manifest", "longer.toml"];
+    says(&desk.replay(&fix, "inconclusive")["notes"], "succeeds too");
+    desk.run(&[&["replay"], &fix[..]].concat(), 1);
+}

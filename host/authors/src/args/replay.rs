@@ -64,4 +64,6 @@ pub enum Verdict {
     OtherEnd,
     /// It needs an answer that was not recorded
     Diverged,
+    /// It succeeds, but perhaps only because the replay differs from the failed run
+    Inconclusive,
 }

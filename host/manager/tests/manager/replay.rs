@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use oncue_core::outcome::{CallEnd, Failure};
+use oncue_core::outcome::{CallEnd, Failure, Outcome};
 use oncue_manager::ManagerConfig;
 use oncue_manager::contract::port::{GetOptions, Got};
 use oncue_manager::contract::recording::{
     Answer, Blob, BodyEnd, Call, GuestClock, HttpResponse, Recording,
 };
-use oncue_manager::contract::replay::{ReplayEnd, Replayed};
+use oncue_manager::contract::replay::{AlteredInput, ReplayEnd, Replayed};
 use oncue_manager::contract::task::{TaskCost, TaskId};
 use oncue_manager::queue_manager::replay;
 use oncue_manager::tasks::{StartError, TaskHost, TaskSession, trigger_style};
@@ -194,4 +194,52 @@ fn secrets_and_received_tokens_are_masked_however_they_are_encoded_or_split() {
         recording.calls[0].call.to_string(),
         "GET /?a=oncue-secret-key&b=oncue-secret-key&c=oncue-secret-received-2"
     );
+}
+
+fn draws<const BYTES: usize>(task: &TaskSession) -> CallEnd {
+    get(task);
+    task.pass_random(&mut [7; BYTES]);
+    trapped()
+}
+
+#[test]
+fn a_replay_that_draws_another_number_of_random_bytes_reports_it() {
+    let recording = recorded(&["a"], draws::<4>);
+    let altered = |handler| replayed(&recording, handler).altered_inputs;
+    let random = |drawn| [AlteredInput::Random { recorded: 4, drawn }];
+    assert_eq!(altered(draws::<20>), random(20));
+    assert_eq!(altered(draws::<1>), random(1));
+    assert_eq!(altered(draws::<4>), []);
+    assert_eq!(altered(draws::<0>), []);
+    let without_random = recorded(&["a"], draws::<0>);
+    assert_eq!(replayed(&without_random, draws::<4>).altered_inputs, []);
+}
+
+fn waits<const WAIT: u64, const READINGS: u64>(task: &TaskSession) -> CallEnd {
+    let options = GetOptions {
+        wait: Some(WAIT),
+        ..GetOptions::default()
+    };
+    block_on(task.get(options)).expect("a message");
+    for reading in 0..READINGS {
+        task.read_clock(GuestClock::Monotonic, reading);
+    }
+    trapped()
+}
+
+#[test]
+fn a_replay_that_skips_a_wait_reports_it_if_time_matters() {
+    let mut recording = recorded(&["a"], waits::<0, 2>);
+    let skipped = [AlteredInput::SkippedWait];
+    assert_eq!(replayed(&recording, waits::<4_000, 2>).altered_inputs, []);
+    assert_eq!(
+        replayed(&recording, waits::<4_000, 3>).altered_inputs,
+        skipped
+    );
+    recording.outcome = Outcome::PastDeadline;
+    assert_eq!(
+        replayed(&recording, waits::<4_000, 2>).altered_inputs,
+        skipped
+    );
+    assert_eq!(replayed(&recording, waits::<0, 2>).altered_inputs, []);
 }

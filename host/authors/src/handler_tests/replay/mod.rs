@@ -5,8 +5,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use oncue_core::definition::{Patch as _, ProcessAttributes};
+use oncue_core::outcome::Outcome;
 use oncue_manager::contract::recording::{Answer, Blob, Call, Entry, FORMAT, Recording};
+use oncue_manager::contract::replay::ReplayEnd;
 use oncue_manager::queue_manager::replay;
+use oncue_runtime::plugin::Digest;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::Screen;
 use serde::Deserialize;
@@ -84,6 +87,11 @@ pub fn run(
         )
     })?;
     let mut report = Report::new(recorded, plugin, replayed, is_changed);
+    if report.verdict == Verdict::Cured && succeeds_unchanged(screen, &bench, recorded, on_host) {
+        report.verdict = Verdict::Inconclusive;
+        let note = "the failed version succeeds too when it is replayed as recorded";
+        report.notes.push(note.to_owned());
+    }
     if !changes.is_empty() {
         let changes = changes.join(", ");
         report.notes.push(match args.manifest {
@@ -107,6 +115,42 @@ pub fn run(
         true => Ok(()),
         false => Err(Failure::new(Exit::Failed, "")),
     }
+}
+
+/// Returns whether the failed version succeeds without any change, in which case a success of
+/// another version proves nothing. Tries it only if it is on this machine and the failure may
+/// depend on something that is not recorded: the machine's speed, or what the recording notes.
+fn succeeds_unchanged(
+    screen: &Screen,
+    bench: &Bench,
+    recorded: &Recording,
+    on_host: &[PathBuf],
+) -> bool {
+    if recorded.outcome != Outcome::PastDeadline && recorded.notes.is_empty() {
+        return false;
+    }
+    let succeeds = |bench: &Bench| {
+        replay(recorded.clone(), bench.tasks.clone()).is_ok_and(|replayed| {
+            matches!(
+                replayed.end,
+                ReplayEnd::Ended {
+                    outcome: Outcome::Committed,
+                    ..
+                }
+            )
+        })
+    };
+    let digest = &recorded.component.digest;
+    if bench.plugin.version.digest == *digest {
+        return succeeds(bench);
+    }
+    let is_failed_version = |file: &&PathBuf| {
+        std::fs::read(file).is_ok_and(|bytes| Digest::of(&bytes).as_str() == digest)
+    };
+    let failed = on_host.iter().find(is_failed_version);
+    failed
+        .and_then(|file| load_component(screen, recorded, file, None).ok())
+        .is_some_and(|bench| succeeds(&bench))
 }
 
 /// Adds answers for keys that the failed version did not get as far as reading.
@@ -165,8 +209,17 @@ fn load(
     } else {
         (named, args.manifest.clone())
     };
+    load_component(screen, recorded, &component, manifest.as_deref())
+}
+
+fn load_component(
+    screen: &Screen,
+    recorded: &Recording,
+    component: &Path,
+    manifest: Option<&Path>,
+) -> Result<Bench, Failure> {
     if manifest.is_some() || component.with_extension("toml").is_file() {
-        return plugin::load(screen, &component, manifest.as_deref());
+        return plugin::load(screen, component, manifest);
     }
     // Loading makes a trial instance, for which the default limits may be too low.
     let usual = ProcessAttributes::default();
@@ -176,7 +229,7 @@ fn load(
     let folder = tempfile::tempdir().context("a temporary directory cannot be made")?;
     let manifest = folder.path().join("recorded.toml");
     std::fs::write(&manifest, limits).context("a temporary file cannot be written")?;
-    plugin::load(screen, &component, Some(&manifest))
+    plugin::load(screen, component, Some(&manifest))
 }
 
 /// The component or project to use when none is named.

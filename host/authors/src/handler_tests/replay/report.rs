@@ -21,6 +21,9 @@ const SHOWN_BODY: usize = 80;
 /// Puts and message ids that are printed.
 const SHOWN_ITEMS: usize = 10;
 
+const SEEDED_GENERATOR: &str = "the host sees only the seed of a generator inside the handler, \
+    such as Python's random; if this version draws from one more often, it gets other numbers";
+
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct Report {
@@ -76,12 +79,21 @@ impl Report {
             } => (Some(outcome), detail, backtrace),
             ReplayEnd::Diverged(reason) => (None, reason, None),
         };
+        let altered = replayed.altered_inputs;
         let verdict = match outcome {
             None => Verdict::Diverged,
             Some(same) if same == recorded.outcome && detail == recorded.detail => Verdict::SameEnd,
-            Some(Outcome::Committed) if is_changed => Verdict::Cured,
+            Some(Outcome::Committed) if is_changed && altered.is_empty() => Verdict::Cured,
+            Some(Outcome::Committed) if is_changed => Verdict::Inconclusive,
             Some(_) => Verdict::OtherEnd,
         };
+        let mut notes = caveats(recorded, is_changed);
+        if matches!(verdict, Verdict::Inconclusive | Verdict::OtherEnd) {
+            notes.extend(altered.iter().map(ToString::to_string));
+        }
+        if verdict == Verdict::Cured && !recorded.random.0.is_empty() {
+            notes.push(SEEDED_GENERATOR.to_owned());
+        }
         let puts = replayed.puts.into_iter().map(|(queue, body)| Put {
             queue,
             text: String::from_utf8_lossy(&body).into_owned(),
@@ -108,7 +120,7 @@ impl Report {
                 replayed: difference.replayed.as_ref().map(Call::to_string),
             }),
             puts: puts.collect(),
-            notes: caveats(recorded, is_changed),
+            notes,
             backtrace,
             cost: replayed.cost,
         }
@@ -122,6 +134,10 @@ impl Report {
         let (verdict, meaning) = match self.verdict {
             Verdict::SameEnd => ("same end", "fails again in the same way"),
             Verdict::Cured => ("cured", "succeeds with this change"),
+            Verdict::Inconclusive => (
+                "inconclusive",
+                "succeeds, but the replay differs from the failed run; see the notes",
+            ),
             Verdict::OtherEnd => ("other end", "ends differently"),
             Verdict::Diverged => ("diverged", "leaves the recording, so its end is unknown"),
         };

@@ -2,7 +2,8 @@
 //!
 //! A call gets the first unused answer to an equal call, so that another version may ask in another
 //! order. Clocks and random numbers go on when the recorded ones run out. What the world would have
-//! said to a new question is never guessed: the replay ends there, as diverged.
+//! said to a new question is never guessed: the replay ends there, as diverged. Inputs that were
+//! shifted or skipped are reported with the result, since they can turn a failure into a success.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,12 +11,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use oncue_core::names::QueueName;
 use oncue_core::outcome::{CallEnd, Outcome};
+use oncue_core::time::Millis;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::contract::port::{PortError, PutRequest};
 use crate::contract::recording::{Answer, Call, GuestClock, Recording};
-use crate::contract::replay::{Difference, ReplayEnd, Replayed};
+use crate::contract::replay::{AlteredInput, Difference, ReplayEnd, Replayed};
 use crate::contract::task::TaskCost;
 use crate::queues::Phase;
 use crate::tasks::open_unit::OpenUnit;
@@ -36,6 +38,8 @@ struct ClockPosition {
     next: usize,
     /// The last recorded reading that was given, and what the real clock showed then.
     anchor: Option<(u64, u64)>,
+    /// The handler read it more often than was recorded.
+    is_overrun: bool,
 }
 
 pub(crate) struct Player {
@@ -44,6 +48,10 @@ pub(crate) struct Player {
     first_unused: usize,
     clocks: [ClockPosition; 3],
     more_random: fastrand::Rng,
+    /// Random bytes that the handler has drawn.
+    drawn: usize,
+    /// A call that may have waited was answered at once.
+    has_skipped_wait: bool,
     /// The state as the replay has seen or committed it, by stored key.
     pub(super) state: BTreeMap<String, Option<Bytes>>,
     puts: Vec<(QueueName, Bytes)>,
@@ -118,9 +126,11 @@ impl Player {
             *position = ClockPosition {
                 next: position.next + 1,
                 anchor: Some((*reading, real)),
+                is_overrun: false,
             };
             return *reading;
         }
+        position.is_overrun = true;
         let start = match clock {
             GuestClock::Wall => self.recording.time.0.saturating_mul(NANOS_PER_MILLI),
             GuestClock::Monotonic => real,
@@ -131,10 +141,35 @@ impl Player {
     }
 
     pub(super) fn draw(&mut self, bytes: &mut [u8]) {
-        let left = &mut self.recording.random.0;
+        let left = self
+            .recording
+            .random
+            .0
+            .get(self.drawn..)
+            .unwrap_or_default();
+        self.drawn = self.drawn.saturating_add(bytes.len());
         let (recorded, more) = bytes.split_at_mut(bytes.len().min(left.len()));
-        recorded.copy_from_slice(&left.split_to(recorded.len()));
+        recorded.copy_from_slice(&left[..recorded.len()]);
         self.more_random.fill(more);
+    }
+
+    /// Returns the inputs that the handler did not get as recorded.
+    fn altered_inputs(&self) -> Vec<AlteredInput> {
+        let mut altered = Vec::new();
+        // A recording does not say where each draw began, so one more draw shifts all later ones.
+        // If either run drew nothing, its end does not depend on random numbers.
+        let (recorded, drawn) = (self.recording.random.0.len(), self.drawn);
+        if recorded != drawn && recorded > 0 && drawn > 0 {
+            altered.push(AlteredInput::Random { recorded, drawn });
+        }
+        // The recorded readings show the wait to the handler, unless extra readings shift them.
+        let is_shifted = |clock: &ClockPosition| clock.is_overrun && clock.next > 1;
+        let time_matters =
+            self.recording.outcome == Outcome::PastDeadline || self.clocks.iter().any(is_shifted);
+        if self.has_skipped_wait && time_matters {
+            altered.push(AlteredInput::SkippedWait);
+        }
+        altered
     }
 
     /// The call has ended. A success that never got a message of the failed unit proves nothing.
@@ -171,6 +206,8 @@ impl TaskSession {
             more_random: fastrand::Rng::with_seed(recording.time.0),
             recording,
             first_unused: 0,
+            drawn: 0,
+            has_skipped_wait: false,
             clocks: Default::default(),
             state: BTreeMap::new(),
             puts: Vec::new(),
@@ -190,6 +227,13 @@ impl TaskSession {
 
     pub(crate) fn player(&self) -> Option<MutexGuard<'_, Player>> {
         self.player.get().map(|player| player.lock())
+    }
+
+    /// Notes that a replayed call, which was allowed to wait for `wait`, does not.
+    pub(super) fn skip_wait(&self, wait: Millis) {
+        if let Some(mut player) = self.player() {
+            player.has_skipped_wait |= wait > 0;
+        }
     }
 
     /// Ends a replay whose guest needs `what`, which the recording lacks.
@@ -243,6 +287,7 @@ impl TaskSession {
         let _ = done.send(Replayed {
             end,
             difference,
+            altered_inputs: player.altered_inputs(),
             puts,
             cost,
         });

@@ -48,6 +48,7 @@ impl TaskSession {
             };
             return self.recorded(call, self.get_live(options), answer).await;
         }
+        self.skip_wait(options.wait.unwrap_or(0));
         match self.replayed(&call, self.may_get(&queue)).await? {
             Some(Answer::Message(RecordedMessage(message))) => {
                 self.unit.lock().got(Arc::clone(&message), None);
@@ -148,6 +149,7 @@ impl TaskSession {
                 .recorded(call, self.request_live(request, wait), answer)
                 .await;
         }
+        self.skip_wait(wait);
         match self
             .replayed(&call, self.may_put(&request.queue).map(|route| route.queue))
             .await?
