@@ -63,3 +63,21 @@ fn a_case_may_say_which_faults_are_tried() {
         .collect();
     assert_eq!(names, ["plain", "redelivery"]);
 }
+
+#[test]
+fn a_handler_that_puts_to_its_own_queue_is_judged_unit_by_unit() {
+    let input = json!({"messages": texts(&["again"]), "trigger": {"hop-limit": 2}});
+    let passed = ["ok    refused-put", "ok    cut-off", "1 case passed"];
+    Cases::with("one", &input)
+        .test("writes-to-itself", &["--bless"])
+        .is(0, &passed);
+}
+
+#[test]
+fn run_and_test_warn_of_a_put_past_the_hop_limit() {
+    let warning = ["warning: ", "[hop-limit]"];
+    oncue(&["run", sample("writes-to-itself").component]).is(0, &warning);
+    Cases::with("one", &json!({"messages": texts(&["again"])}))
+        .test("writes-to-itself", &["--bless", "--faults", "none"])
+        .is(0, &warning);
+}

@@ -24,9 +24,9 @@ use oncue_store::memory::MemoryStore;
 use oncue_terminal::exit::{Exit, Failure};
 use tokio::runtime::Runtime;
 
-use super::job::Job;
+use super::job::{Job, QUICK_RETRY};
 use super::ledger::LedgerStore;
-use super::observed::{BUCKET, ORIGIN, Observed};
+use super::observed::{BUCKET, ORIGIN, Observed, is_by_handler};
 use super::probe::{FaultOrder, Watch};
 
 /// Bytes of all bodies of one run.
@@ -203,6 +203,14 @@ impl<'a> ActiveRun<'a> {
         self.settle()
     }
 
+    /// Runs the retries of a job with [`Job::with_quick_retries`], and leaves delayed messages
+    /// waiting.
+    pub(super) fn retry_quickly(&self) -> Result<(), Failure> {
+        // Twice the delay covers any jitter.
+        self.clock.advance(2 * QUICK_RETRY);
+        self.settle()
+    }
+
     /// Gives a message other fuel from now on.
     pub(super) fn set_fuel(&self, fuel: u64) -> Result<(), Failure> {
         let name = ProcessName::from(&self.bench.plugin.version.plugin);
@@ -228,15 +236,17 @@ impl<'a> ActiveRun<'a> {
             let tasks = self.handle.tasks(filter).await.map_err(refused)?;
             Ok::<_, Failure>((queue, tasks))
         })?;
-        let find = |queue: &QueueName, id: MessageId| self.handle.message(queue, id).ok();
-        let given: Vec<_> = self
-            .given
-            .iter()
-            .map(|(queue, id)| (queue.clone(), *id, find(queue, *id)))
-            .collect();
+        let find = |queue: &QueueName, id: MessageId| (id, self.handle.message(queue, id).ok());
+        let given = self.given.iter().map(|(queue, id)| find(queue, *id));
+        let committed = self.store.committed();
+        let puts = committed.iter().flat_map(|unit| &unit.puts);
+        let follow_ups = puts.filter(|put| put.queue == self.queue && is_by_handler(put));
         Ok(Observed::new(
-            given,
-            &self.store.committed(),
+            given.collect(),
+            follow_ups
+                .map(|put| find(&put.queue, put.header.id))
+                .collect(),
+            &committed,
             tasks,
             self.state.clone(),
             queue.reason_text,

@@ -3,11 +3,15 @@
 //! Each fault strikes once in a run. Right after it nothing half done may be seen; then what failed
 //! comes again, and in the end everything must be as it is without the fault. Messages are given
 //! one by one where that comes to the same as all at once, so that a retry changes no order.
+//!
+//! A handler that puts to its own queue runs several units of work for one given message. A fault
+//! fails only the unit that it strikes, and the units before it stay committed.
 
 use std::ops::Range;
 
 use oncue_core::definition::TriggerType;
 use oncue_core::outcome::Outcome;
+use oncue_core::unit_of_work::Put;
 use oncue_terminal::exit::Failure;
 
 use super::bench::{ActiveRun, Bench};
@@ -15,7 +19,7 @@ use super::case::{Expected, WantedPut};
 use super::diff::differences;
 use super::fault_kind::FaultKind;
 use super::job::Job;
-use super::observed::Observed;
+use super::observed::{InputMessage, Observed};
 use super::probe::FaultOrder;
 use super::trial::{Trial, told};
 use super::{fuel, verdict};
@@ -38,6 +42,12 @@ pub(super) struct Rig<'a> {
     pub(super) golden: Expected,
     /// Messages are given one by one.
     one_by_one: bool,
+    /// The handler puts to its own queue.
+    has_follow_ups: bool,
+    /// Some of those puts are delayed, and stay on the queue without a fault.
+    has_delayed_follow_ups: bool,
+    /// The puts to its own queue that fail without a fault too.
+    failing_follow_ups: Vec<WantedPut>,
     /// What is put in each step without a fault.
     steps: Vec<Vec<WantedPut>>,
     calls: (Vec<String>, usize),
@@ -88,9 +98,17 @@ impl<'a> Rig<'a> {
         let style = bench.plugin.version.style;
         let attributes = job.attributes();
         let here = job.puts.iter().all(|put| put.queue == job.queue);
+        let is_delayed = |put: &Put| put.queue == job.queue && put.due.is_some();
+        let has_delayed_follow_ups = seen.puts.iter().any(is_delayed);
         let mut rig = Self {
             bench,
-            job: job.patient(),
+            job: match has_delayed_follow_ups {
+                true => job.patient().with_quick_retries(),
+                false => job.patient(),
+            },
+            has_follow_ups: !seen.follow_ups.is_empty(),
+            has_delayed_follow_ups,
+            failing_follow_ups: seen.failed_follow_ups().map(|(_, put)| put).collect(),
             golden: seen.expected(),
             one_by_one: !style.works_the_queue()
                 && attributes.trigger != TriggerType::Depth
@@ -140,7 +158,18 @@ impl<'a> Rig<'a> {
 
     /// True when everything must come in the same order: nothing else is tried meanwhile.
     pub(super) fn is_exact(&self) -> bool {
-        self.one_by_one || self.job.puts.len() == 1
+        !self.has_follow_ups && (self.one_by_one || self.job.puts.len() == 1)
+    }
+
+    /// Returns the puts to the handler's own queue that failed in this run, and do not fail without
+    /// a fault.
+    pub(super) fn struck_follow_ups<'o>(
+        &self,
+        seen: &'o Observed,
+    ) -> impl Iterator<Item = &'o InputMessage> {
+        let failed = seen.failed_follow_ups();
+        let struck = failed.filter(|(_, put)| !self.failing_follow_ups.contains(put));
+        struck.map(|(message, _)| message)
     }
 
     /// What is put in a step without a fault.
@@ -203,10 +232,18 @@ impl<'a> Rig<'a> {
                 let word = golden.map(|it| it.outcome.as_str());
                 left && (round == 0 || word != got.map(|it| it.word()))
             };
-            if !range.clone().any(owed) {
+            let is_follow_up_owed = match round {
+                0 => seen.failed_follow_ups().any(|(it, _)| it.waits),
+                _ => self.struck_follow_ups(&seen).any(|it| it.waits),
+            };
+            if !is_follow_up_owed && !range.clone().any(owed) {
                 return Ok(());
             }
-            running.come_again()?;
+            if self.has_delayed_follow_ups && round == 0 {
+                running.retry_quickly()?;
+            } else {
+                running.come_again()?;
+            }
         }
         Ok(())
     }

@@ -24,6 +24,9 @@ pub(super) const TEST_TIME: Timestamp = Timestamp(1_767_225_600_000);
 /// Attempts that a message has in a run with a fault, at least: the fault must not use it up.
 const WAIT_MAX: u32 = 10;
 
+/// A retry delay, in milliseconds, that ends before any delay that a handler gives a put.
+pub(super) const QUICK_RETRY: u64 = 1;
+
 /// What a run is given.
 #[derive(Clone, Debug)]
 pub(super) struct Job {
@@ -101,6 +104,20 @@ impl Job {
         let mut job = self.clone();
         let threshold = self.attributes().backout_threshold.max(WAIT_MAX);
         job.set_queue("backout-threshold", &threshold.to_string());
+        job
+    }
+
+    /// Returns the same job with retry delays of at most [`QUICK_RETRY`].
+    pub(super) fn with_quick_retries(&self) -> Self {
+        let (mut job, attributes) = (self.clone(), self.attributes());
+        for (name, delay) in [
+            ("retry.initial", attributes.retry.initial),
+            ("retry.max", attributes.retry.max),
+            ("backoff.initial", attributes.backoff.initial),
+            ("backoff.max", attributes.backoff.max),
+        ] {
+            job.set_queue(name, &format!("{}ms", delay.min(QUICK_RETRY)));
+        }
         job
     }
 

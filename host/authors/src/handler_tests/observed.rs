@@ -1,11 +1,11 @@
 //! What came of a run: from the ledger of commits, the messages that are left and the task
 //! records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use oncue_core::message::{DeadLetter, Header, MessageId};
+use oncue_core::message::{DeadLetter, DeadLetterReason, Header, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_core::unit_of_work::{Disposition, Put};
@@ -39,6 +39,8 @@ pub(super) struct InputMessage {
 #[derive(Clone, Debug)]
 pub(super) struct Observed {
     pub(super) messages: Vec<InputMessage>,
+    /// The messages that the handler put to its own queue. Each is a unit of work of its own.
+    pub(super) follow_ups: Vec<InputMessage>,
     /// Puts of the handler that are durable, in the order in which they became so.
     pub(super) puts: Vec<Put>,
     /// Requests, which are durable at once.
@@ -56,8 +58,11 @@ pub(super) struct Observed {
 }
 
 impl Observed {
+    /// `given` are the input messages and `follow_ups` the handler's puts to its own queue, each
+    /// with the message if it is still on its queue.
     pub(super) fn new(
-        given: Vec<(QueueName, MessageId, Option<Browsed>)>,
+        given: Vec<(MessageId, Option<Browsed>)>,
+        follow_ups: Vec<(MessageId, Option<Browsed>)>,
         committed: &[Committed],
         mut tasks: Vec<TaskRecord>,
         before: BTreeMap<String, Bytes>,
@@ -65,14 +70,15 @@ impl Observed {
         time: Duration,
     ) -> Self {
         tasks.reverse();
-        let messages: Vec<InputMessage> = given
-            .into_iter()
-            .map(|(_, id, left)| given_message(id, left.as_ref(), committed, &tasks))
-            .collect();
+        let [messages, follow_ups] = [given, follow_ups].map(|found| -> Vec<InputMessage> {
+            let found = found.into_iter();
+            found
+                .map(|(id, left)| given_message(id, left.as_ref(), committed, &tasks))
+                .collect()
+        });
         let (mut puts, mut requests, mut replies) = (Vec::new(), Vec::new(), Vec::new());
         for put in committed.iter().flat_map(|unit| &unit.puts) {
-            let by_handler = put.header.put_by.as_deref();
-            if by_handler.is_some_and(|by| by.starts_with("process/")) {
+            if is_by_handler(put) {
                 if is_request(put) {
                     requests.push(put.clone());
                 } else {
@@ -94,6 +100,7 @@ impl Observed {
         }
         let mut observed = Self {
             messages,
+            follow_ups,
             puts,
             requests,
             before,
@@ -209,6 +216,33 @@ impl Observed {
         }
     }
 
+    /// Returns the follow-ups whose last attempt failed, each with the put that created it.
+    pub(super) fn failed_follow_ups(&self) -> impl Iterator<Item = (&InputMessage, WantedPut)> {
+        let has_failed =
+            |it: &&InputMessage| it.outcome.is_some_and(|end| end != Outcome::Committed);
+        self.follow_ups
+            .iter()
+            .filter(has_failed)
+            .filter_map(|message| {
+                let put = self.puts.iter().find(|put| put.header.id == message.id)?;
+                Some((message, self.put(put)))
+            })
+    }
+
+    /// Returns one warning for each queue whose hop limit made a put a dead letter.
+    pub(super) fn hop_limit_warnings(&self) -> BTreeSet<String> {
+        let puts = self.puts.iter().chain(&self.requests);
+        puts.filter_map(|put| put.dead_letter.as_deref())
+            .filter(|record| record.reason == DeadLetterReason::HopLimit)
+            .map(|record| {
+                format!(
+                    "a put to queue \"{}\" became a dead letter: {} [hop-limit]",
+                    record.queue, record.detail
+                )
+            })
+            .collect()
+    }
+
     /// True when every message was committed.
     pub(super) fn is_committed(&self) -> bool {
         let committed = |it: &InputMessage| it.outcome == Some(Outcome::Committed);
@@ -241,6 +275,11 @@ impl InputMessage {
     pub(super) fn word(&self) -> &'static str {
         self.outcome.map_or("not-handled", Outcome::as_str)
     }
+}
+
+pub(super) fn is_by_handler(put: &Put) -> bool {
+    let putter = put.header.put_by.as_deref();
+    putter.is_some_and(|by| by.starts_with("process/"))
 }
 
 fn is_request(put: &Put) -> bool {

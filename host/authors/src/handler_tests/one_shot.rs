@@ -45,6 +45,9 @@ pub fn run(screen: &Screen, args: &RunArgs) -> Result<(), Failure> {
     } else {
         report::run_text(screen, &bench.plugin, &observed)?;
     }
+    for warning in observed.hop_limit_warnings() {
+        screen.say(&format!("warning: {warning}"));
+    }
     if let Some(folder) = &args.save {
         let input = Input {
             queue: Some(job.queue.clone()),

@@ -148,6 +148,7 @@ fn run_case(
     };
     let seen = observe(bench, &mut job)?;
     plain.note = report::note(&seen);
+    warnings.extend(seen.hop_limit_warnings());
     let refused = refusals::unexpected(&bench.plugin, case, &seen);
     if !refused.is_empty() {
         let found = case

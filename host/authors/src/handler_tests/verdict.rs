@@ -34,7 +34,7 @@ fn refused_put(
     struck: &Struck,
 ) -> Result<Option<String>, Vec<String>> {
     let news = news(struck);
-    if step_is_committed(struck) {
+    if step_is_committed(struck) && rig.struck_follow_ups(&struck.after).next().is_none() {
         let wanted = rig.step(struck.step);
         let (lost, new) = (missing(wanted, &news), missing(&news, wanted));
         if lost.is_empty() {
@@ -51,10 +51,8 @@ fn refused_put(
         return Err(lines);
     }
     nothing_half_done(rig, struck)?;
-    let gave_up = struck
-        .after
-        .messages
-        .iter()
+    let gave_up = (struck.after.messages.iter())
+        .chain(rig.struck_follow_ups(&struck.after))
         .any(|it| it.outcome == Some(Outcome::Rejected) && !was_there(struck, it.id));
     if gave_up {
         // Its own decision: nothing is lost, the message is in the backout queue.
