@@ -58,4 +58,9 @@ fn a_record_tells_of_time_zones_files_unset_configuration_and_the_exit_status() 
     ] {
         says(&record, note);
     }
+    let dialled = "fails dial tcp 127.0.0.1:6379: connect: Connection refused";
+    says(
+        &shown(&desk, "ends-badly", dialled),
+        "the sandbox has no sockets",
+    );
 }

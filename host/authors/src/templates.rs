@@ -87,11 +87,13 @@ macro_rules! with_quickjs {
             $($file,)*
             text!("wit/project.wit", "quickjs/project.wit"),
             text!("oncue/bundle.js", "quickjs/bundle.js"),
+            text!("oncue/collation.js", "quickjs/collation.js"),
             text!("oncue/componentize.js", "quickjs/componentize.js"),
             text!("oncue/entry.js", "quickjs/entry.js"),
             text!("oncue/fetch.js", "quickjs/fetch.js"),
             text!("oncue/globals.d.ts", "ts/globals.d.ts"),
             text!("oncue/globals.js", "quickjs/globals.js"),
+            text!("oncue/integers.js", "quickjs/integers.js"),
             text!("oncue/interfaces.js", "quickjs/interfaces.js"),
             text!("oncue/kit.ts", "quickjs/kit.ts"),
             text!("oncue/loop.js", "quickjs/loop.js"),
@@ -172,6 +174,10 @@ pub(crate) const TEMPLATES: &[Template] = &[
             text!("oncue/state.py", "python/oncue/state.py"),
             text!("oncue_entry/__init__.py", "python/oncue_entry/__init__.py"),
             text!(
+                "oncue_entry/dateutil_zones.py",
+                "python/oncue_entry/dateutil_zones.py"
+            ),
+            text!(
                 "oncue_entry/event_loop.py",
                 "python/oncue_entry/event_loop.py"
             ),
@@ -183,6 +189,10 @@ pub(crate) const TEMPLATES: &[Template] = &[
             text!(
                 "oncue_entry/log_level.py",
                 "python/oncue_entry/log_level.py"
+            ),
+            text!(
+                "oncue_entry/pytz_zones.py",
+                "python/oncue_entry/pytz_zones.py"
             ),
             text!(
                 "oncue_entry/time_zones.py",
@@ -234,6 +244,7 @@ pub(crate) const TEMPLATES: &[Template] = &[
             text!("{{name}}.toml", "go/manifest.toml"),
             text!("oncue/config.go", "go/oncue/config.go"),
             text!("oncue/go.mod", "go/oncue/go.mod"),
+            text!("oncue/goroutines.go", "go/oncue/goroutines.go"),
             text!("oncue/handler.go", "go/oncue/handler.go"),
             text!("oncue/internal/abi/abi.go", "go/oncue/internal/abi/abi.go"),
             text!("oncue/message.go", "go/oncue/message.go"),

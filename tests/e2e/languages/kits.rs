@@ -54,9 +54,15 @@ impl Kit {
         write("input.json", input.to_string());
         write("expected.json", expected.to_string());
         let grants = format!("put = ['kit.out']\nhttp = ['{}']", self.web.origin());
+        // A handler that leaks a goroutine takes all of its deadline.
+        let limits = if case == "leak" {
+            "deadline = '3s'"
+        } else {
+            ""
+        };
         write(
             "kit.toml",
-            format!("[process.grants]\n{grants}\n[queue.kit]"),
+            format!("[process]\n{limits}\n[process.grants]\n{grants}\n[queue.kit]"),
         );
         let mut test = self.project.test(folder.path());
         test.args(["--faults", "none", "-o", "json", "--manifest"]);
@@ -64,6 +70,21 @@ impl Kit {
         let output = output.expect("the binary runs");
         let report = serde_json::from_slice::<Value>(&output.stdout);
         report.unwrap_or_else(|_| panic!("{output:?}"))["cases"][0]["trials"][0]["wrong"].take()
+    }
+
+    /// Runs a job of three steps on the handler's own queue under every fault.
+    fn passes_faults_in_several_units(&self) {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let message = |text| json!({"text": text, "properties": {"case": "steps"}});
+        let input = json!({"messages": [message("3"), message("1")]});
+        fs::write(folder.path().join("input.json"), input.to_string()).expect("written");
+        let manifest = folder.path().join("kit.toml");
+        let text = "[process.grants]\nput = ['kit', 'kit.out']\n[queue.kit]";
+        fs::write(&manifest, text).expect("written");
+        let mut test = self.project.test(folder.path());
+        let output = test.args(["--bless", "--manifest"]).arg(manifest).output();
+        let output = output.expect("the binary runs");
+        assert!(output.status.success(), "{output:?}");
     }
 
     #[track_caller]
@@ -107,6 +128,13 @@ fn the_javascript_kit_does_a_handlers_usual_work() {
         );
         let numbers = "[1234567890123456789,-9007199254740993,0.5,1e+30]";
         kit.fails("json", numbers, numbers);
+        kit.puts(
+            "sort",
+            "Zoe adam Émile Bob Adam _x 10",
+            "_x 10 adam Adam Bob Émile Zoe",
+        );
+        kit.fails("sort", "b Ж", "localeCompare has no order for");
+        kit.passes_faults_in_several_units();
         kit.fails("date", "soon", "an invalid date");
         kit.fails("unawaited", "", "a promise; await it (handler.ts:");
         kit.fails(
@@ -121,7 +149,9 @@ fn the_javascript_kit_does_a_handlers_usual_work() {
 fn the_python_kit_does_a_handlers_usual_work() {
     if has(&["python3", "componentize-py"]) {
         let kit = Kit::check("python", "app.py");
-        kit.puts("zone", "Asia/Kolkata", "05:30");
+        for library in ["zone", "dateutil", "pytz"] {
+            kit.puts(library, "Asia/Kolkata", "05:30");
+        }
         kit.fails("zone", "Asia/Atlantis", "no time zone Asia/Atlantis");
         kit.fails(
             "given-options",
@@ -138,6 +168,12 @@ fn the_go_kit_does_a_handlers_usual_work() {
         kit.puts("zone", "Asia/Kolkata", "05:30");
         kit.fails("add", "[]", "rejected: the body is not the expected JSON");
         assert_eq!(kit.wrong("churn", "abc", json!([])), json!([]));
+        kit.puts("goroutine", "audit", "audit");
+        kit.puts("worker", "audit", "audit");
+        kit.fails("leak", "", "a goroutine has not ended");
+        // Go simulates the network inside the guest, so nothing is contacted.
+        let server = kit.web.origin().replace("http://", "");
+        kit.fails("dial", &server, "has no sockets");
     }
 }
 

@@ -256,8 +256,8 @@ fn compiled(lang: &str, add_dependency: &str) {
     matrix.fails("recurse 100000000", "trapped", "out of stack");
 }
 
-fn quickjs(lang: &str) -> Matrix {
-    let matrix = Matrix::start(lang, NPM_INSTALL);
+fn quickjs(lang: &str, add_dependency: &str) -> Matrix {
+    let matrix = Matrix::start(lang, add_dependency);
     matrix.common();
     matrix.interfaces("trapped");
     matrix.no_answer_is_dropped();
@@ -287,8 +287,19 @@ fn c_is_never_wrong_quietly() {
 
 #[test]
 fn javascript_is_never_wrong_quietly() {
+    javascript(NPM_INSTALL);
+}
+
+#[test]
+fn the_javascript_template_works_with_componentize_qjs_0_5() {
+    javascript(&format!(
+        "{NPM_INSTALL} --save-exact componentize-qjs@0.5.0"
+    ));
+}
+
+fn javascript(add_dependency: &str) {
     if has(&["npm", "componentize-qjs"]) {
-        let matrix = quickjs("js");
+        let matrix = quickjs("js", add_dependency);
         matrix.javascript_values_are_checked();
         matrix.javascript_time_outs_work();
         matrix.any_reason_is_kept();
@@ -304,7 +315,7 @@ fn javascript_is_never_wrong_quietly() {
 #[test]
 fn typescript_is_never_wrong_quietly() {
     if has(&["npm", "tsc", "componentize-qjs"]) {
-        quickjs("ts");
+        quickjs("ts", NPM_INSTALL);
     }
 }
 

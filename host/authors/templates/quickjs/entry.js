@@ -2,6 +2,7 @@
 // message commits only when all of the handler's work, awaited or not, has ended well.
 
 import "./globals.js";
+import { fromBinding } from "./integers.js";
 import { hostInterface } from "./interfaces.js";
 import { runToEnd } from "./loop.js";
 import { Promise } from "./promise.js";
@@ -41,7 +42,8 @@ export function start(evaluate, interfaces, origins) {
   };
   let handlers = reporting(() => snapshot(load));
   const exported = (name) => ({
-    handle: (input) => reporting(() => finish((handlers ??= load())[name].handle(input))),
+    handle: (input) =>
+      reporting(() => finish((handlers ??= load())[name].handle(fromBinding(input)))),
   });
   return Object.fromEntries(EXPORTS.map((name) => [name, exported(name)]));
 }

@@ -4,6 +4,7 @@
 // This is wasi:http; componentize.js says why it has another name at build time.
 import { handle } from "stub:http/outgoing-handler@0.2.11";
 import { Fields, OutgoingBody, OutgoingRequest, RequestOptions } from "stub:http/types@0.2.11";
+import { toBinding } from "./integers.js";
 import { NANOSECONDS_PER_MILLISECOND, catchUpWithTimers, elapsed, waitFor } from "./loop.js";
 import { Promise } from "./promise.js";
 import { needInstance } from "./snapshot.js";
@@ -23,7 +24,8 @@ const decode = (bytes) => new TextDecoder().decode(bytes);
 /** Only time can end a request, since nothing else runs meanwhile. */
 export class AbortSignal {
   static timeout(delay) {
-    return Object.assign(new AbortSignal(), { due: elapsed() + milliseconds(delay, "timeout") });
+    const due = elapsed() + Number(milliseconds(delay, "timeout"));
+    return Object.assign(new AbortSignal(), { due });
   }
 
   get aborted() {
@@ -38,7 +40,7 @@ export class AbortSignal {
 /** Gives the connection, the first byte and each pause the time that a signal has left. */
 function timeouts(signal, own) {
   if (!(signal instanceof AbortSignal)) throw new Error("signal must be AbortSignal.timeout(ms)");
-  const left = Math.ceil((signal.due - elapsed()) * NANOSECONDS_PER_MILLISECOND);
+  const left = toBinding(Math.ceil((signal.due - elapsed()) * NANOSECONDS_PER_MILLISECOND));
   signal.throwIfAborted();
   const options = own(new RequestOptions());
   options.setConnectTimeout(left);
@@ -142,7 +144,7 @@ function readAll(stream, signal) {
   const chunks = [];
   try {
     for (;;) {
-      chunks.push(stream.blockingRead(READ));
+      chunks.push(stream.blockingRead(toBinding(READ)));
       signal?.throwIfAborted();
     }
   } catch (error) {

@@ -2,7 +2,9 @@
 
 import { log } from "wasi:logging/logging@0.1.0-draft";
 import { getRandomBytes } from "wasi:random/random@0.2.12";
+import { collate } from "./collation.js";
 import { AbortSignal, fetch } from "./fetch.js";
+import { toBinding } from "./integers.js";
 import { clearTimeout, elapsed, queueMicrotask, setInterval, setTimeout } from "./loop.js";
 import { Promise } from "./promise.js";
 import { show } from "./show.js";
@@ -18,7 +20,7 @@ function logAt(level) {
 
 function getRandomValues(array) {
   needInstance();
-  bytesOf(array).set(getRandomBytes(array.byteLength));
+  bytesOf(array).set(getRandomBytes(toBinding(array.byteLength)));
   return array;
 }
 
@@ -30,12 +32,12 @@ function randomUUID() {
   return digits.replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
 }
 
-// The engine's own generator is seeded at build time. This one draws from the host, in batches.
-const drawn = new Uint32Array(128);
-let left = 0;
+// The engine's own generator is seeded at build time. This one draws each number from the host, so
+// that a replay notices a version that draws more of them.
+const drawn = new Uint32Array(2);
 Math.random = function random() {
-  if (left === 0) left = getRandomValues(drawn).length;
-  return ((drawn[--left] >>> 11) * 2 ** 32 + drawn[--left]) / 2 ** 53;
+  getRandomValues(drawn);
+  return ((drawn[1] >>> 11) * 2 ** 32 + drawn[0]) / 2 ** 53;
 };
 
 // The engine has no Intl and passes over a locale or a time zone: the text would be wrong.
@@ -54,9 +56,8 @@ for (const [{ prototype }, name] of [
   };
 }
 
-const { localeCompare } = String.prototype;
 String.prototype.localeCompare = function (other, locale, options) {
-  if (locale === undefined && options === undefined) return localeCompare.call(this, other);
+  if (locale === undefined && options === undefined) return collate(String(this), String(other));
   throw new RangeError("localeCompare has no locales or options here; compare keys of your own");
 };
 

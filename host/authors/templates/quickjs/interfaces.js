@@ -3,6 +3,7 @@
 import { Message } from "oncue:handler/types@0.1.0";
 import { Cas } from "wasi:keyvalue/atomics@0.2.0-draft2";
 import { Bucket } from "wasi:keyvalue/store@0.2.0-draft2";
+import { BINDS_BIGINT, fromBinding } from "./integers.js";
 import { catchUpWithTimers, finishUnit } from "./loop.js";
 import { needInstance } from "./snapshot.js";
 import * as check from "./values.js";
@@ -75,6 +76,13 @@ checkArguments(Bucket.prototype, {
   exists: { key: string },
 });
 
+if (BINDS_BIGINT) {
+  const { metadata } = Message.prototype;
+  Message.prototype.metadata = function () {
+    return fromBinding(metadata.call(this));
+  };
+}
+
 function refuseConversion() {
   throw new TypeError("these are bytes; decode them with new TextDecoder().decode(bytes)");
 }
@@ -97,6 +105,7 @@ export function hostInterface(interfaces, name) {
   if (!(name in interfaces)) throw new Error(`"${name}" is not in the bundle; import it by name`);
   const members = { ...interfaces[name] };
   checkArguments(members, PARAMETERS[name] ?? {});
+  const isChecked = name in PARAMETERS || name.startsWith("oncue:");
   for (const [key, member] of Object.entries(members)) {
     // Names of classes begin with a capital.
     if (typeof member !== "function" || !/^[a-z]/.test(key)) continue;
@@ -104,7 +113,8 @@ export function hostInterface(interfaces, name) {
       needInstance();
       catchUpWithTimers();
       if (name === UNIT_OF_WORK) finishUnit(key);
-      return member(...values);
+      // The rest of WASI is passed on as the binding has it, in both directions.
+      return isChecked ? fromBinding(member(...values)) : member(...values);
     };
   }
   return members;

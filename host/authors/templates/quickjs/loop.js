@@ -2,6 +2,7 @@
 
 import { timeLeft } from "oncue:handler/budget@0.1.0";
 import { now, subscribeDuration } from "wasi:clocks/monotonic-clock@0.2.12";
+import { toBinding } from "./integers.js";
 import { needInstance } from "./snapshot.js";
 
 export const NANOSECONDS_PER_MILLISECOND = 1e6;
@@ -18,7 +19,7 @@ export const unhandled = new Map();
 /** Milliseconds on a clock that never goes back. */
 export function elapsed() {
   needInstance();
-  return now() / NANOSECONDS_PER_MILLISECOND;
+  return Number(now()) / NANOSECONDS_PER_MILLISECOND;
 }
 
 export function queueMicrotask(task) {
@@ -84,7 +85,7 @@ function waitUntilDue(timer, hasEnded) {
   if (hasEnded && wait >= timeLeft()) {
     throw blame(timer, "is left after handle has ended, and is due past the deadline");
   }
-  waitFor(subscribeDuration(Math.ceil(wait * NANOSECONDS_PER_MILLISECOND)));
+  waitFor(subscribeDuration(toBinding(Math.ceil(wait * NANOSECONDS_PER_MILLISECOND))));
 }
 
 /** The last timer of this call that lost a race and was run before its time. */

@@ -2,6 +2,7 @@
 // not fit, ignores a field that it does not know, and panics at a wrong type without naming it.
 // Each check takes a value and its name, and returns what to pass on.
 
+import { BINDS_BIGINT, toBinding } from "./integers.js";
 import { show } from "./show.js";
 import { TextEncoder, bytesOf } from "./text.js";
 
@@ -19,10 +20,16 @@ const integer = (least, most) => (value, name) =>
     : refuse(value, name, `a whole number from ${least} to ${most}`);
 
 export const u8 = integer(0, 255);
-export const u64 = integer(0, Number.MAX_SAFE_INTEGER);
-export const s64 = integer(Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER);
-/** The binding takes the bits of a signed number. */
-export const u32 = (value, name) => integer(0, 2 ** 32 - 1)(value, name) | 0;
+const wide = (least) => (value, name) =>
+  toBinding(integer(least, Number.MAX_SAFE_INTEGER)(value, name));
+export const u64 = wide(0);
+export const s64 = wide(Number.MIN_SAFE_INTEGER);
+
+export function u32(value, name) {
+  const checked = integer(0, 2 ** 32 - 1)(value, name);
+  // The binding of version 0.4 takes the bits of a signed number.
+  return BINDS_BIGINT ? checked : checked | 0;
+}
 
 export const milliseconds = (value, name) =>
   u64(typeof value === "number" ? Math.ceil(value) : value, name);

@@ -72,6 +72,13 @@ impl TaskSession {
                     .to_owned(),
             );
         }
+        if detail.is_some_and(misses_sockets) || (!log.is_empty() && misses_sockets(log)) {
+            notes.push(
+                "the sandbox has no sockets, whether or not the server is up; use HTTP to an \
+                 origin in grants.http"
+                    .to_owned(),
+            );
+        }
         let zone = self.spec.attributes.grants.environment.get("TZ");
         if zone.is_some_and(|zone| !UTC.contains(&zone.as_str())) {
             notes.push(
@@ -82,4 +89,11 @@ impl TaskSession {
         }
         notes
     }
+}
+
+/// Returns whether the text has an error of Go's `net` package, which simulates a network without
+/// servers under WASI. Only there do its system errors begin with a capital.
+fn misses_sockets(text: &str) -> bool {
+    const ERRORS: [&str; 2] = [": Connection refused", ": Connection reset by peer"];
+    text.contains("dial ") && ERRORS.iter().any(|error| text.contains(error))
 }

@@ -20,7 +20,10 @@ import (
 var handler func(*Message) error
 
 // Handle names the function that handles each message. Call it once, from main, which runs before
-// an instance's first message. As in main, wait for your goroutines before you return.
+// an instance's first message.
+//
+// A message commits only when the goroutines that its handler started have ended. One that is still
+// there at the deadline fails the message, so start long-lived goroutines in main.
 func Handle(handle func(*Message) error) {
 	if handler != nil {
 		panic("a plugin has one handler; call oncue.Handle once")
@@ -94,11 +97,15 @@ func runMain()
 func onMessage(handle uint32) (address uint32) {
 	if handler == nil {
 		runMain()
+		noteBackground()
 	}
 	if handler == nil {
 		panic("no handler; call oncue.Handle in main")
 	}
 	err := handler(&Message{handle})
+	if err == nil {
+		err = awaitGoroutines()
+	}
 	messageDrop(handle)
 
 	var result struct {
@@ -112,6 +119,12 @@ func onMessage(handle uint32) (address uint32) {
 		errors.As(err, &end)
 		result.failed, result.kind, result.after = 1, end.kind, end.after
 		reason = strings.ToValidUTF8(err.Error(), "\uFFFD")
+		// Under WASI, package net simulates a network in which no server is up. Its errors
+		// do not wrap their cause.
+		if strings.Contains(reason, "connect: Connection refused") ||
+			strings.Contains(reason, "write: Connection reset by peer") {
+			reason += ` (a handler has no sockets; for HTTP, import _ "oncue/transport")`
+		}
 	}
 	abi.Call(func() {
 		result.reason = abi.Text(reason)

@@ -11,11 +11,13 @@ from types import CodeType, ModuleType
 
 PROJECT = dirname(dirname(__file__)) + "/"
 
-# Modules of the standard library that need help here, and the module that gives it. Each costs
-# memory, so only a handler that imports one has it.
+# Modules of the standard library and of packages that need help here, and the module that gives it.
+# Each costs memory, so only a handler that imports one has it.
 ADAPTED = {
     "asyncio": ".event_loop",
+    "dateutil.tz": ".dateutil_zones",
     "logging": ".log_level",
+    "pytz": ".pytz_zones",
     "urllib.request": ".http_client",
     "zoneinfo": ".time_zones",
 }
