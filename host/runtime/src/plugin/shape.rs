@@ -374,8 +374,12 @@ fn same_interface(export: &Export, wanted: &HandlerExport) -> String {
                 name.interface
             );
         }
+        let spin = match name.package == "wasi:http" && version.starts_with("0.3") {
+            true => " (Spin's default templates target WASI 0.3; use spin new -t http-rust-p2)",
+            false => "",
+        };
         return format!(
-            "its version is {version}, and this host knows {}; {build}",
+            "its version is {version}, and this host knows {}; {build}{spin}",
             known.join(" and ")
         );
     }

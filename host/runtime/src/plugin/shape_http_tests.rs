@@ -106,6 +106,14 @@ fn both_shapes_are_known_by_their_exports() {
 }
 
 #[test]
+fn a_handler_for_wasi_0_3_is_pointed_to_spins_template_for_0_2() {
+    for version in ["0.3.0", "0.3.0-rc-2026-03-15"] {
+        let handler = http(&format!("wasi:http/handler@{version}"), "handle", HANDLE);
+        check(&handler, &["spin new -t http-rust-p2"], "wrong-world");
+    }
+}
+
+#[test]
 fn another_version_of_wasi_http_is_told_what_is_known() {
     check(
         &http("wasi:http/incoming-handler@0.3.0", "handle", HANDLE),

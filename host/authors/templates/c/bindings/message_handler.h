@@ -77,8 +77,8 @@ typedef struct oncue_handler_types_metadata_t {
   // the backout queue.
   uint32_t   attempts_left;
   // How many handlers the message's ancestors passed: 0 when put from outside, else one more
-  // than the highest of the messages that the putting unit had got. Bounded by the queue's
-  // `hop-limit` (16 by default).
+  // than the highest of the messages that the putting unit had got. It stops counting at 255.
+  // A queue with a handler bounds it by its `hop-limit` (16 by default; 255 turns that off).
   uint8_t   hop_count;
   // Who put it, as far as the manager knows: a process's name, or a client's identity.
   message_handler_option_string_t   put_by;
@@ -231,7 +231,7 @@ typedef struct oncue_handler_types_retry_t {
   // the dead-letter queue.
   message_handler_string_t   reason;
   // Milliseconds until the next attempt. None: the queue's `retry` times (1 s doubling to
-  // 5 min, with jitter). Values past the longest of them are cut to it.
+  // 5 min, with jitter). A value is cut to the queue's `defer-max-age` (1 day by default).
   message_handler_option_u64_t   after;
 } oncue_handler_types_retry_t;
 
