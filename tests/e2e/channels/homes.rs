@@ -1,5 +1,8 @@
 //! Clients at a manager that is not the home of their queue.
 
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+
 use serde_json::json;
 
 use super::site::Site;
@@ -189,4 +192,41 @@ fn a_brake_away_from_the_home_holds_for_clients_or_says_that_it_does_not() {
     paris.says("get orders", 4, "[get-disabled]");
     let lease = got.header("oncue-lease").unwrap();
     paris.says(&format!("lease ack {lease}"), 0, "acknowledged");
+}
+
+#[test]
+fn a_response_from_a_home_is_sandboxed_and_keeps_only_known_headers() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for mut connection in listener.incoming().flatten() {
+            let lines = BufReader::new(&connection).lines().map_while(Result::ok);
+            lines.take_while(|line| !line.is_empty()).for_each(drop);
+            let _ = connection.write_all(
+                b"HTTP/1.1 200 OK\r\ncontent-type: text/html\r\ncontent-length: 3\r\n\
+                  connection: close\r\noncue-request-id: x\r\noncue-group: g\r\n\
+                  content-security-policy: default-src *\r\nrefresh: 0\r\n\
+                  access-control-allow-origin: *\r\ncache-control: max-age=999\r\n\
+                  location: //elsewhere.invalid\r\n\r\n<p>",
+            );
+        }
+    });
+    let paris = Site::start("paris");
+    let channel = json!({ "url": [url] });
+    paris
+        .send_json("PUT", "/v1/channels/other", &channel)
+        .expect(201);
+    paris.define("far", json!({ "home": "other" }));
+    let answer = paris.get("/v1/queues/far/messages").expect(200);
+    for (name, value) in [
+        ("content-security-policy", "sandbox"),
+        ("x-content-type-options", "nosniff"),
+        ("cache-control", "no-store"),
+        ("oncue-group", "g"),
+    ] {
+        assert_eq!(answer.header(name).unwrap(), value);
+    }
+    for name in ["refresh", "access-control-allow-origin", "location"] {
+        assert!(answer.header(name).is_none(), "{name}");
+    }
 }

@@ -42,7 +42,7 @@ use tokio_rustls::rustls::RootCertStore;
 
 use self::link::Links;
 use self::proof::Secret;
-pub(crate) use self::request::{remove_hop_headers, wait_of};
+pub(crate) use self::request::wait_of;
 use self::service::FrontService;
 pub use self::turn::Turn;
 use crate::app::{App, RequestIds, ServerOptions};

@@ -22,7 +22,6 @@ use serde::Deserialize;
 
 use crate::app::App;
 use crate::error::Problem;
-use crate::front::remove_hop_headers;
 use crate::peer::Peer;
 use crate::routes::RouteResult;
 use crate::wire::header::{EVENT_PREFIX, PREFIX};
@@ -45,6 +44,37 @@ const PASSED: [&str; 7] = [
     "tracestate",
     "x-oncue-via",
 ];
+
+/// Headers of the home's response that reach the client, besides a message's own.
+const RETURNED: [&str; 4] = [
+    "content-type",
+    "content-length",
+    "traceparent",
+    "tracestate",
+];
+
+/// Returns the headers under which a home's response is passed on.
+///
+/// The response is served from this host's origin, where an administrator may be logged in to the
+/// console. The home is not trusted with that origin, so it sets no header that a browser acts on,
+/// and its body is always sandboxed.
+fn returned_headers(theirs: &HeaderMap) -> HeaderMap {
+    let is_returned = |name: &str, value: &HeaderValue| {
+        name.starts_with(PREFIX)
+            || name.starts_with(EVENT_PREFIX)
+            || RETURNED.contains(&name)
+            || (name == "location" && value.as_bytes().starts_with(b"/v1/queues/"))
+    };
+    let mut headers: HeaderMap = theirs
+        .iter()
+        .filter(|(name, value)| is_returned(name.as_str(), value))
+        .map(|(name, value)| (name.clone(), value.clone()))
+        .collect();
+    let sandbox = HeaderValue::from_static("sandbox");
+    headers.insert(header::CONTENT_SECURITY_POLICY, sandbox);
+    crate::guard::protect(&mut headers);
+    headers
+}
 
 #[derive(Deserialize)]
 struct Refusal {
@@ -180,8 +210,7 @@ impl<'a> Forward<'a> {
                 .headers()
                 .contains_key(crate::wire::header::REQUEST_ID)
         {
-            remove_hop_headers(answer.headers_mut());
-            answer.headers_mut().remove(header::SET_COOKIE);
+            *answer.headers_mut() = returned_headers(answer.headers());
             return Ok(answer);
         }
         if status == StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE {
