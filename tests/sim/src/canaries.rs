@@ -113,6 +113,7 @@ pub const CHANNEL_CANARIES: &[&str] = &[
     "channel-unanswered-is-delivered",
     "channel-ignores-cut",
     "channel-sends-by-priority",
+    "channel-group-passes-dead-letter",
     // Restores.
     "channel-ignores-origins",
     "channel-ignores-mismatch",

@@ -144,6 +144,7 @@ fn sending(channels: &[Value]) -> Table {
         ">WAITING",
         ">LAG",
         ">IN DOUBT",
+        ">DEAD LETTERS",
         ">LAST BATCH",
         "URL",
     ]);
@@ -159,6 +160,7 @@ fn sending(channels: &[Value]) -> Table {
             cell(view, "depth"),
             lag(view),
             cell(view, "in-doubt.messages"),
+            cell(view, "dead-letters"),
             cell(view, "last-batch"),
             cell(view, "attributes.url"),
         ]);

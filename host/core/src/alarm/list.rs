@@ -97,6 +97,10 @@ alarms! {
     /// A channel's tries have failed for a minute.
     ChannelRetrying = "channel-retrying",
         "oncue explain {name} says why; its messages wait, and it goes on by itself";
+    /// A channel's receiver has reported dead letters within the last hour.
+    ChannelDeadLetters = "channel-dead-letters",
+        "at the receiving queue manager, look at them (oncue dlq list), fix the cause and redrive \
+         them; until then, later messages of their groups become dead letters too";
     /// A move to another home has not got on for a minute.
     MoveStalled = "move-stalled",
         "ask oncue queue home {name} at the old home; mend what it names, or cancel the move; \
@@ -170,6 +174,7 @@ impl Alarm {
             | Self::ClockStepped
             | Self::CircuitOpen
             | Self::WorkerLost
+            | Self::ChannelDeadLetters
             | Self::DatabaseUnreachable
             | Self::NoFollower
             | Self::HostLagging

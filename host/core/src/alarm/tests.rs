@@ -96,6 +96,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "worker-lost",
             "channel-stopped",
             "channel-retrying",
+            "channel-dead-letters",
             "move-stalled",
             "home-disputed",
             "database-unreachable",

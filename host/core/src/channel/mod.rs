@@ -32,6 +32,9 @@ pub struct Standing {
     pub last: Position,
     /// From this member on it took nothing of that batch: a target was full, or no more was sent.
     pub cut_at: Option<MessageId>,
+    /// How many members of that batch became dead letters. Older receivers do not report it.
+    #[serde(default)]
+    pub dead_letters: u64,
 }
 
 /// A batch that may have been sent and is not confirmed.
@@ -123,6 +126,10 @@ pub struct Progress {
     pub confirmed: Position,
     pub in_doubt: Option<InDoubt>,
     pub stop: Option<Stop>,
+    /// Confirmed messages that became dead letters at the receiver.
+    pub dead_letters: u64,
+    /// When the receiver last reported one.
+    pub last_dead_letter: Option<Timestamp>,
 }
 
 /// What an answer means.

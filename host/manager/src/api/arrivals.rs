@@ -2,36 +2,83 @@
 
 use std::collections::BTreeMap;
 
+use oncue_core::canary::canary;
+use oncue_core::channel::envelope;
+use oncue_core::code::Code;
 use oncue_core::definition::QueueAttributes;
-use oncue_core::message::{DeadLetter, DeadLetterReason, MessageId};
+use oncue_core::message::{DeadLetter, DeadLetterReason, MAX_PRIORITY, MessageId};
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Put;
-use oncue_store::CommitError;
+use oncue_store::{CommitError, StoreError};
 
 use super::messages::check_takes;
+use super::overflow::Overflowing;
 use crate::contract::channel::SenderRights;
 use crate::contract::error::ApiError;
-use crate::contract::port::PutRequest;
-use crate::contract::put;
+use crate::contract::port::{PutOptions, PutRequest};
 use crate::contract::transfer::{Batch, Carried};
+use crate::contract::{put, trace_headers};
 use crate::queues::ManagerState;
+use crate::queues::channel::blocked_groups::{BlockedGroups, Blocker, Group};
 use crate::queues::homes::moving;
 
 /// Why a message does not reach its target.
 enum Obstacle {
     /// It is there already, under its idempotency key.
     Repeat,
-    Full(String),
-    /// It is full of this batch's messages, so it is being drained and gets its retries again.
-    Filled,
+    /// The local queue that would take it is full.
+    Full {
+        queue: QueueName,
+        why: String,
+    },
     Lasting(DeadLetterReason, String),
+    /// This host cannot decide, so the batch fails and is sent again.
+    Unreadable(StoreError),
 }
 
 impl From<ApiError> for Obstacle {
     fn from(error: ApiError) -> Self {
         Self::Lasting(DeadLetterReason::Undeliverable, error.message)
     }
+}
+
+/// Properties that an invalid message keeps beyond a put's limit, and their bytes. A manager adds
+/// some of its own to messages that may already be at the limit.
+const SPARE_PROPERTIES: (usize, usize) = (8, 4 << 10);
+
+/// What is left of a header that a put may not have.
+struct Salvaged {
+    faults: String,
+    properties: Vec<(String, String)>,
+}
+
+/// Makes invalid options valid, so that they can be stored. Returns `None` for valid ones.
+fn salvage(options: &mut PutOptions) -> Option<Salvaged> {
+    trace_headers::clean(&mut options.properties);
+    let faults = Vec::from_iter(put::faults(options).iter().map(ToString::to_string));
+    if faults.is_empty() {
+        return None;
+    }
+    for text in [
+        &mut options.correlation_id,
+        &mut options.group,
+        &mut options.content_type,
+        &mut options.idempotency_key,
+    ] {
+        text.take_if(|text| text.is_empty() || text.len() > put::MAX_TEXT);
+    }
+    options.priority = options.priority.map(|it| it.min(MAX_PRIORITY));
+    let mut properties = std::mem::take(&mut options.properties);
+    let mut bytes = 0;
+    properties.retain(|(name, value)| {
+        bytes += name.len() + value.len();
+        !["", envelope::TARGET].contains(&name.as_str())
+            && bytes <= put::MAX_PROPERTY_BYTES + SPARE_PROPERTIES.1
+    });
+    properties.truncate(put::MAX_PROPERTIES + SPARE_PROPERTIES.0);
+    let faults = faults.join("; ");
+    Some(Salvaged { faults, properties })
 }
 
 /// The puts of one batch.
@@ -41,6 +88,7 @@ pub(super) struct Arrivals<'a> {
     from: &'a ManagerName,
     pub(super) puts: Vec<Put>,
     pub(super) dead_letters: Vec<DeadLetterReason>,
+    pub(super) groups: BlockedGroups<'a>,
     /// Puts so far, by queue.
     added: BTreeMap<QueueName, u64>,
     expired: u64,
@@ -58,13 +106,18 @@ impl<'a> Arrivals<'a> {
             from,
             puts: Vec::new(),
             dead_letters: Vec::new(),
+            groups: BlockedGroups::new(shared, from),
             added: BTreeMap::new(),
             expired: 0,
         }
     }
 
-    /// Adds messages until one must wait for room, and answers that one.
-    pub(super) fn add_all(&mut self, batch: &Batch) -> Result<Option<MessageId>, ApiError> {
+    /// Adds messages until one must wait for room, and returns that one.
+    pub(super) fn add_all(
+        &mut self,
+        batch: &Batch,
+        overflowing: &mut Overflowing,
+    ) -> Result<Option<MessageId>, ApiError> {
         for carried in &batch.messages {
             if carried.expiry == Some(0) {
                 self.expired += 1;
@@ -72,28 +125,37 @@ impl<'a> Arrivals<'a> {
             }
             self.shared.check_no_switch(&carried.to)?;
             self.check_no_return(&carried.to)?;
-            let mut put = self.put_of(carried)?;
-            match self.direct(&mut put, carried.is_stray) {
+            let (mut put, faults) = self.put_of(carried)?;
+            match self.direct(&mut put, carried.is_stray, faults) {
                 Ok(()) => {}
                 Err(Obstacle::Repeat) => continue,
-                Err(Obstacle::Full(why)) if batch.overflow.contains(&carried.to) => {
-                    self.turn_away(&mut put, DeadLetterReason::Undeliverable, why);
+                Err(Obstacle::Full { queue, why }) => {
+                    // A queue that took part of this batch is being drained, and keeps its retries.
+                    let has_timed_out =
+                        batch.overflow.contains(&carried.to) && !self.added.contains_key(&queue);
+                    if !has_timed_out && !overflowing.contains(&queue) {
+                        return Ok(Some(carried.id));
+                    }
+                    overflowing.insert(queue, self.shared.now());
+                    self.turn_away(&mut put, DeadLetterReason::Undeliverable, why)?;
                 }
-                Err(Obstacle::Full(_) | Obstacle::Filled) => return Ok(Some(carried.id)),
-                Err(Obstacle::Lasting(reason, why)) => self.turn_away(&mut put, reason, why),
+                Err(Obstacle::Lasting(reason, why)) => self.turn_away(&mut put, reason, why)?,
+                Err(Obstacle::Unreadable(error)) => return Err(error.into()),
             }
             self.puts.push(put);
         }
         Ok(None)
     }
 
-    /// The message as it is here. The sender's transmission queue has given it its defaults.
-    pub(super) fn put_of(&self, carried: &Carried) -> Result<Put, ApiError> {
+    /// Returns the message as it is here, and what is wrong with its header if a put of it would be
+    /// refused. The sender's transmission queue has given it its defaults.
+    pub(super) fn put_of(&self, carried: &Carried) -> Result<(Put, Option<String>), ApiError> {
         let (shared, now) = (self.shared, self.shared.now());
         let mut options = carried.options();
         options.reply_to = options
             .reply_to
             .map(|queue| shared.name_here(&queue, self.from));
+        let salvaged = salvage(&mut options);
         let request = PutRequest {
             queue: shared.localized(&carried.to),
             body: carried.body.clone(),
@@ -116,7 +178,11 @@ impl<'a> Arrivals<'a> {
             };
             put.dead_letter = Some(record);
         }
-        Ok(put)
+        let faults = salvaged.map(|Salvaged { faults, properties }| {
+            put.header.properties = properties;
+            faults
+        });
+        Ok((put, faults))
     }
 
     /// An old home that was forced to give a queue up sends the rest before this manager knows. It
@@ -130,7 +196,12 @@ impl<'a> Arrivals<'a> {
     }
 
     /// Routes a put, if nothing stands in its way.
-    fn direct(&mut self, put: &mut Put, is_stray: bool) -> Result<(), Obstacle> {
+    fn direct(
+        &mut self,
+        put: &mut Put,
+        is_stray: bool,
+        faults: Option<String>,
+    ) -> Result<(), Obstacle> {
         let target = &put.queue;
         if !self.rights.queues.has(target) {
             let why = format!(
@@ -154,6 +225,11 @@ impl<'a> Arrivals<'a> {
             put.key = None;
             return Ok(());
         }
+        if let Some(faults) = faults {
+            let why = format!("the message is not valid: {faults}");
+            return Err(ApiError::new(Code::InvalidMessage, why).into());
+        }
+        self.check_group(put)?;
         check_takes(&route, &route.attributes, put.header.size)?;
         if is_relayed && put.header.hop_count >= route.attributes.hop_limit {
             let why = format!("queue managers have passed it on too often, towards \"{target}\"");
@@ -163,10 +239,13 @@ impl<'a> Arrivals<'a> {
         let depth = route.queue.depth() + self.added.get(&queue).unwrap_or(&0);
         if depth >= max {
             self.shared.refused_for_room(&queue);
-            return Err(match self.added.contains_key(&queue) {
-                true => Obstacle::Filled,
-                false => Obstacle::Full(CommitError::QueueFull { queue, depth, max }.to_string()),
-            });
+            let full = CommitError::QueueFull {
+                queue: queue.clone(),
+                depth,
+                max,
+            };
+            let why = full.to_string();
+            return Err(Obstacle::Full { queue, why });
         }
         *self.added.entry(queue).or_default() += 1;
         put.header.hop_count += u8::from(is_relayed);
@@ -181,6 +260,24 @@ impl<'a> Arrivals<'a> {
         Ok(())
     }
 
+    /// Keeps a message behind the dead letters of its group.
+    fn check_group(&mut self, put: &Put) -> Result<(), Obstacle> {
+        let Some(group) = group_of(put).filter(|_| !canary("channel-group-passes-dead-letter"))
+        else {
+            return Ok(());
+        };
+        let Some(blocker) = self.groups.blocker(group).map_err(Obstacle::Unreadable)? else {
+            return Ok(());
+        };
+        let why = format!(
+            "it must follow message {} of its group, which is a dead letter; redrive or discard \
+             the group's dead letters",
+            blocker.id
+        );
+        // With the same reason, the same redrive takes both.
+        Err(Obstacle::Lasting(blocker.reason, why))
+    }
+
     /// Finds what the store would, which could only refuse the whole batch.
     fn check_key(&self, put: &Put) -> Result<(), Obstacle> {
         let Some(key) = &put.key else { return Ok(()) };
@@ -189,7 +286,7 @@ impl<'a> Arrivals<'a> {
             .store
             .key(&put.queue, &key.key, put.header.put_time);
         let stored = stored
-            .map_err(ApiError::from)?
+            .map_err(Obstacle::Unreadable)?
             .map(|known| known.body_digest);
         let earlier = self.puts.iter().filter(|it| it.queue == put.queue);
         let earlier = earlier
@@ -205,7 +302,16 @@ impl<'a> Arrivals<'a> {
         }
     }
 
-    fn turn_away(&mut self, put: &mut Put, reason: DeadLetterReason, why: String) {
+    fn turn_away(
+        &mut self,
+        put: &mut Put,
+        reason: DeadLetterReason,
+        why: String,
+    ) -> Result<(), StoreError> {
+        if let Some(group) = group_of(put) {
+            let id = put.header.id;
+            self.groups.block(group, Blocker { id, reason })?;
+        }
         let target = std::mem::replace(&mut put.queue, QueueName::dead_letter());
         put.dead_letter = Some(DeadLetter::of_channel(
             reason,
@@ -215,6 +321,7 @@ impl<'a> Arrivals<'a> {
         ));
         (put.due, put.key) = (None, None);
         self.dead_letters.push(reason);
+        Ok(())
     }
 
     /// The puts are durable.
@@ -229,4 +336,9 @@ impl<'a> Arrivals<'a> {
         }
         metrics.expired.add(self.expired);
     }
+}
+
+fn group_of(put: &Put) -> Option<Group<'_>> {
+    let (queue, name) = (&put.queue, put.header.group.as_deref()?);
+    Some(Group { queue, name })
 }

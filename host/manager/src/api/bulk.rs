@@ -73,6 +73,10 @@ impl Handle {
     ) -> Result<u64, ApiError> {
         let mut unit = BulkUnit::new(self, queue);
         let mut done = 0;
+        // A page is ordered by priority. Messages for another manager are put anew, which must not
+        // reorder a group.
+        let mut page = Vec::from_iter(page);
+        page.sort_by_key(|(browsed, _)| browsed.message.header.id.sequence);
         for (browsed, mut disposition) in page {
             let id = browsed.message.header.id;
             let in_flight = matches!(

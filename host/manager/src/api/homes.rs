@@ -228,7 +228,7 @@ impl Handle {
     ) -> Result<Box<Unit>, ApiError> {
         let (now, mut puts, mut adopted) = (self.shared.now(), Vec::new(), Adopted::default());
         for moved in cargo.messages {
-            let mut put = arrivals.put_of(&moved.message)?;
+            let (mut put, _) = arrivals.put_of(&moved.message)?;
             put.queue = queue.clone();
             put.header.put_by = moved.put_by.filter(|name| name.len() <= MAX_TEXT);
             adopted.pasts.push(Past {

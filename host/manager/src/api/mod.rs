@@ -46,6 +46,7 @@ mod lineage;
 mod loading;
 mod messages;
 mod metrics;
+mod overflow;
 mod receive;
 mod recordings;
 mod repeatable;

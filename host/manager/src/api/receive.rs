@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Handle;
 use super::arrivals::Arrivals;
+use super::overflow::Overflowing;
 use crate::contract::channel::{MAX_CHANNELS, SenderRights, SenderView};
 use crate::contract::error::ApiError;
 use crate::contract::link::{decode, encode};
@@ -45,6 +46,11 @@ struct Received {
     at: Timestamp,
     messages: u64,
     dead_letters: u64,
+    /// The dead letters of the last batch, which each answer reports.
+    last_dead_letters: u64,
+    overflowing: Overflowing,
+    /// Where the next batch goes on with cleaning the rows of blocked groups.
+    cleaning_cursor: Option<String>,
 }
 
 /// A unit that commits only while the sender's row is as it was read.
@@ -147,12 +153,10 @@ impl Handle {
         let mut unit = unit_after(from, revision);
         let mut arrivals = Arrivals::new(shared, rights, from);
         if let Some(batch) = batch.as_ref().filter(is_next) {
-            row.cut_at = arrivals.add_all(batch)?;
-            if let Some(first) = batch
-                .messages
-                .first()
-                .filter(|it| Some(it.id) == row.cut_at)
-            {
+            row.overflowing.forget_drained(shared);
+            row.cut_at = arrivals.add_all(batch, &mut row.overflowing)?;
+            let first = batch.messages.first();
+            if let Some(first) = first.filter(|it| Some(it.id) == row.cut_at) {
                 return Ok(Some(TransferAnswer::Full(first.to.clone())));
             }
             row.cut_at = row.cut_at.or(batch.cut_at);
@@ -160,7 +164,10 @@ impl Handle {
             row.identity = row.identity.or_else(|| rights.identity.clone());
             (row.last, row.at) = (batch.position, shared.now());
             row.messages += unit.puts.len() as u64;
-            row.dead_letters += arrivals.dead_letters.len() as u64;
+            row.last_dead_letters = arrivals.dead_letters.len() as u64;
+            row.dead_letters += row.last_dead_letters;
+            row.cleaning_cursor = arrivals.groups.clean(row.cleaning_cursor.as_deref())?;
+            arrivals.groups.write_to(&mut unit);
             unit.writes.push(write_row(RECEIVED, from.as_str(), &row));
             unit.writes.extend(own_name::keep(shared));
         } else {
@@ -180,6 +187,7 @@ impl Handle {
             origin,
             last: row.last,
             cut_at: row.cut_at,
+            dead_letters: row.last_dead_letters,
         })))
     }
 

@@ -87,7 +87,7 @@ pub enum ChannelOrder {
 /// The states of a channel.
 pub const CHANNEL_STATES: [&str; 4] = ["idle", "running", "retrying", "stopped"];
 
-/// The sending end of a channel. Counts are since the host started.
+/// The sending end of a channel. Counts are since the host started, except `dead_letters`.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct ChannelView {
@@ -112,6 +112,8 @@ pub struct ChannelView {
     pub sent_batches: u64,
     pub sent_messages: u64,
     pub failed_tries: u64,
+    /// Messages that became dead letters at the receiver. Durable.
+    pub dead_letters: u64,
     pub attributes: ChannelAttributes,
     /// The attributes that an operator has set.
     pub origins: BTreeMap<String, Origin>,

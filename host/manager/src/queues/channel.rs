@@ -1,5 +1,7 @@
 //! The sending end of each channel, as the loop, its task and operators share it.
 
+pub(crate) mod blocked_groups;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -267,6 +269,7 @@ impl Channel {
             sent_batches: status.sent_batches,
             sent_messages: status.sent_messages,
             failed_tries: status.failed_tries,
+            dead_letters: status.progress.dead_letters,
             attributes: status.definition.resolve(),
             origins: names
                 .map(|name| (name.to_owned(), status.definition.origin(name)))

@@ -9,12 +9,14 @@ use oncue_core::alarm::Alarm;
 use oncue_core::channel::StopCause;
 use oncue_core::definition::Usage;
 use oncue_core::names::QueueName;
+use oncue_core::quantity::number_of;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::trigger::channel::{self, ChannelFacts};
 use oncue_core::trigger::{End, Explanation, Facts, HoldReason, Step, TaskEnd, TaskId, Verdict};
 use oncue_store::StopReason;
 
+use super::alarms::Subject;
 use super::main_loop::Manager;
 use super::store_state::StoreState;
 use crate::contract::channel::{ChannelAction, ChannelTask};
@@ -27,6 +29,10 @@ use crate::tasks::channel::Sender;
 
 /// How long a channel may retry before that is an alarm, milliseconds: longer than a restart.
 const RETRY_GRACE: Millis = 60_000;
+
+/// How long the alarm for dead letters at the receiver lasts after the latest one, milliseconds.
+/// The sender does not learn when they are redriven.
+const DEAD_LETTER_NOTICE: Millis = 3_600_000;
 
 const NO_CHANNEL: ChannelFacts = ChannelFacts {
     hold: Some(HoldReason::NoChannel),
@@ -193,11 +199,36 @@ impl Manager {
 
     /// A channel may have work while its queue is empty, and the sweep passes over such queues.
     pub(super) fn sweep_channels(&mut self) {
+        let mut with_dead_letters = Vec::new();
         for (queue, channel) in &self.transmissions.by_queue {
             if channel.facts().is_owed {
                 self.ready.push(queue);
             }
+            if channel.status.lock().progress.last_dead_letter.is_some() {
+                with_dead_letters.push(queue.clone());
+            }
         }
+        for queue in with_dead_letters {
+            self.check_remote_dead_letters(&queue, self.shared.now());
+        }
+    }
+
+    /// Raises or clears the alarm for dead letters that a channel has made at its receiver.
+    pub(super) fn check_remote_dead_letters(&mut self, queue: &QueueName, now: Timestamp) {
+        let text = self.transmissions.by_queue.get(queue).and_then(|channel| {
+            let status = channel.status.lock();
+            let latest = status.progress.last_dead_letter?;
+            (now.since(latest) < DEAD_LETTER_NOTICE).then(|| {
+                format!(
+                    "queue manager \"{}\" could not deliver messages from here to their queues: {} \
+                     in all, the latest within the last hour",
+                    channel.name,
+                    number_of(status.progress.dead_letters, "dead letter")
+                )
+            })
+        });
+        let subject = Subject::Queue(queue.clone());
+        self.turn_listed(subject, Alarm::ChannelDeadLetters, text, now);
     }
 
     fn check_channel_alarms(&mut self, queue: &QueueName, now: Timestamp) {
@@ -214,6 +245,7 @@ impl Manager {
         drop(status);
         self.turn_alarm(queue, Alarm::ChannelStopped, stopped, now);
         self.turn_alarm(queue, Alarm::ChannelRetrying, retrying, now);
+        self.check_remote_dead_letters(queue, now);
     }
 
     /// Whether the queue's task, if it has one, is only another try of a failing channel.

@@ -241,6 +241,7 @@ impl Manager {
         Ok(staged.then(move |manager, now| {
             manager.shared.channels.by_name.write().remove(&name);
             manager.transmissions.by_queue.remove(&queue);
+            manager.check_remote_dead_letters(&queue, now);
             manager.defined("channel", name.as_str(), now);
             Ok(())
         }))

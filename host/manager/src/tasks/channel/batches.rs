@@ -95,6 +95,10 @@ impl Sender<'_> {
             .into_iter()
             .partition(|message| envelope::target(&message.header).is_some());
         progress.confirmed = confirmed.map_or(progress.confirmed, |theirs| theirs.last);
+        if let Some(theirs) = confirmed.filter(|theirs| theirs.dead_letters > 0) {
+            progress.dead_letters = progress.dead_letters.saturating_add(theirs.dead_letters);
+            progress.last_dead_letter = Some(self.shared.now());
+        }
         progress.in_doubt = (!next.is_empty()).then(|| InDoubt {
             position: Position {
                 origin: channel.origin(),

@@ -89,6 +89,7 @@ impl<'a> Sender<'a> {
             origin: batch.receiver,
             last: batch.position,
             cut_at: None,
+            dead_letters: 0,
         });
         let count = batch.as_ref().map_or(0, |batch| batch.messages.len());
         let answer = tokio::select! {

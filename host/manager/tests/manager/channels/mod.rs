@@ -2,6 +2,7 @@
 
 mod definitions;
 mod delivery;
+mod groups;
 mod mismatches;
 mod names;
 mod shortages;

@@ -115,7 +115,7 @@ fn a_message_without_a_target_is_a_dead_letter_at_the_sender() {
 }
 
 #[test]
-fn full_targets_that_alternate_use_up_their_retries_once_for_a_batch() {
+fn full_targets_that_alternate_use_up_their_retries_once_until_they_are_drained() {
     let (mut paris, mut berlin) = pair();
     define(&mut paris.rig, "berlin", &[("full-retries", "2")]).unwrap();
     for queue in ["x", "y"] {
@@ -131,9 +131,15 @@ fn full_targets_that_alternate_use_up_their_retries_once_for_a_batch() {
         paris.send_to(&mut berlin);
     }
     assert_eq!(berlin.rig.bodies("orders"), ["behind"]);
+    let mut berlin = berlin.restart();
+    paris.rig.put("x@berlin", "is not waited for");
+    paris.order("not delayed", &mut berlin);
+    assert_eq!(berlin.rig.bodies("orders"), ["behind", "not delayed"]);
+    berlin.rig.define("x", &[("max-depth", "2")]);
+    paris.rig.put("x@berlin", "fits");
     paris.rig.put("x@berlin", "is retried again");
     paris.send_to(&mut berlin);
-    assert_eq!((berlin.rig.depth(DEAD), paris.channel().depth), (20, 1));
+    assert_eq!((berlin.rig.depth(DEAD), paris.channel().depth), (21, 1));
 }
 
 #[test]

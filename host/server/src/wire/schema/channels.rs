@@ -50,6 +50,8 @@ pub(crate) struct ChannelSchema {
     sent_messages: u64,
     /// Since the host started.
     failed_tries: u64,
+    /// Messages that became dead letters at the receiver, since the first batch.
+    dead_letters: u64,
     /// Every attribute; only the defaults for a token that may not observe.
     attributes: ChannelAttributesSchema,
     /// Those that an operator has set.

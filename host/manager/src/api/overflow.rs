@@ -1,0 +1,46 @@
+//! Full queues for which a channel has stopped waiting.
+//!
+//! While a sender waits for a full queue, its messages for all other queues wait too. After one
+//! timeout the receiver therefore remembers the queue, and turns its overflow into dead letters at
+//! once until it has drained. The receiver keeps this, so it applies to senders of any version.
+
+use std::collections::BTreeMap;
+
+use oncue_core::names::QueueName;
+use oncue_core::time::{Millis, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use crate::queues::ManagerState;
+
+/// A queue that has had no overflow for this long gets its retries again, in milliseconds.
+const REMEMBERED: Millis = 3_600_000;
+
+/// Queues that are remembered for one sender. Each further one costs a timeout per batch.
+const MAX_QUEUES: usize = 256;
+
+/// The queues, each with the time of its latest overflow. Durable.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct Overflowing(BTreeMap<QueueName, Timestamp>);
+
+impl Overflowing {
+    /// Forgets queues that are at most half full. One free place is not enough, or a slow consumer
+    /// would cost a timeout for each message that it takes.
+    pub(super) fn forget_drained(&mut self, shared: &ManagerState) {
+        self.0.retain(|queue, latest| {
+            let state = shared.queue_state(queue);
+            shared.now().since(*latest) < REMEMBERED
+                && state.is_some_and(|it| it.depth() > it.attributes.load().max_depth / 2)
+        });
+    }
+
+    pub(super) fn contains(&self, queue: &QueueName) -> bool {
+        self.0.contains_key(queue)
+    }
+
+    pub(super) fn insert(&mut self, queue: QueueName, now: Timestamp) {
+        if self.0.len() < MAX_QUEUES || self.contains(&queue) {
+            self.0.insert(queue, now);
+        }
+    }
+}

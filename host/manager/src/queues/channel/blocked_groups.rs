@@ -1,0 +1,204 @@
+//! Message groups that are blocked because a channel has made a dead letter of a member.
+//!
+//! A later member must not reach the queue before that dead letter, so it becomes a dead letter
+//! too. Each blocked group has a state row that lists its dead letters. Redrive and discard know
+//! nothing of the rows: a row blocks only while a message that it lists is still a dead letter.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use oncue_core::message::{DeadLetterReason, MessageId};
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::unit_of_work::{Revision, StateRead, StateWrite, Unit};
+use oncue_store::StoreError;
+
+use super::write_row;
+use crate::queues::ManagerState;
+
+/// The state namespace of the rows. No plugin can have this name.
+const NAMESPACE: &str = "oncue/blocked-groups";
+
+/// Dead letters that one row lists: the oldest ones, and always the newest.
+const MAX_LISTED: usize = 32;
+
+/// Rows that one batch checks, to delete those that block nothing.
+const CLEANED_PER_BATCH: usize = 32;
+
+/// Rows that are read at a time in a search.
+const PAGE: usize = 256;
+
+/// A group of one queue.
+#[derive(Clone, Copy)]
+pub(crate) struct Group<'a> {
+    pub(crate) queue: &'a QueueName,
+    pub(crate) name: &'a str,
+}
+
+impl Group<'_> {
+    /// Returns the key of the row for one sender, or of the row for all senders.
+    fn key(self, sender: Option<&ManagerName>) -> String {
+        let sender = sender.map_or("", ManagerName::as_str);
+        format!("{}/{sender}/{}", self.queue, self.name)
+    }
+}
+
+/// The oldest dead letter that blocks a group.
+#[derive(Clone, Copy)]
+pub(crate) struct Blocker {
+    pub(crate) id: MessageId,
+    pub(crate) reason: DeadLetterReason,
+}
+
+struct Row {
+    revision: Option<Revision>,
+    /// Oldest first, beginning with `blocker`.
+    listed: Vec<MessageId>,
+    blocker: Option<Blocker>,
+    has_grown: bool,
+}
+
+impl Row {
+    fn read(shared: &ManagerState, key: &str) -> Result<Self, StoreError> {
+        let (bytes, revision) = shared.store.state(NAMESPACE, key)?.unzip();
+        let listed = bytes.map(|bytes| serde_json::from_slice(&bytes));
+        let mut listed: Vec<MessageId> = listed
+            .transpose()
+            .map_err(|error| StoreError::Corrupt(format!("\"{NAMESPACE}/{key}\": {error}")))?
+            .unwrap_or_default();
+        let mut blocker = None;
+        while let (None, Some(id)) = (blocker, listed.first()) {
+            blocker = blocker_of(shared, *id)?;
+            if blocker.is_none() {
+                listed.remove(0);
+            }
+        }
+        Ok(Self {
+            revision,
+            listed,
+            blocker,
+            has_grown: false,
+        })
+    }
+}
+
+/// Returns the message as a blocker, if it is a channel's dead letter that a redrive would deliver.
+fn blocker_of(shared: &ManagerState, id: MessageId) -> Result<Option<Blocker>, StoreError> {
+    use DeadLetterReason::{HopLimit, NotPermitted, Undeliverable};
+
+    let found = shared.store.find(&QueueName::dead_letter(), id)?;
+    // One that was redriven and has then failed in a handler has had its turn.
+    Ok(found
+        .and_then(|found| found.message.dead_letter)
+        .filter(|record| !record.expired && !record.resent)
+        .filter(|record| matches!(record.reason, Undeliverable | NotPermitted | HopLimit))
+        .map(|record| Blocker {
+            id,
+            reason: record.reason,
+        }))
+}
+
+/// Returns a dead letter that blocks some group of `queue`.
+pub(crate) fn any_blocker(
+    shared: &ManagerState,
+    queue: &QueueName,
+) -> Result<Option<Blocker>, StoreError> {
+    let prefix = format!("{queue}/");
+    let mut after = prefix.clone();
+    loop {
+        let mut keys = shared.store.state_keys(NAMESPACE, Some(&after), PAGE)?;
+        keys.retain(|key| key.starts_with(&prefix));
+        for key in &keys {
+            // A sender without the right to the queue must not be able to hold up its move.
+            let blocker = Row::read(shared, key)?.blocker;
+            if blocker.is_some_and(|it| it.reason != DeadLetterReason::NotPermitted) {
+                return Ok(blocker);
+            }
+        }
+        match keys.pop() {
+            Some(last) => after = last,
+            None => return Ok(None),
+        }
+    }
+}
+
+/// The blocked groups as one batch reads and changes them.
+pub(crate) struct BlockedGroups<'a> {
+    shared: &'a ManagerState,
+    sender: &'a ManagerName,
+    rows: BTreeMap<String, Row>,
+}
+
+impl<'a> BlockedGroups<'a> {
+    pub(crate) fn new(shared: &'a ManagerState, sender: &'a ManagerName) -> Self {
+        Self {
+            shared,
+            sender,
+            rows: BTreeMap::new(),
+        }
+    }
+
+    fn row(&mut self, key: String) -> Result<&mut Row, StoreError> {
+        Ok(match self.rows.entry(key) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(unknown) => {
+                let row = Row::read(self.shared, unknown.key())?;
+                unknown.insert(row)
+            }
+        })
+    }
+
+    /// Returns the dead letter behind which the sender's next member of the group must go.
+    pub(crate) fn blocker(&mut self, group: Group<'_>) -> Result<Option<Blocker>, StoreError> {
+        let own = self.row(group.key(Some(self.sender)))?.blocker;
+        Ok(own.or(self.row(group.key(None))?.blocker))
+    }
+
+    /// Blocks a group behind a dead letter of this batch.
+    ///
+    /// The group is blocked for all senders, because its producer may move to another manager. A
+    /// sender that has no right to the queue blocks only itself.
+    pub(crate) fn block(&mut self, group: Group<'_>, letter: Blocker) -> Result<(), StoreError> {
+        let only = (letter.reason == DeadLetterReason::NotPermitted).then_some(self.sender);
+        let row = self.row(group.key(only))?;
+        row.listed.truncate(MAX_LISTED - 1);
+        row.listed.push(letter.id);
+        row.blocker.get_or_insert(letter);
+        row.has_grown = true;
+        Ok(())
+    }
+
+    /// Reads the rows after `cursor`, so that those of groups that send no more are deleted too.
+    /// Returns the cursor for the next batch.
+    pub(crate) fn clean(&mut self, cursor: Option<&str>) -> Result<Option<String>, StoreError> {
+        let store = &self.shared.store;
+        let keys = store.state_keys(NAMESPACE, cursor, CLEANED_PER_BATCH)?;
+        let next = keys.get(CLEANED_PER_BATCH - 1).cloned();
+        for key in keys {
+            self.row(key)?;
+        }
+        Ok(next)
+    }
+
+    /// Adds the changes to the batch's unit, which conflicts if another batch changed a row first.
+    pub(crate) fn write_to(&mut self, unit: &mut Unit) {
+        for (key, row) in std::mem::take(&mut self.rows) {
+            let write = if row.has_grown {
+                write_row(NAMESPACE, &key, &row.listed)
+            } else if row.revision.is_some() && row.blocker.is_none() {
+                StateWrite {
+                    namespace: NAMESPACE.to_owned(),
+                    key: key.clone(),
+                    value: None,
+                }
+            } else {
+                continue;
+            };
+            unit.writes.push(write);
+            unit.reads.push(StateRead {
+                namespace: NAMESPACE.to_owned(),
+                key,
+                revision: row.revision,
+            });
+        }
+    }
+}
