@@ -102,3 +102,15 @@ fn a_message_above_the_body_limit_arrives_past_a_closed_and_a_silent_address() {
         &format!("but {closed} cannot be reached"),
     );
 }
+
+#[test]
+fn a_token_delivers_only_under_the_manager_name_that_it_was_given() {
+    let (paris, berlin) = (Site::start("paris"), Site::start("berlin"));
+    let rights = ["--transfer", "*", "--sends-as", "rome"];
+    paris.connect_with(&berlin, &berlin.url, &rights);
+    berlin.says("token list --data-dir data", 0, "sends-as: rome");
+    crate::wait::until("the token to be read and the name refused", || {
+        let (code, _, talk) = paris.oncue("channel ping berlin");
+        code != 0 && talk.contains("--sends-as paris")
+    });
+}

@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use oncue_core::definition::Pattern;
+use oncue_core::names::ManagerName;
 use oncue_server::auth::identity::Role;
 
 use super::millis;
@@ -81,6 +82,9 @@ pub(crate) struct CreateArgs {
     /// Queues that another manager may deliver to with it, over a channel
     #[arg(long, value_name = "PATTERN", value_parser = pattern)]
     pub(crate) transfer: Vec<Pattern>,
+    /// The only queue manager name under which it may deliver [default: any name]
+    #[arg(long, value_name = "MANAGER", requires = "transfer")]
+    pub(crate) sends_as: Option<ManagerName>,
     /// Secrets that it is sent as a worker; no role gives any
     #[arg(long, alias = "secret", value_name = "PATTERN", value_parser = pattern)]
     #[arg(requires = "work")]

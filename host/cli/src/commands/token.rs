@@ -65,6 +65,7 @@ fn create(context: &Context, args: &CreateArgs, path: &Path) -> Result<(), Failu
             work: args.work.clone(),
             transfer: args.transfer.clone(),
             secrets: args.secrets.clone(),
+            sends_as: args.sends_as.clone(),
         },
     };
     let new = NewToken {
@@ -162,9 +163,11 @@ fn list(context: &Context, path: &Path) -> Result<(), Failure> {
 
 /// The grants that are given, by right.
 fn granted(grants: &Grants) -> Vec<(&'static str, Vec<&str>)> {
+    let sends_as = grants.sends_as.iter();
     grants
         .lists()
         .map(|(right, patterns)| (right, patterns.iter().map(|it| it.as_str()).collect()))
+        .chain(sends_as.map(|manager| ("sends-as", vec![manager.as_str()])))
         .collect()
 }
 

@@ -43,6 +43,9 @@ impl From<ApiError> for Obstacle {
     }
 }
 
+/// Precedes the manager in a dead letter's origin if nothing vouches for it.
+const UNVERIFIED: &str = "unverified.";
+
 /// Properties that an invalid message keeps beyond a put's limit, and their bytes. A manager adds
 /// some of its own to messages that may already be at the limit.
 const SPARE_PROPERTIES: (usize, usize) = (8, 4 << 10);
@@ -170,12 +173,7 @@ impl<'a> Arrivals<'a> {
         put.due = delay.map(|left| now.after(left.min(put::MAX_DELAY)));
         if let Some((mut record, age)) = carried.dead_letter.clone() {
             record.time = Timestamp(now.0.saturating_sub(age));
-            // A redrive must not bring it where its sender may not put.
-            let origin = shared.name_here(&record.queue, self.from);
-            record.queue = match self.rights.queues.has(&origin) {
-                true => origin,
-                false => origin.local().at(self.from),
-            };
+            record.queue = self.redrive_target(&record.queue);
             put.dead_letter = Some(record);
         }
         let faults = salvaged.map(|Salvaged { faults, properties }| {
@@ -183,6 +181,25 @@ impl<'a> Arrivals<'a> {
             faults
         });
         Ok((put, faults))
+    }
+
+    /// Returns where a redrive sends a dead letter that failed on the sender's queue `origin`.
+    ///
+    /// A redrive uses this manager's channel tokens, so it must reach only a queue that the sender
+    /// could reach itself: one that its token covers, or one of its own.
+    fn redrive_target(&self, origin: &QueueName) -> QueueName {
+        let here = self.shared.name_here(origin, self.from);
+        if self.rights.queues.has(&here) {
+            return here;
+        }
+        let manager = origin.manager().unwrap_or_else(|| self.from.clone());
+        if manager == *self.from && self.rights.vouches_for(self.from) {
+            return origin.at(self.from);
+        }
+        // No channel leads there, so a redrive leaves the dead letter where it is.
+        let claimed = manager.as_str().trim_start_matches(UNVERIFIED);
+        let marked = ManagerName::new(&format!("{UNVERIFIED}{claimed:.64}"));
+        origin.at(&marked.expect("a prefix and a shortened name make a valid name"))
     }
 
     /// An old home that was forced to give a queue up sends the rest before this manager knows. It

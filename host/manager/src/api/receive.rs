@@ -87,7 +87,8 @@ impl Handle {
     /// Answers a request of another manager's channel. Repeating it is harmless.
     ///
     /// # Errors
-    /// `invalid-message` for what no channel sends, or a store that does not write.
+    /// `invalid-message` for what no channel sends, `not-permitted` for a name that the token does
+    /// not allow, or a store that does not write.
     pub async fn receive_batch(
         &self,
         rights: SenderRights,
@@ -97,6 +98,14 @@ impl Handle {
         let mut transfer: Transfer =
             decode(&request).map_err(|error| invalid(format!("cannot be read: {error}")))?;
         drop(request);
+        if let Some(manager) = rights.manager.as_ref().filter(|it| **it != transfer.from) {
+            let text = format!(
+                "the token sends as queue manager \"{manager}\", not as \"{}\"; create one with \
+                 --sends-as {0}",
+                transfer.from
+            );
+            return Err(ApiError::new(Code::NotPermitted, text));
+        }
         // It would be the next one again each time that it came.
         if matches!(&transfer.batch, Some(batch) if batch.position == batch.after) {
             return Err(invalid(

@@ -54,6 +54,20 @@ pub struct SenderRights {
     pub queues: VisibleQueues,
     /// Where it may put, get and browse for its clients, as the old home of a queue must.
     pub forwards: VisibleQueues,
+    /// The only manager name that it may send as, if the token names one.
+    pub manager: Option<ManagerName>,
+}
+
+impl SenderRights {
+    /// Returns whether an administrator has tied the token to that manager, explicitly or by giving
+    /// both the same name. Otherwise the name in a batch is only the sender's own claim.
+    pub(crate) fn vouches_for(&self, sender: &ManagerName) -> bool {
+        match (&self.manager, &self.identity) {
+            (Some(manager), _) => manager == sender,
+            (None, Some(identity)) => identity == sender.as_str(),
+            (None, None) => true,
+        }
+    }
 }
 
 /// What a reset does with messages that may have been delivered already.

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use oncue_core::definition::Pattern;
 use oncue_core::definition::nearest;
-use oncue_core::names::QueueName;
+use oncue_core::names::{ManagerName, QueueName};
 use serde::{Deserialize, Serialize};
 
 /// The name of whoever asks a host that has no tokens.
@@ -174,6 +174,8 @@ pub struct Grants {
     pub transfer: Vec<Pattern>,
     /// Secrets whose values it may be sent as a worker.
     pub secrets: Vec<Pattern>,
+    /// The only queue manager name under which it may deliver over a channel.
+    pub sends_as: Option<ManagerName>,
 }
 
 impl Grants {

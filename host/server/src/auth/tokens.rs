@@ -16,7 +16,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use oncue_core::definition::Pattern;
-use oncue_core::names::{PluginName, RESERVED_PREFIX};
+use oncue_core::names::{ManagerName, PluginName, RESERVED_PREFIX};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -143,6 +143,8 @@ struct WrittenGrants {
     transfer: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     secrets: Vec<String>,
+    #[serde(rename = "sends-as", skip_serializing_if = "Option::is_none")]
+    sends_as: Option<ManagerName>,
 }
 
 impl WrittenGrants {
@@ -161,6 +163,7 @@ impl WrittenGrants {
             work: patterns("work", &self.work)?,
             transfer: patterns("transfer", &self.transfer)?,
             secrets: patterns("secrets", &self.secrets)?,
+            sends_as: self.sends_as.clone(),
         })
     }
 }
@@ -181,6 +184,7 @@ impl From<&Grants> for WrittenGrants {
             work: texts(&grants.work),
             transfer: texts(&grants.transfer),
             secrets: texts(&grants.secrets),
+            sends_as: grants.sends_as.clone(),
         }
     }
 }

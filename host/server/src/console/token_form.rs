@@ -136,6 +136,7 @@ impl Draft {
             work,
             transfer,
             secrets: secrets.cloned().unwrap_or_default(),
+            sends_as: (self.known.as_ref()).and_then(|it| it.identity.grants.sends_as.clone()),
         };
         match (role, expires) {
             (Ok(role), Ok(expires)) if faults.is_empty() => Ok(NewToken {

@@ -60,10 +60,15 @@ pub(super) fn end_of(token: &Token) -> String {
 
 fn row(token: &Token) -> TokenRow {
     let grants = token.identity.grants.lists();
+    let sends_as = token.identity.grants.sends_as.iter();
+    let sends_as = sends_as.map(|manager| ("sends-as", manager.to_string()));
     TokenRow {
         name: token.identity.name.clone(),
         role: token.identity.role.as_str(),
-        grants: grants.map(|(key, list)| (key, joined(list))).collect(),
+        grants: grants
+            .map(|(key, list)| (key, joined(list)))
+            .chain(sends_as)
+            .collect(),
         created: format::moment(Timestamp(token.created)),
         expires: end_of(token),
         is_over: token.expires.is_some_and(|end| end <= SystemClock.now().0),

@@ -73,6 +73,7 @@ async fn receive_batch(
     let (sender, of_clients) = (Arc::clone(&who.0), [Right::Put, Right::Get, Right::Browse]);
     let rights = SenderRights {
         identity: who.putter(),
+        manager: who.0.grants.sends_as.clone(),
         forwards: VisibleQueues::by(move |queue| {
             of_clients.iter().all(|right| sender.may_on(*right, queue))
         }),

@@ -5,6 +5,7 @@ mod delivery;
 mod groups;
 mod mismatches;
 mod names;
+mod redrives;
 mod shortages;
 mod targets;
 
