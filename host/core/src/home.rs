@@ -3,6 +3,8 @@
 //! The old home takes every put until the switch, so there is one order, and it ships the messages
 //! in that order. In the switch nothing is put on either side, so nothing can overtake.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::definition::{ProcessAttributes, QueueAttributes};
@@ -100,13 +102,79 @@ impl Rounds {
     }
 }
 
+/// Something that holds a queue back or keeps it going at one manager, and that a move does not
+/// carry along. The new home must have it too. The names are permanent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Safeguard {
+    /// The queue, its process or the host is paused.
+    Pause,
+    /// An operator has turned the trigger off.
+    TriggerOff,
+    GetDisabled,
+    PutDisabled,
+    Breaker,
+    RateLimit,
+    TaskLimit,
+    Schedule,
+}
+
+pub type Safeguards = BTreeSet<Safeguard>;
+
+impl Safeguard {
+    /// Returns whether it is an operator's order to stop, as opposed to lasting configuration.
+    #[must_use]
+    pub const fn is_brake(self) -> bool {
+        matches!(
+            self,
+            Self::Pause | Self::TriggerOff | Self::GetDisabled | Self::PutDisabled
+        )
+    }
+
+    /// Returns how an operator sets it.
+    #[must_use]
+    pub const fn instruction(self) -> &'static str {
+        match self {
+            Self::Pause => "pause the queue",
+            Self::TriggerOff => "turn the trigger off",
+            Self::GetDisabled => "disable get",
+            Self::PutDisabled => "disable put",
+            Self::Breaker => "turn target.breaker on",
+            Self::RateLimit => "set target.rate",
+            Self::TaskLimit => "set target.max-tasks",
+            Self::Schedule => "set the schedule",
+        }
+    }
+}
+
+/// What a move must not undo. Managers of older releases neither send nor check this.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Precautions {
+    pub safeguards: Safeguards,
+    /// The digest that serves at the old home, if a rollout or a rollback keeps a newer one back.
+    pub version: Option<String>,
+    /// Whether the plugin may find state at the new home that it has left there earlier.
+    pub reuses_state: bool,
+}
+
+impl Precautions {
+    /// Returns whether the queue must stay if the new home cannot check them.
+    #[must_use]
+    pub fn are_essential(&self) -> bool {
+        self.version.is_some() || self.safeguards.iter().any(|it| it.is_brake())
+    }
+}
+
 /// What a queue needs of a new home.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Needs {
     pub depth: u64,
     pub max_message_length: u64,
     pub is_served: bool,
     pub takes_puts: bool,
+    #[serde(default)]
+    pub precautions: Option<Precautions>,
 }
 
 impl Needs {

@@ -121,4 +121,6 @@ pub const CHANNEL_CANARIES: &[&str] = &[
     "move-part-taken-twice",
     "move-skips-flush",
     "move-leaves-keys",
+    "move-overtakes-outputs",
+    "move-ends-pause",
 ];

@@ -9,8 +9,11 @@ Examples:
   oncue queue move orders --to berlin
 
 Ask the present home. Messages keep their order, attempts and delays and get new ids; idempotency \
-keys go along. Attributes, pauses, plugin state and dead letters stay. Gets are refused until the \
-move has ended, and it goes on if this command or a host ends.
+keys go along. Attributes, plugin state and dead letters stay. Gets are refused until the move has \
+ended, and it goes on if this command or a host ends.
+
+The move is refused unless the new home has the same pause, target limits, schedule and plugin \
+rollback. It waits until the outputs of the queue's handler have left by their channels.
 
 Naming the present home cancels a move. What has moved then comes back behind the rest; to keep \
 the order, let it end and move back.";
@@ -26,6 +29,9 @@ pub(crate) struct MoveQueueArgs {
     /// Move although the state of the queue's plugin stays behind
     #[arg(long)]
     pub(crate) leave_state: bool,
+    /// Move although the plugin has state at the new home, and go on with that
+    #[arg(long)]
+    pub(crate) reuse_state: bool,
     /// Return once the move has begun
     #[arg(long)]
     pub(crate) no_wait: bool,

@@ -46,7 +46,11 @@ pub(super) fn move_queue(context: &Context, args: &MoveQueueArgs) -> Result<(), 
         ));
         context.screen.confirm(&what, name, args.yes)?;
     }
-    let order = json!({ "to": to, "leave-state": args.leave_state, "force": args.force });
+    let mut order = json!({ "to": to, "leave-state": args.leave_state, "force": args.force });
+    // A host of an older release refuses a field that it does not know.
+    if args.reuse_state {
+        order["reuse-state"] = true.into();
+    }
     let request = Request::post(&["queues", name, "move"])
         .json(&order)
         .wait(CHECK_TIME);

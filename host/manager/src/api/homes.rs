@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use oncue_core::code::Code;
 use oncue_core::definition::{ChannelAttributes, QueueAttributes};
+use oncue_core::home::Needs;
 use oncue_core::message::Attempts;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::Timestamp;
@@ -17,7 +18,7 @@ use crate::contract::channel::SenderRights;
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
 use crate::contract::home::{
-    Cargo, HomeAnswer, HomeOrder, HomeRequest, HomeView, MoveOrder, MoveStep,
+    Agreement, Cargo, HomeAnswer, HomeOrder, HomeRequest, HomeView, MoveOrder, MoveStep,
 };
 use crate::contract::put::MAX_TEXT;
 use crate::scheduler::homes::call;
@@ -130,32 +131,44 @@ impl Handle {
         queue: QueueName,
         order: MoveOrder,
     ) -> Result<HomeView, ApiError> {
-        let mut turn = None;
+        let mut agreement = None;
         loop {
-            let command = |answer| HomeOrder::Move(queue.clone(), order.clone(), turn, answer);
+            let agreed = agreement.take();
+            let command = |answer| HomeOrder::Move(queue.clone(), order.clone(), agreed, answer);
             let Some(needs) = self
                 .try_ask(|answer| Command::Home(command(answer)))
                 .await?
             else {
                 return self.home(&queue);
             };
-            match call(
-                &self.shared,
-                &order.to,
-                HomeRequest::Check(queue.clone(), needs),
-            )
-            .await
-            {
-                Ok(HomeAnswer::Fits(given)) => turn = Some(given),
-                other => {
-                    let why = other
-                        .err()
-                        .unwrap_or_else(|| "the answer does not fit".to_owned());
-                    let text = format!("queue \"{queue}\" cannot move: {why}");
-                    return Err(ApiError::new(Code::MoveRefused, text));
-                }
-            }
+            let asked = self.ask_new_home(&queue, &order.to, needs).await;
+            agreement = Some(asked.map_err(|why| {
+                let text = format!("queue \"{queue}\" cannot move: {why}");
+                ApiError::new(Code::MoveRefused, text)
+            })?);
         }
+    }
+
+    async fn ask_new_home(
+        &self,
+        queue: &QueueName,
+        to: &ManagerName,
+        needs: Needs,
+    ) -> Result<Agreement, String> {
+        let precautions = needs.precautions.clone().unwrap_or_default();
+        let turn = match call(&self.shared, to, HomeRequest::Check(queue.clone(), needs)).await? {
+            HomeAnswer::Fits(_) if precautions.are_essential() => {
+                return Err(format!(
+                    "it is paused, turned off, disabled or kept at an earlier plugin version here, \
+                     and \"{to}\" runs an older release that cannot confirm the same; upgrade \
+                     \"{to}\", or end that state here"
+                ));
+            }
+            HomeAnswer::Fits(turn) | HomeAnswer::FitsSafely(turn) => turn,
+            _ => return Err("the answer does not fit".to_owned()),
+        };
+        let safeguards = precautions.safeguards;
+        Ok(Agreement { turn, safeguards })
     }
 
     /// Answers a manager whose name has been checked.

@@ -1,7 +1,7 @@
 //! Homes as doors see them, and what two managers say about one. On the wire names are permanent,
 //! and a new field needs a default.
 
-use oncue_core::home::{Move, MovePhase, Needs};
+use oncue_core::home::{Move, MovePhase, Needs, Safeguards};
 use oncue_core::message::MessageId;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::{Millis, Timestamp};
@@ -26,6 +26,8 @@ pub struct MoveOrder {
     pub to: ManagerName,
     /// Agrees that the state of the queue's plugin stays behind.
     pub leave_state: bool,
+    /// Agrees that the plugin goes on with the state that it has at the new home.
+    pub reuse_state: bool,
     /// Changes this manager alone, at once, and ends its side of any move.
     pub force: bool,
 }
@@ -111,6 +113,8 @@ pub enum HomeAnswer {
     Disputed(Vec<QueueName>),
     /// With the turn for the move.
     Fits(u64),
+    /// The same, and the precautions are met too. Sent only to a manager that has named some.
+    FitsSafely(u64),
     /// The part that the sender has not committed, which need not be the one that it just sent.
     Taken(Vec<Shipped>),
     /// Ask again, for this reason.
@@ -120,14 +124,21 @@ pub enum HomeAnswer {
     Done,
 }
 
+/// What the new home has agreed to.
+#[derive(Clone, Debug)]
+pub struct Agreement {
+    pub turn: u64,
+    pub safeguards: Safeguards,
+}
+
 type Told<T> = Answer<Result<T, ApiError>>;
 
 /// What the loop does for homes, in turn with changes of definitions.
 #[derive(Debug)]
 pub enum HomeOrder {
-    /// With the new home's turn once it was asked; until then it may answer what to ask.
-    Move(QueueName, MoveOrder, Option<u64>, Told<Option<Needs>>),
-    /// Which tasks or leases the queue's move waits for.
+    /// With the new home's agreement once it was asked; until then it may answer what to ask.
+    Move(QueueName, MoveOrder, Option<Agreement>, Told<Option<Needs>>),
+    /// What the queue's move waits for before its next step.
     Users(QueueName, Told<Option<String>>),
     /// If the move is still as given: removes a part, and goes to that phase or ends.
     Advance(

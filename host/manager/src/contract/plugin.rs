@@ -37,6 +37,9 @@ pub struct PluginUpdate {
 /// The fact of a plugin that serves while its next version is being read and compiled.
 pub const NEXT_VERSION: &str = "next version";
 
+/// The fact of a plugin that a rollback holds at a version.
+pub const PINNED: &str = "pinned";
+
 impl PluginUpdate {
     /// Whether this is only the news that the next version is being found out: what serves is what
     /// served before.

@@ -38,6 +38,10 @@ pub(crate) struct Targets {
 }
 
 impl Targets {
+    pub(crate) fn of_queue(&self, queue: &QueueName) -> Option<&SharedTarget> {
+        self.by_queue.get(queue)
+    }
+
     pub(crate) fn leave_line(&self, queue: &QueueName, ready: &mut Fairness) {
         if let Some(mut target) = self.by_queue.get(queue).map(|target| target.lock()) {
             target.leave_line(queue);

@@ -111,6 +111,7 @@ pub(super) async fn move_home(it: OnQueue) -> Response {
     let order = MoveOrder {
         to,
         leave_state: it.asks_for("leave-state"),
+        reuse_state: it.asks_for("reuse-state"),
         force: false,
     };
     let done = it.app.handle.move_queue(it.queue.clone(), order).await;

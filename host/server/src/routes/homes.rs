@@ -72,6 +72,8 @@ pub(super) struct OrderSchema {
     to: String,
     /// Agrees that the state of the queue's plugin stays behind.
     leave_state: Option<bool>,
+    /// Agrees that the plugin goes on with the state that it has at the new home.
+    reuse_state: Option<bool>,
     /// Changes this manager alone, at once, and ends its side of any move. Order is not kept.
     force: Option<bool>,
 }
@@ -109,17 +111,20 @@ async fn move_queue(
 ) -> RouteResult<Response> {
     let read = fields.read(
         query,
-        &["to", "leave-state", "force"],
-        |(to, leave_state, force): &mut (Option<ManagerName>, bool, bool), name, value| {
+        &["to", "leave-state", "reuse-state", "force"],
+        |(to, leave_state, reuse_state, force): &mut (Option<ManagerName>, bool, bool, bool),
+         name,
+         value| {
             match name {
                 "to" => *to = Some(ManagerName::new(text(value)?).map_err(|it| it.to_string())?),
                 "force" => *force = boolean(value)?,
+                "reuse-state" => *reuse_state = boolean(value)?,
                 _ => *leave_state = boolean(value)?,
             }
             Ok(())
         },
     );
-    let (to, leave_state, force) = read.await?;
+    let (to, leave_state, reuse_state, force) = read.await?;
     let to = to.ok_or_else(|| {
         let fault = Fault::new(
             "to",
@@ -135,6 +140,7 @@ async fn move_queue(
             MoveOrder {
                 to,
                 leave_state,
+                reuse_state,
                 force,
             },
         )

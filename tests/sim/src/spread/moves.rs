@@ -83,6 +83,7 @@ impl Spread {
         let order = MoveOrder {
             to: manager_name(self.layout, to),
             leave_state: true,
+            reuse_state: true,
             force: false,
         };
         self.visit(home, |handle, ledger| async move {

@@ -26,7 +26,7 @@ impl Manager {
         &self,
         queue: &QueueName,
         from: &ManagerName,
-        needs: Needs,
+        needs: &Needs,
     ) -> HomeAnswer {
         let Some(entry) = self.queues.get(queue) else {
             return HomeAnswer::Refused(format!("define the queue, with its home at \"{from}\""));
@@ -52,7 +52,11 @@ impl Manager {
         if way_back.is_some_and(|it| it.status.lock().progress.stop.is_some()) {
             unmet.push(format!("start the channel \"{from}\""));
         }
+        if let Some(precautions) = &needs.precautions {
+            unmet.extend(self.unmet_precautions(entry, from, precautions));
+        }
         match unmet.is_empty() {
+            true if needs.precautions.is_some() => HomeAnswer::FitsSafely(row.turn),
             true => HomeAnswer::Fits(row.turn),
             false => HomeAnswer::Refused(unmet.join("; ")),
         }

@@ -15,7 +15,7 @@ use crate::contract::channel::BATCH_BYTES;
 use crate::scheduler::main_loop::{ActiveTask, Manager};
 
 /// Messages of a transmission queue that are looked through. Further ones may be for any queue.
-const LOOKED_THROUGH: usize = 100;
+pub(super) const LOOKED_THROUGH: usize = 100;
 
 /// Whether a move of `queue` must wait for the task.
 pub(super) fn uses(task: &ActiveTask, queue: &QueueName, phase: MovePhase) -> bool {

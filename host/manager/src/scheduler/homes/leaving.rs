@@ -12,12 +12,12 @@ use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, Unit};
 
 use super::{MAX_MOVES, at_once};
 use crate::contract::error::ApiError;
-use crate::contract::home::{MoveOrder, Shipped};
+use crate::contract::home::{Agreement, MoveOrder, Shipped};
 use crate::queues::homes::{elsewhere, moving};
 use crate::scheduler::main_loop::Manager;
 use crate::scheduler::staged::Staged;
 
-fn refused(queue: &QueueName, why: impl std::fmt::Display) -> ApiError {
+pub(super) fn refused(queue: &QueueName, why: impl std::fmt::Display) -> ApiError {
     ApiError::new(
         Code::MoveRefused,
         format!("queue \"{queue}\" cannot move: {why}"),
@@ -25,12 +25,12 @@ fn refused(queue: &QueueName, why: impl std::fmt::Display) -> ApiError {
 }
 
 impl Manager {
-    /// Answers what the new home must be asked, if it must and `turn` says that it was not.
+    /// Answers what the new home must be asked, if it must and has not agreed yet.
     pub(super) fn order_move(
         &mut self,
         queue: &QueueName,
         order: MoveOrder,
-        turn: Option<u64>,
+        agreement: Option<Agreement>,
         now: Timestamp,
     ) -> Result<Staged<Option<Needs>>, ApiError> {
         let entry = self
@@ -70,10 +70,11 @@ impl Manager {
             }
             None => {
                 let needs = self.needs_of(entry, &order)?;
-                let Some(turn) = turn else {
+                let Some(Agreement { turn, safeguards }) = agreement else {
                     return Ok(at_once(Some(needs)));
                 };
                 row.shipped_to = Some(order.to.clone());
+                row.safeguards = safeguards;
                 row.current = Some(Move {
                     id: self.random.u64(..),
                     other: order.to,
@@ -105,11 +106,8 @@ impl Manager {
                 format!("{MAX_MOVES} queues are moving; wait for one"),
             ));
         }
-        // While no version is loaded: a plugin's process has the plugin's name.
-        let process = entry.attributes.process.as_ref().map(|it| it.as_str());
-        if let Some(plugin) = handler.map(|it| it.plugin.as_str()).or(process)
-            && !order.leave_state
-            && !self.shared.store.state_keys(plugin, None, 1)?.is_empty()
+        if !order.leave_state
+            && let Some(plugin) = self.plugin_with_state(entry)?
         {
             let why = format!(
                 "plugin \"{plugin}\" has state here, which \"{}\" would not get; agree to that \
@@ -123,6 +121,7 @@ impl Manager {
             max_message_length: entry.attributes.max_message_length,
             is_served: handler.is_some(),
             takes_puts: entry.attributes.put,
+            precautions: Some(self.precautions_of(entry, order)?),
         })
     }
 

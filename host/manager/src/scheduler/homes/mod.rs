@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use oncue_core::alarm::Alarm;
 use oncue_core::definition::Change;
-use oncue_core::home::Move;
+use oncue_core::home::{Move, Safeguards};
 use oncue_core::message::Sequence;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::{Millis, Timestamp};
@@ -29,6 +29,7 @@ mod claims;
 mod holds;
 mod leaving;
 mod mover;
+mod safeguards;
 mod strays;
 
 pub(crate) use mover::call;
@@ -52,12 +53,14 @@ struct MoveRow {
     last: Vec<Shipped>,
     /// Where the last move went, if it was one from here.
     shipped_to: Option<ManagerName>,
+    /// Those that the queue had when its last move from here began.
+    safeguards: Safeguards,
 }
 
 #[derive(Default)]
 pub(crate) struct HomeTable {
     rows: BTreeMap<QueueName, MoveRow>,
-    /// Of a queue in its flush: every put to it has a lower sequence.
+    /// Of a queue whose move waits for a channel: all that it waits for has a lower sequence.
     flush_ends: BTreeMap<QueueName, Sequence>,
     claims: claims::Claims,
     /// The store has been asked to keep this manager's name.
@@ -86,17 +89,17 @@ fn at_once<T: Send + 'static>(value: T) -> Staged<T> {
 impl Manager {
     pub(super) fn home_order(&mut self, order: HomeOrder, now: Timestamp) -> Staged<()> {
         match order {
-            HomeOrder::Move(queue, order, turn, answer) => {
-                answering(self.order_move(&queue, order, turn, now), answer)
+            HomeOrder::Move(queue, order, agreement, answer) => {
+                answering(self.order_move(&queue, order, agreement, now), answer)
             }
             HomeOrder::Users(queue, answer) => {
-                answering(Ok(at_once(self.users_of(&queue))), answer)
+                answering(self.wait_before_step(&queue).map(at_once), answer)
             }
             HomeOrder::Advance(queue, before, part, phase, answer) => {
                 answering(self.advance_move(&queue, before, part, phase, now), answer)
             }
             HomeOrder::Check(queue, from, needs, answer) => answering(
-                Ok(at_once(self.check_arrival(&queue, &from, needs))),
+                Ok(at_once(self.check_arrival(&queue, &from, &needs))),
                 answer,
             ),
             HomeOrder::Step(queue, theirs, step, answer) => {

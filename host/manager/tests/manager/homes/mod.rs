@@ -3,6 +3,7 @@
 mod away;
 mod moves;
 mod requests;
+mod safeguards;
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -69,6 +70,7 @@ fn to(site: usize) -> MoveOrder {
     MoveOrder {
         to: NAMES[site].parse().unwrap(),
         leave_state: false,
+        reuse_state: false,
         force: false,
     }
 }

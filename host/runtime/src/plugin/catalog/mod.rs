@@ -98,7 +98,7 @@ pub(crate) struct Update {
 }
 
 /// The fact of a plugin that a rollback holds at a version.
-pub(crate) const PINNED: &str = "pinned";
+pub(crate) const PINNED: &str = oncue_manager::contract::plugin::PINNED;
 
 /// A version that has to be loaded and tried.
 #[derive(Clone, Debug, PartialEq)]

@@ -1,0 +1,192 @@
+//! A move undoes no pause, limit or rollback, and lets no output overtake another.
+
+use oncue_core::code::Code;
+use oncue_core::home::MovePhase;
+use oncue_core::outcome::CallEnd;
+use oncue_core::unit_of_work::{StateWrite, Unit};
+use oncue_manager::api::DeadLetterFilter;
+use oncue_manager::contract::home::{HomeRequest, MoveOrder};
+use oncue_manager::contract::link::{decode, encode};
+use oncue_manager::contract::plugin::PINNED;
+use oncue_manager::contract::port::PutOptions;
+use oncue_manager::contract::transfer::Transfer;
+use oncue_store::Store as _;
+
+use super::{A, B, C, Net, refused, to};
+use crate::channels::DEAD;
+use crate::rig::Rig;
+use crate::values::{name, plain, ready, retry, update};
+
+fn pause(rig: &mut Rig, paused: bool) {
+    let handle = rig.handle.clone();
+    rig.ask(handle.pause_queue(name("q"), paused)).unwrap();
+}
+
+/// The queue `q` is served at A and at B by a handler that may put anywhere.
+fn served() -> Net {
+    let mut net = Net::new();
+    for site in [A, B] {
+        net.at[site].trigger_plugin("p", &[("grants.put", "*")], &[("q", &[])]);
+    }
+    net.at[C].define("out", &[]);
+    net
+}
+
+/// Puts a message at the home of `q`, whose handler passes it on to C.
+fn pass_on(rig: &mut Rig, body: &str) {
+    rig.put("q", body);
+    let task = rig.task_of("q");
+    rig.got(&task);
+    task.put(plain("out@c", body)).unwrap();
+    rig.end(&task, CallEnd::Ok);
+}
+
+#[test]
+fn a_move_is_refused_until_the_new_home_has_the_same_safeguard() {
+    let safeguards: [fn(&mut Rig); 9] = [
+        |rig| pause(rig, true),
+        |rig| rig.ask(rig.handle.clone().pause_host(true)).unwrap(),
+        |rig| rig.trigger("q", false),
+        |rig| rig.define("q", &[("get", "disabled")]),
+        |rig| rig.define("q", &[("put", "disabled")]),
+        |rig| rig.define("q", &[("target.breaker", "on")]),
+        |rig| rig.define("q", &[("target.rate", "5/s")]),
+        |rig| rig.define("q", &[("target.max-tasks", "1")]),
+        |rig| rig.define("q", &[("schedule", "0 3 1 1 *")]),
+    ];
+    for (case, set) in safeguards.into_iter().enumerate() {
+        let mut net = served();
+        set(&mut net.at[A]);
+        let code = net.order(A, to(B)).map_err(|error| error.code).err();
+        assert_eq!(code, Some(Code::MoveRefused), "{case}");
+        set(&mut net.at[B]);
+        net.order(A, to(B)).unwrap();
+        net.finish();
+        assert!(net.home(B).is_here, "{case}");
+    }
+}
+
+#[test]
+fn a_pause_during_a_move_halts_it_across_a_restart() {
+    let mut net = Net::new();
+    let bodies = net.fill(2);
+    net.order(A, to(B)).unwrap();
+    pause(&mut net.at[A], true);
+    net.crash(A);
+    net.run(10);
+    assert_eq!(net.phase(A), Some(MovePhase::Copying));
+    pause(&mut net.at[A], false);
+    net.finish();
+    assert_eq!(net.at[B].bodies("q"), bodies);
+}
+
+#[test]
+fn a_new_home_of_an_older_release_gets_a_queue_unless_it_is_paused() {
+    for is_paused in [false, true] {
+        let mut net = Net::new();
+        pause(&mut net.at[A], is_paused);
+        let handle = net.at[A].handle.clone();
+        let mut order = Box::pin(handle.move_queue(name("q"), to(B)));
+        assert!(net.at[A].poll(&mut order).is_none());
+        net.at[A].settle();
+        assert!(net.at[A].poll(&mut order).is_none());
+        let (_, request, answer) = net.wires[A].requests.lock().pop().unwrap();
+        let mut transfer: Transfer = decode(&request).unwrap();
+        let Some(HomeRequest::Check(_, needs)) = &mut transfer.home else {
+            panic!("{transfer:?}");
+        };
+        needs.precautions = None;
+        let fits = net.deliver(B, encode(&transfer).unwrap()).unwrap();
+        answer.send(fits).unwrap();
+        assert_eq!(net.at[A].ask(order).is_err(), is_paused);
+    }
+}
+
+#[test]
+fn a_move_waits_for_the_outputs_of_its_handler_and_is_refused_behind_a_broken_channel() {
+    let mut net = served();
+    let handle = net.at[A].handle.clone();
+    net.at[A].ask(handle.stop_channel(to(C).to)).unwrap();
+    pass_on(&mut net.at[A], "1");
+    refused(net.order(A, to(B)), "channel \"c\"");
+    net.at[A].ask(handle.start_channel(to(C).to)).unwrap();
+    net.finish();
+
+    net.at[A].put("q", "2");
+    let task = net.at[A].task_of("q");
+    net.at[A].got(&task);
+    task.put(plain("out@c", "2")).unwrap();
+    net.order(A, to(B)).unwrap();
+    net.cut = Some((A, C));
+    net.at[A].end(&task, CallEnd::Ok);
+    net.run(5);
+    assert_eq!(net.phase(A), Some(MovePhase::Copying));
+    net.cut = None;
+    net.until(|net| net.phase(A).is_none());
+    pass_on(&mut net.at[B], "3");
+    net.finish();
+    assert_eq!(net.at[C].bodies("out"), ["1", "2", "3"]);
+}
+
+#[test]
+fn state_at_the_new_home_is_used_only_by_agreement() {
+    let mut net = served();
+    let writes = vec![StateWrite {
+        namespace: "p".to_owned(),
+        key: "balance".to_owned(),
+        value: Some("old".into()),
+    }];
+    let unit = Unit {
+        writes,
+        ..Unit::default()
+    };
+    net.at[B].memory.commit(unit).wait().unwrap();
+    refused(net.order(A, to(B)), "--reuse-state");
+    let agreed = MoveOrder {
+        reuse_state: true,
+        ..to(B)
+    };
+    net.order(A, agreed).unwrap();
+}
+
+#[test]
+fn a_version_that_was_rolled_back_does_not_serve_after_a_move() {
+    let mut net = Net::new();
+    let version = |digest| update("p", ready("p", digest), &[], &[("q", &[])]);
+    let mut rolled_back = version("good");
+    rolled_back.facts.push((PINNED.to_owned(), String::new()));
+    net.at[A].update(rolled_back).unwrap();
+    net.at[B].update(version("bad")).unwrap();
+    refused(net.order(A, to(B)), "p-good");
+    net.at[B].update(version("good")).unwrap();
+    net.order(A, to(B)).unwrap();
+}
+
+#[test]
+fn a_queue_does_not_move_away_from_its_open_circuit() {
+    let mut net = Net::new();
+    for site in [A, B] {
+        net.at[site].plugin("p", &[], &[("q", &[("target.breaker", "on")])]);
+    }
+    net.fill(9);
+    while net.at[A].alarm("circuit-open").is_none() {
+        net.at[A].run(|_| retry());
+    }
+    refused(net.order(A, to(B)), "oncue target close q");
+}
+
+#[test]
+fn a_queue_does_not_move_away_from_a_dead_letter_that_blocks_a_group() {
+    let mut net = Net::new();
+    net.at[A].define("q", &[("max-message-length", "1")]);
+    let options = PutOptions {
+        group: Some("g".to_owned()),
+        ..PutOptions::default()
+    };
+    net.at[C].put_with("q", "too long", options);
+    net.finish();
+    refused(net.order(A, to(B)), "blocks one of its groups");
+    let (handle, all) = (net.at[A].handle.clone(), DeadLetterFilter::default());
+    net.at[A].ask(handle.redrive(&name(DEAD), &all)).unwrap();
+    net.order(A, to(B)).unwrap();
+}
