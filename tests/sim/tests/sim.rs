@@ -64,16 +64,23 @@ const WORKER_SITUATIONS: [&str; 8] = [
     "wrong guess",
 ];
 
-const CHANNEL_SITUATIONS: [&str; 12] = [
+const CHANNEL_SITUATIONS: [&str; 19] = [
+    "circuit opened",
     "doubled by a reset",
     "gap",
+    "group held behind a dead letter",
     "handled on a worker",
     "in-doubt",
     "lost by a restore",
     "move cancelled",
+    "next version committed",
+    "next version failed",
     "operator",
     "order kept over a move",
     "receiver-restored",
+    "redriven",
+    "restored after a move",
+    "schedule fired",
     "sender-behind",
     "sender-restored",
     "undeliverable",

@@ -16,8 +16,8 @@ pub(crate) use self::faults::{
     Fault, HOSTS, Harm, Mishap, STORE_LEASE, Sharing, Statement, Trap, Whom,
 };
 pub(crate) use self::spread::{
-    Address, Conduct, Event, HANDLED, HOMED, Layout, MISSING, Medium, ONLINE, Parcel, RECEIPTS,
-    Trouble, UNRESTRICTED, WORKER_TIMEOUT, Weather,
+    Address, Conduct, Event, HANDLED, HOMED, Layout, MISSING, Medium, ONLINE, PROTECTED, Parcel,
+    RECEIPTS, TICKS, Trouble, UNRESTRICTED, WORKER_TIMEOUT, Weather,
 };
 
 /// By how much the clock advances at once. Every length of time in a plan is a multiple.

@@ -23,6 +23,10 @@ pub(crate) const HOMED: Queue = "h";
 pub(crate) const UNRESTRICTED: [&str; 3] = ["a", ONLINE, HOMED];
 /// Where a call that counts leaves a message, at its own manager.
 pub(crate) const RECEIPTS: Queue = "receipts";
+/// Where a schedule puts a message each second.
+pub(crate) const TICKS: Queue = "ticks";
+/// The queues that get a circuit breaker, and whose handlers fail in an outage.
+pub(crate) const PROTECTED: [Queue; 2] = ["a", HOMED];
 /// No manager has it.
 pub(crate) const MISSING: Queue = "missing";
 
@@ -133,6 +137,23 @@ pub(crate) enum Event {
     /// To that manager, or to the next if it is the home.
     Move(Address),
     CancelMove,
+    /// Turns on the breakers and the schedule at every manager.
+    Configure,
+    /// The service behind a manager's protected queues is down for a while.
+    Outage(Address, Millis),
+    /// A next version of each component gets a share of the messages, until a reload or restart.
+    Rollout {
+        at: Address,
+        is_bad: bool,
+    },
+    /// Pauses a queue at those managers.
+    Pause(Queue, Vec<Address>),
+    /// Pauses the transmission queue of a channel. Unlike a stop, this lets moves use the channel.
+    Stall(Address, Address),
+    /// Resumes every queue that was paused.
+    Unpause,
+    /// Redrives what channels could not deliver to a manager's `out`.
+    Redrive(Address),
 }
 
 /// What befalls a machine for a while.

@@ -1,5 +1,7 @@
 //! From a seed to a plan for several managers and their workers.
 
+mod mixed;
+
 use fastrand::Rng;
 use oncue_core::time::Millis;
 use oncue_manager::contract::channel::ResetChoice;
@@ -49,8 +51,12 @@ impl Plan {
         let mut possible = ALWAYS.to_vec();
         possible.extend(WITH_WORKERS.iter().filter(|_| workers > 0));
         possible.extend(WITH_CHANNELS.iter().filter(|_| managers > 1));
-        // Never both: a restore that undoes a move needs an operator's `--force`.
-        if managers > 1 && draw.rng.bool() {
+        // Half of the runs combine all features. The others put more weight on a few.
+        let is_mixed = managers > 1 && Rng::with_seed(self.seed).fork().bool();
+        if is_mixed {
+            possible.extend(mixed::KINDS);
+        }
+        if managers > 1 && (draw.rng.bool() || is_mixed) {
             possible.push(MOVES);
             draw.route_through_home();
             // The sweep sends on what a cancelled move has left.
@@ -63,8 +69,10 @@ impl Plan {
             kinds.extend(std::iter::repeat_n(kind, draw.pick(&weights)));
         }
         let mut events = vec![Event::Pass(20), draw.weather()];
-        self.steps.truncate(STEPS);
-        while events.len() < STEPS {
+        events.extend(is_mixed.then_some(Event::Configure));
+        self.steps
+            .truncate(if is_mixed { mixed::STEPS } else { STEPS });
+        while events.len() < self.steps.len() {
             events.extend(draw.pick(&kinds)(&mut draw));
         }
         for (step, event) in self.steps.iter_mut().zip(events) {

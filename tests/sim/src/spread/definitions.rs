@@ -57,10 +57,23 @@ pub(super) async fn define_queues(handle: &Handle, layout: Layout) -> Result<(),
 /// Loads the plugin of a queue at a manager, as the plugins directory would.
 pub(crate) async fn load_plugin(
     handle: &Handle,
+    settings: (Layout, Setup),
+    place: (Queue, Address),
+    version: usize,
+) -> Result<(), ApiError> {
+    announce(handle, plugin(settings, place, version)).await
+}
+
+pub(super) async fn announce(handle: &Handle, update: PluginUpdate) -> Result<(), ApiError> {
+    let answer = handle.plugin_changed(update).await;
+    answer.map_err(|refusal| ApiError::new(Code::StoreStopped, refusal.0))
+}
+
+pub(super) fn plugin(
     (layout, setup): (Layout, Setup),
     (queue, at): (Queue, Address),
     version: usize,
-) -> Result<(), ApiError> {
+) -> PluginUpdate {
     let Setup {
         batch,
         max_tasks,
@@ -78,7 +91,7 @@ pub(crate) async fn load_plugin(
             format!("batch={batch} prefetch={}", layout.prefetch),
         ),
     };
-    process += " grants.put=*";
+    process += " grants.put=* rollout.share=50";
     if layout.is_spared(at) {
         process += " runs-on=worker";
     }
@@ -87,7 +100,7 @@ pub(crate) async fn load_plugin(
          retry.max=100ms backoff.initial=10ms backoff.max=200ms"
     ));
     let plugin = PluginName::new(queue).expect("a plugin's name");
-    let update = PluginUpdate {
+    PluginUpdate {
         name: plugin.clone(),
         state: PluginState::Ready(ComponentVersion {
             plugin,
@@ -101,7 +114,5 @@ pub(crate) async fn load_plugin(
         }),
         previous: Vec::new(),
         facts: Vec::new(),
-    };
-    let answer = handle.plugin_changed(update).await;
-    answer.map_err(|refusal| ApiError::new(Code::StoreStopped, refusal.0))
+    }
 }

@@ -19,6 +19,9 @@ const ROUND: Millis = 250;
 /// For so long the fleet may stand still: well below the longer period of the sweep.
 const STANDSTILL: Millis = 20_000;
 
+/// After so long a standstill the operator looks at the circuits. It is many probes long.
+const CIRCUIT_PATIENCE: Millis = 2_000;
+
 /// Above the number of every parcel of a plan.
 const FIRST_PROBE: usize = 10_000;
 
@@ -37,6 +40,7 @@ impl Spread {
             }]);
         }
         self.serve_everything()?;
+        self.note_circuits()?;
         let mut stores = Vec::new();
         for at in self.layout.managers() {
             self.end(at, End::PowerCut);
@@ -73,7 +77,7 @@ impl Spread {
         self.layout
             .managers()
             .for_each(|at| self.leave_room(at, None));
-        Ok(())
+        self.unpause()
     }
 
     fn serve_everything(&mut self) -> Checked {
@@ -97,6 +101,9 @@ impl Spread {
             waiting.sort();
             if waiting != before {
                 since = self.fleet.now();
+            }
+            if self.has_breakers && self.fleet.now() - since > CIRCUIT_PATIENCE {
+                self.turn_off_open_breakers();
             }
             let is_overdue = self.fleet.now() - since > STANDSTILL;
             // Not sooner: a question makes the loop turn, which would hide a dropped wake-up.

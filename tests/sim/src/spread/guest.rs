@@ -4,6 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 
 use oncue_core::outcome::{CallEnd, Failure, Outcome};
+use oncue_core::rollout::Side;
 use oncue_core::time::Millis;
 use oncue_core::unit_of_work::Unit;
 use oncue_manager::contract::port::{GetOptions, Got, PortError, PutOptions, PutRequest};
@@ -16,6 +17,9 @@ use crate::fleet::{Site, Task, Workload};
 use crate::plan::{Address, Conduct, DEFERRAL, MISSING, RECEIPTS, WORKER_TIMEOUT, name};
 
 const DAWDLE: Millis = 20;
+
+/// Ends the digest of a version that traps after its put.
+pub(super) const BAD_VERSION: &str = "bad";
 
 /// Messages of a unit in trigger style.
 const UNIT: usize = 2;
@@ -70,7 +74,8 @@ impl Guest {
                 end = self.work_the_queue() => trigger_style::end(session, report(end)).await,
             }
         } else {
-            drain::drain(session, &mut &self).await;
+            let (guest, side) = (&self, Side::Current);
+            drain::drain(session, &mut Versions { guest, side }).await;
         }
         session.finish(TaskCost::default());
     }
@@ -82,7 +87,7 @@ impl Guest {
                 else {
                     return CallEnd::Ok;
                 };
-                let end = self.handle(&message).await;
+                let end = self.handle(&message, Side::Current).await;
                 if end != CallEnd::Ok {
                     return end;
                 }
@@ -93,7 +98,7 @@ impl Guest {
         }
     }
 
-    async fn handle(&self, delivered: &Delivered) -> CallEnd {
+    async fn handle(&self, delivered: &Delivered, side: Side) -> CallEnd {
         let body = match self
             .session
             .read_body(delivered, 0, delivered.message.header.size)
@@ -101,13 +106,19 @@ impl Guest {
             Ok(body) => body,
             Err(error) => return CallEnd::HostFailed(error.to_string()),
         };
-        let Some(call) = self
+        let Some(mut call) = self
             .ledger
             .lock()
             .call_begins(self.site.address, delivered, &body)
         else {
             return pending().await;
         };
+        if let Some(next) = self.session.next_version().filter(|_| side == Side::Next) {
+            self.ledger.lock().call_is_trial(call.number);
+            if next.digest.ends_with(BAD_VERSION) {
+                call.conduct = Conduct::Trap;
+            }
+        }
         let end = match self.act(&call).await {
             Ok(end) => end,
             Err(PortError::Full(why) | PortError::UnknownQueue(why)) => retry(why),
@@ -176,8 +187,19 @@ impl Guest {
     }
 }
 
-impl Handler for &Guest {
+/// A guest that can be called as the current or the next version.
+struct Versions<'a> {
+    guest: &'a Guest,
+    side: Side,
+}
+
+impl Handler for Versions<'_> {
     async fn call(&mut self, message: &Arc<Delivered>) -> CallReport {
-        report(self.handle(message).await)
+        report(self.guest.handle(message, self.side).await)
+    }
+
+    fn choose(&mut self, side: Side) -> bool {
+        self.side = side;
+        true
     }
 }

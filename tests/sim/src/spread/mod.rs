@@ -1,6 +1,7 @@
 //! Carries a plan out on a fleet of managers and workers.
 
 pub(crate) mod definitions;
+mod features;
 mod finish;
 pub(crate) mod guest;
 mod label;
@@ -14,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 
+use oncue_core::names::QueueName;
 use oncue_core::time::Millis;
 use oncue_manager::ManualClock;
 
@@ -23,7 +25,7 @@ use self::troubles::Chore;
 use crate::auditor::{Auditor, Promise, SharedAuditor};
 use crate::fleet::Fleet;
 use crate::machine::START;
-use crate::plan::{Action, Address, Event, Layout, Plan, Setup, Step};
+use crate::plan::{Action, Address, Event, Layout, Plan, Setup, Step, name};
 use crate::run::{Checked, Scene};
 
 /// Moves without time passing that count as spinning.
@@ -37,7 +39,11 @@ pub(crate) struct Spread {
     journal: SharedAuditor,
     ledger: SharedLedger,
     agenda: BTreeSet<(Millis, Address, Chore)>,
-    saves: BTreeMap<Address, Save>,
+    /// Each with the number of moves that had been ordered.
+    saves: BTreeMap<Address, (Save, u64)>,
+    /// Every queue that was ever paused, since a restore can bring a pause back.
+    paused: BTreeSet<(Address, QueueName)>,
+    has_breakers: bool,
 }
 
 impl Scene for Spread {
@@ -83,6 +89,8 @@ impl Spread {
             ledger,
             agenda: BTreeSet::new(),
             saves: BTreeMap::new(),
+            paused: BTreeSet::new(),
+            has_breakers: false,
         }
     }
 
@@ -139,6 +147,17 @@ impl Spread {
             Event::Restore(at) => self.restore(at)?,
             Event::Move(to) => self.move_queue(to)?,
             Event::CancelMove => self.cancel_move(),
+            Event::Configure => self.configure(),
+            Event::Outage(at, lasts) => self.ledger.lock().outage_begins(at, lasts),
+            Event::Rollout { at, is_bad } => self.roll_out(at, step.number, is_bad),
+            Event::Pause(queue, ref managers) => {
+                managers.iter().for_each(|at| self.pause(*at, name(queue)));
+            }
+            Event::Stall(from, to) => {
+                self.pause(from, definitions::transmission_queue(self.layout, to));
+            }
+            Event::Unpause => self.unpause()?,
+            Event::Redrive(at) => self.redrive(at),
         }
         for _ in 0..step.moves {
             self.make_a_move();

@@ -18,7 +18,7 @@ impl Spread {
     }
 
     /// The managers that say that they are the home.
-    fn homes(&mut self) -> Vec<Address> {
+    pub(super) fn homes(&mut self) -> Vec<Address> {
         let managers = self.layout.managers();
         managers
             .filter(|at| self.home_view(*at).is_some_and(|view| view.is_here))
@@ -87,7 +87,10 @@ impl Spread {
             force: false,
         };
         self.visit(home, |handle, ledger| async move {
-            let view = handle.move_queue(name(HOMED), order).await?;
+            ledger.lock().move_order_begins(home);
+            let view = handle.move_queue(name(HOMED), order).await;
+            ledger.lock().move_order_ends(home);
+            let view = view?;
             let ledger = ledger.lock();
             ledger.note(home, format_args!("{}", view.sentence));
             if view.moving.is_some() {

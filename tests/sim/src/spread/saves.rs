@@ -25,7 +25,8 @@ fn back_up(handle: &Handle) -> Result<Vec<u8>, ApiError> {
 
 impl Spread {
     pub(super) fn save(&mut self, at: Address, medium: Medium) -> Checked {
-        if !self.is_sound(at) {
+        let moves = self.ledger.lock().move_orders();
+        if !self.is_sound(at) || (moves > 0 && self.may_be_moving()) {
             return Ok(());
         }
         // So that all which the ledger has seen submitted is in it.
@@ -35,19 +36,32 @@ impl Spread {
             Medium::Copy => Ok(Save::Copy(self.fleet.nodes[at].machine.copy())),
         };
         let (save, waiting) = (self.expect(at, save)?, self.waiting_at(at)?);
-        self.saves.insert(at, save);
+        self.saves.insert(at, (save, moves));
         self.ledger.lock().saved(at, &waiting);
         Ok(())
     }
 
+    fn may_be_moving(&mut self) -> bool {
+        let has_open_order = self.ledger.lock().has_open_move_order();
+        has_open_order
+            || !self.layout.managers().all(|at| self.is_sound(at))
+            || self.unfinished_move().is_some()
+    }
+
+    /// Goes back only to a save from after the last move, as the manual advises. Undoing a move
+    /// would need an operator's `--force`.
     pub(super) fn restore(&mut self, at: Address) -> Checked {
-        if !self.saves.contains_key(&at) {
+        let moves = self.ledger.lock().move_orders();
+        if self.saves.get(&at).is_none_or(|(_, saved)| *saved != moves) {
             return Ok(());
+        }
+        if moves > 0 {
+            self.ledger.lock().reach("restored after a move");
         }
         self.end(at, End::Kill);
         self.ledger.lock().restored(at);
         let machine = &mut self.fleet.nodes[at].machine;
-        match &self.saves[&at] {
+        match &self.saves[&at].0 {
             Save::Copy(copy) => {
                 *machine = copy.copy();
                 self.start(at)

@@ -49,6 +49,7 @@ impl Spread {
         ledger.note(at, format_args!("ends: {end:?}"));
         if !self.layout.is_worker(at) {
             ledger.excuse_overlaps(WORKER_TIMEOUT);
+            ledger.manager_ends(at);
         }
     }
 

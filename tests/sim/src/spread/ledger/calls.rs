@@ -8,7 +8,7 @@ use oncue_manager::Clock;
 use oncue_manager::contract::task::{Delivered, TaskSpec};
 
 use super::{Label, Ledger};
-use crate::plan::{Address, Conduct, HOMED, ONLINE, Parcel, Queue, TRIGGER_STYLE};
+use crate::plan::{Address, Conduct, HOMED, ONLINE, PROTECTED, Parcel, Queue, TRIGGER_STYLE};
 
 pub(super) struct Call {
     pub(super) machine: Address,
@@ -21,6 +21,8 @@ pub(super) struct Call {
     pub(super) counted: Option<(i64, MessageId)>,
     /// It was told that a put had succeeded which cannot.
     pub(super) was_misled: bool,
+    /// The next version of a rollout made it, so its failure must not be charged.
+    pub(super) is_trial: bool,
 }
 
 /// What a call is to do. The call runs until this is dropped.
@@ -58,6 +60,7 @@ impl Ledger {
             Limits,
             "{name} is drained, and gets a task of {queue}"
         );
+        self.check_not_paused(machine, spec);
         Arc::clone(&self.tasks[machine])
     }
 
@@ -107,7 +110,10 @@ impl Ledger {
             "{input} is in two calls at once"
         );
         let is_repeat = self.calls_for(&input).next().is_some();
+        let outage = self.outages.get(&self.layout.owner(machine));
+        let is_down = outage.is_some_and(|until| self.time.ran() < *until);
         let conduct = match parcel.script[input.calls.len()] {
+            _ if is_down && PROTECTED.contains(&queue) => Conduct::RetryOnce,
             Conduct::LoseLink | Conduct::RetryOnce | Conduct::DeferOnce if is_repeat => {
                 Conduct::Succeed
             }
@@ -125,6 +131,7 @@ impl Ledger {
             end: None,
             counted: None,
             was_misled: false,
+            is_trial: false,
         });
         Some(Assignment {
             number,
@@ -142,6 +149,7 @@ impl Ledger {
     /// Only its own failures are charged to a message, and interruptions after the first.
     pub(super) fn check_attempts(&self, input: &Label, attempts: Attempts) {
         let has_failed = |call: &&Call| match &call.end {
+            _ if call.is_trial => false,
             None | Some(CallEnd::Ok | CallEnd::HostFailed(_)) => false,
             Some(end) => !matches!(end, CallEnd::Failed(Failure::Defer(_))),
         };
@@ -163,6 +171,10 @@ impl Ledger {
         self.calls[number].counted = Some((sum, receipt));
     }
 
+    pub(crate) fn call_is_trial(&mut self, number: usize) {
+        self.calls[number].is_trial = true;
+    }
+
     pub(crate) fn call_is_misled(&mut self, number: usize) {
         self.reach("wrong guess");
         self.calls[number].was_misled = true;
@@ -180,6 +192,9 @@ impl Ledger {
             self.calls[number].machine,
             format_args!("call {number} ends: {end:?}"),
         );
+        if self.calls[number].is_trial && *end != CallEnd::Ok {
+            self.reach("next version failed");
+        }
         self.calls[number].end = Some(end.clone());
     }
 }

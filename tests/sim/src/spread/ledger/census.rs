@@ -11,7 +11,8 @@ use oncue_store::{Browse, Store, StoreError};
 
 use super::{Entry, Label, Ledger};
 use crate::plan::{
-    Address, Conduct, DEAD_LETTERS, HANDLED, HOMED, MISSING, OUT, Queue, RECEIPTS, label_of, name,
+    Address, Conduct, DEAD_LETTERS, HANDLED, HOMED, MISSING, OUT, Queue, RECEIPTS, TICKS, label_of,
+    name,
 };
 
 /// More messages than a run has.
@@ -48,6 +49,7 @@ pub(crate) struct Holdings {
     /// Of `out`, and dead letters.
     ended: Vec<Found>,
     receipts: Vec<Found>,
+    ticks: Vec<Found>,
     counters: BTreeMap<Queue, i64>,
 }
 
@@ -65,6 +67,10 @@ impl Holdings {
         Ok(Self {
             ended,
             receipts: read_queue(store, name(RECEIPTS))?,
+            ticks: match read_queue(store, name(TICKS)) {
+                Err(StoreError::UnknownQueue(_)) => Vec::new(),
+                ticks => ticks?,
+            },
             counters,
         })
     }
@@ -104,6 +110,7 @@ impl Ledger {
                 });
             }
             self.check_counters(manager, holdings);
+            self.check_ticks(manager, &holdings.ticks);
         }
         self.entries
             .values()
@@ -179,6 +186,9 @@ impl Ledger {
             TrueAnswers,
             "call {number} for {input} took effect on a wrong guess"
         );
+        if call.is_trial {
+            self.reach("next version committed");
+        }
         if self.layout.is_worker(call.machine) {
             self.reach("handled on a worker");
         }
@@ -234,11 +244,28 @@ impl Ledger {
             );
             let owner = |call: usize| self.layout.owner(self.calls[call].machine);
             if owner(*early) != owner(*late) {
-                // From two homes they go on by different channels.
-                return self.reach("order kept over a move");
+                self.reach("order kept over a move");
             }
         }
-        let have_arrived = first.reason().or(second.reason()).is_none();
+        let is_turned_away = |it: &Ending<'_>| it.reason() == Some(DeadLetterReason::Undeliverable);
+        // A put at the last stop's own manager is not held behind a channel's dead letter.
+        let last_putter = other.calls.last().map(|call| self.calls[*call].machine);
+        let came_by_channel = last_putter.is_none_or(|it| self.layout.owner(it) != second.manager);
+        if is_turned_away(first) && came_by_channel {
+            let has_passed = second.reason().is_none();
+            ensure!(
+                self,
+                !has_passed,
+                Order,
+                "{other} has overtaken the dead letter {one}"
+            );
+            if is_turned_away(second) {
+                self.reach("group held behind a dead letter");
+            }
+        }
+        let have_arrived = [first, second]
+            .iter()
+            .all(|it| it.reason().is_none() || is_turned_away(it));
         let is_in_order = first.message.header.id.sequence < second.message.header.id.sequence;
         ensure!(
             self,
@@ -246,6 +273,32 @@ impl Ledger {
             Order,
             "{other} has overtaken {one} on {OUT}"
         );
+    }
+
+    /// Each second has one scheduled message, or is counted as missed by the next one.
+    fn check_ticks(&self, manager: Address, ticks: &[Found]) {
+        let read = |tick: &Found| {
+            let property = |wanted: &str| {
+                let mut properties = tick.message.header.properties.iter();
+                properties.find_map(|(name, value)| (name == wanted).then(|| value.clone()))
+            };
+            // The seconds of `2026-01-31T12:00:07Z`.
+            let second =
+                property("oncue-schedule-time").and_then(|it| it.get(17..19)?.parse().ok());
+            let missed = property("oncue-schedule-missed").and_then(|it| it.parse().ok());
+            (second.expect("a tick has a time"), missed.unwrap_or(0))
+        };
+        let ticks: Vec<(u64, u64)> = ticks.iter().map(read).collect();
+        for ((before, _), (second, missed)) in ticks.iter().zip(ticks.iter().skip(1)) {
+            let is_next = (before + 1 + missed) % 60 == *second;
+            ensure!(
+                self,
+                is_next,
+                NothingTwice,
+                "the schedule of manager{manager} has doubled or lost a time: {ticks:?}"
+            );
+            self.reach("schedule fired");
+        }
     }
 
     /// The calls that left a receipt were told 1, 2, 3 and so on, up to the stored sum.

@@ -3,6 +3,7 @@
 
 mod calls;
 mod census;
+mod orders;
 mod restores;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +19,7 @@ use parking_lot::Mutex;
 pub(super) use self::calls::Assignment;
 use self::calls::Call;
 pub(super) use self::census::{Found, Holdings, read_queue};
+use self::orders::Orders;
 use self::restores::Restores;
 use super::label::Label;
 use crate::auditor::{Finding, Promise, SharedAuditor};
@@ -54,6 +56,9 @@ pub(super) struct Ledger {
     /// Until then a call may run beside its repeat.
     overlaps_until: Millis,
     restores: Restores,
+    orders: Orders,
+    /// Until when the service behind each manager's protected queues is down.
+    outages: BTreeMap<Address, Millis>,
     /// Managers whose `out` has had a limit.
     pub(super) limited: BTreeSet<Address>,
     pub(super) has_cancelled_a_move: bool,
@@ -78,6 +83,8 @@ impl Ledger {
             drains: BTreeMap::new(),
             overlaps_until: 0,
             restores: Restores::default(),
+            orders: Orders::default(),
+            outages: BTreeMap::new(),
             limited: BTreeSet::new(),
             has_cancelled_a_move: false,
         }
@@ -145,6 +152,10 @@ impl Ledger {
             self.drains.insert(machine, (order, Some(at)));
             self.reach("machine drained");
         }
+    }
+
+    pub(super) fn outage_begins(&mut self, manager: Address, lasts: Millis) {
+        self.outages.insert(manager, self.time.ran() + lasts);
     }
 
     /// For so long some worker cannot know that its calls were given up.

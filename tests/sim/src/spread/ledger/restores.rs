@@ -7,7 +7,7 @@ use oncue_core::unit_of_work::Unit;
 use oncue_manager::contract::channel::{ChannelView, ResetChoice, StopCause};
 
 use super::{Found, Label, Ledger, Moment};
-use crate::plan::{Address, Parcel};
+use crate::plan::{Address, HOMED, Parcel};
 
 type Channel = (Address, Address);
 
@@ -31,6 +31,8 @@ pub(super) struct Restores {
     resets: Vec<(Channel, Moment, ResetChoice)>,
     /// Channels that were in use when one end got a new origin.
     must_stop: BTreeSet<Channel>,
+    /// Some move has been ordered.
+    pub(super) has_moves: bool,
 }
 
 impl Restores {
@@ -42,11 +44,13 @@ impl Restores {
             .chain(stops.clone())
             .zip(stops)
             .collect();
+        // The home of that queue may have been any manager.
+        let is_anywhere = self.has_moves && parcel.stops.iter().any(|(queue, _)| *queue == HOMED);
         let since = self.rewound.get(&parcel.number).unwrap_or(&Moment::MAX);
         let resets = self
             .resets
             .iter()
-            .filter(|(channel, at, _)| way.contains(channel) && at > since);
+            .filter(|(channel, at, _)| (is_anywhere || way.contains(channel)) && at > since);
         resets.map(|(.., choice)| *choice).collect()
     }
 
@@ -106,6 +110,7 @@ impl Ledger {
         }
         restores.restored.insert(manager);
         restores.must_stop.retain(|(from, _)| *from != manager);
+        self.orders.restored(manager);
         self.drains
             .retain(|machine, _| self.layout.owner(*machine) != manager);
     }
