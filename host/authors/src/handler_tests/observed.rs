@@ -10,6 +10,7 @@ use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_core::unit_of_work::{Disposition, Put};
 use oncue_manager::api::Browsed;
+use oncue_manager::contract::reply::{REPLY_LIFETIME, REQUEST};
 use oncue_manager::contract::task_record::TaskRecord;
 
 use super::body::Wanted;
@@ -189,7 +190,8 @@ impl Observed {
         let text = |text: &Option<String>| text.as_deref().map(|text| self.mask(text));
         let asks = |queue: &&QueueName| !queue.is_reserved();
         let mut pairs = serde_json::Map::new();
-        for (name, value) in properties {
+        // The manager adds this property and a reply's expiry, so a case does not name them.
+        for (name, value) in properties.iter().filter(|(name, _)| name != REQUEST) {
             let value = serde_json::Value::from(self.mask(value));
             match pairs.get_mut(name) {
                 None => {
@@ -211,7 +213,9 @@ impl Observed {
                 content_type: content_type.clone(),
                 properties: pairs,
                 delay: put.due.map(|due| due.since(*put_time)),
-                expiry: expires.map(|end| end.since(*put_time)),
+                expiry: expires
+                    .map(|end| end.since(*put_time))
+                    .filter(|life| put.queue != QueueName::replies() || *life != REPLY_LIFETIME),
             },
         }
     }

@@ -17,6 +17,7 @@ use super::overflow::Overflowing;
 use crate::contract::channel::SenderRights;
 use crate::contract::error::ApiError;
 use crate::contract::port::{PutOptions, PutRequest};
+use crate::contract::reply::{self, NO_REQUEST};
 use crate::contract::transfer::{Batch, Carried};
 use crate::contract::{put, trace_headers};
 use crate::queues::ManagerState;
@@ -252,6 +253,7 @@ impl<'a> Arrivals<'a> {
             let why = format!("queue managers have passed it on too often, towards \"{target}\"");
             return Err(Obstacle::Lasting(DeadLetterReason::HopLimit, why));
         }
+        self.limit_reply(put, &route.attributes);
         let (queue, max) = (route.queue.name.clone(), route.attributes.max_depth);
         let depth = route.queue.depth() + self.added.get(&queue).unwrap_or(&0);
         if depth >= max {
@@ -275,6 +277,20 @@ impl<'a> Arrivals<'a> {
             key.until = self.shared.now().after(window);
         }
         Ok(())
+    }
+
+    /// Gives a reply its expiry, and keeps a sender that may not reply to this manager's requests
+    /// from having a handler do it.
+    fn limit_reply(&self, put: &mut Put, attributes: &QueueAttributes) {
+        let (replies, header) = (QueueName::replies(), &mut put.header);
+        if put.queue == replies {
+            let latest = attributes
+                .default_expiry
+                .map(|it| self.shared.now().after(it));
+            header.expires = header.expires.into_iter().chain(latest).min();
+        } else if header.reply_to.as_ref() == Some(&replies) && !self.rights.queues.has(&replies) {
+            reply::set_request(&mut header.properties, Some(NO_REQUEST));
+        }
     }
 
     /// Keeps a message behind the dead letters of its group.

@@ -103,6 +103,7 @@ impl Handle {
                 let sending = tracer.sending(&mut request.options.properties);
                 traced.push((request.queue.clone(), size, sending));
             }
+            crate::contract::reply::mark_client_put(&mut request);
             let id = self.shared.store.next_id();
             let mut put = put::build(request, attributes, now, id, putter.clone())?;
             put.max_depth = Some(attributes.max_depth);

@@ -19,6 +19,7 @@ pub mod probe;
 pub mod put;
 pub mod recording;
 pub mod replay;
+pub mod reply;
 pub mod rollout;
 pub mod status;
 pub mod target;

@@ -106,7 +106,7 @@ impl Manager {
         for (queue, counts) in counts.into_values().cloned() {
             let mut row = QueueRow::default();
             if [QueueName::dead_letter(), QueueName::replies()].contains(&queue) {
-                row.definition = own_definition();
+                row.definition = own_definition(&queue);
             } else {
                 tracing::error!(%queue, "its definition is lost; define and resume the queue");
                 row.paused = true;
@@ -155,9 +155,16 @@ impl Manager {
     /// What must be there from the first start on, and the number of this start.
     pub(crate) async fn prepare(&mut self, recovered: &Recovered) -> Result<(), ApiError> {
         let own = [QueueName::dead_letter(), QueueName::replies()].into_iter();
-        let missing = own.filter(|name| self.queues.get(name).is_none());
-        let missing = missing.map(|name| (name, own_definition())).collect();
-        let mut staged = self.stage_definitions(Vec::new(), missing, self.shared.now());
+        // An older release may have stored other defaults. An operator's changes stay.
+        let own = own.map(|name| {
+            let mut definition = own_definition(&name);
+            if let Some(entry) = self.queues.get(&name) {
+                definition.overlay = Arc::clone(&entry.definition.overlay);
+            }
+            (name, definition)
+        });
+        let own = own.collect();
+        let mut staged = self.stage_definitions(Vec::new(), own, self.shared.now());
         let mut host: HostRow = find(recovered, RecordKind::Host, HOST_ROW)
             .and_then(|bytes| serde_json::from_slice(bytes).ok())
             .unwrap_or_default();
@@ -260,8 +267,8 @@ impl Manager {
 }
 
 /// The definition of the manager's own queues: never triggered, bounded by the disk only.
-fn own_definition() -> QueueDefinition {
-    let attributes = Raw::Table(vec![
+fn own_definition(queue: &QueueName) -> QueueDefinition {
+    let mut attributes = vec![
         ("trigger".to_owned(), Raw::Text("none".to_owned())),
         (
             "max-depth".to_owned(),
@@ -269,8 +276,13 @@ fn own_definition() -> QueueDefinition {
                 i64::try_from(oncue_core::definition::limits::MAX_DEPTH).unwrap_or(i64::MAX),
             ),
         ),
-    ]);
-    let patch = QueuePatch::parse(&attributes).expect("the manager's own queues are valid");
+    ];
+    if *queue == QueueName::replies() {
+        let lifetime = oncue_core::quantity::format_millis(crate::contract::reply::REPLY_LIFETIME);
+        attributes.push(("default-expiry".to_owned(), Raw::Text(lifetime)));
+    }
+    let patch =
+        QueuePatch::parse(&Raw::Table(attributes)).expect("the manager's own queues are valid");
     QueueDefinition::from_manifest(patch)
 }
 

@@ -18,6 +18,7 @@ use crate::contract::idempotency::key_for;
 use crate::contract::port::{PortError, PutRequest};
 use crate::contract::probe::SessionCall;
 use crate::contract::put::{MAX_TEXT, is_refused_by, property_bytes};
+use crate::contract::reply::is_reply_queue;
 use crate::contract::task::Delivered;
 use crate::observe::traces::Sending;
 use crate::queues::route::Route;
@@ -99,7 +100,7 @@ impl TaskSession {
                 queue_state.name, attributes.max_depth
             )));
         }
-        let (mut put, sending) = self.build_put(&unit, &route, request)?;
+        let (mut put, sending) = self.build_put(&unit, &route, request, false)?;
         if put.queue == queue_state.name {
             // The depth above is without what other tasks and this one have under way: the store
             // has the last word. A dead letter past the hop limit is always taken.
@@ -124,6 +125,7 @@ impl TaskSession {
         unit: &OpenUnit,
         route: &Route,
         mut request: PutRequest,
+        is_request: bool,
     ) -> Result<(Put, Option<Sending>), PortError> {
         let attributes = &route.attributes;
         let trace = unit.trace.as_ref();
@@ -132,6 +134,9 @@ impl TaskSession {
         let putter = String::with_capacity(kind.len() + name.len()) + kind + name;
         let now = self.shared.now();
         let id = self.next_put_id();
+        if request.options.correlation_id.is_some() || request.options.reply_to.is_some() {
+            self.link_to_request(unit, route, &mut request, is_request.then_some(id));
+        }
         let hop = unit.hop.saturating_add(1);
         let mut put = crate::contract::put::build(request, attributes, now, id, Some(putter))
             .map_err(|error| PortError::Other(error.message))?;
@@ -278,8 +283,13 @@ impl TaskSession {
         let header = &message.message.header;
         let body = self.read_body(message, 0, header.size)?;
         let now = message.skew.to_wall(self.shared.now());
+        // The copy has another id, and the waiting request is found by the original's.
+        let is_awaited = header.reply_to.as_ref().is_some_and(is_reply_queue);
         let options = crate::contract::port::PutOptions {
-            correlation_id: header.correlation_id.clone(),
+            correlation_id: match is_awaited {
+                true => Some(correlation(header)),
+                false => header.correlation_id.clone(),
+            },
             reply_to: header.reply_to.clone(),
             group: header.group.clone(),
             group_sequence: header.group_sequence,

@@ -2,10 +2,12 @@
 //!
 //! The put is under the idempotency key (id of the message in flight, ordinal of the call), so a
 //! handler that is tried again meets its first request and its first answer. The answer is taken in
-//! the unit: it goes with the commit, and comes back with a backout.
+//! the unit: it goes with the commit, and comes back with a backout. Only a reply that descends
+//! from the request is taken; see [`crate::contract::reply`].
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
@@ -14,10 +16,12 @@ use oncue_core::unit_of_work::{IdempotencyKey, Put, Unit};
 use oncue_store::{CommitError, Select};
 use tokio::sync::oneshot;
 
-use super::puts::takes;
+use super::open_unit::OpenUnit;
+use super::puts::{correlation, takes};
 use super::session::TaskSession;
 use crate::contract::port::{MAX_WAIT, PortError, PutRequest};
 use crate::contract::probe::SessionCall;
+use crate::contract::reply::{self, NO_REQUEST, is_reply_queue};
 use crate::contract::task::Delivered;
 use crate::observe::traces::Sending;
 use crate::queues::QueueState;
@@ -27,6 +31,26 @@ use crate::queues::route::Route;
 /// How long a request's key is remembered: far beyond any retry of its input, in milliseconds (7
 /// days).
 const REQUEST_KEY_LIFE: Millis = 7 * 24 * 3_600_000;
+
+/// The least time between two searches for a reply among others with the same correlation id.
+const SEARCH_PAUSE: Millis = 20;
+
+/// Such other replies that are read at a time.
+const SEARCH_PAGE: usize = 64;
+
+/// The reply that a request waits for.
+struct Awaited<'a> {
+    queue: &'a Arc<QueueState>,
+    target: &'a QueueName,
+    request: MessageId,
+    correlation: String,
+}
+
+enum Search {
+    Found(Arc<Delivered>),
+    /// With the number of replies that have the correlation id and answer something else.
+    Missing(u64),
+}
 
 enum Question {
     Put(Box<Put>, Option<Sending>),
@@ -97,16 +121,21 @@ impl TaskSession {
         })?;
         let asked = request.options.correlation_id.clone();
         let id = self.ask(&route, request).await?;
-        let asked = asked.unwrap_or_else(|| id.to_string());
+        let awaited = Awaited {
+            queue: &reply_state,
+            target: &target,
+            request: id,
+            correlation: asked.unwrap_or_else(|| id.to_string()),
+        };
         // A request that was made before may have its answer already.
-        if let Some(found) = self.take_reply(&reply_state, &target, &asked)? {
+        if let Search::Found(found) = self.take_reply(&awaited)? {
             return Ok(found);
         }
         // Others may have to commit before the answer can come.
         *self.alone.lock() = None;
         let lent = LentSlot::new(self, route.target());
-        let limit = std::time::Duration::from_millis(wait.min(MAX_WAIT));
-        let reply = self.wait_for_reply(&reply_state, &target, &asked);
+        let limit = Duration::from_millis(wait.min(MAX_WAIT));
+        let reply = self.wait_for_reply(&awaited);
         match self.shared.clock.timeout(limit, reply).await {
             Some(Err(fatal)) => Err(fatal),
             Some(Ok(found)) => {
@@ -172,7 +201,7 @@ impl TaskSession {
                 unit.input_bytes
             )));
         }
-        let (mut put, sending) = self.build_put(&unit, route, request)?;
+        let (mut put, sending) = self.build_put(&unit, route, request, true)?;
         let key = match unit.input {
             Some(input) => {
                 unit.requests += 1;
@@ -207,30 +236,83 @@ impl TaskSession {
         Ok(Question::Put(Box::new(put), sending))
     }
 
-    fn take_reply(
+    /// Records on a put which request it descends from, if it is a reply or asks for one on
+    /// `oncue.replies`. `own_id` is given for the request itself.
+    pub(super) fn link_to_request(
         &self,
-        queue_state: &Arc<QueueState>,
-        target: &QueueName,
-        correlation: &str,
-    ) -> Result<Option<Arc<Delivered>>, PortError> {
-        let owner = self.unit.lock().owner;
-        let select = Select::Correlation(correlation.to_owned());
-        let Some(message) = self.take(owner, queue_state, select, 1)?.pop() else {
-            return Ok(None);
+        unit: &OpenUnit,
+        route: &Route,
+        put: &mut PutRequest,
+        own_id: Option<MessageId>,
+    ) {
+        let PutRequest { queue, options, .. } = put;
+        let is_reply = is_reply_queue(queue);
+        let reply_queue = match &options.reply_to {
+            _ if is_reply => &*queue,
+            Some(reply_to) if is_reply_queue(reply_to) => reply_to,
+            _ => return,
         };
-        let delivered = self.deliver(queue_state, message);
-        self.unit.lock().got_reply(target, Arc::clone(&delivered));
-        Ok(Some(delivered))
+        if let Some(longest) = route.attributes.default_expiry.filter(|_| is_reply) {
+            options.expiry = options.expiry.map(|expiry| expiry.min(longest));
+        }
+        if let Some(id) = own_id {
+            return reply::set_request(&mut options.properties, Some(&id.to_string()));
+        }
+        let inputs = unit.taken.iter().filter(|taken| !taken.is_reply);
+        let source = inputs
+            .map(|taken| &taken.delivered.message.header)
+            .filter(|header| header.reply_to.as_ref() == Some(reply_queue))
+            .map(|header| (options.correlation_id == Some(correlation(header)), header))
+            .max_by_key(|(correlates, header)| (*correlates, unit.input == Some(header.id)));
+        let process = &self.spec.attributes;
+        let has_grant = process.output.as_ref() == Some(&*queue) || process.grants.may_put(queue);
+        let request = match source {
+            Some((true, header)) => reply::request_of(header),
+            // With a grant, a handler may answer a request that it has seen earlier.
+            _ if is_reply && has_grant => None,
+            Some((false, header)) => reply::request_of(header).or(Some(NO_REQUEST)),
+            None => Some(NO_REQUEST),
+        };
+        reply::set_request(&mut options.properties, request);
     }
 
-    async fn wait_for_reply(
-        &self,
-        queue_state: &Arc<QueueState>,
-        target: &QueueName,
-        correlation: &str,
-    ) -> Result<Arc<Delivered>, PortError> {
+    fn take_reply(&self, awaited: &Awaited<'_>) -> Result<Search, PortError> {
+        let (owner, queue) = (self.unit.lock().owner, awaited.queue);
+        let (mut others, mut reply) = (Vec::new(), None);
+        // Others stay taken during the search, so that each page is new.
+        let searched = loop {
+            let select = Select::Correlation(awaited.correlation.clone());
+            let page = match self.take(owner, queue, select, others.len().clamp(1, SEARCH_PAGE)) {
+                Ok(page) if !page.is_empty() => page,
+                end => break end,
+            };
+            for message in page {
+                match reply.is_none() && reply::answers(&message.header, awaited.request) {
+                    true => reply = Some(message),
+                    false => others.push((queue.name.clone(), message.header.id.sequence)),
+                }
+            }
+            if reply.is_some() {
+                break Ok(Vec::new());
+            }
+        };
+        if !others.is_empty() {
+            self.shared.store.release(owner, &others);
+        }
+        searched?;
+        let Some(mut message) = reply else {
+            return Ok(Search::Missing(others.len() as u64));
+        };
+        reply::set_request(&mut message.header.properties, None);
+        let delivered = self.deliver(queue, message);
+        let mut unit = self.unit.lock();
+        unit.got_reply(awaited.target, Arc::clone(&delivered));
+        Ok(Search::Found(delivered))
+    }
+
+    async fn wait_for_reply(&self, awaited: &Awaited<'_>) -> Result<Arc<Delivered>, PortError> {
         loop {
-            let mut arrival = std::pin::pin!(queue_state.arrivals.notified());
+            let mut arrival = std::pin::pin!(awaited.queue.arrivals.notified());
             let mut way = std::pin::pin!(self.boundary().notified());
             let mut stop = std::pin::pin!(self.shared.stop.notified());
             let mut moved = std::pin::pin!(self.shared.homes.changed.notified());
@@ -241,9 +323,10 @@ impl TaskSession {
             if self.stop_requested() {
                 return Err(PortError::Stopping);
             }
-            if let Some(found) = self.take_reply(queue_state, target, correlation)? {
-                return Ok(found);
-            }
+            let others = match self.take_reply(awaited)? {
+                Search::Found(found) => return Ok(found),
+                Search::Missing(others) => others,
+            };
             if self.is_giving_way() {
                 return Err(PortError::Cancelled(
                     "the queue that should answer cannot start beside this task, which gives way \
@@ -252,7 +335,7 @@ impl TaskSession {
                 ));
             }
             // A move waits for this task, and may hold whoever would answer.
-            if self.shared.hold_asker(target, &self.spec.queue)
+            if self.shared.hold_asker(awaited.target, &self.spec.queue)
                 || self.shared.move_waits_for(&self.spec.attributes)
             {
                 return Err(PortError::Cancelled(
@@ -261,6 +344,14 @@ impl TaskSession {
                         .to_owned(),
                 ));
             }
+            let arrival = async {
+                // Releasing the others wakes every waiter, this one included.
+                if others > 0 {
+                    let pause = Duration::from_millis(SEARCH_PAUSE + others);
+                    self.shared.clock.sleep(pause).await;
+                }
+                arrival.await;
+            };
             tokio::select! {
                 biased;
                 () = arrival => {}

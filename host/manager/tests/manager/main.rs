@@ -41,6 +41,7 @@ mod recovery;
 mod remote;
 mod repeats;
 mod replay;
+mod replies;
 mod requests;
 mod retention;
 mod rig;

@@ -1,0 +1,53 @@
+//! Ties a reply on `oncue.replies` to the request that it descends from.
+//!
+//! Any putter may name `oncue.replies` as its reply-to, and a correlation id can be guessed. So the
+//! manager writes the property [`REQUEST`] on each message that asks for a reply there, and copies
+//! it to that message's forwards and replies. It holds the id of a handler's `request`, or `none`
+//! for any other put. No putter can choose its value.
+//!
+//! A reply without the property is accepted. It was put with a grant on `oncue.replies`, or by a
+//! manager of an older release.
+
+use oncue_core::message::{Header, MessageId};
+use oncue_core::names::QueueName;
+use oncue_core::time::Millis;
+
+use super::port::PutRequest;
+
+/// The property that names the request.
+pub const REQUEST: &str = "oncue-request";
+
+/// Its value for a message that descends from no request.
+pub(crate) const NO_REQUEST: &str = "none";
+
+/// The default expiry on `oncue.replies`, in milliseconds: as long as a request's key is kept.
+pub const REPLY_LIFETIME: Millis = 7 * 24 * 3_600_000;
+
+/// Returns whether the queue is `oncue.replies` of any manager.
+pub(crate) fn is_reply_queue(queue: &QueueName) -> bool {
+    queue.local() == QueueName::replies()
+}
+
+pub(crate) fn request_of(header: &Header) -> Option<&str> {
+    let found = header.properties.iter().find(|(name, _)| name == REQUEST);
+    found.map(|(_, value)| value.as_str())
+}
+
+/// Replaces the property, or removes it.
+pub(crate) fn set_request(properties: &mut Vec<(String, String)>, request: Option<&str>) {
+    properties.retain(|(name, _)| name != REQUEST);
+    properties.extend(request.map(|value| (REQUEST.to_owned(), value.to_owned())));
+}
+
+/// Returns whether a message with the right correlation id may answer that request.
+pub(crate) fn answers(reply: &Header, request: MessageId) -> bool {
+    request_of(reply).is_none_or(|named| named.parse() == Ok(request))
+}
+
+/// Marks an application's put, so that its reply cannot pass for the reply to a request.
+#[inline]
+pub(crate) fn mark_client_put(put: &mut PutRequest) {
+    if put.options.reply_to.as_ref().is_some_and(is_reply_queue) && !is_reply_queue(&put.queue) {
+        set_request(&mut put.options.properties, Some(NO_REQUEST));
+    }
+}

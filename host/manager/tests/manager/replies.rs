@@ -1,0 +1,185 @@
+//! A request takes only a reply that descends from it.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use oncue_core::outcome::CallEnd;
+use oncue_manager::contract::port::{Got, PortError, PutOptions};
+use oncue_manager::contract::task::Delivered;
+use oncue_manager::tasks::TaskSession;
+
+use crate::channels::{Site, define};
+use crate::rig::Rig;
+use crate::values::{name, request, text};
+
+const REPLIES: &str = "oncue.replies";
+const WEEK: u64 = 7 * 24 * 3_600_000;
+
+fn correlated(id: &str) -> PutOptions {
+    PutOptions {
+        correlation_id: Some(id.to_owned()),
+        ..PutOptions::default()
+    }
+}
+
+/// Options that ask for a reply as if for the request `id`.
+fn imitating(id: &str, correlation: &str, reply_to: &str) -> PutOptions {
+    PutOptions {
+        reply_to: Some(name(reply_to)),
+        properties: vec![("oncue-request".to_owned(), id.to_owned())],
+        ..correlated(correlation)
+    }
+}
+
+fn add_handlers(rig: &mut Rig) {
+    for queue in ["ask", "ask2", "relay"] {
+        rig.trigger_plugin(queue, &[("grants.put", "*")], &[(queue, &[])]);
+    }
+    rig.trigger_plugin("echo", &[], &[("echo", &[])]);
+    rig.define("quotes", &[]);
+}
+
+fn with_handlers() -> Rig {
+    let mut rig = Rig::new();
+    add_handlers(&mut rig);
+    rig
+}
+
+/// Runs a task of the queue for one message.
+fn handle(rig: &mut Rig, queue: &str, act: impl FnOnce(&TaskSession, &Delivered)) {
+    let task = rig.task_of(queue);
+    let Got::Message(message) = rig.get(&task) else {
+        panic!("{queue} has a message");
+    };
+    act(&task, &message);
+    rig.end(&task, CallEnd::Ok);
+}
+
+fn echo(rig: &mut Rig) {
+    handle(rig, "echo", |task, message| {
+        let options = PutOptions {
+            expiry: Some(10 * WEEK),
+            ..PutOptions::default()
+        };
+        let body = text(task, message).into();
+        task.put_output(message, body, options).unwrap();
+    });
+}
+
+/// A handler that waits for the reply to its request.
+struct Asker {
+    task: Arc<TaskSession>,
+    reply: Pin<Box<dyn Future<Output = Result<Arc<Delivered>, PortError>>>>,
+}
+
+impl Asker {
+    fn new(rig: &mut Rig, queue: &str, target: &str, options: PutOptions) -> Self {
+        rig.put(queue, "m");
+        let task = rig.task_of(queue);
+        rig.got(&task);
+        let (asking, question) = (Arc::clone(&task), request(target, queue, options));
+        let reply = Box::pin(async move { asking.request(question, 60_000).await });
+        let mut asker = Self { task, reply };
+        assert!(asker.waits(rig));
+        asker
+    }
+
+    /// Returns whether it still waits after it has seen all that has arrived.
+    fn waits(&mut self, rig: &mut Rig) -> bool {
+        (0..3).all(|_| {
+            rig.settle();
+            rig.poll(&mut self.reply).is_none()
+        })
+    }
+
+    fn reply(&mut self, rig: &mut Rig) -> String {
+        // Ends the pause between two searches.
+        rig.advance(100);
+        let reply = rig.ask(&mut self.reply).unwrap();
+        assert_eq!(reply.message.header.properties, []);
+        text(&self.task, &reply)
+    }
+}
+
+fn first_id(rig: &Rig, queue: &str) -> String {
+    rig.browse(queue)[0].message.header.id.to_string()
+}
+
+#[test]
+fn a_reply_that_a_client_has_asked_for_answers_no_request_and_expires() {
+    let mut rig = with_handlers();
+    let mut asker = Asker::new(&mut rig, "ask", "quotes", PutOptions::default());
+    let id = first_id(&rig, "quotes");
+    for _ in 0..3 {
+        rig.put_with("echo", "forged", imitating(&id, &id, REPLIES));
+        echo(&mut rig);
+    }
+    assert!(asker.waits(&mut rig));
+    assert_eq!(rig.queue(REPLIES).depth, 3, "the client can get them");
+    rig.put_with(REPLIES, "by a grant", correlated(&id));
+    assert_eq!(asker.reply(&mut rig), "by a grant");
+    rig.end(&asker.task, CallEnd::Ok);
+    rig.advance(WEEK - 60_000);
+    assert_eq!(rig.depth(REPLIES), 3);
+    rig.advance(60_000);
+    assert_eq!(rig.depth(REPLIES), 0);
+}
+
+#[test]
+fn a_handler_cannot_pass_its_put_off_as_a_request() {
+    let mut rig = with_handlers();
+    let mut asker = Asker::new(&mut rig, "ask", "quotes", PutOptions::default());
+    let id = first_id(&rig, "quotes");
+    rig.put("relay", "m");
+    handle(&mut rig, "relay", |task, _| {
+        let forged = request("echo", "forged", imitating(&id, &id, REPLIES));
+        task.put(forged).unwrap();
+    });
+    echo(&mut rig);
+    assert!(asker.waits(&mut rig));
+    assert_eq!(rig.depth(REPLIES), 1);
+}
+
+#[test]
+fn two_requests_with_one_correlation_id_do_not_take_each_others_reply() {
+    let mut rig = with_handlers();
+    let mut first = Asker::new(&mut rig, "ask", "quotes", correlated("order-7"));
+    let mut second = Asker::new(&mut rig, "ask2", "echo", correlated("order-7"));
+    echo(&mut rig);
+    assert!(first.waits(&mut rig));
+    assert_eq!(second.reply(&mut rig), "ask2");
+}
+
+#[test]
+fn a_reply_descends_through_a_forward_and_a_channel_and_a_forged_one_does_not() {
+    let (mut paris, mut berlin) = (Site::new("paris"), Site::new("berlin"));
+    for (site, peer) in [(&mut paris, "berlin"), (&mut berlin, "paris")] {
+        define(&mut site.rig, peer, &[("url", "https://peer.example")]).unwrap();
+        add_handlers(&mut site.rig);
+    }
+    let mut asker = Asker::new(&mut paris.rig, "ask", "relay@berlin", PutOptions::default());
+    while paris.rig.depth("to.berlin") == 0 {
+        assert!(paris.rig.poll(&mut asker.reply).is_none());
+    }
+    let id = first_id(&paris.rig, "to.berlin");
+    let forged = imitating(&id, &id, "oncue.replies@paris");
+    berlin.rig.put_with("echo", "forged", forged);
+    echo(&mut berlin.rig);
+    berlin.send_to(&mut paris);
+    assert!(asker.waits(&mut paris.rig));
+    assert!(
+        paris.rig.browse(REPLIES)[0]
+            .message
+            .header
+            .expires
+            .is_some()
+    );
+
+    paris.send_to(&mut berlin);
+    handle(&mut berlin.rig, "relay", |task, message| {
+        task.forward(message, &name("echo")).unwrap();
+    });
+    echo(&mut berlin.rig);
+    berlin.send_to(&mut paris);
+    assert_eq!(asker.reply(&mut paris.rig), "ask");
+}
