@@ -3,6 +3,7 @@
 //! Reads the indexes on disk directly, beside the windows, so that a look does not grow what is in
 //! memory.
 
+use std::iter::Peekable;
 use std::ops::Bound;
 
 use oncue_core::cursor;
@@ -50,6 +51,32 @@ enum Next {
     /// Nothing up to there, after as many rows as one page may look at.
     Tired(Spot),
     End,
+}
+
+/// A row of an index, with its place in the order of a section.
+type LaneRow = Result<(Spot, Key, Record), StoreError>;
+
+type LaneScan = Peekable<Box<dyn Iterator<Item = LaneRow>>>;
+
+/// The indexes that can hold the messages of one section. Their scans stay open for a whole page,
+/// so each row is read once.
+struct Lanes {
+    section: Section,
+    scans: Vec<(ByLane, LaneScan)>,
+    /// The last result of [`Index::next_stored`], which may not have had its turn yet.
+    ahead: Option<(Spot, bool)>,
+}
+
+impl Lanes {
+    /// Takes the first row of all scans. An error comes before any row.
+    fn next(&mut self) -> Option<(ByLane, LaneRow)> {
+        let heads = self.scans.iter_mut().filter_map(|(kind, scan)| {
+            let spot = scan.peek()?.as_ref().ok().map(|(spot, ..)| *spot);
+            Some((spot, *kind, scan))
+        });
+        let (_, kind, scan) = heads.min_by_key(|(spot, ..)| *spot)?;
+        Some((kind, scan.next()?))
+    }
 }
 
 /// Where a page ended. Written as `SECTION.INVERSE.SEQUENCE`, the last in hexadecimal, and sealed
@@ -109,10 +136,11 @@ impl Index {
             let mut spot = from
                 .filter(|cursor| cursor.section == section)
                 .map(|cursor| cursor.spot);
+            let mut lanes = self.open_lanes(engine, number, section, spot);
             // One more than wanted is looked for, so that a page that ends the browse says so.
             loop {
                 let found =
-                    match self.next_in(engine, number, section, spot, browse, &mut looked_at)? {
+                    match self.next_in(engine, number, &mut lanes, spot, browse, &mut looked_at)? {
                         Next::End => break,
                         Next::Tired(spot) => {
                             page.next = Some(Cursor { section, spot }.write(&browse.queue));
@@ -166,12 +194,12 @@ impl Index {
         &mut self,
         engine: &Engine,
         number: QueueNo,
-        section: Section,
+        lanes: &mut Lanes,
         mut spot: Option<Spot>,
         browse: &Browse,
         looked_at: &mut usize,
     ) -> Result<Next, StoreError> {
-        while let Some((next, fits)) = self.spot_after(engine, number, section, spot, looked_at)? {
+        while let Some((next, fits)) = self.spot_after(engine, number, lanes, spot, looked_at)? {
             if !fits {
                 return Ok(Next::Tired(next));
             }
@@ -202,47 +230,23 @@ impl Index {
         &mut self,
         engine: &Engine,
         number: QueueNo,
-        section: Section,
+        lanes: &mut Lanes,
         spot: Option<Spot>,
         looked_at: &mut usize,
     ) -> Result<Option<(Spot, bool)>, StoreError> {
+        if lanes.section == Section::InUnit {
+            let held = self.held.values().filter(|held| held.facts.queue == number);
+            let spots = held.map(|held| (MAX_PRIORITY - held.facts.priority, held.facts.sequence));
+            let first = spots.filter(|one| Some(*one) > spot).min();
+            return Ok(first.map(|spot| (spot, true)));
+        }
         let non_persistent = self
-            .non_persistent_after(engine, number, section, spot)?
+            .non_persistent_after(engine, number, lanes.section, spot)?
             .map(|spot| (spot, true));
-        let stored = match section {
-            Section::InUnit => {
-                let held = self.held.values().filter(|held| held.facts.queue == number);
-                let spots =
-                    held.map(|held| (MAX_PRIORITY - held.facts.priority, held.facts.sequence));
-                let first = spots
-                    .filter(|one| spot.is_none_or(|spot| *one > spot))
-                    .min();
-                return Ok(first.map(|spot| (spot, true)));
-            }
-            Section::Ready => {
-                let ready =
-                    self.row_after(engine, number, ByLane::Ready, section, spot, looked_at)?;
-                let requeued =
-                    self.row_after(engine, number, ByLane::Requeued, section, spot, looked_at)?;
-                let member =
-                    self.row_after(engine, number, ByLane::Member, section, spot, looked_at)?;
-                [ready, requeued, member].into_iter().flatten().min()
-            }
-            Section::GroupHeld => {
-                let requeued =
-                    self.row_after(engine, number, ByLane::Requeued, section, spot, looked_at)?;
-                let member =
-                    self.row_after(engine, number, ByLane::Member, section, spot, looked_at)?;
-                [requeued, member].into_iter().flatten().min()
-            }
-            Section::Leased | Section::Waiting => {
-                self.row_after(engine, number, ByLane::Place, section, spot, looked_at)?
-            }
-            Section::Parked => {
-                self.row_after(engine, number, ByLane::Parked, section, spot, looked_at)?
-            }
-        };
-        Ok([non_persistent, stored].into_iter().flatten().min())
+        if lanes.ahead.is_none_or(|(ahead, _)| Some(ahead) <= spot) {
+            lanes.ahead = self.next_stored(engine, number, lanes, looked_at)?;
+        }
+        Ok([non_persistent, lanes.ahead].into_iter().flatten().min())
     }
 
     fn non_persistent_after(
@@ -275,28 +279,58 @@ impl Index {
         }
     }
 
-    fn row_after(
+    /// Starts the scans of a section behind `spot`.
+    fn open_lanes(
+        &self,
+        engine: &Engine,
+        number: QueueNo,
+        section: Section,
+        spot: Option<Spot>,
+    ) -> Lanes {
+        let kinds: &[ByLane] = match section {
+            Section::Ready => &[ByLane::Ready, ByLane::Requeued, ByLane::Member],
+            Section::InUnit => &[],
+            Section::GroupHeld => &[ByLane::Requeued, ByLane::Member],
+            Section::Leased | Section::Waiting => &[ByLane::Place],
+            Section::Parked => &[ByLane::Parked],
+        };
+        let mut scans = Vec::new();
+        for &kind in kinds {
+            let low = self.low_spot(number, kind);
+            if low.is_none() && !matches!(kind, ByLane::Place | ByLane::Parked) {
+                // The index is empty, and a scan would walk all that was ever deleted from it.
+                continue;
+            }
+            let (start, end) = kind.range(number, spot, low);
+            let rows = engine.scan(&self.view, kind.space(), &start, &end);
+            let rows: Box<dyn Iterator<Item = LaneRow>> = Box::new(rows.filter_map(move |row| {
+                let placed = row.map(|(key, record)| {
+                    let (_, priority, sequence) = kind.split(&key)?;
+                    Some(((MAX_PRIORITY - priority, sequence), key, record))
+                });
+                placed.transpose()
+            }));
+            scans.push((kind, rows.peekable()));
+        }
+        Lanes {
+            section,
+            scans,
+            ahead: None,
+        }
+    }
+
+    /// Returns the next persistent message of the section, as [`Self::spot_after`] does.
+    fn next_stored(
         &mut self,
         engine: &Engine,
         number: QueueNo,
-        kind: ByLane,
-        section: Section,
-        spot: Option<Spot>,
+        lanes: &mut Lanes,
         looked_at: &mut usize,
     ) -> Result<Option<(Spot, bool)>, StoreError> {
-        let low = self.low_spot(number, kind);
-        if low.is_none() && !matches!(kind, ByLane::Place | ByLane::Parked) {
-            // The index is empty, and a scan would walk all that was ever deleted from it.
-            return Ok(None);
-        }
-        let (start, end) = kind.range(number, spot, low);
-        let view = self.view.clone();
-        for row in engine.scan(&view, kind.space(), &start, &end) {
-            let (key, record) = row?;
+        let section = lanes.section;
+        while let Some((kind, row)) = lanes.next() {
+            let (here @ (_, sequence), key, record) = row?;
             *looked_at += 1;
-            let Some((_, priority, sequence)) = kind.split(&key) else {
-                continue;
-            };
             if sequence == u64::MAX {
                 // No scan could begin behind it.
                 return Err(corrupt(kind.space(), &key, "has an impossible sequence"));
@@ -305,7 +339,6 @@ impl Index {
                 continue;
             }
             let (location, group) = kind.read(&key, &record)?;
-            let here = (MAX_PRIORITY - priority, sequence);
             let fits = match (location, section) {
                 (Location::Leased { .. }, Section::Leased)
                 | (Location::Waiting(..), Section::Waiting)
