@@ -11,7 +11,7 @@ use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{IdempotencyKey, Put, Unit};
 use sha2::{Digest as _, Sha256};
 
-use super::Handle;
+use super::{Handle, resend_target};
 use crate::contract::error::ApiError;
 use crate::contract::port::{PutOptions, PutRequest};
 use crate::contract::status::VisibleQueues;
@@ -59,7 +59,8 @@ impl ExportedLetter {
 
 impl Handle {
     /// Puts exported dead letters on `queue`, as one unit of work. Imports under different labels
-    /// know nothing of each other.
+    /// know nothing of each other. The counts depend only on bodies in `browsable` queues, so that
+    /// they cannot confirm a guess at another body.
     ///
     /// # Errors
     /// `invalid-parameter` if one of them does not belong on `queue`; else as [`Handle::put`].
@@ -69,15 +70,21 @@ impl Handle {
         letters: Vec<ExportedLetter>,
         label: &str,
         putter: Option<String>,
+        browsable: &VisibleQueues,
     ) -> Result<Imported, ApiError> {
         self.queue_state(queue)?;
+        // A key contains the body's digest, so a caller who may not browse gets keys of its own.
+        let label = match &putter {
+            Some(putter) if !browsable.has(queue) => &format!("{label}:by:{putter}"),
+            _ => label,
+        };
         let mut counts = Imported::default();
         let (mut puts, mut new) = (Vec::new(), Vec::new());
         for mut letter in letters {
             self.check_holder(queue, &letter.record.queue)?;
             if letter.expires.is_some_and(|end| end <= self.shared.wall()) {
                 counts.expired += 1;
-            } else if self.has_original(queue, &letter)? {
+            } else if self.has_original(queue, &letter, browsable)? {
                 counts.present += 1;
             } else {
                 let mut options = std::mem::take(&mut letter.options);
@@ -117,11 +124,21 @@ impl Handle {
     }
 
     /// Compares the body too: a copied data directory gives the same ids to other messages.
-    fn has_original(&self, queue: &QueueName, letter: &ExportedLetter) -> Result<bool, ApiError> {
+    fn has_original(
+        &self,
+        queue: &QueueName,
+        letter: &ExportedLetter,
+        browsable: &VisibleQueues,
+    ) -> Result<bool, ApiError> {
+        // The importer may operate this queue, which already reveals the ids and origins in it.
+        if !browsable.has(queue)
+            && let Some(found) = self.shared.store.find(queue, letter.id)?
+        {
+            return Ok(*resend_target(queue, &found.message) == letter.record.queue);
+        }
         let mut places = vec![queue.clone()];
         places.extend(self.places_after(&letter.record.queue));
-        let Some((_, found)) = self.find_among(places, letter.id, &VisibleQueues::default())?
-        else {
+        let Some((_, found)) = self.find_among(places, letter.id, browsable)? else {
             return Ok(false);
         };
         let body = &found.message.body;

@@ -279,6 +279,10 @@ fn find(
 fn meant(form: &Form, who: &Who) -> Result<(DeadLetterQuery, Filter), PageError> {
     let asked = DeadLetterQuery::of(form)?;
     who.must(Right::Operate, &asked.queue)?;
+    // The counts would reveal the handler's error text.
+    if asked.detail.is_some() || asked.cause.is_some() {
+        who.must(Right::Browse, &asked.queue)?;
+    }
     let mut filter = asked.filter();
     if form.text("scope") == "picked" {
         let ids: Result<Vec<MessageId>, _> = form.all("id").map(str::parse).collect();

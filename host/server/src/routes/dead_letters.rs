@@ -15,6 +15,7 @@ use utoipa_axum::routes;
 use super::{RouteResult, json};
 use crate::app::App;
 use crate::audit::AuditDetail;
+use crate::auth::identity::Right;
 use crate::auth::{Who, sight};
 use crate::bulk::ClientHandle;
 use crate::content;
@@ -73,7 +74,7 @@ pub(super) struct FilterSchema {
     from: Option<String>,
     /// Only those with this reason, or whose last attempt ended so: `rejected`, `trapped`.
     reason: Option<String>,
-    /// Only those whose detail contains this text.
+    /// Only those whose detail contains this text. Needs the right `browse` on the queue.
     #[schema(min_length = 1)]
     detail: Option<String>,
     /// At most so many, 1 to 100 000.
@@ -138,10 +139,12 @@ pub(super) struct Discarded {
 async fn redrive_messages(
     ClientHandle(handle): ClientHandle,
     QueuePath(queue): QueuePath,
+    who: Who,
     query: Query,
     fields: Fields,
 ) -> RouteResult<(Extension<AuditDetail>, Json<Redriven>)> {
     let filter = filter(&fields, query).await?;
+    check_filter(&who, &queue, &filter)?;
     let done = handle.redrive(&queue, &filter).await?;
     let redriven = Redriven {
         redriven: done.done,
@@ -167,16 +170,26 @@ async fn redrive_messages(
 async fn discard_messages(
     State(app): State<App>,
     QueuePath(queue): QueuePath,
+    who: Who,
     query: Query,
     fields: Fields,
 ) -> RouteResult<(Extension<AuditDetail>, Json<Discarded>)> {
     let filter = filter(&fields, query).await?;
+    check_filter(&who, &queue, &filter)?;
     let done = app.handle.discard(&queue, &filter).await?;
     let discarded = Discarded {
         discarded: done.done,
         stayed: done.stayed,
     };
     Ok((Extension(AuditDetail::messages(done.done)), Json(discarded)))
+}
+
+/// Requires `browse` for a filter on the handler's error text, which the counts would reveal.
+fn check_filter(who: &Who, queue: &QueueName, filter: &DeadLetterFilter) -> RouteResult<()> {
+    if filter.detail.is_some() || filter.cause.is_some() {
+        return who.must(Right::Browse, queue);
+    }
+    Ok(())
 }
 
 async fn filter(fields: &Fields, query: Query) -> RouteResult<DeadLetterFilter> {

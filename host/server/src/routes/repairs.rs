@@ -180,7 +180,7 @@ pub(crate) async fn send_copy(
 struct Imported {
     /// Put on the queue.
     imported: u64,
-    /// Skipped: the original is still on this host.
+    /// Skipped: the original is still on this queue, or on one that the caller may browse.
     present: u64,
     /// Skipped: imported to this queue within the last year, under the same label.
     repeated: u64,
@@ -218,7 +218,7 @@ async fn import_messages(
     }
     let done = app
         .handle
-        .import(&queue, letters, &label, who.putter())
+        .import(&queue, letters, &label, who.putter(), &who.browsable())
         .await?;
     let answer = Imported {
         imported: done.imported,

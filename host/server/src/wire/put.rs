@@ -50,11 +50,21 @@ pub(crate) fn set(options: &mut PutOptions, field: &str, raw: &Raw) -> Result<()
         "persistence" => options.persistent = Some(persistence(raw)?),
         "expiry" => options.expiry = Some(millis_or_never(raw)?.unwrap_or(NEVER)),
         "delay" => options.delay = Some(millis(raw)?),
-        "idempotency-key" => options.idempotency_key = Some(text(raw)?.to_owned()),
+        "idempotency-key" => options.idempotency_key = Some(idempotency_key(raw)?.to_owned()),
         "content-type" => options.content_type = Some(text(raw)?.to_owned()),
         _ => return Err("is not a field of a message; remove it".to_owned()),
     }
     Ok(())
+}
+
+/// The keys of imports contain the digest of a body, so a put under one could confirm a guess at
+/// that body, or make a later import skip it.
+fn idempotency_key(raw: &Raw) -> Result<&str, String> {
+    let key = text(raw)?;
+    if key.starts_with("oncue-import:") {
+        return Err("starts with \"oncue-import:\", which is reserved; use another key".to_owned());
+    }
+    Ok(key)
 }
 
 /// Reads a queue's name.

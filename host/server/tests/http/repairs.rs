@@ -1,11 +1,11 @@
 //! Retrying now, sending an edited copy, importing dead letters.
 
-use oncue_server::auth::identity::Role;
+use oncue_server::auth::identity::{Grants, Role};
 use serde_json::{Value, json};
 
 use crate::console;
 use crate::dead_letters::{DEAD, dead, started};
-use crate::guarded::{Guarded, grants};
+use crate::guarded::{Guarded, grants, patterns};
 use crate::harness::Server;
 use crate::lineage::lineage;
 use crate::search::{column, put_many};
@@ -280,4 +280,78 @@ async fn resend_and_remove_does_both_or_neither() {
     server.post(&path).await.is(201);
     assert!(server.ids("oncue.dead-letter").await.is_empty());
     assert_eq!(server.ids("q").await.len(), 1);
+}
+
+/// A host with one imported dead letter from `b`, its id, the token of a team that has every right
+/// on `a`, and that of an operator of the dead-letter queue who may not browse.
+async fn with_a_secret_dead_letter() -> (Guarded, Value, Vec<String>) {
+    let team = Grants {
+        operate: patterns(&["a"]),
+        ..grants(&["a"], &["a"], &["a"])
+    };
+    let blind = Grants {
+        operate: patterns(&["oncue.dead-letter", "*"]),
+        ..grants(&["b", "oncue.dead-letter"], &[], &[])
+    };
+    let tokens = [
+        ("team", Role::Application, team),
+        ("blind", Role::Application, blind),
+    ];
+    let (host, admin, made) = Guarded::with(&tokens).await;
+    let exported = letter(&json!("1".repeat(24)), "b", "secret");
+    host.json(&admin, "POST", &format!("{DEAD}/import"), exported)
+        .await
+        .is(200);
+    let page = host.call(&admin, "GET", &format!("{DEAD}/messages")).await;
+    (host, page.json()["messages"][0]["id"].take(), made)
+}
+
+fn letter(id: &Value, origin: &str, body: &str) -> Value {
+    let record = json!({"reason": "rejected", "queue": origin, "detail": "card 4711 is blocked"});
+    json!({"messages": [{"id": id, "body": body, "dead-letter": record}]})
+}
+
+#[tokio::test]
+async fn the_counts_of_an_import_confirm_no_guess_at_a_body_that_may_not_be_read() {
+    let (host, id, made) = with_a_secret_dead_letter().await;
+    let (exported_id, dead) = (json!("1".repeat(24)), format!("{DEAD}/import"));
+    for (token, path, id, origin, counted) in [
+        (&made[0], "/v1/queues/a/import", &id, "a", "imported"),
+        (&made[1], dead.as_str(), &id, "b", "present"),
+        (&made[1], dead.as_str(), &exported_id, "b", "imported"),
+    ] {
+        for guess in ["secret", "wrong!"] {
+            let counts = host
+                .json(token, "POST", path, letter(id, origin, guess))
+                .await;
+            assert_eq!(counts.is(200).json()[counted], 1, "{path}: {guess}");
+        }
+    }
+    let again = host
+        .json(&made[1], "POST", &dead, letter(&exported_id, "b", "secret"))
+        .await;
+    assert_eq!(again.json()["repeated"], 1);
+    let put = json!({"queue": "oncue.dead-letter", "body": "", "idempotency-key": "oncue-import:"});
+    host.json(&made[1], "POST", "/v1/units", json!({"puts": [put]}))
+        .await
+        .problem(400, "invalid-message");
+}
+
+#[tokio::test]
+async fn filtering_dead_letters_by_their_error_text_needs_the_right_to_browse() {
+    let (host, _, made) = with_a_secret_dead_letter().await;
+    for action in ["redrive", "discard"] {
+        let path = format!("{DEAD}/{action}");
+        host.json(&made[1], "POST", &path, json!({"detail": "4711"}))
+            .await
+            .problem(403, "not-permitted");
+    }
+    let form = "detail=4711&confirm=discard";
+    host.form(&made[1], "/", "/dead-letters/discard", form)
+        .await
+        .is(303);
+    let rest = host
+        .call(&made[1], "POST", &format!("{DEAD}/discard"))
+        .await;
+    assert_eq!(rest.is(200).json()["discarded"], 1);
 }
