@@ -172,3 +172,46 @@ fn a_message_with_the_most_properties_is_put_and_read() {
     assert_eq!(host.browse("q")[0]["properties"]["P255"], "a+b c");
     host.post("/v1/queues/q/get", &[]).expect(200);
 }
+
+#[test]
+fn an_import_and_a_resend_stop_reading_at_max_size() {
+    let home = crate::host::Dirs::new();
+    let host = home.start();
+    host.define_plain("q");
+    let id = host.put("q", b"x");
+    for filler in ["x", "\n", "\0"] {
+        let file = home.path().join("input");
+        std::fs::write(&file, filler.repeat(2_000)).expect("written");
+        let file = file.to_str().expect("UTF-8");
+        let resend = ["message", "resend", "q", &id, "--file", file];
+        for command in [&["dlq", "import", file][..], &resend[..]] {
+            let (code, _, err) = oncue(&host, &[command, &["--max-size", "1KiB"]].concat());
+            assert!(
+                code == 2 && err.contains("raise --max-size"),
+                "{command:?}: {err}"
+            );
+        }
+    }
+    assert_eq!(host.depth("q"), 1);
+}
+
+#[test]
+fn a_search_finds_messages_on_every_queue() {
+    let home = crate::host::Dirs::new();
+    let host = home.start();
+    for (queue, body) in [
+        ("first", "order 4711"),
+        ("other", "hay"),
+        ("second", "paid 4711"),
+    ] {
+        host.define_plain(queue);
+        host.put(queue, body.as_bytes());
+    }
+    let (code, out, err) = oncue(&host, &["message", "search", "4711"]);
+    assert_eq!(code, 0, "{err}");
+    let queues: Vec<_> = out
+        .lines()
+        .filter_map(|line| line.split(' ').next())
+        .collect();
+    assert_eq!(queues, ["QUEUE", "first", "second"]);
+}

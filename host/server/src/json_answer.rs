@@ -99,7 +99,7 @@ impl JsonAnswer {
 
     /// # Errors
     /// `too-many-requests` when no thread came free in time, or a failed read.
-    pub(crate) async fn encode(self, app: &App, holder: Holder) -> RouteResult<String> {
+    async fn encode(self, app: &App, holder: Holder) -> RouteResult<String> {
         if self.size() <= IN_PLACE && self.bodies().all(|body| matches!(body, Body::Whole(_))) {
             return self.write(&app.handle);
         }

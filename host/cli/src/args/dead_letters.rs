@@ -219,6 +219,10 @@ pub(crate) struct ImportArgs {
     /// Under a new label, what was imported before is imported again
     #[arg(long, value_name = "TEXT")]
     pub(crate) label: Option<String>,
+    /// Refuse a longer line, or a longer file in UTF-16; the host's body-limit applies too
+    #[arg(long, value_name = "SIZE", default_value = super::messages::MAX_INPUT,
+        value_parser = super::messages::size)]
+    pub(crate) max_size: u64,
 }
 
 /// Arguments of `dlq discard`.

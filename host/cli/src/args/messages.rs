@@ -3,12 +3,24 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
+use oncue_core::quantity::parse_size;
 use oncue_terminal::fields::{FieldArgs, queue_name};
 
 use super::dead_letters::FilterArgs;
 use super::{message_id, millis};
+
+/// The default of `--max-size`: four times the default `body-limit` of a host.
+pub(super) const MAX_INPUT: &str = "64MiB";
+
+/// Parses a size such as `64MiB`.
+pub(super) fn size(text: &str) -> Result<u64, String> {
+    let size = parse_size(text).map_err(|error| format!("it {}", error.fact()))?;
+    // JSON may be twice as long as the longest body.
+    Ok(size.min(2 * MAX_MESSAGE_LENGTH))
+}
 
 const PUT_EXAMPLES: &str = "\
 Examples:
@@ -198,6 +210,9 @@ pub(crate) struct ResendArgs {
     /// Change the body in $VISUAL or $EDITOR
     #[arg(long)]
     pub(crate) edit: bool,
+    /// Refuse a longer file; the host's body-limit applies too
+    #[arg(long, value_name = "SIZE", default_value = MAX_INPUT, value_parser = size)]
+    pub(crate) max_size: u64,
     /// The queue for the copy [default: where a dead letter came from, else the same]
     #[arg(long, value_name = "QUEUE", value_parser = queue_name)]
     pub(crate) to: Option<QueueName>,

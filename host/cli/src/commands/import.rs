@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
-use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
+use oncue_core::quantity::format_bytes;
 use oncue_core::text::{read_text, utf8_start};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::input::{STDIN, unreadable};
@@ -22,9 +22,6 @@ const BATCH_LINES: usize = 250;
 
 /// Bytes of one request, unless its only line has more.
 const BATCH_BYTES: usize = 512 << 10;
-
-/// Bytes that are read at once: a line, or all of a file in UTF-16.
-const MAX_READ: u64 = 2 * MAX_MESSAGE_LENGTH;
 
 /// The counts of an answer beside `imported`, and why those were skipped.
 const SKIPPED: [(&str, &str); 3] = [
@@ -83,7 +80,7 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
 }
 
 /// The file as UTF-8. PowerShell's `>` writes UTF-16.
-fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
+fn open(path: &Path, max_size: u64) -> io::Result<Box<dyn BufRead>> {
     let mut reader: Box<dyn BufRead> = if path == Path::new(STDIN) {
         Box::new(io::stdin().lock())
     } else {
@@ -92,9 +89,17 @@ fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
     let start = reader.fill_buf()?;
     match utf8_start(start).filter(|_| !start.contains(&0)) {
         Some(mark) => reader.consume(mark),
-        None => reader = Box::new(io::Cursor::new(read_text(reader, MAX_READ)?)),
+        None => reader = Box::new(io::Cursor::new(read_text(reader, max_size)?)),
     }
     Ok(reader)
+}
+
+fn too_long(what: &str, max_size: u64) -> Failure {
+    let message = format!(
+        "{what} is longer than {}; check that the input is an export, or raise --max-size",
+        format_bytes(max_size)
+    );
+    Failure::new(Exit::Usage, message)
 }
 
 fn parse(line: &[u8], number: u64) -> Result<Value, Failure> {
@@ -114,17 +119,30 @@ fn parse(line: &[u8], number: u64) -> Result<Value, Failure> {
 
 impl Importer<'_> {
     fn read(&mut self) -> Result<(), Failure> {
-        let path = &self.args.file;
-        let mut reader = open(path).map_err(|error| unreadable(path, error))?;
+        let (path, max_size) = (&self.args.file, self.args.max_size);
+        let mut reader = open(path, max_size).map_err(|error| match error.kind() {
+            io::ErrorKind::FileTooLarge => too_long("the input is not UTF-8 and", max_size),
+            _ => unreadable(path, error),
+        })?;
+        // Blank lines count toward the line after them, so that an endless run of them ends too.
+        let mut pending = 0;
         for number in 1.. {
             let mut line = Vec::new();
-            let read = (&mut reader).take(MAX_READ).read_until(b'\n', &mut line);
+            let read = (&mut reader)
+                .take(max_size + 1)
+                .read_until(b'\n', &mut line);
             if read.map_err(|error| unreadable(path, error))? == 0 {
                 break;
+            }
+            pending += line.len() as u64;
+            if pending > max_size {
+                let what = format!("line {number}, with the blank lines before it,");
+                return Err(too_long(&what, max_size));
             }
             if line.trim_ascii().is_empty() {
                 continue;
             }
+            pending = 0;
             let is_full = self.batch.len() == BATCH_LINES || self.bytes + line.len() > BATCH_BYTES;
             if is_full && !self.batch.is_empty() {
                 self.send()?;

@@ -19,7 +19,7 @@ use crate::client::Request;
 pub(super) fn run(context: &Context, args: &ResendArgs) -> Result<(), Failure> {
     if !args.edit {
         let body = match &args.file {
-            Some(path) => Some(input::read(path, MAX_MESSAGE_LENGTH)?),
+            Some(path) => Some(read_body(path, args.max_size)?),
             None => args.body.clone().map(String::into_bytes),
         };
         // A command that fails earlier in a pipe leaves nothing to read.
@@ -40,6 +40,15 @@ pub(super) fn run(context: &Context, args: &ResendArgs) -> Result<(), Failure> {
             failure
                 .faults
                 .push(format!("your edit is kept: --file {}", path.display()));
+        }
+        failure
+    })
+}
+
+fn read_body(path: &Path, max_size: u64) -> Result<Vec<u8>, Failure> {
+    input::read(path, max_size).map_err(|mut failure| {
+        if failure.exit == Exit::Usage {
+            failure.message.push_str(" If so, raise --max-size");
         }
         failure
     })

@@ -6,6 +6,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
 use oncue_core::code::Code;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
@@ -44,7 +45,7 @@ const ROWS: usize = 25;
 const STEP: usize = 500;
 
 /// Lines of a file that wait for a slow client.
-const WAITING_LINES: usize = 16;
+const WAITING_LINES: usize = 2;
 
 /// Groups of one page, the largest.
 const GROUPS: usize = 20;
@@ -407,7 +408,7 @@ pub(super) async fn export(State(app): State<App>, who: Who, params: Params) -> 
     who.must(Right::Browse, &asked.queue)?;
     // Says that the queue is unknown while that can still be said.
     app.handle.queue(asked.queue.clone()).await?;
-    let (sender, receiver) = mpsc::channel::<Result<String, std::io::Error>>(WAITING_LINES);
+    let (sender, receiver) = mpsc::channel::<Result<Bytes, std::io::Error>>(WAITING_LINES);
     let name = format!("attachment; filename=\"{}.jsonl\"", asked.queue);
     tokio::spawn(async move {
         if let Err(error) = write(&app, Holder::of(&who.0), &asked, &sender).await {
@@ -427,7 +428,7 @@ async fn write(
     app: &App,
     holder: Holder,
     asked: &DeadLetterQuery,
-    sender: &mpsc::Sender<Result<String, std::io::Error>>,
+    sender: &mpsc::Sender<Result<Bytes, std::io::Error>>,
 ) -> Result<(), PageError> {
     let filter = asked.filter();
     let mut cursor = None;
@@ -444,7 +445,7 @@ async fn write(
                 names_queue: false,
             };
             let line = JsonAnswer::new(Shape::Line, [(&row.message, place)]);
-            let line = line.encode(app, holder).await?;
+            let line = line.encode_counted(app, holder).await?;
             if sender.send(Ok(line)).await.is_err() {
                 return Ok(());
             }

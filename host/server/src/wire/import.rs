@@ -2,6 +2,7 @@
 
 use oncue_core::definition::{Fault, Raw};
 use oncue_core::message::{DeadLetter, DeadLetterReason, MessageId};
+use oncue_core::message_limits::{MAX_RECORD_LOG, MAX_RECORD_NAME, MAX_RECORD_TEXT};
 use oncue_core::outcome::Outcome;
 use oncue_core::time::Timestamp;
 use oncue_manager::api::ExportedLetter;
@@ -18,11 +19,6 @@ const MAX_LETTERS: usize = 1_000;
 
 /// Longest label, in bytes.
 const MAX_LABEL: usize = 64;
-
-/// Bytes that are kept of a record's texts, which lists carry and no limit of a queue counts.
-const MAX_NAME: usize = 256;
-const MAX_TEXT: usize = 8 << 10;
-const MAX_LOG: usize = 64 << 10;
 
 /// Fields that a put has too.
 const PUT_FIELDS: &[&str] = &[
@@ -245,14 +241,14 @@ fn record(mut fields: Reader<'_, '_>) -> Option<DeadLetter> {
     };
     let task = fields.optional("task", |raw| integer::<u64>(raw, 0, u64::MAX));
     Some(DeadLetter {
-        process: fields.head("process", MAX_NAME),
-        digest: fields.head("digest", MAX_NAME),
+        process: fields.head("process", MAX_RECORD_NAME),
+        digest: fields.head("digest", MAX_RECORD_NAME),
         attempts: fields
             .optional("attempts", |raw| integer(raw, 0, u32::MAX.into()))
             .unwrap_or(0),
-        detail: fields.head("detail", MAX_TEXT).unwrap_or_default(),
-        backtrace: fields.head("backtrace", MAX_TEXT),
-        log_tail: fields.tail("log-tail", MAX_LOG),
+        detail: fields.head("detail", MAX_RECORD_TEXT).unwrap_or_default(),
+        backtrace: fields.head("backtrace", MAX_RECORD_TEXT),
+        log_tail: fields.tail("log-tail", MAX_RECORD_LOG),
         task: task.map(|task| task.to_string()),
         // A time in the future becomes that of the import.
         time: fields.time("time").unwrap_or(Timestamp(u64::MAX)),
