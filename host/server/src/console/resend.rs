@@ -8,6 +8,7 @@ use oncue_core::message::{Message, MessageId};
 use oncue_core::names::QueueName;
 use oncue_manager::api::{Edit, resend_target};
 
+use super::control_characters::{mark_field, restore_field};
 use super::form::{Form, back};
 use super::frame::Frame;
 use super::page::{PageError, PageResult, not_done, page};
@@ -63,7 +64,12 @@ async fn original(
             return Ok((message, None));
         }
         let text = String::from_utf8(handle.body(&message.body)?.to_vec()).ok();
-        Ok((message, text.filter(|text| !text.contains('\0'))))
+        // A text that already contains one of its own marks would not come back unchanged.
+        let survives = |text: &str| restore_field(&mark_field(text, text), text) == text;
+        Ok((
+            message,
+            text.filter(|text| !text.contains('\0') && survives(text)),
+        ))
     };
     off_the_loop(read).await?
 }
@@ -77,6 +83,7 @@ pub(super) async fn show(
 ) -> PageResult {
     let (QueuePath(queue), IdPath(id)) = (queue?, id?);
     let (message, body) = original(&app, &queue, id).await?;
+    let content_type = message.header.content_type.as_deref().unwrap_or_default();
     page(&ResendPage {
         frame: Frame::new(&app, "/queues", &params, &viewer).await?.still(),
         queue: queue.to_string(),
@@ -84,9 +91,9 @@ pub(super) async fn show(
         error: None,
         key: format!("resend-{:032x}", fastrand::u128(..)),
         to: resend_target(&queue, &message).to_string(),
-        content_type: message.header.content_type.unwrap_or_default(),
+        content_type: mark_field(content_type, content_type),
         properties: String::new(),
-        body,
+        body: body.map(|body| mark_field(&body, &body)),
         had_file: false,
         may_remove: viewer.may_on(Right::Operate, &queue),
         remove: false,
@@ -146,9 +153,10 @@ pub(super) async fn send(
 }
 
 async fn send_form(it: &OnQueue, who: &Who, id: MessageId) -> Result<Resent, PageError> {
-    let (_, text) = original(&it.app, &it.queue, id).await?;
+    let (message, text) = original(&it.app, &it.queue, id).await?;
     let form = it.form.clone();
-    let read = move || edit_of(&form, &text.unwrap_or_default());
+    let content_type = message.header.content_type.unwrap_or_default();
+    let read = move || edit_of(&form, &text.unwrap_or_default(), &content_type);
     let edit = parsing::run(&it.app, &it.payload, read).await??;
     match send_copy(&it.app, who, &it.queue, id, edit).await {
         Err(problem) if problem.code() == Code::DuplicateKey => {
@@ -158,7 +166,7 @@ async fn send_form(it: &OnQueue, who: &Who, id: MessageId) -> Result<Resent, Pag
     }
 }
 
-fn edit_of(form: &Form, original: &str) -> Result<Edit, Problem> {
+fn edit_of(form: &Form, original: &str, content_type: &str) -> Result<Edit, Problem> {
     let mut edit = Edit {
         to: form
             .get("to")
@@ -169,12 +177,14 @@ fn edit_of(form: &Form, original: &str) -> Result<Edit, Problem> {
             None => form
                 .all("body")
                 .next()
-                .and_then(|typed| changed_body(typed, original)),
+                .and_then(|typed| changed_body(&restore_field(typed, original), original)),
         },
         remove: form.get("remove").is_some(),
         ..Edit::default()
     };
-    edit.options.content_type = form.get("content-type").map(str::to_owned);
+    edit.options.content_type = form
+        .get("content-type")
+        .map(|typed| restore_field(typed, content_type));
     edit.options.idempotency_key = form.get("key").map(str::to_owned);
     for (number, line) in (1..).zip(form.text("properties").lines()) {
         match line

@@ -355,3 +355,17 @@ async fn filtering_dead_letters_by_their_error_text_needs_the_right_to_browse() 
         .await;
     assert_eq!(rest.is(200).json()["discarded"], 1);
 }
+
+#[tokio::test]
+async fn the_form_for_a_copy_shows_direction_characters_and_keeps_them() {
+    let server = started().await;
+    let id = server.put("q", &[], "pay \u{202e}001").await;
+    let path = format!("/queues/q/messages/{id}/resend");
+    console::get(&server, &path)
+        .await
+        .has("pay ⟨U+202E⟩001</textarea>");
+    console::act(&server, &path, "to=r&key=k&body=pay+⟨U%2B202E⟩002")
+        .await
+        .has("The copy");
+    assert_eq!(first(&server, "r").await["body"], "pay \u{202e}002");
+}
