@@ -215,3 +215,30 @@ fn a_search_finds_messages_on_every_queue() {
         .collect();
     assert_eq!(queues, ["QUEUE", "first", "second"]);
 }
+
+#[test]
+fn a_batch_larger_than_max_depth_is_too_large_and_the_command_splits_it() {
+    let home = crate::host::Dirs::new();
+    let host = home.start();
+    host.define("q", json!({"trigger": "none", "max-depth": 150}));
+    let unit = |count| {
+        let puts = vec![json!({"queue": "q", "body": "x"}); count];
+        host.send_json("POST", "/v1/units", &json!({"puts": puts}))
+    };
+    let refused = unit(151).expect(413);
+    assert_eq!(refused.json()["code"], "unit-too-large");
+    assert_eq!(refused.header("retry-after"), None);
+    unit(100).expect(201);
+    // This one fits once the queue is drained, and the error states the real depth.
+    let refused = unit(100).expect(429).json();
+    assert!(
+        refused.to_string().contains("depth 100 of 150"),
+        "{refused}"
+    );
+    let (code, ids, err) = oncue(&host, &["put", "q", "x", "--count", "200"]);
+    assert!(
+        code == 4 && err.contains("after 50 messages") && err.contains("[queue-full]"),
+        "{err}"
+    );
+    assert_eq!((ids.lines().count(), host.depth("q")), (50, 150));
+}

@@ -13,6 +13,7 @@ use oncue_terminal::render::time::number_of;
 use oncue_terminal::render::values::at;
 use serde_json::{Value, json};
 
+use super::batch_limit::BatchLimit;
 use super::{Context, done};
 use crate::args::dead_letters::ImportArgs;
 use crate::client::Request;
@@ -40,6 +41,7 @@ struct Importer<'a> {
     batch: Vec<(u64, Value)>,
     bytes: usize,
     totals: Value,
+    batch_limit: BatchLimit,
 }
 
 fn count(answer: &Value, name: &str) -> u64 {
@@ -53,6 +55,7 @@ pub(super) fn run(context: &Context, args: &ImportArgs) -> Result<(), Failure> {
         batch: Vec::new(),
         bytes: 0,
         totals: json!({}),
+        batch_limit: BatchLimit::default(),
     };
     let ended = importer.read();
     let imported = count(&importer.totals, "imported");
@@ -156,6 +159,19 @@ impl Importer<'_> {
     fn send(&mut self) -> Result<(), Failure> {
         let (lines, letters): (Vec<_>, Vec<_>) = self.batch.drain(..).unzip();
         self.bytes = 0;
+        let mut sent = 0;
+        // An empty import is sent too, so that a wrong queue or token is reported.
+        loop {
+            let end = sent + self.batch_limit.of(letters.len() - sent);
+            match self.send_part(&lines[sent..end], &letters[sent..end]) {
+                Ok(()) if end == letters.len() => return Ok(()),
+                Ok(()) => sent = end,
+                Err(failure) => self.batch_limit.lower(end - sent, failure)?,
+            }
+        }
+    }
+
+    fn send_part(&mut self, lines: &[u64], letters: &[Value]) -> Result<(), Failure> {
         let label = self.args.label.as_deref().unwrap_or_default();
         let request = Request::post(&["queues", self.args.holder.queue.as_str(), "import"])
             .json(&json!({ "messages": letters, "label": label }))
@@ -164,7 +180,7 @@ impl Importer<'_> {
             .context
             .client
             .ask(request)
-            .map_err(|failure| by_lines(failure, &lines))?;
+            .map_err(|failure| by_lines(failure, lines))?;
         for name in ["imported"]
             .into_iter()
             .chain(SKIPPED.map(|(name, _)| name))

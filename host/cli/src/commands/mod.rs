@@ -7,6 +7,7 @@
 mod alarms;
 mod audit;
 mod backup;
+mod batch_limit;
 mod browse;
 mod bulk;
 mod channel;

@@ -15,6 +15,7 @@ use oncue_terminal::render::values::{at, items, plain};
 use serde_json::{Map, Value, json};
 
 use super::Context;
+use super::batch_limit::BatchLimit;
 use crate::args::messages::PutArgs;
 use crate::client::{Request, decode_header, property_header};
 
@@ -40,6 +41,7 @@ pub(super) fn run(context: &Context, args: &PutArgs) -> Result<(), Failure> {
         queue: args.queue.as_str(),
         fields,
         put: 0,
+        batch_limit: BatchLimit::default(),
     };
     if args.lines {
         putter.lines(args)?;
@@ -190,6 +192,7 @@ struct Putter<'a> {
     queue: &'a str,
     fields: Fields,
     put: u64,
+    batch_limit: BatchLimit,
 }
 
 impl Putter<'_> {
@@ -218,18 +221,26 @@ impl Putter<'_> {
         self.print_ids(std::slice::from_ref(&answer))
     }
 
-    /// Puts a full batch as one unit of work.
-    fn unit(&mut self, bodies: Vec<Vec<u8>>) -> Result<(), Failure> {
+    /// Puts a batch as one unit of work, or as several if it exceeds the queue's `max-depth`.
+    fn batch(&mut self, mut bodies: &[Vec<u8>]) -> Result<(), Failure> {
+        while !bodies.is_empty() {
+            let (part, rest) = bodies.split_at(self.batch_limit.of(bodies.len()));
+            match self.unit(part) {
+                Ok(()) => bodies = rest,
+                Err(failure) => self.batch_limit.lower(part.len(), failure)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn unit(&mut self, bodies: &[Vec<u8>]) -> Result<(), Failure> {
         let mut puts = Vec::with_capacity(bodies.len());
         for (number, body) in (self.put + 1..).zip(bodies) {
             let mut put = self.fields.json(number)?;
             put.insert("queue".to_owned(), self.queue.into());
-            match String::from_utf8(body) {
+            match std::str::from_utf8(body) {
                 Ok(text) => put.insert("body".to_owned(), text.into()),
-                Err(bytes) => {
-                    let written = to_base64(bytes.as_bytes());
-                    put.insert("body-base64".to_owned(), written.into())
-                }
+                Err(_) => put.insert("body-base64".to_owned(), to_base64(body).into()),
             };
             puts.push(Value::Object(put));
         }
@@ -287,7 +298,7 @@ impl Putter<'_> {
         while self.put < count {
             let batch = full.min(count - self.put);
             let batch = usize::try_from(batch).expect("a unit's bound fits");
-            self.unit(vec![body.to_vec(); batch])?;
+            self.batch(&vec![body.to_vec(); batch])?;
         }
         Ok(())
     }
@@ -300,15 +311,11 @@ impl Putter<'_> {
             bytes += line.len();
             batch.push(line);
             if bytes >= MAX_UNIT_BYTES || batch.len() >= MAX_UNIT_MESSAGES {
-                self.unit(std::mem::take(&mut batch))?;
+                self.batch(&std::mem::take(&mut batch))?;
                 bytes = 0;
             }
         }
-        if batch.is_empty() {
-            Ok(())
-        } else {
-            self.unit(batch)
-        }
+        self.batch(&batch)
     }
 
     fn finish(&self) -> Result<(), Failure> {

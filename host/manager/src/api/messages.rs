@@ -9,7 +9,7 @@ use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{Body, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Put, PutAnswer, Settle, Unit};
-use oncue_store::{Browse, Browsed, MessageState, Page};
+use oncue_store::{Browse, Browsed, CommitError, MessageState, Page};
 
 use super::Handle;
 use crate::contract::error::ApiError;
@@ -115,16 +115,46 @@ impl Handle {
         let began = self.shared.trace_time();
         let commit = self.shared.store.commit(unit);
         queue_states.each(QueueState::wake_for_uncommitted);
-        let answer = commit.await;
-        if let Err(error) = &answer {
-            self.shared.note_refusal(error);
-        }
-        let answer = answer.map(|receipt| receipt.puts).map_err(ApiError::from);
+        let answer = match commit.await {
+            Ok(receipt) => Ok(receipt.puts),
+            Err(error) => Err(self.put_error(error, &queue_states)),
+        };
         if let Ok(answers) = &answer {
             queue_states.came(answers);
         }
         self.emit_put_spans(traced, began, &answer);
         answer
+    }
+
+    /// Converts the store's refusal of a unit. For a batch, the store reports a depth that includes
+    /// the batch's own messages, and does not tell whether the batch could ever fit.
+    #[cold]
+    fn put_error(&self, error: CommitError, queue_states: &QueueStates) -> ApiError {
+        let CommitError::QueueFull { queue, max, .. } = &error else {
+            return error.into();
+        };
+        let (mut count, mut depth) = (0, 0);
+        queue_states.each(|state| {
+            if state.name == *queue {
+                (count, depth) = (count + 1, state.depth());
+            }
+        });
+        if *max > 0 && count > *max {
+            let detail = format!(
+                "the batch has {count} messages for queue \"{queue}\", whose max-depth is {max}; \
+                 send smaller batches, or raise max-depth"
+            );
+            return ApiError::new(Code::UnitTooLarge, detail);
+        }
+        self.shared.note_refusal(&error);
+        if count < 2 || depth >= *max {
+            return error.into();
+        }
+        let detail = format!(
+            "queue \"{queue}\" is too full for {count} more messages (depth {depth} of {max}); \
+             raise max-depth or drain it"
+        );
+        ApiError::new(Code::QueueFull, detail)
     }
 
     /// A repeat that the queue's attributes would refuse is let through to the store, which has the

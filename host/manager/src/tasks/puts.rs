@@ -94,11 +94,12 @@ impl TaskSession {
         self.admit_output(&unit, size + property_bytes(&request.options.properties))?;
         if depth >= attributes.max_depth {
             self.shared.refused_for_room(&queue_state.name);
-            return Err(PortError::Full(format!(
-                "queue \"{}\" is full (depth {depth} of {}); raise max-depth or drain it \
-                 [queue-full]",
-                queue_state.name, attributes.max_depth
-            )));
+            return Err(queue_full(
+                &queue_state.name,
+                depth,
+                own,
+                attributes.max_depth,
+            ));
         }
         let (mut put, sending) = self.build_put(&unit, &route, request, false)?;
         if put.queue == queue_state.name {
@@ -337,4 +338,17 @@ pub(crate) fn takes(
         )));
     }
     Ok(())
+}
+
+/// Returns the error for a put to a queue whose `depth` includes `own` puts of the open unit.
+#[cold]
+fn queue_full(queue: &QueueName, depth: u64, own: u64, max: u64) -> PortError {
+    let fix = if own > 0 && own >= max {
+        "this unit of work alone fills it, so put fewer messages at once or raise max-depth"
+    } else {
+        "raise max-depth or drain it"
+    };
+    PortError::Full(format!(
+        "queue \"{queue}\" is full (depth {depth} of {max}); {fix} [queue-full]"
+    ))
 }

@@ -226,6 +226,7 @@ fn is_foreseen(error: &ApiError) -> bool {
     matches!(
         error.code,
         Code::QueueFull
+            | Code::UnitTooLarge
             | Code::GetDisabled
             | Code::MessageInUse
             | Code::UnknownMessage

@@ -1,0 +1,32 @@
+//! Finds a batch size that a queue accepts, for commands that send many messages.
+//!
+//! The queue's `max-depth` is not read, because it may be another manager's, and it may change.
+
+use oncue_core::code::Code;
+use oncue_terminal::exit::Failure;
+
+/// The most messages to send in one request, once the host has refused a larger batch.
+#[derive(Debug, Default)]
+pub(super) struct BatchLimit(Option<usize>);
+
+impl BatchLimit {
+    /// Returns how many of `pending` messages go into the next request.
+    pub(super) fn of(&self, pending: usize) -> usize {
+        self.0.map_or(pending, |limit| limit.min(pending))
+    }
+
+    /// Halves the limit if a batch of `count` messages failed because of its size.
+    ///
+    /// # Errors
+    /// The same failure, if a smaller batch would not help.
+    pub(super) fn lower(&mut self, count: usize, failure: Failure) -> Result<(), Failure> {
+        let has = |code: Code| failure.message.ends_with(&format!("[{code}]"));
+        // Once a batch is split it is not atomic anyway, so the queue is filled to its limit.
+        let is_too_large = has(Code::UnitTooLarge) || (self.0.is_some() && has(Code::QueueFull));
+        if count < 2 || !is_too_large {
+            return Err(failure);
+        }
+        self.0 = Some(count / 2);
+        Ok(())
+    }
+}
