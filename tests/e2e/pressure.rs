@@ -143,3 +143,17 @@ fn the_idle_timeout_is_a_setting_whose_default_outlasts_common_proxies() {
         .expect("a timeout");
     assert_eq!(idle.read(&mut [0]).expect("closed by the host"), 0);
 }
+
+#[test]
+fn a_browse_page_of_the_store_on_disk_ends_at_a_byte_limit() {
+    let home = Dirs::new();
+    let host = home.start();
+    host.define_plain("q");
+    let properties = serde_json::json!({"p": "v".repeat(60_000)});
+    let put = serde_json::json!({"queue": "q", "body": "x", "properties": properties});
+    let unit = serde_json::json!({"puts": vec![put; 80]});
+    host.send_json("POST", "/v1/units", &unit).expect(201);
+    let page = host.get("/v1/queues/q/messages").expect(200).json();
+    assert_eq!(page["messages"].as_array().map(Vec::len), Some(70));
+    assert_eq!(host.browse("q").len(), 80);
+}

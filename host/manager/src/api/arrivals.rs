@@ -7,6 +7,7 @@ use oncue_core::channel::envelope;
 use oncue_core::code::Code;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{DeadLetter, DeadLetterReason, MAX_PRIORITY, MessageId};
+use oncue_core::message_limits::truncate_record;
 use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Put;
@@ -174,6 +175,7 @@ impl<'a> Arrivals<'a> {
         put.due = delay.map(|left| now.after(left.min(put::MAX_DELAY)));
         if let Some((mut record, age)) = carried.dead_letter.clone() {
             record.time = Timestamp(now.0.saturating_sub(age));
+            truncate_record(&mut record);
             record.queue = self.redrive_target(&record.queue);
             put.dead_letter = Some(record);
         }

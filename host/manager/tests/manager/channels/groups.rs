@@ -1,5 +1,7 @@
 //! A group keeps its order when a channel makes a dead letter of one of its members.
 
+use oncue_core::message::{DeadLetter, DeadLetterReason};
+use oncue_core::time::Timestamp;
 use oncue_manager::api::DeadLetterFilter;
 use oncue_manager::contract::link::{decode, encode};
 use oncue_manager::contract::port::PutOptions;
@@ -148,4 +150,29 @@ fn a_redrive_to_another_manager_keeps_the_order_of_a_group_whatever_its_prioriti
     define(&mut berlin.rig, "rome", &[URL]).unwrap();
     assert_eq!(berlin.redrive(), 2);
     assert_eq!(arrived(&berlin, "to.rome"), ["1", "2"]);
+}
+
+#[test]
+fn the_texts_of_a_transferred_dead_letter_record_are_cut() {
+    let (mut paris, mut berlin) = pair();
+    paris.order("first", &mut berlin);
+    paris.rig.put("orders@berlin", "m");
+    let (batch, _answer) = paris.request().unwrap();
+    let mut transfer: Transfer = decode(&batch).unwrap();
+    let (long, reason) = ("ü".repeat(40_000), DeadLetterReason::Rejected);
+    let mut record = DeadLetter::of_channel(reason, name("origin"), long.clone(), Timestamp(0));
+    (record.process, record.log_tail) = (Some(long.clone()), Some(long + "done"));
+    transfer.batch.as_mut().unwrap().messages[0].dead_letter = Some((record, 0));
+    berlin.receive(encode(&transfer).unwrap());
+    let arrived = berlin.store.earliest(&name("orders"), 2, 1 << 20).unwrap();
+    let kept = arrived[1].message.dead_letter.as_deref().unwrap();
+    let (process, log) = (
+        kept.process.as_ref().unwrap(),
+        kept.log_tail.as_ref().unwrap(),
+    );
+    assert_eq!(
+        [kept.detail.len(), process.len(), log.len()],
+        [8 << 10, 256, 64 << 10]
+    );
+    assert!(log.ends_with("done"));
 }
