@@ -2,6 +2,7 @@
 
 use std::io;
 
+use oncue_store::cluster::Connection as _;
 use tokio_postgres::Row;
 
 use crate::address::Address;
@@ -49,7 +50,8 @@ type Found = (String, Option<&'static str>);
 pub(crate) fn all(session: &mut Session, address: &Address) -> io::Result<Vec<Check>> {
     let row = session.one(FACTS, &[&address.schema])?;
     let (version, size): (&str, &str) = (row.get("version"), row.get("size"));
-    let store = match schema::version(session, &address.schema)? {
+    let schema_version = schema::version(session, &address.schema)?;
+    let store = match schema_version {
         0 if !row.get::<_, bool>("may_create") => {
             let name = &address.schema;
             return Err(unsupported(format!(
@@ -60,6 +62,10 @@ pub(crate) fn all(session: &mut Session, address: &Address) -> io::Result<Vec<Ch
         0 => "no store yet".to_owned(),
         schema => format!("schema version {schema}, {size}"),
     };
+    let loss = match schema_version {
+        0 => None,
+        _ => session.look()?.loss,
+    };
     let found = [
         (
             "database",
@@ -68,6 +74,7 @@ pub(crate) fn all(session: &mut Session, address: &Address) -> io::Result<Vec<Ch
                 None,
             ),
         ),
+        ("database commits", commits(loss)),
         ("database sync", sync(&row)),
         ("database standby", standby(&row)),
         ("database vacuum", vacuum(&row)),
@@ -80,6 +87,16 @@ pub(crate) fn all(session: &mut Session, address: &Address) -> io::Result<Vec<Ch
         cure: cure.map(str::to_owned),
     });
     Ok(checks.into())
+}
+
+fn commits(loss: Option<String>) -> Found {
+    match loss {
+        Some(what) => (
+            format!("acknowledged commits are lost, so no host serves: {what}"),
+            Some("bring back the server that has them, or start a host once with --accept-loss"),
+        ),
+        None => ("no host has reported lost commits".to_owned(), None),
+    }
 }
 
 fn sync(row: &Row) -> Found {

@@ -22,6 +22,9 @@ const LOOK: &str = "
         parts_checksum, coalesce(last.number, base.number) AS end_number,
         coalesce(last.checksum, base.checksum) AS end_checksum,
         coalesce(last.start + octet_length(last.batch), 0) AS end_offset,
+        (SELECT convert_from(body, 'UTF8') FROM documents WHERE documents.name = 'loss') AS loss,
+        coalesce((SELECT encode(body, 'escape')::bigint FROM documents
+            WHERE documents.name = 'loss-accepted'), 0) AS loss_accepted,
         (extract(epoch FROM clock_timestamp()) * 1000)::bigint AS now
     FROM oncue_store, lease, base
     LEFT JOIN (SELECT * FROM log ORDER BY number DESC LIMIT 1) last ON true";
@@ -82,6 +85,23 @@ const PRUNE: &str = "
         ) RETURNING true
     ) SELECT FROM entries UNION ALL SELECT FROM parts LIMIT 1";
 
+/// Revoking the lease stops an owner that never saw the lost commits, and any claim under way.
+const RECORD_LOSS: &str = "
+    WITH marked AS (
+        INSERT INTO documents (name, body) SELECT 'loss', $1::bytea WHERE NOT EXISTS (
+            SELECT FROM documents WHERE CASE name
+                WHEN 'loss-accepted' THEN encode(body, 'escape')::bigint > $2::bigint END
+        ) ON CONFLICT DO NOTHING RETURNING true
+    ) UPDATE lease SET epoch = epoch + 1, nonce = 0, successor = NULL
+    WHERE EXISTS (SELECT FROM marked)";
+
+const ACCEPT_LOSS: &str = "
+    WITH held AS (SELECT FROM lease WHERE nonce = $1 FOR SHARE), cleared AS (
+        DELETE FROM documents WHERE name = 'loss' AND EXISTS (SELECT FROM held)
+    ) INSERT INTO documents (name, body)
+    SELECT 'loss-accepted', convert_to((extract(epoch FROM now()) * 1000)::bigint::text, 'UTF8')
+    FROM held ON CONFLICT (name) DO UPDATE SET body = excluded.body RETURNING true";
+
 impl Connection for Session {
     fn look(&mut self) -> io::Result<State> {
         let row = self.one(LOOK, &[])?;
@@ -109,6 +129,8 @@ impl Connection for Session {
             end_offset: number(&row, "end_offset"),
             base: (base.id != 0).then_some(base),
             is_base_begun: number(&row, "begun") != 0,
+            loss: row.get("loss"),
+            loss_accepted: Timestamp(number(&row, "loss_accepted")),
             now: Timestamp(number(&row, "now")),
         })
     }
@@ -216,6 +238,15 @@ impl Connection for Session {
 
     fn prune(&mut self, offset: u64) -> io::Result<bool> {
         Ok(!self.query(PRUNE, &[&big(offset)])?.is_empty())
+    }
+
+    fn record_loss(&mut self, what: &str, last_accepted: Timestamp) -> io::Result<()> {
+        self.query(RECORD_LOSS, &[&what.as_bytes(), &big(last_accepted.0)])
+            .map(drop)
+    }
+
+    fn accept_loss(&mut self, nonce: u64) -> io::Result<bool> {
+        Ok(!self.query(ACCEPT_LOSS, &[&big(nonce)])?.is_empty())
     }
 
     fn announce(&mut self, report: &HostReport) -> io::Result<()> {

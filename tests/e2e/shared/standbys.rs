@@ -6,9 +6,9 @@ use oncue_store::Store as _;
 use oncue_store::embedded::{Follower, OpenError};
 
 use super::database::{Database, url_of};
-use super::hosts::{join, owner};
+use super::hosts::{is_owner, join, owner};
 use super::stepped::{Machine, catch_up, commit, units};
-use crate::host::Dirs;
+use crate::host::{Dirs, Host};
 use crate::wait::until;
 
 /// No statement runs out of time.
@@ -141,4 +141,77 @@ fn a_host_ends_when_an_asynchronous_standby_is_promoted_and_goes_on_with_accept_
     owner([&host]);
     assert_ne!(host.put("orders", b"new"), lost);
     assert_eq!(host.bodies("orders"), ["kept", "new"]);
+}
+
+fn hosts_page(host: &Host) -> String {
+    host.get("/v1/hosts").json().to_string()
+}
+
+#[test]
+fn a_known_loss_stops_hosts_that_never_saw_the_commits_until_it_is_accepted() {
+    let Some(primary) = Database::start() else {
+        return;
+    };
+    let standby = primary.standby();
+    let homes: [Dirs; 3] = std::array::from_fn(|_| Dirs::new());
+    let a = join(&homes[0], &primary.url(), "a", &[]);
+    owner([&a]);
+    a.define_plain("orders");
+    a.put("orders", b"kept");
+    leave_behind(&primary, &standby);
+    a.put("orders", b"lost");
+    assert_eq!(a.stop(), 0);
+    fail_over(&primary, &standby);
+
+    // Nothing tells the first host of the loss, so it serves until the one that knows is back.
+    let url = standby.url();
+    let b = join(&homes[1], &url, "b", &[]);
+    owner([&b]);
+    let expect_refusal = || {
+        let log = match homes[0].try_start(&["--store", &url], &[]) {
+            Ok(host) => host.wait().1,
+            Err(log) => log,
+        };
+        assert!(log.contains("[store-corrupt]"), "{log}");
+    };
+    expect_refusal();
+    let marks = || standby.psql("SELECT count(*) FROM oncue.documents WHERE name = 'loss'");
+    assert_eq!(marks(), "1");
+    until("the host to wait", || {
+        hosts_page(&b).contains("--accept-loss")
+    });
+    assert!(!is_owner(&b));
+
+    let c = join(&homes[2], &url, "c", &["--accept-loss"]);
+    owner([&b, &c]);
+    assert_eq!(b.bodies("orders"), ["kept"]);
+    // A copy from before the accepted loss does not stop the store a second time.
+    expect_refusal();
+    assert_eq!(marks(), "0");
+}
+
+#[test]
+fn a_second_loss_is_recorded_after_the_first_was_accepted() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let mut machine = Machine::new(&database.url(), LEASE);
+    for number in 1..=2 {
+        machine.accept_loss = true;
+        machine.restart();
+        let store = machine.own();
+        let marks = || database.psql("SELECT count(*) FROM oncue.documents WHERE name = 'loss'");
+        assert_eq!(marks(), "0");
+        commit(&store, number).unwrap();
+        let end = database.psql("SELECT max(number) FROM oncue.log");
+        store.close();
+        drop(store);
+        database.psql(&format!(
+            "DELETE FROM oncue.log WHERE number >= {end}; UPDATE oncue.lease SET acknowledged = 0"
+        ));
+        machine.accept_loss = false;
+        machine.restart();
+        expect_loss(machine.follow());
+        assert_eq!(marks(), "1");
+    }
 }

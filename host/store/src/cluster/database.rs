@@ -64,6 +64,14 @@ pub trait Connection: Send {
     /// base's, and some parts of neither the base nor the one being written. False when none.
     fn prune(&mut self, offset: u64) -> io::Result<bool>;
 
+    /// Marks the store as having lost acknowledged commits, and revokes the lease. Does nothing if
+    /// it is marked already, or if a loss was accepted after `last_accepted`: the caller's copy is
+    /// then a leftover of that loss.
+    fn record_loss(&mut self, what: &str, last_accepted: Timestamp) -> io::Result<()>;
+
+    /// Removes that mark and records the time. Returns false unless `nonce` holds the lease.
+    fn accept_loss(&mut self, nonce: u64) -> io::Result<bool>;
+
     /// Says that a host is there. It need not be durable.
     fn announce(&mut self, report: &HostReport) -> io::Result<()>;
 
@@ -89,6 +97,10 @@ pub struct State {
     pub base: Option<Base>,
     /// A base was begun and not published.
     pub is_base_begun: bool,
+    /// A host has reported that acknowledged commits are lost, and no operator has accepted that.
+    pub loss: Option<String>,
+    /// When a loss was last accepted, by the database's clock; 0 if none was.
+    pub loss_accepted: Timestamp,
     /// By the database's clock. The lease does not go by it.
     pub now: Timestamp,
 }

@@ -6,6 +6,8 @@
 use std::io;
 use std::path::Path;
 
+use oncue_core::time::Timestamp;
+
 use crate::disk::{Directory, Disk};
 use crate::log::{HIGH_WATER_FILE, Position};
 
@@ -14,10 +16,15 @@ const SLOTS: [u64; 2] = [0, 4096];
 /// Origin, number, the entry's checksum, and its own.
 const SLOT_BYTES: usize = 20;
 
+/// A time and its checksum follow each slot. Older versions neither read nor write them.
+const TRAILER_BYTES: usize = 12;
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub(crate) origin: u32,
     pub(crate) position: Position,
+    /// When the store last accepted a loss, as of the last time that the copy agreed with it.
+    pub(crate) loss_accepted: Timestamp,
 }
 
 /// The origin of the store that the copy in `path` is of, if that can be read. It changes nothing.
@@ -40,7 +47,12 @@ impl Mark {
         {
             let mut bytes = [0; SLOT_BYTES];
             file.read_at(slot, &mut bytes)?;
-            if let Some(mark) = Self::decode(&bytes) {
+            if let Some(mut mark) = Self::decode(&bytes) {
+                let (start, mut trailer) = (slot + SLOT_BYTES as u64, [0; TRAILER_BYTES]);
+                if start + TRAILER_BYTES as u64 <= size {
+                    file.read_at(start, &mut trailer)?;
+                    mark.loss_accepted = decode_trailer(&trailer).unwrap_or_default();
+                }
                 return Ok(Some(mark));
             }
         }
@@ -49,8 +61,9 @@ impl Mark {
 
     pub(super) fn write(self, disk: &dyn Disk) -> io::Result<()> {
         let file = disk.open(HIGH_WATER_FILE)?;
+        let bytes = [&self.encode()[..], &encode_trailer(self.loss_accepted)].concat();
         SLOTS.into_iter().try_for_each(|slot| {
-            file.write_at(slot, &self.encode())?;
+            file.write_at(slot, &bytes)?;
             file.sync()
         })
     }
@@ -74,7 +87,20 @@ impl Mark {
                 number: u64::from_le_bytes(*number),
                 checksum: u32::from_le_bytes(*rest.first_chunk()?),
             },
+            loss_accepted: Timestamp::default(),
         };
         (found.encode() == bytes).then_some(found)
     }
+}
+
+fn encode_trailer(time: Timestamp) -> [u8; TRAILER_BYTES] {
+    let (time, mut bytes) = (time.0.to_le_bytes(), [0; TRAILER_BYTES]);
+    bytes[..8].copy_from_slice(&time);
+    bytes[8..].copy_from_slice(&crc32c::crc32c(&time).to_le_bytes());
+    bytes
+}
+
+fn decode_trailer(bytes: &[u8]) -> Option<Timestamp> {
+    let time = Timestamp(u64::from_le_bytes(*bytes.first_chunk()?));
+    (encode_trailer(time) == bytes).then_some(time)
 }

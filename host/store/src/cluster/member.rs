@@ -60,6 +60,8 @@ pub(crate) struct Memory {
     pub(crate) distrusts_copy: bool,
     /// Its copy has agreed with the database: a loss from now on is not the one that was accepted.
     pub(crate) has_joined: bool,
+    /// It was started to accept the loss that the database is marked with, and so may claim.
+    pub(crate) accepts_loss: bool,
     pub(super) successor: Option<String>,
     pub(super) carry: Option<Carry>,
     pub(super) inherited: Vec<u8>,

@@ -26,6 +26,8 @@ pub(crate) enum Mismatch {
     Unreadable(u64),
     #[error("{0}")]
     Lost(String),
+    #[error("it holds another store")]
+    OtherStore,
 }
 
 impl From<Mismatch> for io::Error {
@@ -72,6 +74,36 @@ impl SharedLog {
         self.mark.lock().take();
     }
 
+    /// Marks the database as having lost commits, so that hosts that never saw them do not serve.
+    pub(crate) fn record_loss(&self, what: &str) -> io::Result<()> {
+        let name = &self.member.identity().name;
+        let what = format!("host \"{name}\" found that {what}");
+        let last_accepted = self.mark().unwrap_or_default().loss_accepted;
+        self.line.lock().record_loss(&what, last_accepted)
+    }
+
+    /// Removes that mark if this host is the one to accept the loss. The caller must have logged
+    /// an opening past all lost ones, or the next owner would use their message ids again.
+    pub(crate) fn accept_loss(&self) -> io::Result<()> {
+        if !self.member.memory.lock().accepts_loss {
+            return Ok(());
+        }
+        if !self.line.lock().accept_loss(self.member.nonce())? {
+            return Err(not_held());
+        }
+        self.member.memory.lock().accepts_loss = false;
+        tracing::warn!("the loss of acknowledged commits is accepted, and the store goes on");
+        self.agree_with(&self.look()?);
+        Ok(())
+    }
+
+    /// Notes that the copy agrees with the database, so any later contradiction is a new loss.
+    pub(crate) fn agree_with(&self, state: &State) {
+        if let Some(mark) = &mut *self.mark.lock() {
+            mark.loss_accepted = state.loss_accepted;
+        }
+    }
+
     /// The copy has come to `position`.
     pub(crate) fn reach(&self, position: Position) {
         self.member.memory.lock().report.applied = position.number;
@@ -95,10 +127,11 @@ impl SharedLog {
         let mark = *self.mark.lock().get_or_insert(Mark {
             origin: state.origin,
             position: Position::default(),
+            loss_accepted: state.loss_accepted,
         });
         let (end, known) = (state.end.number, mark.position.number);
         if mark.origin != state.origin {
-            return Err(Mismatch::Lost("it holds another store".to_owned()).into());
+            return Err(Mismatch::OtherStore.into());
         }
         if end < known {
             let what = format!("its log ends with entry {end}, and {known} was acknowledged");

@@ -196,17 +196,29 @@ impl Follower {
         let member = self.log.member.clone();
         let now = member.clock.stopwatch();
         let mut memory = member.memory.lock();
+        let is_told_to_accept = self.copy.options.accept_loss && !memory.has_joined;
+        let accepts_loss = state.loss.is_some() && (memory.accepts_loss || is_told_to_accept);
         (memory.caught_up, memory.has_joined) = (now, true);
+        memory.accepts_loss = accepts_loss;
         memory.report.notes.remove(base::WANTED);
         drop(memory);
+        self.log.agree_with(&state);
         if now >= self.next_checkpoint {
             self.next_checkpoint = now + self.copy.options.guard_interval;
             self.checkpoint().map_err(Fault::Disk)?;
+        }
+        if let Some(what) = state.loss.as_ref().filter(|_| !accepts_loss) {
+            return Err(Fault::Database(io::Error::other(format!(
+                "the database has lost acknowledged commits ({what}); bring back the server that \
+                 has them, or start a host once with --accept-loss to go on without them"
+            ))));
         }
         match self
             .candidate
             .reason(&state.lease, &member, self.hindrance().is_some())
         {
+            // The lease was revoked, so its last owner did not stop in order.
+            Some(Reason::Released) if accepts_loss => self.claim(&state, Reason::LeaseExpired),
             Some(reason) => self.claim(&state, reason),
             None => Ok(Step::Idle),
         }
@@ -343,8 +355,21 @@ impl Follower {
             Fault::Database(error) => {
                 self.candidate
                     .observe(None, self.log.member.clock.stopwatch());
-                if let Some(Mismatch::Lost(what)) = mismatch(&error) {
-                    self.accept_loss(what)?;
+                match mismatch(&error) {
+                    Some(Mismatch::Lost(what)) => {
+                        // This host may be the only one that knows, so it stays until that is told.
+                        if let Err(error) = self.log.record_loss(what) {
+                            self.checkpoint()
+                                .map_err(|error| self.copy.dir.disk_error(error))?;
+                            return Ok(format!(
+                                "the database has lost acknowledged commits ({what}), and that \
+                                 cannot be recorded in it: {error}"
+                            ));
+                        }
+                        self.accept_loss(what)?;
+                    }
+                    Some(other @ Mismatch::OtherStore) => self.accept_loss(&other.to_string())?,
+                    _ => {}
                 }
                 Ok(error.to_string())
             }

@@ -81,6 +81,7 @@ fn open(
     let seen = engine.meta::<u32>(OPENING_KEY)?.saturating_add(lost);
     let opening = log.claim(seen).map_err(WriteFault::Write)?;
     engine.write_unfolded([recovery::opening_row(opening)])?;
+    log.accept_loss().map_err(WriteFault::Write)?;
     Ok(Opened {
         engine,
         index,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use oncue_core::time::Millis;
+use oncue_core::time::{Millis, Timestamp};
 use oncue_manager::{Clock, ManualClock};
 use oncue_store::cluster::{
     Base, Beat, Claim, Connection, Database, Entry, HostReport, HostRow, Lease, Reason, Roster,
@@ -181,6 +181,17 @@ impl Connection for Line {
 
     fn prune(&mut self, offset: u64) -> io::Result<bool> {
         self.send(Statement::Prune, move |it| it.prune(offset))
+    }
+
+    fn record_loss(&mut self, what: &str, last_accepted: Timestamp) -> io::Result<()> {
+        let what = what.to_owned();
+        self.send(Statement::Release, move |it| {
+            it.record_loss(what, last_accepted)
+        })
+    }
+
+    fn accept_loss(&mut self, nonce: u64) -> io::Result<bool> {
+        self.send(Statement::Release, move |it| it.accept_loss(nonce))
     }
 
     fn announce(&mut self, report: &HostReport) -> io::Result<()> {

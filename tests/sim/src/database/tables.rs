@@ -23,6 +23,8 @@ pub(crate) struct Tables {
     pub(super) now: Timestamp,
     pub(crate) begun: Option<u64>,
     carried: Vec<u8>,
+    loss: Option<String>,
+    loss_accepted: Timestamp,
 }
 
 impl Tables {
@@ -41,6 +43,8 @@ impl Tables {
             end_offset: last.map_or(0, |it| it.offset + it.batch.len() as u64),
             base: self.base,
             is_base_begun: self.begun.is_some(),
+            loss: self.loss.clone(),
+            loss_accepted: self.loss_accepted,
             now: self.now,
         }
     }
@@ -94,6 +98,22 @@ impl Tables {
             self.lease.successor = successor;
             self.carried.clear();
         }
+    }
+
+    pub(super) fn record_loss(&mut self, what: String, last_accepted: Timestamp) {
+        if self.commit_if(self.loss.is_none() && self.loss_accepted <= last_accepted) {
+            self.loss = Some(what);
+            self.lease.epoch += 1;
+            (self.lease.nonce, self.lease.successor) = (0, None);
+        }
+    }
+
+    pub(super) fn accept_loss(&mut self, nonce: u64) -> bool {
+        let is_held = self.commit_if(self.lease.nonce == nonce);
+        if is_held {
+            (self.loss, self.loss_accepted) = (None, self.now);
+        }
+        is_held
     }
 
     pub(super) fn append(&mut self, entry: Entry<Vec<u8>>) -> io::Result<bool> {

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use oncue_core::time::Timestamp;
 use oncue_manager::ManualClock;
 use oncue_store::cluster::{
     Base, Beat, Claim, Connection, Database, Entry, HostReport, HostRow, Lease, Roster, State,
@@ -138,6 +139,14 @@ impl Connection for MemoryDatabase {
 
     fn prune(&mut self, _: u64) -> io::Result<bool> {
         Ok(false)
+    }
+
+    fn record_loss(&mut self, what: &str, _: Timestamp) -> io::Result<()> {
+        panic!("this database loses nothing, but {what}");
+    }
+
+    fn accept_loss(&mut self, _: u64) -> io::Result<bool> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     fn announce(&mut self, report: &HostReport) -> io::Result<()> {
