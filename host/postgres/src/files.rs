@@ -73,6 +73,20 @@ impl Files {
         Ok(rows.first().map(|row| row.get(0)))
     }
 
+    /// Returns a short text that hosts record about the store, if one was recorded.
+    pub fn fact(&mut self, name: &str) -> io::Result<Option<String>> {
+        let sql = "SELECT convert_from(body, 'UTF8') FROM documents WHERE name = $1";
+        Ok(self.0.query(sql, &[&name])?.first().map(|row| row.get(0)))
+    }
+
+    /// Records such a text. An existing one is only replaced if `overwrites` is set.
+    pub fn record_fact(&mut self, name: &str, text: &str, overwrites: bool) -> io::Result<()> {
+        let sql = "INSERT INTO documents (name, body) VALUES ($1, $2)
+            ON CONFLICT (name) DO UPDATE SET body = $2 WHERE $3 AND documents.body <> $2";
+        let recorded = self.0.query(sql, &[&name, &text.as_bytes(), &overwrites]);
+        recorded.map(drop)
+    }
+
     pub fn upload(&mut self, digest: &str, bytes: &[u8]) -> io::Result<()> {
         let sql = "INSERT INTO contents (digest, part, bytes) VALUES ($1, $2, $3)
             ON CONFLICT (digest, part) DO UPDATE SET bytes = $3, uploaded = now()";

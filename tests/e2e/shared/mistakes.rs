@@ -29,6 +29,28 @@ fn a_host_of_another_store_is_refused_before_it_shares_tokens_or_plugins() {
 }
 
 #[test]
+fn a_new_host_with_another_name_is_refused_and_a_member_is_warned() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let url = database.url();
+    let ([home], [production]) = hosts::start(&url, &["--name", "production"]);
+    let stranger = Dirs::new();
+    token(&stranger, &["tester", "--role", "admin"]);
+    let joins = |name| stranger.try_start(&["--store", &url, "--name", name], &[]);
+    let log = joins("staging").err().expect("refused");
+    assert!(log.contains("--name production"), "{log}");
+    let tokens = database.psql("SELECT length(body) FROM oncue.documents WHERE name = 'tokens'");
+    assert!(tokens.parse::<u32>().unwrap() < 64, "no token was shared");
+
+    assert_eq!(production.stop(), 0);
+    let renamed = join(&home, &url, "a", &["--name", "staging"]);
+    hosts::owner([&renamed]);
+    until("the warning", || renamed.log().contains("the same name"));
+    assert!(joins("staging").is_ok(), "the owner has renamed the store");
+}
+
+#[test]
 fn an_empty_store_flag_starts_no_host_of_its_own() {
     let home = Dirs::new();
     let log = home

@@ -7,6 +7,7 @@
 mod files;
 mod joining;
 mod settings;
+mod store_name;
 mod turns;
 
 use std::net::TcpListener;
@@ -116,6 +117,7 @@ impl<'a> SharedHost<'a> {
         if !config.is_on("accept-loss") {
             joining::check_origin(database, &home.data.join(home::COPY)).await?;
         }
+        store_name::check(database, config, &home.data.join(home::COPY)).await?;
         let tokens = SharedTokens::fetch(database, &home.data).await?;
         let security = security::of(config, &home.data)?;
         let listener = listen(config.text("listen"), &security)?;

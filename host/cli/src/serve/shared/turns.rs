@@ -76,7 +76,10 @@ impl SharedHost<'_> {
         };
         let start = |()| start_on(self.config, self.home, &self.runtime, store.clone(), given);
         let failure = match self.files.begin_turn(&self.security.access).and_then(start) {
-            Ok(host) => return Ok(Some(host)),
+            Ok(host) => {
+                self.files.record_name(host.handle().manager_name());
+                return Ok(Some(host));
+            }
             Err(failure) => failure,
         };
         // A database that refuses the first commit would end one host after the other.

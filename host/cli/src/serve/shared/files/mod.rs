@@ -70,6 +70,11 @@ impl SharedFiles {
         Ok(())
     }
 
+    /// Records the name of the queue manager that this host has started.
+    pub(super) fn record_name(&self, name: &str) {
+        super::store_name::record(&mut self.tokens.line(), name);
+    }
+
     /// After the last request, and before the lease is released.
     pub(super) fn end_turn(&self, access: &Access) {
         if let Some(all) = sessions::take(&self.member, access) {
