@@ -91,7 +91,7 @@ fn a_damaged_file_stops_no_revocation_and_an_unwritable_one_is_no_wrong_setting(
     let Some(database) = Database::start() else {
         return;
     };
-    let (homes, [a, mut b]) = start(&database.url(), &STEADY);
+    let (homes, [a, b]) = start(&database.url(), &STEADY);
     let gone = token(&homes[1], &["gone", "--role", "admin"]);
     until("the owner to know it", || status(&a, "none") == 401);
     fs::write(homes[0].data().join("tokens-shared.json"), "").unwrap();
@@ -101,7 +101,42 @@ fn a_damaged_file_stops_no_revocation_and_an_unwritable_one_is_no_wrong_setting(
     fs::create_dir(homes[1].data().join("tokens.new")).unwrap();
     token(&homes[0], &["next", "--role", "admin"]);
     until("the warning", || b.log().contains("cannot be written"));
-    a.signal("TERM");
-    until("the successor's end", || !b.is_running());
-    assert_eq!(b.wait().0, 1);
+    assert_eq!(b.stop(), 0);
+    let restarted = homes[1].try_start(&["--store", &database.url()], &[]);
+    let log = restarted.err().expect("refused");
+    assert!(log.starts_with("exit status: 1\n"), "{log}");
+}
+
+#[test]
+fn a_revocation_takes_effect_on_an_owner_that_cannot_write_its_tokens_file() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (homes, [a, b]) = start(&database.url(), &STEADY);
+    let [kept, gone] = ["kept", "gone"].map(|name| token(&homes[1], &[name, "--role", "admin"]));
+    until("the owner to know them", || {
+        [gone.as_str(), "none"].map(|token| status(&a, token)) == [200, 401]
+    });
+    until("the file to be blocked", || {
+        fs::create_dir(homes[0].data().join("tokens.new")).is_ok()
+    });
+    assert_eq!(revoke(&homes[1], "gone").0, 0);
+    assert_eq!([&kept, &gone].map(|token| status(&a, token)), [200, 401]);
+    assert_eq!(status(&b, &gone), 401);
+}
+
+#[test]
+fn a_revocation_fails_until_every_running_host_has_confirmed_it() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (homes, [a, b]) = start(&database.url(), &["--store-lease", "5m"]);
+    let gone = token(&homes[1], &["gone", "--role", "admin"]);
+    until("the owner to know it", || status(&a, "none") == 401);
+    a.freeze();
+    let is_unconfirmed = || revoke(&homes[1], "gone").2.contains("not confirmed");
+    assert!(is_unconfirmed() && is_unconfirmed());
+    a.signal("CONT");
+    until("the confirmation", || !is_unconfirmed());
+    assert_eq!([&a, &b].map(|host| status(host, &gone)), [401, 401]);
 }

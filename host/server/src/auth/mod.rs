@@ -81,6 +81,8 @@ struct AuthInner {
     stamp: Mutex<Option<Stamp>>,
     /// Why the file could not be used when it was read last.
     fault: ArcSwapOption<String>,
+    /// The tokens of a shared store, while the file is behind them.
+    shared: ArcSwapOption<tokens::shared::TokenSet>,
     rate: Option<NonZeroU32>,
     local: Arc<Identity>,
     local_limit: Option<DefaultDirectRateLimiter>,
@@ -153,6 +155,7 @@ impl Access {
             held: ArcSwap::default(),
             stamp: Mutex::new(None),
             fault: ArcSwapOption::empty(),
+            shared: ArcSwapOption::empty(),
             rate,
             local: Arc::new(Identity::local()),
             local_limit: rate.map(limits::of_identity),

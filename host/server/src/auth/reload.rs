@@ -2,10 +2,20 @@
 
 use std::sync::Arc;
 
+use super::tokens::shared::TokenSet;
 use super::tokens::{Tokens, TokensError};
 use super::{Access, Mode};
 
 impl Access {
+    /// Applies the tokens of a shared store from memory, for as long as the file cannot be brought
+    /// up to date. `None` returns to the file.
+    pub fn apply_shared(&self, set: Option<&TokenSet>) {
+        if self.0.shared.load().as_deref() != set {
+            self.0.shared.store(set.cloned().map(Arc::new));
+            self.reload(true);
+        }
+    }
+
     /// Reads the file again if it has changed, or in any case. True when something was read. Costs
     /// a look at the file's state; whoever comes while it is read waits, and sees what was read.
     pub fn reload(&self, always: bool) -> bool {
@@ -28,6 +38,13 @@ impl Access {
             return false;
         }
         *read = now;
+        if let Some(tokens) = self.0.shared.load_full().and_then(|it| it.in_effect(path)) {
+            let is_new = !self.is_enforced() || tokens.all() != self.0.held.load().tokens.all();
+            if is_new {
+                self.take(tokens);
+            }
+            return is_new;
+        }
         let tokens = Tokens::read(path);
         if tokens.is_ok() {
             self.0.fault.store(None);

@@ -48,6 +48,10 @@ const HEAD: &str = "# Who may ask this host; written by \"oncue token\". The tok
                     not here, only\n# their hashes. While this file is there, every request needs \
                     a token.\n";
 
+const UNCONFIRMED: &str = "is revoked here, but the other hosts do not know yet, or one has not \
+                           confirmed it; see \"oncue hosts\" and this host's log. If this host is \
+                           stopped or does not reach the database, revoke it on one that runs";
+
 /// Why the file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TokensError {
@@ -440,7 +444,10 @@ pub fn revoke(path: &Path, name: &str) -> Result<usize, TokensError> {
         let kept = tokens.all.iter().filter(|it| it.identity.name != name);
         let kept: Vec<Token> = kept.cloned().collect();
         if kept.len() == tokens.all.len() {
-            let cure = "is not there; see \"oncue token list\"";
+            let cure = match shared::is_revocation_pending(path, name) {
+                true => UNCONFIRMED,
+                false => "is not there; see \"oncue token list\"",
+            };
             return Err(TokensError::Refused(name.to_owned(), cure));
         }
         shared::note_revoked(path, tokens, name)?;
@@ -449,9 +456,7 @@ pub fn revoke(path: &Path, name: &str) -> Result<usize, TokensError> {
         Ok(tokens.all.len())
     })?;
     if shared::is_pending(path) {
-        let cure = "is revoked here, but the other hosts do not know yet: this one is stopped or \
-                    does not reach the database; revoke it on one that runs";
-        return Err(TokensError::Refused(name.to_owned(), cure));
+        return Err(TokensError::Refused(name.to_owned(), UNCONFIRMED));
     }
     Ok(left)
 }

@@ -149,6 +149,7 @@ impl<'a> SharedHost<'a> {
         let front = front.context("set up TLS to other hosts")?;
         joining::enrol(database, &member, &front).await?;
         let directory = plugin_directory(config, home, &runtime)?;
+        let tokens = (tokens, &security.access);
         let share = || SharedFiles::start(database, &member, tokens, &directory, &runtime.sandbox);
         let files = block_in_place(share)?;
         let plugins = runtime.plugins.insert(files.plugins()).clone();

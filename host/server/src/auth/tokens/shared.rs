@@ -12,14 +12,14 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
-use super::{MAX_TOKENS, Tokens, TokensError, Written, lock, replace};
+use super::{MAX_TOKENS, Tokens, TokensError, Written, lock, read_token, replace};
 use crate::files::Stamp;
 
 /// Time between two looks of a host at its file and at the database.
 pub const POLL: Duration = Duration::from_millis(200);
 
-/// How long a change waits until this host has shared it.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// How long a change waits until this host has shared it and the others have confirmed it.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 /// After so many revocations no token is added, so that there is room to revoke all the others.
 const MAX_REVOKED: usize = 100_000;
@@ -31,6 +31,23 @@ pub struct TokenSet {
     tokens: Option<Vec<Written>>,
     /// The last digits of hashes.
     revoked: BTreeSet<String>,
+}
+
+impl TokenSet {
+    /// Returns this set's tokens with the changes in the host's files, as far as those can be read.
+    pub(crate) fn in_effect(&self, path: &Path) -> Option<Tokens> {
+        let local = Local {
+            path: path.to_owned(),
+            stamps: [None; 2],
+            file: Tokens::read(path).map(|tokens| tokens.map(|it| it.written())),
+            remembered: remembered(path).ok().flatten(),
+        };
+        let mut tokens = Tokens::default();
+        for token in local.merge(self).tokens?.into_iter().flat_map(read_token) {
+            tokens.insert(token);
+        }
+        Some(tokens)
+    }
 }
 
 fn mark(token: &Written) -> String {
@@ -81,6 +98,13 @@ pub fn is_pending(path: &Path) -> bool {
             .is_none_or(|it| it.tokens != tokens)
 }
 
+/// Returns whether the token was revoked here, and not all hosts have confirmed that.
+pub(super) fn is_revocation_pending(path: &Path, name: &str) -> bool {
+    let set = remembered(path).ok().flatten().unwrap_or_default();
+    let mut tokens = set.tokens.iter().flatten();
+    is_of_shared_store(path) && tokens.any(|it| it.name == name && set.revoked.contains(&mark(it)))
+}
+
 fn is_of_shared_store(path: &Path) -> bool {
     memory_of(path).exists() && path.with_file_name("copy").exists()
 }
@@ -127,6 +151,16 @@ impl Local {
     #[must_use]
     pub fn is_current(&self) -> bool {
         self.stamps == [Stamp::of(&self.path), Stamp::of(&memory_of(&self.path))]
+    }
+
+    /// Returns whether a token was revoked on this host since the last [`Self::adopt`]. The command
+    /// that revoked it reports success once that is called again.
+    #[must_use]
+    pub fn has_new_revocation(&self) -> bool {
+        self.remembered.as_ref().is_some_and(|set| {
+            let mut tokens = set.tokens.iter().flatten();
+            tokens.any(|token| set.revoked.contains(&mark(token)))
+        })
     }
 
     fn tokens(&self) -> Option<&Vec<Written>> {

@@ -29,12 +29,12 @@ impl SharedFiles {
     pub(super) fn start(
         database: &Postgres,
         member: &Arc<Member>,
-        tokens: SharedTokens,
+        (tokens, access): (SharedTokens, &Access),
         directory: &PluginDirectoryConfig,
         sandbox: &Sandbox,
     ) -> Result<Self, Failure> {
         tokens
-            .follow(member.clone())
+            .follow(member.clone(), access.clone())
             .context("start the thread for tokens")?;
         let store = plugins::store(database, member.clone());
         let plugins = PluginSharing::start(directory, sandbox, store)
@@ -54,7 +54,7 @@ impl SharedFiles {
 
     /// Before the manager starts: no owner serves by stale tokens.
     pub(super) fn begin_turn(&self, access: &Access) -> Result<(), Failure> {
-        while let Err(error) = self.tokens.merge() {
+        while let Err(error) = self.tokens.refresh() {
             if error.kind() == io::ErrorKind::Unsupported
                 || *self.member.role().borrow() != Role::Owning
             {
