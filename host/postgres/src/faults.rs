@@ -2,8 +2,11 @@
 
 use std::error::Error as _;
 use std::io::{self, ErrorKind};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
-use tokio_postgres::error::{DbError, SqlState};
+use oncue_store::cluster::Rejected;
+use tokio_postgres::error::{DbError, Severity, SqlState};
 use tokio_rustls::rustls;
 
 pub(crate) const POOLER: &str = "a connection pooler stands between this host and PostgreSQL, and \
@@ -16,7 +19,14 @@ pub(crate) fn unsupported(what: impl Into<String>) -> io::Error {
 
 pub(crate) fn explain(error: tokio_postgres::Error) -> io::Error {
     if let Some(error) = error.as_db_error() {
-        return of_server(error);
+        let explained = of_server(error);
+        // A fatal error, such as a timeout or a shutdown, can also follow the commit.
+        return match error.parsed_severity() {
+            Some(Severity::Error) => {
+                io::Error::new(explained.kind(), Rejected(explained.to_string()))
+            }
+            _ => explained,
+        };
     }
     let Some(cause) = error.source() else {
         return io::Error::other(error.to_string());
@@ -36,6 +46,23 @@ pub(crate) fn explain(error: tokio_postgres::Error) -> io::Error {
         unsupported("it asks for a password; give it in the URL, ?password_file=FILE or PGPASSWORD")
     } else {
         io::Error::other(format!("{error}: {text}"))
+    }
+}
+
+/// Returns whether a warning may mean that a commit has not reached the synchronous standby. That
+/// warning has no SQLSTATE of its own and its text is translated, so its source file identifies it.
+pub(crate) fn puts_commit_in_doubt(warning: &DbError) -> bool {
+    warning.file().is_none_or(|file| file.contains("syncrep"))
+}
+
+/// Logs a warning of the server, unless another was logged within the last minute. Some come with
+/// every transaction.
+pub(crate) fn log_warning(warning: &DbError) {
+    static LAST: Mutex<Option<Instant>> = Mutex::new(None);
+    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+    if last.is_none_or(|last| last.elapsed() >= Duration::from_secs(60)) {
+        *last = Some(Instant::now());
+        tracing::warn!("the database warns: {}", warning.message());
     }
 }
 
@@ -59,6 +86,10 @@ fn of_server(error: &DbError) -> io::Error {
             "the schema holds something else; name an empty one with ?schema=NAME",
         ),
         SqlState::DISK_FULL => (ErrorKind::StorageFull, "free space on the database's disk"),
+        SqlState::READ_ONLY_SQL_TRANSACTION => (
+            ErrorKind::Other,
+            "turn default_transaction_read_only off, or name the primary in --store",
+        ),
         SqlState::TOO_MANY_CONNECTIONS => (ErrorKind::Other, "allow six connections for each host"),
         SqlState::UNDEFINED_TABLE => (
             ErrorKind::Other,

@@ -1,7 +1,7 @@
-//! One line to the primary, driven by the thread that uses it. Any error or warning ends the line.
+//! One line to the primary, driven by the thread that uses it. Any error ends the line.
 //!
 //! No statement is ever cancelled: PostgreSQL answers a cancelled wait for its standby with success
-//! and a warning, and a failover may then take the commit back.
+//! and a warning, and a failover may then take the commit back. That warning counts as an error.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use oncue_store::cluster::Rejected;
 use tokio::runtime::Runtime;
 use tokio_postgres::error::Severity;
 use tokio_postgres::tls::MakeTlsConnect;
@@ -19,7 +20,7 @@ use tokio_postgres::{AsyncMessage, Client, Error, Row, Socket, Statement};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::address::{Address, Server};
-use crate::faults::{POOLER, explain, unsupported};
+use crate::faults::{POOLER, explain, log_warning, puts_commit_in_doubt, unsupported};
 
 /// The first with `transaction_timeout`.
 const VERSION_MIN: u32 = 17;
@@ -194,7 +195,11 @@ impl Session {
         let servers = &self.address.servers;
         let name = &servers[self.server].name;
         self.server = (self.server + 1) % servers.len();
-        io::Error::new(error.kind(), format!("database {name}: {error}"))
+        let text = format!("database {name}: {error}");
+        match Rejected::is_in(error) {
+            true => io::Error::new(error.kind(), Rejected(text)),
+            false => io::Error::new(error.kind(), text),
+        }
     }
 
     async fn open(&self, server: &Server) -> io::Result<Line> {
@@ -304,8 +309,11 @@ async fn drive<T>(
                 Some(Ok(AsyncMessage::Notice(notice)))
                     if notice.parsed_severity() == Some(Severity::Warning) =>
                 {
-                    let warning = format!("warning: {}", notice.message());
-                    return Poll::Ready(Err(io::Error::other(warning)));
+                    if puts_commit_in_doubt(&notice) {
+                        let warning = format!("warning: {}", notice.message());
+                        return Poll::Ready(Err(io::Error::other(warning)));
+                    }
+                    log_warning(&notice);
                 }
                 Some(Ok(_)) => {}
                 Some(Err(error)) => break explain(error),

@@ -18,6 +18,7 @@ pub mod orders;
 mod packaging;
 mod plugins;
 pub mod proxy;
+mod refusals;
 mod repeats;
 mod standbys;
 mod stepped;

@@ -113,6 +113,11 @@ impl Machine {
         self.take_over(self.follow())
     }
 
+    /// Moves its stopwatch ahead.
+    pub fn skip(&self, time: Duration) {
+        *self.clock.skipped.lock().unwrap() += time;
+    }
+
     /// Renews the lease, so that the next statement is no beat.
     pub fn beat(&self, store: &EmbeddedStore) {
         *self.clock.skipped.lock().unwrap() += self.member.beat();

@@ -22,6 +22,8 @@ pub trait Database: Send + Sync + Debug {
 /// any later time, on the server that it was sent to. Two calls reach different servers only if an
 /// error lies between them.
 ///
+/// The exception is an error that wraps [`Rejected`]: its statement has had no effect.
+///
 /// An error of the kind `StorageFull` is a full disk; `Unsupported` needs an operator.
 pub trait Connection: Send {
     fn look(&mut self) -> io::Result<State>;
@@ -82,6 +84,19 @@ pub trait Connection: Send {
 
     /// Lets time pass before the next try.
     fn pause(&mut self, time: Duration);
+}
+
+/// The database has answered a statement with an error and rolled it back. It travels inside an
+/// [`io::Error`].
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Rejected(pub String);
+
+impl Rejected {
+    #[must_use]
+    pub fn is_in(error: &io::Error) -> bool {
+        error.get_ref().is_some_and(|inner| inner.is::<Self>())
+    }
 }
 
 /// The store in one snapshot of the database.

@@ -20,7 +20,7 @@ mod shared_log;
 mod tenure;
 
 pub(crate) use self::candidate::Candidate;
-pub use self::database::{Base, Beat, Claim, Connection, Database, Entry, Lease, State};
+pub use self::database::{Base, Beat, Claim, Connection, Database, Entry, Lease, Rejected, State};
 pub use self::mark::origin_of_copy;
 pub use self::member::{Identity, LEASE, Member, Presence, Role};
 pub use self::roster::{HostReport, HostRow, Reason, Roster, Takeover};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use oncue_core::canary::canary;
 
-use super::database::{Beat, Connection, Entry, State, position_after};
+use super::database::{Beat, Connection, Entry, Rejected, State, position_after};
 use super::member::{Member, Role};
 use crate::disk::is_shortage;
 use crate::log::{Appended, Position, WRITE_AGAIN};
@@ -132,6 +132,7 @@ impl Tenure {
             Some(true) => self.advance(doubt.position, doubt.bytes),
             Some(false) if is_shortage(&doubt.error) => Appended::Absent(doubt.error),
             Some(false) => Appended::Absent(io::Error::new(WRITE_AGAIN, doubt.error)),
+            None if Rejected::is_in(&doubt.error) => Appended::Absent(doubt.error),
             None => Appended::Unknown(doubt.error),
         }
     }

@@ -1,0 +1,57 @@
+//! A database that warns, rejects writes, or cannot hold what it is sent.
+
+use std::time::Duration;
+
+use oncue_store::CommitError;
+
+use super::database::Database;
+use super::stepped::{Machine, commit, units};
+use crate::wait::until;
+
+/// No statement runs out of time.
+const LEASE: Duration = Duration::from_secs(40);
+
+/// Runs a PL/pgSQL statement before each insert into the log.
+fn before_each_append(database: &Database, statement: &str) {
+    database.psql(&format!(
+        "CREATE FUNCTION oncue.act() RETURNS trigger LANGUAGE plpgsql AS $$
+            BEGIN {statement}; RETURN NEW; END $$;
+        CREATE TRIGGER act BEFORE INSERT ON oncue.log FOR EACH ROW EXECUTE FUNCTION oncue.act()"
+    ));
+}
+
+#[test]
+fn an_ordinary_warning_does_not_put_a_commit_in_doubt() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let machine = Machine::new(&database.url(), LEASE);
+    before_each_append(&database, "RAISE WARNING 'database must be vacuumed'");
+    let store = machine.own();
+    let epoch = || database.psql("SELECT epoch FROM oncue.lease");
+    let before = epoch();
+    commit(&store, 1).unwrap();
+    assert_eq!((units(&store), epoch()), (vec![1], before));
+}
+
+#[test]
+fn a_commit_that_a_read_only_database_rejects_is_not_unknown() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let machine = Machine::new(&database.url(), LEASE);
+    let store = machine.own();
+    machine.beat(&store);
+    database.set("default_transaction_read_only", "on");
+    std::thread::scope(|scope| {
+        let committer = scope.spawn(|| commit(&store, 1));
+        until("the rejection", || {
+            database.log().contains("in a read-only transaction")
+        });
+        until("the owner to give up", || {
+            machine.skip(LEASE);
+            committer.is_finished()
+        });
+        assert_eq!(committer.join().unwrap(), Err(CommitError::Moved));
+    });
+}
