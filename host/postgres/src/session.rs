@@ -21,6 +21,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::address::{Address, Server};
 use crate::faults::{POOLER, explain, log_warning, puts_commit_in_doubt, unsupported};
+use crate::primaries::Ranking;
 
 /// The first with `transaction_timeout`.
 const VERSION_MIN: u32 = 17;
@@ -33,6 +34,9 @@ const CONNECT_TIME_MIN: Duration = Duration::from_secs(2);
 
 /// The most that a slow line adds to the time of a bulk statement.
 const EXTRA_TIME_MAX: Duration = Duration::from_secs(300);
+
+const SUPERSEDED: &str =
+    "another listed server has superseded it; stop this old primary, or make it a standby";
 
 type Stream = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream;
 type Wire = tokio_postgres::Connection<Socket, Stream>;
@@ -54,17 +58,30 @@ pub struct Session {
     line: Option<Line>,
     /// The server that it is connected to, or tries first.
     server: usize,
+    /// `None` keeps the session to `server`, even if that is a standby.
+    ranking: Option<Arc<Ranking>>,
+    /// The ranking's generation when the connection was opened.
+    generation: u64,
     runtime: Option<Runtime>,
 }
 
 impl Session {
-    pub(crate) fn new(address: Arc<Address>, timeout: Duration) -> Self {
+    pub(crate) fn new(address: Arc<Address>, ranking: Arc<Ranking>, timeout: Duration) -> Self {
+        let mut session = Self::with_server(address, 0);
+        (session.ranking, session.timeout) = (Some(ranking), timeout);
+        session
+    }
+
+    /// Returns a session with one of the listed servers, for short queries.
+    pub(crate) fn with_server(address: Arc<Address>, server: usize) -> Self {
         Self {
             address,
-            timeout,
+            timeout: CONNECT_TIME_MIN,
             extra_time: Duration::ZERO,
             line: None,
-            server: 0,
+            server,
+            ranking: None,
+            generation: 0,
             runtime: None,
         }
     }
@@ -159,6 +176,9 @@ impl Session {
         };
         let done = runtime.block_on(async {
             let mut line = match self.line.take() {
+                Some(_) if self.must_leave() => {
+                    return Err(self.turn_away(&io::Error::other(SUPERSEDED)));
+                }
                 Some(line) => line,
                 None => self.connect().await?,
             };
@@ -171,9 +191,23 @@ impl Session {
         done
     }
 
+    fn must_leave(&self) -> bool {
+        self.ranking.as_ref().is_some_and(|ranking| {
+            ranking.generation() != self.generation && ranking.is_superseded(self.server)
+        })
+    }
+
     async fn connect(&mut self) -> io::Result<Line> {
+        let mut order = vec![self.server];
+        if let Some(ranking) = &self.ranking {
+            let count = self.address.servers.len();
+            self.generation = ranking.generation();
+            order.extend((1..count).map(|step| (self.server + step) % count));
+            order.sort_by_cached_key(|server| ranking.is_superseded(*server));
+        }
         let mut errors = Vec::new();
-        for _ in 0..self.address.servers.len() {
+        for server in order {
+            self.server = server;
             let opened = self.open(&self.address.servers[self.server]);
             match within(self.timeout.max(CONNECT_TIME_MIN), opened).await {
                 Ok(line) => return Ok(line),
@@ -236,7 +270,7 @@ impl Session {
         if !rows.iter().all(|row| row.get(0)) {
             return Err(unsupported(POOLER));
         }
-        if rows.iter().any(|row| row.get(1)) {
+        if self.ranking.is_some() && rows.iter().any(|row| row.get(1)) {
             return Err(io::Error::other(
                 "it is a standby or read-only, and a primary is needed",
             ));

@@ -215,3 +215,62 @@ fn a_second_loss_is_recorded_after_the_first_was_accepted() {
         assert_eq!(marks(), "1");
     }
 }
+
+/// Promotes the standby, has `host` go on there, and starts the old primary again.
+fn fail_over_and_return(primary: &Database, standby: &Database, host: &Host) {
+    owner([host]);
+    host.define_plain("orders");
+    host.put("orders", b"before");
+    primary.crash();
+    standby.promote();
+    until("a put on the new primary", || {
+        let answer = host.request("POST", "/v1/queues/orders/messages", &[], b"after");
+        answer.is_ok_and(|answer| answer.status < 300)
+    });
+    primary.restart();
+}
+
+#[test]
+fn a_new_host_joins_the_newer_primary_when_the_old_one_is_back() {
+    let Some(primary) = Database::start() else {
+        return;
+    };
+    let standby = primary.synchronous_standby();
+    let (homes, url) = (
+        [Dirs::new(), Dirs::new()],
+        url_of(&[primary.port, standby.port]),
+    );
+    let a = join(&homes[0], &url, "a", &[]);
+    fail_over_and_return(&primary, &standby, &a);
+    primary.set("synchronous_standby_names", "");
+    let b = join(&homes[1], &url, "b", &[]);
+    let listed = "SELECT count(*) FROM oncue.hosts WHERE name = 'b'";
+    assert_eq!([primary.psql(listed), standby.psql(listed)], ["0", "1"]);
+    until("the alarm", || {
+        let alarms = a.get("/v1/alarms").json().to_string();
+        alarms.contains("database-split")
+    });
+    a.kill();
+    owner([&b]);
+    assert_eq!(b.bodies("orders")[..2], ["before", "after"]);
+}
+
+#[test]
+fn a_host_that_knows_only_the_old_primary_does_not_claim_while_the_owner_serves() {
+    let Some(primary) = Database::start() else {
+        return;
+    };
+    let standby = primary.synchronous_standby();
+    let (homes, url) = (
+        [Dirs::new(), Dirs::new()],
+        url_of(&[primary.port, standby.port]),
+    );
+    let a = join(&homes[0], &url, "a", &["--store-lease", "6s"]);
+    fail_over_and_return(&primary, &standby, &a);
+    primary.set("synchronous_standby_names", "");
+    let b = join(&homes[1], &primary.url(), "b", &[]);
+    until("the claim or its refusal", || {
+        is_owner(&b) || hosts_page(&b).contains("still serves")
+    });
+    assert_eq!([&a, &b].map(is_owner), [true, false]);
+}

@@ -10,6 +10,7 @@
 //! | `turn` | the routes, while this host owns the store |
 //! | `forward`, `link`, `proof` | the way to another host |
 //! | `reach` | tries that way before it is needed |
+//! | `rivals` | asks before a claim whether another host still serves |
 //! | `body` | answers that are still being sent |
 //! | `own` | what each host answers for itself |
 //! | `handover` | a planned change of owner |
@@ -24,6 +25,7 @@ mod own;
 mod proof;
 mod reach;
 mod request;
+mod rivals;
 mod service;
 mod turn;
 

@@ -20,17 +20,42 @@ pub(crate) struct Candidate {
     /// How long they were seen to stand still. An error starts it anew: the owner may not have
     /// reached the database either, and after a failover the same numbers can be a new beat.
     still: Duration,
+    /// Why the member's check has postponed the claim of this lease, and when to ask it again.
+    objection: Option<(String, Duration)>,
 }
 
 impl Candidate {
     pub(crate) fn observe(&mut self, lease: Option<&Lease>, now: Duration) {
         let before = std::mem::replace(&mut self.looked, lease.map(|_| now));
         match lease.map(|lease| (lease.epoch, lease.beat)) {
-            Some(seen) if seen != self.seen => (self.seen, self.still) = (seen, Duration::ZERO),
+            Some(seen) if seen != self.seen => {
+                (self.seen, self.still, self.objection) = (seen, Duration::ZERO, None);
+            }
             Some(_) => self.still += now.saturating_sub(before.unwrap_or(now)),
             None if canary("silence-counted-over-failover") => {}
             None => self.still = Duration::ZERO,
         }
+    }
+
+    pub(crate) fn objection(&self) -> Option<&str> {
+        self.objection.as_ref().map(|(why, _)| why.as_str())
+    }
+
+    /// Returns whether the member's check allows a claim. A refusal is kept for a beat.
+    pub(crate) fn is_cleared(&mut self, lease: &Lease, member: &Member) -> bool {
+        let Some(check) = member.memory.lock().claim_check.clone() else {
+            return true;
+        };
+        let now = member.clock.stopwatch();
+        if self.objection.as_ref().is_some_and(|(_, end)| now < *end) {
+            return false;
+        }
+        let why = check(lease).err();
+        if let Some(why) = why.as_deref().filter(|why| self.objection() != Some(*why)) {
+            tracing::warn!("this host does not claim the store: {why}");
+        }
+        self.objection = why.map(|why| (why, member.clock.stopwatch() + member.beat()));
+        self.objection.is_none()
     }
 
     /// Why `member` may claim the lease that was observed last, if it may. One that `is_hindered`

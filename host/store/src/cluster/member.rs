@@ -13,7 +13,7 @@ use oncue_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::database::{Connection, Database, State};
+use super::database::{Connection, Database, Lease, State};
 use super::roster::{HostReport, Roster};
 use crate::clock::Clock;
 use crate::random::Random;
@@ -48,6 +48,8 @@ pub enum Role {
 
 type Carry = Arc<dyn Fn() -> Option<Vec<u8>> + Send + Sync>;
 
+type ClaimCheck = Arc<dyn Fn(&Lease) -> Result<(), String> + Send + Sync>;
+
 /// What a process remembers from one turn to the next.
 #[derive(Default)]
 pub(crate) struct Memory {
@@ -64,6 +66,7 @@ pub(crate) struct Memory {
     pub(crate) accepts_loss: bool,
     pub(super) successor: Option<String>,
     pub(super) carry: Option<Carry>,
+    pub(super) claim_check: Option<ClaimCheck>,
     pub(super) inherited: Vec<u8>,
     /// The database's clock, and the stopwatch then.
     database_time: Option<(Timestamp, Duration)>,
@@ -170,6 +173,14 @@ impl Member {
     /// The committer calls it.
     pub fn carry(&self, carry: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static) {
         self.memory.lock().carry = Some(Arc::new(carry));
+    }
+
+    /// Has the follower call `check` before each claim. An error postpones the claim, and says why.
+    pub fn check_claims_with(
+        &self,
+        check: impl Fn(&Lease) -> Result<(), String> + Send + Sync + 'static,
+    ) {
+        self.memory.lock().claim_check = Some(Arc::new(check));
     }
 
     /// What the last owner carried, if its lease ran out.

@@ -180,7 +180,8 @@ impl Follower {
             )),
             Stage::Whole(_) => (!self.is_claimed
                 && dir.free_bytes().is_ok_and(|free| dir.is_full(free)))
-            .then(|| "its disk is nearly full".to_owned()),
+            .then(|| "its disk is nearly full".to_owned())
+            .or_else(|| self.candidate.objection().map(str::to_owned)),
         }
     }
 
@@ -320,6 +321,9 @@ impl Follower {
     }
 
     fn claim(&mut self, state: &State, reason: Reason) -> Result<Step, Fault> {
+        if !self.candidate.is_cleared(&state.lease, &self.log.member) {
+            return Ok(Step::Idle);
+        }
         let unanswered = self.reason.filter(|_| reason == Reason::Resumed);
         let reason = *self.reason.insert(unanswered.unwrap_or(reason));
         let tenure = self.log.bid(state, reason, unanswered.is_some());

@@ -76,12 +76,33 @@ pub(super) async fn check_origin(database: &Postgres, copy: &Path) -> Result<(),
     )))
 }
 
+/// Has the host ask every listed server and the last owner before it claims the store.
+fn guard_claims(database: &Postgres, member: &Member, front: &Arc<Front>) {
+    let (database, front) = (database.clone(), Arc::downgrade(front));
+    let runtime = tokio::runtime::Handle::current();
+    member.check_claims_with(move |lease| {
+        // If the follower is connected to a superseded server, this makes its claim fail.
+        let mut leases = database.move_to_newest().leases;
+        leases.push(lease.clone());
+        let front = front.upgrade();
+        match front.and_then(|front| runtime.block_on(front.find_rival(&leases))) {
+            None => Ok(()),
+            Some(rival) => Err(format!(
+                "host \"{}\" at {} still serves the store, probably on another database server; \
+                 stop the old primary, and list the same servers in --store on all hosts",
+                rival.name, rival.url
+            )),
+        }
+    });
+}
+
 /// Puts the host on the roster.
 pub(super) async fn enrol(
     database: &Postgres,
     member: &Arc<Member>,
-    front: &Front,
+    front: &Arc<Front>,
 ) -> Result<(), Failure> {
+    guard_claims(database, member, front);
     let roster = patiently(database, |it| it.connect().roster()).await?;
     let (me, machine) = (member.identity(), settings::machine());
     let is_loopback = settings::is_loopback(&me.url);

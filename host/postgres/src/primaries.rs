@@ -1,0 +1,135 @@
+//! Finds the newest of the listed servers, because an old primary can come back after a failover.
+//!
+//! A server that does not answer is ignored. A superseded one is tried last but not banned, so
+//! hosts can still reach it once the operator has stopped the other.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use oncue_store::cluster::{Connection as _, Lease};
+
+use crate::address::Address;
+use crate::session::Session;
+
+const FACTS: &str = "
+    SELECT (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint AS started,
+        NOT current_setting('transaction_read_only')::bool AS is_writable,
+        to_regclass('lease') IS NOT NULL AS has_store";
+
+/// The control file is only written at checkpoints, so a primary is asked for its WAL file.
+const TIMELINE: &str = "
+    SELECT (pg_control_system()).system_identifier, CASE WHEN pg_is_in_recovery()
+        THEN greatest((pg_control_checkpoint()).timeline_id,
+            (pg_control_recovery()).min_recovery_end_timeline)
+        ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int END";
+
+/// What the listed servers have answered.
+#[derive(Debug, Default)]
+pub struct Survey {
+    /// Names a writable server that another has superseded.
+    pub conflict: Option<String>,
+    /// The lease as each writable server has it.
+    pub leases: Vec<Lease>,
+}
+
+/// The result of the last survey, shared by all sessions.
+pub(crate) struct Ranking {
+    superseded: Vec<AtomicBool>,
+    /// Rises when open connections are to leave the superseded servers.
+    generation: AtomicU64,
+}
+
+struct Answer {
+    /// Tells two servers from two names of one.
+    started: i64,
+    is_writable: bool,
+    lease: Lease,
+    /// The cluster's identifier and the timeline, which each promotion raises.
+    timeline: Option<(i64, i32)>,
+}
+
+impl Ranking {
+    pub(crate) fn new(address: &Address) -> Self {
+        Self {
+            superseded: address.servers.iter().map(|_| false.into()).collect(),
+            generation: AtomicU64::new(0),
+        }
+    }
+
+    pub(crate) fn is_superseded(&self, server: usize) -> bool {
+        self.superseded[server].load(Ordering::Acquire)
+    }
+
+    pub(crate) fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    /// Makes the next statement fail on each connection to a superseded server.
+    pub(crate) fn leave_superseded(&self) {
+        self.generation.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Asks all servers at once, unless only one is listed.
+    pub(crate) fn survey(&self, address: &Arc<Address>) -> Survey {
+        let servers = &address.servers;
+        if servers.len() == 1 {
+            return Survey::default();
+        }
+        let answers: Vec<(usize, Answer)> = std::thread::scope(|scope| {
+            let spawn = |server| {
+                let ask = move || Some((server, Answer::of(address, server).ok()?));
+                std::thread::Builder::new().spawn_scoped(scope, ask).ok()
+            };
+            let threads: Vec<_> = (0..servers.len()).filter_map(spawn).collect();
+            let ended = threads.into_iter().map(|thread| thread.join());
+            ended.flatten().flatten().collect()
+        });
+        let mut survey = Survey::default();
+        let mut superseded = vec![false; servers.len()];
+        for (server, answer) in answers.iter().filter(|(_, it)| it.is_writable) {
+            survey.leases.push(answer.lease.clone());
+            if let Some((newer, _)) = answers.iter().find(|(_, it)| it.supersedes(answer)) {
+                superseded[*server] = true;
+                survey.conflict = Some(format!(
+                    "database {} accepts writes, although {} has superseded it",
+                    servers[*server].name, servers[*newer].name
+                ));
+            }
+        }
+        for (flag, is_superseded) in self.superseded.iter().zip(superseded) {
+            flag.store(is_superseded, Ordering::Release);
+        }
+        survey
+    }
+}
+
+impl Answer {
+    fn of(address: &Arc<Address>, server: usize) -> io::Result<Self> {
+        let mut session = Session::with_server(address.clone(), server);
+        let facts = session.one(FACTS, &[])?;
+        let lease = match facts.get("has_store") {
+            true => session.look()?.lease,
+            false => Lease::default(),
+        };
+        // Some hosted services withhold these functions.
+        let timeline = session.one(TIMELINE, &[]).ok();
+        Ok(Self {
+            started: facts.get("started"),
+            is_writable: facts.get("is_writable"),
+            lease,
+            timeline: timeline.and_then(|row| row.try_get(0).ok().zip(row.try_get(1).ok())),
+        })
+    }
+
+    /// A standby that is merely ahead proves nothing: it may hold commits of a dead primary that
+    /// were never acknowledged.
+    fn supersedes(&self, other: &Self) -> bool {
+        let progress = |it: &Self| (it.lease.epoch, it.lease.beat, -it.started);
+        match (self.timeline, other.timeline) {
+            _ if self.started == other.started => false,
+            (Some(own), Some(its)) if own.0 == its.0 && own.1 != its.1 => own.1 > its.1,
+            _ => self.is_writable && progress(self) > progress(other),
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! Asks other hosts before a claim whether one of them still serves. The lease cannot tell that if
+//! the owner writes to another database server than the one that this host reads.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use oncue_store::cluster::{Identity, Lease};
+use tokio::task::JoinSet;
+
+use super::{Front, Process};
+
+/// Bounds for the wait, which is a beat. A silent host delays each failover by that much.
+const WAIT: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(1));
+
+impl Front {
+    /// Returns a host that answers in time that it is the confirmed owner. The holders of `leases`
+    /// are asked, and all known hosts, since a holder may have handed the store over.
+    pub async fn find_rival(self: &Arc<Self>, leases: &[Lease]) -> Option<Identity> {
+        let held = leases.iter().filter(|lease| lease.nonce != 0);
+        let mut hosts: BTreeMap<_, _> = held.map(|it| (it.nonce, it.holder.clone())).collect();
+        if let Some(roster) = self.member.roster().filter(|_| !hosts.is_empty()) {
+            let reports = roster.hosts.iter().map(|row| &row.report);
+            hosts.extend(reports.map(|host| (host.nonce, host.identity.clone())));
+        }
+        hosts.remove(&self.member.nonce());
+        let mut answers = JoinSet::new();
+        for (nonce, identity) in hosts {
+            let (front, host) = (Arc::clone(self), Process { identity, nonce });
+            answers.spawn(async move {
+                let greeting = front.links.probe(&host).await.ok()?;
+                greeting.serves.then_some(host.identity)
+            });
+        }
+        let first = async {
+            loop {
+                if let Ok(Some(rival)) = answers.join_next().await? {
+                    return Some(rival);
+                }
+            }
+        };
+        let wait = self.member.beat().clamp(WAIT.0, WAIT.1);
+        tokio::time::timeout(wait, first).await.ok()?
+    }
+}
