@@ -1,5 +1,6 @@
 //! The hosts of a store as people see them. A follower can make this view too: it needs no manager.
 
+use oncue_core::alarm::Alarm;
 use oncue_core::quantity::number_of;
 use oncue_core::time::{Millis, Skew, Timestamp};
 use serde::{Serialize, Serializer};
@@ -11,6 +12,14 @@ const CLOCK_TOLERANCE: Millis = 5_000;
 
 /// Failed connections between hosts that a view lists.
 const MAX_UNREACHED: usize = 10;
+
+/// The alarms whose causes hosts report themselves, and for how many leases a cause must last.
+pub const REPORTED_ALARMS: [(Alarm, u64); 4] = [
+    (Alarm::HostUnfit, 2),
+    (Alarm::DatabaseRefusing, 1),
+    (Alarm::DatabaseSplit, 1),
+    (Alarm::DatabaseBloat, 2),
+];
 
 /// The note in which a host says why it could not forward to the process with this nonce.
 #[must_use]
@@ -35,6 +44,9 @@ pub struct HostsView {
     pub unreached: Vec<String>,
     /// The newest first.
     pub takeovers: Vec<TakeoverView>,
+    /// What running hosts report for [`REPORTED_ALARMS`].
+    #[serde(skip)]
+    pub causes: Vec<(Alarm, String)>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -140,6 +152,7 @@ impl HostsView {
             database_error,
             hosts,
             unreached: unreached(&roster),
+            causes: causes(&roster),
             takeovers: roster.takeovers.into_iter().map(TakeoverView::of).collect(),
         };
         view.summary = view.summarise();
@@ -193,6 +206,17 @@ fn unreached(roster: &Roster) -> Vec<String> {
         found.truncate(MAX_UNREACHED);
     }
     found
+}
+
+fn causes(roster: &Roster) -> Vec<(Alarm, String)> {
+    let alive = roster.hosts.iter().filter(|row| roster.is_alive(row));
+    let of_hosts = alive.flat_map(|row| {
+        REPORTED_ALARMS.into_iter().filter_map(move |(alarm, _)| {
+            let (name, cause) = (&row.report.identity.name, row.report.cause_of(alarm)?);
+            Some((alarm, format!("host \"{name}\": {cause}")))
+        })
+    });
+    of_hosts.collect()
 }
 
 fn hosts_of(roster: &Roster) -> Vec<HostView> {

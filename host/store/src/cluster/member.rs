@@ -8,13 +8,14 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use oncue_core::alarm::Alarm;
 use oncue_core::canary::canary;
 use oncue_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::database::{Connection, Database, Lease, State};
-use super::roster::{HostReport, Roster};
+use super::roster::{HostReport, Roster, alarm_note};
 use crate::clock::Clock;
 use crate::random::Random;
 
@@ -196,6 +197,11 @@ impl Member {
             Some(text) => notes.insert(key.to_owned(), text),
             None => notes.remove(key),
         };
+    }
+
+    /// Reports the cause of an alarm, or its end, for the owner to raise or clear the alarm.
+    pub fn report_cause(&self, alarm: Alarm, cause: Option<String>) {
+        self.note(&alarm_note(alarm), cause);
     }
 
     /// Sets a note that is removed after `time`.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use oncue_core::alarm::Alarm;
 use oncue_core::time::Timestamp;
 
 use super::database::State;
@@ -24,6 +25,18 @@ pub struct HostReport {
     pub now: Timestamp,
     /// See [`Member::note`](super::Member::note).
     pub notes: BTreeMap<String, String>,
+}
+
+impl HostReport {
+    /// Returns the cause that the host reports for an alarm.
+    #[must_use]
+    pub fn cause_of(&self, alarm: Alarm) -> Option<&str> {
+        self.notes.get(&alarm_note(alarm)).map(String::as_str)
+    }
+}
+
+pub(super) fn alarm_note(alarm: Alarm) -> String {
+    format!("alarm-{}", alarm.as_str())
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
