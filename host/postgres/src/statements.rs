@@ -190,6 +190,15 @@ impl Connection for Session {
         Ok(!rows.is_empty())
     }
 
+    fn probe(&mut self, bytes: usize) -> io::Result<()> {
+        // Digests, because the column is compressed.
+        self.script(&format!(
+            "BEGIN; INSERT INTO log (number, checksum, previous, epoch, start, batch)
+             SELECT -1, 0, 0, (SELECT epoch FROM lease), 0, string_agg(sha512(int4send(n)), '')
+             FROM generate_series(0, {bytes} / 64) n; ROLLBACK"
+        ))
+    }
+
     fn read(&mut self, after: u64, last: u64, bytes: u64) -> io::Result<Vec<Entry<Vec<u8>>>> {
         let rows = self.bulk(READ_BYTES, READ, &[&big(after), &big(last), &big(bytes)])?;
         let entries = rows.into_iter().map(|row| Entry {

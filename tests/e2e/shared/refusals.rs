@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use oncue_store::CommitError;
+use oncue_store::{CommitError, StopReason, Store as _};
 
 use super::database::Database;
+use super::hosts;
 use super::stepped::{Machine, commit, units};
 use crate::wait::until;
 
@@ -53,5 +54,48 @@ fn a_commit_that_a_read_only_database_rejects_is_not_unknown() {
             committer.is_finished()
         });
         assert_eq!(committer.join().unwrap(), Err(CommitError::Moved));
+    });
+}
+
+#[test]
+fn a_full_database_keeps_the_store_stopped_until_it_has_room() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let machine = Machine::new(&database.url(), LEASE);
+    let store = machine.own();
+    before_each_append(&database, "RAISE disk_full");
+    assert_eq!(commit(&store, 1), Err(CommitError::Full));
+    let stopped = || {
+        machine.beat(&store);
+        store.step_base();
+        store.step_disk_guard();
+        store.status().stopped
+    };
+    assert_eq!([stopped(), stopped()], [Some(StopReason::Full); 2]);
+    database.psql("DROP TRIGGER act ON oncue.log");
+    assert_eq!(stopped(), None);
+    commit(&store, 2).unwrap();
+    assert_eq!(units(&store), [2]);
+}
+
+#[test]
+fn a_database_that_rejects_commits_raises_an_alarm_and_fails_the_doctor() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (_homes, [a]) = hosts::start(&database.url(), &["--store-lease", "4s"]);
+    a.define_plain("orders");
+    before_each_append(&database, "RAISE insufficient_privilege");
+    let refused = a.post("/v1/queues/orders/messages", b"one");
+    assert_eq!(refused.json()["code"], "store-stopped");
+    let page = |path| a.get(path).json().to_string();
+    until("the alarm", || {
+        page("/v1/alarms").contains("database-refusing")
+    });
+    assert!(page("/v1/doctor").contains("database writes"));
+    database.psql("DROP TRIGGER act ON oncue.log");
+    until("its end", || {
+        !page("/v1/alarms").contains("database-refusing")
     });
 }

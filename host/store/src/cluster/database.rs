@@ -48,6 +48,9 @@ pub trait Connection: Send {
     /// database has gone back, and lacks the entry before it.
     fn append(&mut self, entry: &Entry<&[u8]>) -> io::Result<bool>;
 
+    /// Tests whether the log would take an entry of about this size, and leaves the log unchanged.
+    fn probe(&mut self, bytes: usize) -> io::Result<()>;
+
     /// The first entries above `after` and up to `last`, in order, of about `bytes` together.
     fn read(&mut self, after: u64, last: u64, bytes: u64) -> io::Result<Vec<Entry<Vec<u8>>>>;
 

@@ -7,6 +7,7 @@
 //! | `member`, `roster` | this host among the others, whatever its role |
 //! | `candidate` | when a follower may claim |
 //! | `mark` | by which a loss in the database is noticed |
+//! | `refusal` | a database that refuses commits |
 //! | `shared_log`, `tenure` | the log as followers read it and as its owner writes it |
 //!
 //! [`Follower`](crate::embedded::Follower) keeps the copy, and becomes the store.
@@ -15,6 +16,7 @@ mod candidate;
 mod database;
 mod mark;
 mod member;
+mod refusal;
 mod roster;
 mod shared_log;
 mod tenure;

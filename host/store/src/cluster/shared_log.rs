@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use super::database::{Claim, Connection, Entry, State, position_after};
 use super::mark::Mark;
 use super::member::Member;
+use super::refusal::Refusal;
 use super::roster::Reason;
 use super::tenure::Tenure;
 use crate::disk::Disk;
@@ -40,6 +41,7 @@ impl From<Mismatch> for io::Error {
 pub(crate) struct SharedLog {
     pub(crate) member: Arc<Member>,
     pub(crate) line: Mutex<Box<dyn Connection>>,
+    pub(crate) refusal: Refusal,
     tenure: Mutex<Option<Tenure>>,
     disk: Arc<dyn Disk>,
     mark: Mutex<Option<Mark>>,
@@ -57,6 +59,7 @@ impl SharedLog {
             line: Mutex::new(member.database.connect()),
             mark: Mutex::new(Mark::read(disk.as_ref())?),
             member,
+            refusal: Refusal::default(),
             tenure: Mutex::default(),
             disk,
             written: Mutex::default(),
@@ -284,8 +287,11 @@ impl Log for SharedLog {
     }
 
     fn append(&self, frame: &mut Frame) -> Appended {
-        self.as_holder(|tenure, line| tenure.append(line, frame.batch()))
-            .unwrap_or_else(|| Appended::Absent(not_held()))
+        let appended = self.as_holder(|tenure, line| tenure.append(line, frame.batch()));
+        if !matches!(appended, Some(Appended::Durable(_))) {
+            self.refusal.note_failed_append(frame.batch().len());
+        }
+        appended.unwrap_or_else(|| Appended::Absent(not_held()))
     }
 
     fn settle(&self) -> Appended {

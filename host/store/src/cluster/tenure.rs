@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use oncue_core::alarm::Alarm;
 use oncue_core::canary::canary;
 
 use super::database::{Beat, Connection, Entry, Rejected, State, position_after};
@@ -211,6 +212,7 @@ impl Tenure {
         memory.caught_up = self.member.clock.stopwatch();
         memory.report.trouble = Some("it is closing the store".to_owned());
         drop((memory, carry));
+        self.member.report_cause(Alarm::DatabaseRefusing, None);
         self.member.set_role(Role::Waiting(why.to_owned()));
     }
 }

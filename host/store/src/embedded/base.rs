@@ -58,6 +58,9 @@ impl BaseWriter {
     }
 
     pub(super) fn step(&mut self) {
+        if let Some(log) = &self.shared.shared_log {
+            log.refusal.probe(&self.member, self.line.as_mut());
+        }
         self.steps_left_out = self.steps_left_out.saturating_sub(1);
         if self.steps_left_out > 0 || !self.member.is_confirmed() {
             return;

@@ -113,11 +113,18 @@ impl StoreState {
             self.stop(StopReason::Moved);
         } else if log.member.is_confirmed() && self.lift(StopReason::Unconfirmed) {
             tracing::info!("the lease is confirmed again");
-            match self.upkeep.has_fold_failed() {
+            match self.lacks_room() {
                 true => self.stop(StopReason::Full),
                 false => self.look_at_disk(),
             }
         }
+    }
+
+    /// Returns whether a write has failed for lack of room that the local disk's free space does
+    /// not show.
+    pub(super) fn lacks_room(&self) -> bool {
+        let log = self.shared_log.as_ref();
+        self.upkeep.has_fold_failed() || log.is_some_and(|log| log.refusal.is_database_full())
     }
 
     /// The guard's part, as the committer may be waiting for the database.
@@ -143,13 +150,15 @@ impl StoreState {
 
     /// The answer to a batch that a shared log did not take, unless it is that of a full disk.
     pub(super) fn shared_refusal(&self, fault: &WriteFault) -> Option<CommitError> {
-        self.shared_log.as_ref()?;
+        let log = self.shared_log.as_ref()?;
         self.keep_lease();
         match fault {
             WriteFault::Sync(error) => Some(CommitError::Unknown(error.to_string())),
             _ if self.stop_reason() == Some(StopReason::Moved) => Some(CommitError::Moved),
-            WriteFault::Write(error) if is_shortage(error) => None,
-            WriteFault::Write(error) => Some(CommitError::Stopped(error.to_string())),
+            WriteFault::Write(error) => {
+                log.refusal.begin(&log.member, error);
+                (!is_shortage(error)).then(|| CommitError::Stopped(error.to_string()))
+            }
         }
     }
 }

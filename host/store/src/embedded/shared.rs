@@ -222,9 +222,7 @@ impl StoreState {
                 tracing::error!(free, "the disk is nearly full: puts are refused");
                 self.stop(StopReason::Full);
             }
-            Some(StopReason::Full)
-                if self.dir.has_room(usable) && !self.upkeep.has_fold_failed() =>
-            {
+            Some(StopReason::Full) if self.dir.has_room(usable) && !self.lacks_room() => {
                 tracing::info!("the store has room again");
                 self.lift(StopReason::Full);
                 self.dir.make_ballast();

@@ -142,6 +142,11 @@ impl Connection for Line {
         self.send(Statement::Append, move |it| it.append(entry))?
     }
 
+    fn probe(&mut self, _bytes: usize) -> io::Result<()> {
+        // Like a part, it needs room and takes no lock on the lease.
+        self.send(Statement::WritePart, |_| ())
+    }
+
     fn read(&mut self, after: u64, last: u64, bytes: u64) -> io::Result<Vec<Entry<Vec<u8>>>> {
         let entries = self.send(Statement::Read, move |it| it.read(after, last, bytes))?;
         if entries

@@ -117,6 +117,10 @@ impl Connection for MemoryDatabase {
         Ok(roster.state.lease.epoch == epoch)
     }
 
+    fn probe(&mut self, _: usize) -> io::Result<()> {
+        Ok(())
+    }
+
     fn read(&mut self, after: u64, last: u64, _: u64) -> io::Result<Vec<Entry<Vec<u8>>>> {
         Ok(self.0.lock().log[after as usize..last as usize].to_vec())
     }
