@@ -336,6 +336,11 @@ fn a_follower_lets_nobody_in_whom_it_or_the_owner_would_refuse() {
     assert!(refused.json().to_string().contains("setting auth"));
     guarded.stop();
     hosts::owner([&open]);
+    // An owner that others cannot forward to hands over after a few leases.
+    assert_eq!(open.stop(), 0);
+    let flags = ["--store-lease", "10m", "--auth", "off"];
+    let open = join(&homes[1], &url, "b", &flags);
+    hosts::owner([&open]);
     let guarded = join(&homes[0], &url, "a", &[]);
     guarded.get("/v1/queues").expect(503);
     assert!(

@@ -23,6 +23,7 @@ mod repeats;
 mod standbys;
 mod stepped;
 mod tokens;
+mod unfit;
 mod watching;
 mod workers;
 mod wrong_clock;

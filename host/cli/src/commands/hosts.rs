@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use oncue_store::cluster::UNFIT;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table, Tone};
 use oncue_terminal::render::time::{duration_cell, format_duration};
@@ -81,6 +82,10 @@ fn state(host: &Value) -> (Tone, String) {
     match (at(host, "role").as_str(), at(host, "trouble").as_str()) {
         (Some("owner"), _) => (Tone::Strong, "runs the queues".to_owned()),
         (Some("follower"), None) => (Tone::Good, "can take over".to_owned()),
+        (Some("follower"), Some(why)) if why.starts_with(UNFIT) => (
+            Tone::Warn,
+            format!("{why}; can take over only as a last resort"),
+        ),
         (Some("follower"), Some(why)) => (Tone::Warn, format!("cannot take over: {why}")),
         _ => {
             let age = at(host, "heard-age").as_u64().unwrap_or_default();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use oncue_core::alarm::{Alarm, coarse};
 use oncue_core::time::{Millis, Timestamp};
 use oncue_store::StopReason;
-use oncue_store::cluster::Member;
+use oncue_store::cluster::{Member, UNFIT};
 
 use super::alarms::Subject;
 use super::main_loop::Manager;
@@ -99,7 +99,8 @@ fn no_follower(view: &HostsView) -> Option<String> {
 
 fn lagging(view: &HostsView) -> Option<String> {
     listed(view.hosts.iter().filter_map(|host| {
-        let (name, why, lag) = (&host.name, host.trouble.as_ref()?, coarse(host.lag?));
+        let why = host.trouble.as_ref().filter(|it| !it.starts_with(UNFIT))?;
+        let (name, lag) = (&host.name, coarse(host.lag?));
         Some(format!(
             "host \"{name}\" cannot take over: {why} (lag {lag})"
         ))

@@ -36,36 +36,48 @@ impl Turn {
 
 impl Front {
     /// The follower that is best fit to take over from an owner that stops; a drained one only if
-    /// no other is fit.
+    /// no other is fit, and an unfit one only if there is no other.
     ///
     /// # Errors
     /// Why there is none, in a sentence.
     pub async fn choose_successor(&self, turn: &Turn) -> Result<String, String> {
         let drained = turn.drained_hosts();
-        match self.find_successor(None, &drained).await {
+        let found = match self.find_successor(None, &drained).await {
             Err(_) if !drained.is_empty() => self.find_successor(None, &BTreeSet::new()).await,
             found => found,
+        };
+        if found.is_err() {
+            let roster = self.member.roster().unwrap_or_default();
+            for host in roster.last_resorts() {
+                if self.check_successor(&host.into()).await.is_ok() {
+                    return Ok(host.identity.name.clone());
+                }
+            }
         }
+        found
     }
 
-    /// Resolves when this host is drained and another can take over, with that one's name.
-    pub async fn drain_due(&self, turn: &Turn) -> String {
-        let is_drained = || turn.drained_hosts().contains(&self.member.identity().name);
+    /// Resolves when this host is drained or unfit and another can take over, with that one's name.
+    pub async fn handover_due(&self, turn: &Turn) -> String {
+        let name = &self.member.identity().name;
+        let is_drained = || turn.drained_hosts().contains(name);
+        let should_leave = || is_drained() || self.member.is_unfit();
         let (mut changes, mut logged) = (turn.app.handle.drained(), String::new());
         loop {
-            // One that took over though drained serves for a lease first: its successor may be
-            // what failed.
+            // One that took over though drained or unfit serves for a lease first: its successor
+            // may be what failed.
             tokio::select! {
                 _ = changes.changed() => {}
-                () = sleep(self.member.lease()), if is_drained() => {}
+                () = sleep(self.member.lease()) => {}
             }
-            if !is_drained() {
+            if !should_leave() {
                 continue;
             }
             match self.find_successor(None, &turn.drained_hosts()).await {
-                Ok(to) if is_drained() && turn.name_successor(&to) => return to,
+                Ok(to) if should_leave() && turn.name_successor(&to) => return to,
                 Err(why) if why != logged => {
-                    tracing::warn!("this host is drained and must stay the owner: {why}");
+                    let state = if is_drained() { "drained" } else { "unfit" };
+                    tracing::warn!("this host is {state} and must stay the owner: {why}");
                     logged = why;
                 }
                 _ => {}
@@ -187,9 +199,8 @@ impl Front {
                 let lease = &roster.state.lease;
                 if lease.nonce != 0 {
                     self.set_owner(lease.holder.clone(), lease.nonce);
-                } else if roster
-                    .candidates()
-                    .iter()
+                } else if (roster.candidates().iter())
+                    .chain(&roster.last_resorts())
                     .all(|it| it.nonce == self.member.nonce())
                 {
                     return;

@@ -59,7 +59,7 @@ impl Candidate {
     }
 
     /// Why `member` may claim the lease that was observed last, if it may. One that `is_hindered`
-    /// lets the others go first.
+    /// or is unfit lets the others go first.
     pub(crate) fn reason(
         &self,
         lease: &Lease,
@@ -75,6 +75,7 @@ impl Candidate {
             (nonce, _) if nonce == member.nonce() => return Some(Reason::Resumed),
             _ => (Reason::LeaseExpired, lease.length),
         };
-        (self.still >= wait + head_start * u32::from(is_hindered)).then_some(reason)
+        let yields = is_hindered || member.is_unfit();
+        (self.still >= wait + head_start * u32::from(yields)).then_some(reason)
     }
 }

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::database::{Connection, Database, Lease, State};
-use super::roster::{HostReport, Roster, alarm_note};
+use super::roster::{HostReport, Roster, UNFIT, alarm_note};
 use crate::clock::Clock;
 use crate::random::Random;
 
@@ -204,6 +204,13 @@ impl Member {
         self.note(&alarm_note(alarm), cause);
     }
 
+    /// Returns whether this host has reported a cause for [`Alarm::HostUnfit`].
+    #[must_use]
+    pub fn is_unfit(&self) -> bool {
+        let memory = self.memory.lock();
+        memory.report.cause_of(Alarm::HostUnfit).is_some()
+    }
+
     /// Sets a note that is removed after `time`.
     pub fn note_for(&self, key: &str, text: String, time: Duration) {
         let end = self.clock.stopwatch() + time;
@@ -220,7 +227,11 @@ impl Member {
             memory.report.notes.remove(&key);
         }
         let lag = now.saturating_sub(memory.caught_up);
+        // As a trouble, so that older versions do not hand the store to this host either.
+        let unfit = memory.report.cause_of(Alarm::HostUnfit);
+        let unfit = unfit.map(|why| format!("{UNFIT}{why}"));
         HostReport {
+            trouble: memory.report.trouble.clone().or(unfit),
             lag: if is_owner { Duration::ZERO } else { lag },
             now: self.clock.now(),
             ..memory.report.clone()

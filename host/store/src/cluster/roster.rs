@@ -9,6 +9,9 @@ use oncue_core::time::Timestamp;
 use super::database::State;
 use super::member::Identity;
 
+/// Starts the `trouble` of a host whose copy is ready, but that would not serve properly.
+pub const UNFIT: &str = "unfit: ";
+
 /// What a host says of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostReport {
@@ -118,11 +121,22 @@ impl Roster {
     /// The followers that could take over now, the best first.
     #[must_use]
     pub fn candidates(&self) -> Vec<&HostReport> {
+        self.followers(|trouble| trouble.is_none())
+    }
+
+    /// Returns the followers that are unfit, and otherwise could take over now.
+    #[must_use]
+    pub fn last_resorts(&self) -> Vec<&HostReport> {
+        self.followers(|trouble| trouble.is_some_and(|it| it.starts_with(UNFIT)))
+    }
+
+    fn followers(&self, wanted: impl Fn(Option<&str>) -> bool) -> Vec<&HostReport> {
         let lease = &self.state.lease;
         let alive = self.hosts.iter().filter(|host| self.is_alive(host));
         let mut found: Vec<_> = alive
             .map(|host| &host.report)
-            .filter(|it| it.nonce != lease.nonce && it.trouble.is_none() && it.lag < lease.length)
+            .filter(|it| it.nonce != lease.nonce && it.lag < lease.length)
+            .filter(|it| wanted(it.trouble.as_deref()))
             .collect();
         found.sort_by_key(|it| it.lag);
         found

@@ -5,6 +5,7 @@
 //! listener. At the first signal an owner hands over, and only then the listener ends.
 
 mod files;
+mod fitness;
 mod joining;
 mod settings;
 mod store_name;

@@ -15,6 +15,7 @@ use tokio::runtime;
 use tokio::task::{block_in_place, spawn_blocking};
 
 use super::SharedHost;
+use super::fitness::Fitness;
 use crate::config::Config;
 use crate::serve::host::{Host, end_host, start_on, store_options, unopened};
 use crate::serve::{Home, home, peers};
@@ -37,6 +38,8 @@ pub(super) fn open_copy(
 impl SharedHost<'_> {
     /// Until the host is asked to stop.
     pub(super) async fn take_turns(&self, mut follower: Follower) -> Result<(), Failure> {
+        let fitness = Fitness::new(self.config, Arc::clone(&self.member));
+        tokio::spawn(fitness.watch(Arc::downgrade(&self.front)));
         while let Some(store) = self.follow(follower).await? {
             if let Some(host) = block_in_place(|| self.start_host(Arc::new(store)))? {
                 self.own(host).await;
@@ -108,13 +111,14 @@ impl SharedHost<'_> {
         end_host(host, LAST_TASKS).await;
     }
 
-    /// Waits for a handover, a stop or a drain, and does all for it that needs no client to wait.
+    /// Waits for a handover, a stop, a drain or a fitter host, and does all for it that needs no
+    /// client to wait.
     async fn prepare_handover(&self, turn: &Turn) {
         let named = tokio::select! {
             biased;
             name = turn.handover_asked() => Some(name),
             () = self.stop_asked() => None,
-            name = self.front.drain_due(turn) => Some(name),
+            name = self.front.handover_due(turn) => Some(name),
         };
         let deadline = self.config.duration("shutdown-deadline");
         tracing::info!(?deadline, "giving the store up once its tasks have ended");

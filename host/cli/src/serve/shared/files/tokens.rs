@@ -18,6 +18,7 @@ use oncue_store::cluster::Member;
 use oncue_terminal::exit::{Exit, Failure};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
+use crate::serve::shared::fitness::TOKENS_FILE;
 use crate::serve::shared::joining::patiently;
 
 const NAME: &str = "tokens";
@@ -144,6 +145,11 @@ impl Exchange {
         };
         if let Some((member, access)) = &self.host {
             access.apply_shared(behind.is_some().then_some(&self.set));
+            let file_fault = match &behind {
+                Some(Behind::File(error)) => Some(error.to_string()),
+                _ => None,
+            };
+            member.note(TOKENS_FILE, file_fault);
             if self.reported != self.revision {
                 self.reported.clone_from(&self.revision);
                 member.note(IN_EFFECT, Some(self.revision.clone()));

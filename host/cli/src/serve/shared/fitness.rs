@@ -1,0 +1,148 @@
+//! Finds out whether this host would serve properly as the owner.
+//!
+//! A host is unfit if most others cannot reach it, if it lacks a secret that another host has, or
+//! if it cannot write its tokens. A secret that all hosts lack makes none of them unfit, because no
+//! handover would help.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use oncue_core::alarm::Alarm;
+use oncue_manager::Handle;
+use oncue_manager::contract::hosts::unreached_note;
+use oncue_runtime::Secrets;
+use oncue_server::Front;
+use oncue_store::cluster::{HostReport, Member, Roster};
+use tokio::task::block_in_place;
+
+use crate::config::Config;
+
+/// The note in which the owner names the secrets that processes and channels use.
+const NEEDED: &str = "secrets-needed";
+
+/// The note in which each host names those of them that it has.
+const PRESENT: &str = "secrets-present";
+
+/// The note in which a host says why it cannot write its tokens file.
+pub(super) const TOKENS_FILE: &str = "tokens-file";
+
+/// The most secrets that are compared. It bounds both notes.
+const MAX_SECRETS: usize = 256;
+
+/// The time between two checks is a beat, or this if it is shorter.
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+
+/// The owner reads its definitions at every so many checks.
+const CHECKS_PER_READ: usize = 3;
+
+/// Hosts probe each other once a lease, and a single failed probe proves little.
+const UNREACHED_LEASES: u32 = 2;
+
+pub(super) struct Fitness {
+    member: Arc<Member>,
+    secrets: Secrets,
+    /// As the last owner has named them.
+    needed: String,
+    unreached_since: Option<Instant>,
+}
+
+impl Fitness {
+    pub(super) fn new(config: &Config, member: Arc<Member>) -> Self {
+        Self {
+            member,
+            secrets: Secrets::new(config.optional("secrets-dir").map(PathBuf::from)),
+            needed: String::new(),
+            unreached_since: None,
+        }
+    }
+
+    /// Checks until the front is gone.
+    pub(super) async fn watch(mut self, front: Weak<Front>) {
+        for round in (0..CHECKS_PER_READ).cycle() {
+            let Some(handle) = front.upgrade().map(|front| front.handle()) else {
+                return;
+            };
+            let roster = self.member.roster().unwrap_or_default();
+            match handle {
+                Some(handle) if round == 0 => self.publish_needed(&handle).await,
+                Some(_) => {}
+                None => self.adopt_needed(&roster),
+            }
+            let cause = block_in_place(|| self.cause(&roster));
+            if let Some(cause) = cause.as_ref().filter(|_| !self.member.is_unfit()) {
+                tracing::warn!("this host is unfit to own the store: {cause}");
+            }
+            self.member.report_cause(Alarm::HostUnfit, cause);
+            tokio::time::sleep(self.member.beat().min(MAX_PAUSE)).await;
+        }
+    }
+
+    async fn publish_needed(&mut self, handle: &Handle) {
+        let (Ok(processes), Ok(channels)) = (handle.processes().await, handle.channels()) else {
+            return;
+        };
+        let of_processes = processes
+            .iter()
+            .flat_map(|it| &it.attributes.grants.secrets);
+        let of_channels = channels
+            .channels
+            .iter()
+            .map(|it| &it.attributes.token_secret);
+        let names: BTreeSet<_> = of_processes
+            .chain(of_channels)
+            .map(String::as_str)
+            .collect();
+        let names = names.into_iter().filter(|name| !name.is_empty());
+        self.needed = Vec::from_iter(names.take(MAX_SECRETS)).join(" ");
+        self.member.note(NEEDED, Some(self.needed.clone()));
+    }
+
+    fn adopt_needed(&mut self, roster: &Roster) {
+        self.member.note(NEEDED, None);
+        let mut hosts = roster.hosts.iter().map(|row| &row.report);
+        let owner = hosts.find(|host| host.nonce == roster.state.lease.nonce);
+        if let Some(needed) = owner.and_then(|owner| owner.notes.get(NEEDED)) {
+            self.needed.clone_from(needed);
+        }
+    }
+
+    fn cause(&mut self, roster: &Roster) -> Option<String> {
+        let alive = roster.hosts.iter().filter(|row| roster.is_alive(row));
+        let others: Vec<_> = alive
+            .map(|row| &row.report)
+            .filter(|host| host.nonce != self.member.nonce())
+            .collect();
+        let (unreached, secret) = (self.unreached(&others), self.missing_secret(&others));
+        let tokens = self.member.report().notes.remove(TOKENS_FILE);
+        unreached.or(secret).or(tokens)
+    }
+
+    fn unreached(&mut self, others: &[&HostReport]) -> Option<String> {
+        let key = unreached_note(self.member.nonce());
+        let failures: Vec<_> = others.iter().filter_map(|it| it.notes.get(&key)).collect();
+        if failures.len() * 2 <= others.len() {
+            self.unreached_since = None;
+            return None;
+        }
+        let lasted = self
+            .unreached_since
+            .get_or_insert_with(Instant::now)
+            .elapsed();
+        let why = failures.first()?;
+        (lasted >= self.member.lease() * UNREACHED_LEASES)
+            .then(|| format!("other hosts cannot forward to it ({why})"))
+    }
+
+    fn missing_secret(&self, others: &[&HostReport]) -> Option<String> {
+        let (present, missing): (Vec<_>, Vec<_>) = (self.needed.split_whitespace())
+            .take(MAX_SECRETS)
+            .partition(|name| self.secrets.find(name).is_ok());
+        self.member.note(PRESENT, Some(present.join(" ")));
+        let lists = others.iter().filter_map(|host| host.notes.get(PRESENT));
+        let elsewhere: BTreeSet<_> = lists.flat_map(|list| list.split_whitespace()).collect();
+        let name = missing.into_iter().find(|name| elsewhere.contains(name))?;
+        Some(format!("it lacks the secret \"{name}\""))
+    }
+}

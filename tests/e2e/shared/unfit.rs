@@ -1,0 +1,88 @@
+//! A host that would not serve properly is shown as unfit, and keeps the store only while it must.
+
+use std::fs;
+
+use serde_json::json;
+
+use super::database::Database;
+use super::hosts::{self, is_owner, join, owner, wait_for_followers};
+use crate::auth::{ask, token};
+use crate::host::{Dirs, Host};
+use crate::wait::until;
+
+/// Waits until `view` lists a follower as unfit for this reason.
+fn expect_unfit(view: impl Fn() -> serde_json::Value, name: &str, reason: &str) {
+    until(reason, || {
+        let view = view();
+        let mut hosts = view["hosts"].as_array().into_iter().flatten();
+        hosts.any(|host| {
+            let trouble = host["trouble"].as_str().unwrap_or_default();
+            (host["name"] == name && host["can-take-over"] == false)
+                && (trouble.starts_with("unfit: ") && trouble.contains(reason))
+        })
+    });
+}
+
+fn hosts_of(host: &Host) -> impl Fn() -> serde_json::Value {
+    || host.get("/v1/hosts").json()
+}
+
+#[test]
+fn an_owner_that_others_cannot_reach_hands_over_to_a_fit_host() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (homes, url) = ([Dirs::new(), Dirs::new()], database.url());
+    // The database listens there, so no host ever answers.
+    let wrong = format!("http://127.0.0.1:{}", database.port);
+    let a = join(&homes[0], &url, "a", &["--advertise", &wrong]);
+    owner([&a]);
+    let b = join(&homes[1], &url, "b", &[]);
+    until("the handover", || is_owner(&b));
+    expect_unfit(hosts_of(&b), "a", "cannot forward");
+    until("the alarm", || {
+        let alarms = b.get("/v1/alarms").json();
+        alarms.to_string().contains("host-unfit")
+    });
+}
+
+#[test]
+fn a_host_without_a_secret_is_unfit_until_it_has_the_secret() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (homes, url) = ([Dirs::new(), Dirs::new()], database.url());
+    let secrets = homes.each_ref().map(|home| home.path().join("secrets"));
+    for folder in &secrets {
+        fs::create_dir(folder).unwrap();
+    }
+    fs::write(secrets[0].join("bank-key"), "s").unwrap();
+    let flags = ["--secrets-dir", "secrets", "--store-lease", "5s"];
+    let a = join(&homes[0], &url, "a", &flags);
+    owner([&a]);
+    let _b = join(&homes[1], &url, "b", &flags);
+    let process = json!({ "component": "pay.wasm", "grants": { "secrets": ["bank-key"] } });
+    let defined = a.send_json("PUT", "/v1/processes/pay", &process);
+    assert!(defined.status < 300, "{}", defined.json());
+    expect_unfit(hosts_of(&a), "b", "bank-key");
+    assert_eq!(a.post("/v1/handover", b"").json()["code"], "no-successor");
+
+    fs::write(secrets[1].join("bank-key"), "s").unwrap();
+    wait_for_followers(&a, 1);
+}
+
+#[test]
+fn a_host_that_cannot_write_its_tokens_is_unfit_and_serves_as_the_last_resort() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (homes, [a, b]) = hosts::start(&database.url(), &["--store-lease", "5s"]);
+    fs::create_dir(homes[1].data().join("tokens.new")).unwrap();
+    let admin = token(&homes[0], &["ops", "--role", "admin"]);
+    let view = || ask(&a, &admin, "GET", "/v1/hosts").json();
+    expect_unfit(view, "b", "cannot be written");
+    assert_eq!(a.stop(), 0);
+    owner([&b]);
+    assert_eq!(ask(&b, &admin, "GET", "/v1/queues").status, 200);
+    assert_eq!(b.get("/v1/queues").status, 401);
+}
