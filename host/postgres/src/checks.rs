@@ -10,6 +10,7 @@ use crate::faults::unsupported;
 use crate::schema;
 use crate::session::Session;
 use crate::tls::Mode;
+use crate::vacuum::Usage;
 
 /// Transactions after which a held snapshot is worth a warning.
 const SNAPSHOT_AGE_MAX: i32 = 1_000_000;
@@ -77,7 +78,7 @@ pub(crate) fn all(session: &mut Session, address: &Address) -> io::Result<Vec<Ch
         ("database commits", commits(loss)),
         ("database sync", sync(&row)),
         ("database standby", standby(&row)),
-        ("database vacuum", vacuum(&row)),
+        ("database vacuum", vacuum(&row, &Usage::read(session)?)),
         ("database log", log(&row)),
         ("database tls", tls(&row, address.trust.mode)),
     ];
@@ -136,7 +137,12 @@ fn standby(row: &Row) -> Found {
     }
 }
 
-fn vacuum(row: &Row) -> Found {
+fn vacuum(row: &Row, usage: &Usage) -> Found {
+    const END_SNAPSHOT: &str =
+        "end what has the oldest xmin in pg_stat_activity or pg_replication_slots";
+    if let Some(bloat) = usage.bloat().filter(|_| row.get("autovacuum")) {
+        return (bloat, Some(END_SNAPSHOT));
+    }
     match (row.get("autovacuum"), row.get::<_, i32>("snapshot_age")) {
         (false, _) => (
             "autovacuum is off: the space of the pruned log is never used again".to_owned(),
@@ -144,7 +150,7 @@ fn vacuum(row: &Row) -> Found {
         ),
         (true, age @ SNAPSHOT_AGE_MAX..) => (
             format!("a snapshot is held for {age} transactions, and the database grows"),
-            Some("end what has the oldest xmin in pg_stat_activity or pg_replication_slots"),
+            Some(END_SNAPSHOT),
         ),
         (true, _) => ("autovacuum is on".to_owned(), None),
     }

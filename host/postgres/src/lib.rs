@@ -7,6 +7,7 @@
 //! | `primaries` | which of the listed servers is the newest |
 //! | `schema`, `checks` | the tables; the server's settings |
 //! | `statements`, `roster` | the SQL of [`Connection`] |
+//! | `vacuum` | reclaims the space of deleted rows |
 //! | `files` | the SQL for plugins and tokens |
 //!
 //! An error of the kind `InvalidInput` or `Unsupported` needs an operator. None shows the password.
@@ -23,6 +24,7 @@ mod schema;
 mod session;
 mod statements;
 mod tls;
+mod vacuum;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +40,7 @@ pub use self::files::{Document, Files};
 use self::primaries::Ranking;
 pub use self::primaries::Survey;
 pub use self::session::Session;
+pub use self::vacuum::Vacuum;
 
 /// Where a shared store is. It is shown as its URL without the password.
 #[derive(Clone)]

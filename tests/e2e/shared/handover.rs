@@ -265,6 +265,13 @@ fn one_connection_lasts_through_many_turns_which_leave_no_thread_file_or_mapping
         ]
     };
     there_and_back();
+    // An owner opens the connection for vacuuming only after a while, and then keeps it.
+    let since = database.psql("SELECT now()");
+    let vacuums = format!(
+        "SELECT count(*) > 0 FROM pg_stat_activity WHERE pid <> pg_backend_pid()
+         AND query LIKE '%pg_stat_get_dead_tuples%' AND query_start > '{since}'"
+    );
+    until("the owner to vacuum", || database.psql(&vacuums) == "t");
     let before = held();
     (0..8).for_each(|_| there_and_back());
     let is_level = || {

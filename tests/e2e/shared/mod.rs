@@ -24,6 +24,7 @@ mod standbys;
 mod stepped;
 mod tokens;
 mod unfit;
+mod vacuum;
 mod watching;
 mod workers;
 mod wrong_clock;

@@ -16,6 +16,7 @@ pub(crate) fn prepare(session: &mut Session, schema: &str) -> io::Result<[u8; 32
         migrate(session, schema)?;
     }
     session.script(include_str!("compress.sql"))?;
+    session.script(include_str!("vacuum.sql"))?;
     let row = session.one("SELECT secret FROM oncue_store", &[])?;
     let secret: &[u8] = row.try_get(0).map_err(explain)?;
     secret

@@ -4,6 +4,7 @@
 //! sandbox, roster, the ready line. From then on it follows and owns in [`turns`], behind one
 //! listener. At the first signal an owner hands over, and only then the listener ends.
 
+mod database_watch;
 mod files;
 mod fitness;
 mod joining;
@@ -149,6 +150,7 @@ impl<'a> SharedHost<'a> {
         let front = Front::new(Arc::clone(&member), secret, roots, options);
         let front = front.context("set up TLS to other hosts")?;
         joining::enrol(database, &member, &front).await?;
+        database_watch::start(database, &member).context("start the thread that vacuums")?;
         let directory = plugin_directory(config, home, &runtime)?;
         let tokens = (tokens, &security.access);
         let share = || SharedFiles::start(database, &member, tokens, &directory, &runtime.sandbox);

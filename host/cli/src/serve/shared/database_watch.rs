@@ -1,0 +1,49 @@
+//! The owner's periodic work on the database: it vacuums, and looks for a second primary.
+
+use std::io;
+use std::sync::{Arc, Weak};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use oncue_core::alarm::Alarm;
+use oncue_postgres::{Postgres, Vacuum};
+use oncue_store::cluster::{Member, Role};
+
+/// The time between two rounds is a lease, or this if it is shorter.
+const MAX_PAUSE: Duration = Duration::from_secs(5);
+
+/// A vacuum that an old snapshot blocks scans in vain, so it rests so many times as long as it ran.
+const REST_WHEN_BLOCKED: u32 = 4;
+
+/// Starts a thread that ends with the member.
+pub(super) fn start(database: &Postgres, member: &Arc<Member>) -> io::Result<()> {
+    let (database, member) = (database.clone(), Arc::downgrade(member));
+    let thread = thread::Builder::new().name("oncue-vacuum".to_owned());
+    thread.spawn(move || watch(&database, &member)).map(drop)
+}
+
+fn watch(database: &Postgres, member: &Weak<Member>) {
+    let mut vacuum = None;
+    while let Some(member) = member.upgrade() {
+        let mut pause = member.lease().min(MAX_PAUSE);
+        if *member.role().borrow() != Role::Owning {
+            vacuum = None;
+            member.report_cause(Alarm::DatabaseSplit, None);
+            member.report_cause(Alarm::DatabaseBloat, None);
+        } else if member.is_confirmed() {
+            member.report_cause(Alarm::DatabaseSplit, database.survey().conflict);
+            let begun = Instant::now();
+            match vacuum.get_or_insert_with(|| Vacuum::new(database)).run() {
+                Ok(bloat) => {
+                    if bloat.is_some() {
+                        pause = pause.max(begun.elapsed() * REST_WHEN_BLOCKED);
+                    }
+                    member.report_cause(Alarm::DatabaseBloat, bloat);
+                }
+                Err(error) => tracing::warn!(%error, "the shared log cannot be vacuumed"),
+            }
+        }
+        drop(member);
+        thread::sleep(pause);
+    }
+}

@@ -1,0 +1,51 @@
+//! The space of the pruned log is used again, or an alarm says that it is not.
+
+use std::time::Duration;
+
+use oncue_postgres::Postgres;
+
+use super::database::Database;
+use super::hosts;
+use crate::wait::until;
+
+/// Stores and deletes 80 MiB in parts of no base.
+const CHURN: &str = "
+    ALTER TABLE oncue.base_parts ALTER batch SET STORAGE EXTERNAL;
+    INSERT INTO oncue.base_parts
+        SELECT 2, n, convert_to(repeat('x', 1 << 20), 'UTF8') FROM generate_series(1, 80) n;
+    DELETE FROM oncue.base_parts WHERE id = 2";
+
+#[test]
+fn the_owner_vacuums_and_raises_an_alarm_while_a_snapshot_prevents_that() {
+    // Only the owner's own vacuum can end the alarm.
+    let Some(database) = Database::start_with(&["autovacuum_naptime = 1d"]) else {
+        return;
+    };
+    let (_homes, [a]) = hosts::start(&database.url(), &["--store-lease", "4s"]);
+    let options = database.psql(
+        "SELECT toast.reloptions FROM pg_class log JOIN pg_class toast
+         ON toast.oid = log.reltoastrelid WHERE log.oid = 'oncue.log'::regclass",
+    );
+    assert!(
+        options.contains("autovacuum_vacuum_cost_delay=0"),
+        "{options}"
+    );
+
+    let postgres = Postgres::new(&database.url(), Duration::from_secs(600)).unwrap();
+    let mut snapshot = postgres.session();
+    for sql in ["BEGIN ISOLATION LEVEL REPEATABLE READ", "SELECT FROM lease"] {
+        snapshot.query(sql, &[]).unwrap();
+    }
+    database.psql(CHURN);
+    let is_raised = || {
+        let alarms = a.get("/v1/alarms").json();
+        alarms.to_string().contains("database-bloat")
+    };
+    let is_warned = || {
+        let mut checks = postgres.checks().unwrap().into_iter();
+        checks.any(|check| check.name == "database vacuum" && check.cure.is_some())
+    };
+    until("the alarm and the warning", || is_raised() && is_warned());
+    drop(snapshot);
+    until("their end", || !is_raised() && !is_warned());
+}
