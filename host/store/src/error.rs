@@ -98,6 +98,12 @@ pub enum CommitError {
         /// The most that may wait.
         bytes_max: u64,
     },
+    /// The database of a shared store could not take the unit. Nothing was sent.
+    #[error(
+        "the unit of work has {bytes} bytes, and this shared store takes {max}; split it, or raise \
+         store-lease, which allows 64 MiB a second up to 960 MiB [too-large]"
+    )]
+    TooLarge { bytes: u64, max: u64 },
     /// The disk is full. Nothing was written.
     #[error("the store is full; free disk space, if shared also the database's [store-full]")]
     Full,

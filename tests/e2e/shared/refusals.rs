@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use oncue_core::unit_of_work::{StateWrite, Unit};
 use oncue_store::{CommitError, StopReason, Store as _};
 
 use super::database::Database;
@@ -98,4 +99,29 @@ fn a_database_that_rejects_commits_raises_an_alarm_and_fails_the_doctor() {
     until("its end", || {
         !page("/v1/alarms").contains("database-refusing")
     });
+}
+
+#[test]
+fn a_unit_that_the_database_could_not_take_is_refused_before_it_is_sent() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let machine = Machine::new(&database.url(), LEASE);
+    let store = machine.own();
+    // The writes share one buffer, so the test needs little memory.
+    let write = StateWrite {
+        namespace: "large".to_owned(),
+        key: "key".to_owned(),
+        value: Some(vec![0; 1 << 20].into()),
+    };
+    let mut refused = store.commit(Unit {
+        writes: vec![write; 1024],
+        ..Unit::default()
+    });
+    let error = refused.try_answer().and_then(Result::err);
+    assert!(
+        matches!(error, Some(CommitError::TooLarge { .. })),
+        "{error:?}"
+    );
+    commit(&store, 1).unwrap();
 }

@@ -81,6 +81,7 @@ impl From<CommitError> for ApiError {
             CommitError::KeyReused { .. } => Code::DuplicateKey,
             CommitError::Conflict(_) | CommitError::Fenced => Code::StateConflict,
             CommitError::QueueNotEmpty(_) => Code::QueueNotEmpty,
+            CommitError::TooLarge { .. } => Code::TooLarge,
             CommitError::Full => Code::StoreFull,
             CommitError::Busy { .. } => Code::StoreBusy,
             CommitError::Moved => Code::StoreMoved,

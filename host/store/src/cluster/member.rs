@@ -27,6 +27,13 @@ const BEATS_PER_LEASE: u32 = 5;
 /// An owner that has missed so many beats begins nothing new.
 const BEATS_TRUSTED: u32 = 3;
 
+/// The owner cannot renew its lease while it sends a batch, so a unit may have this many bytes for
+/// each second of the lease.
+const UNIT_BYTES_PER_SECOND: u64 = 64 << 20;
+
+/// PostgreSQL takes less than 1 GiB in a statement, and a batch holds more than one unit.
+const UNIT_BYTES_MAX: u64 = 960 << 20;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
     pub name: String,
@@ -150,6 +157,14 @@ impl Member {
     #[must_use]
     pub fn beat(&self) -> Duration {
         self.lease / BEATS_PER_LEASE
+    }
+
+    /// Returns the size of the largest unit of work that may be sent to the database.
+    pub(crate) fn unit_bytes_max(&self) -> u64 {
+        let seconds = self.lease.as_secs().max(1);
+        seconds
+            .saturating_mul(UNIT_BYTES_PER_SECOND)
+            .min(UNIT_BYTES_MAX)
     }
 
     /// The role now, and each change of it.

@@ -1,5 +1,8 @@
 //! What the owner of a shared store does beyond a store of one host.
 
+use oncue_core::unit_of_work::Unit;
+
+use super::committer::weight;
 use super::copy::{LocalCopy, Stage};
 use super::data_dir::{DataDir, Marker};
 use super::engine::{BAD_BLOCK, Engine, WriteFault};
@@ -89,6 +92,14 @@ fn open(
         recovered,
         first_fresh: u64::from(opening) << SEQUENCE_BITS,
     })
+}
+
+/// Refuses a unit that the database could not take. Sending it would hold up all other commits.
+pub(super) fn oversize_refusal(log: &SharedLog, unit: &Unit) -> Option<CommitError> {
+    let volatile = unit.puts.iter().filter(|put| !put.header.persistent);
+    let bytes = weight(unit) - volatile.map(|put| put.body.len() as u64).sum::<u64>();
+    let max = log.member.unit_bytes_max();
+    (bytes > max).then_some(CommitError::TooLarge { bytes, max })
 }
 
 /// A bad row that a new copy has too is in the log, and every other host would meet it.

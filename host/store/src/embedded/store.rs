@@ -79,6 +79,11 @@ impl Store for EmbeddedStore {
     }
 
     fn commit(&self, mut unit: Unit) -> Commit {
+        if let Some(log) = &self.shared.shared_log
+            && let Some(refusal) = super::owning::oversize_refusal(log, &unit)
+        {
+            return Commit::refused(&unit, refusal);
+        }
         let rows = self.shared.encode_bodies(&mut unit);
         let (answer, commit) = Commit::pending(&unit);
         let bytes = weight(&unit) + encoded::weight(&rows);
