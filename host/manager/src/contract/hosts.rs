@@ -1,25 +1,16 @@
 //! The hosts of a store as people see them. A follower can make this view too: it needs no manager.
 
-use oncue_core::alarm::Alarm;
 use oncue_core::quantity::number_of;
 use oncue_core::time::{Millis, Skew, Timestamp};
 use serde::{Serialize, Serializer};
 
-use super::cluster::{HostRow, Member, Reason, Role, Roster, Takeover};
+use super::cluster::{Condition, HostRow, Member, Reason, Role, Roster, Takeover};
 
 /// A clock that is further from the database's is pointed out, milliseconds.
 const CLOCK_TOLERANCE: Millis = 5_000;
 
 /// Failed connections between hosts that a view lists.
 const MAX_UNREACHED: usize = 10;
-
-/// The alarms whose causes hosts report themselves, and for how many leases a cause must last.
-pub const REPORTED_ALARMS: [(Alarm, u64); 4] = [
-    (Alarm::HostUnfit, 2),
-    (Alarm::DatabaseRefusing, 1),
-    (Alarm::DatabaseSplit, 1),
-    (Alarm::DatabaseBloat, 2),
-];
 
 /// The note in which a host says why it could not forward to the process with this nonce.
 #[must_use]
@@ -44,9 +35,9 @@ pub struct HostsView {
     pub unreached: Vec<String>,
     /// The newest first.
     pub takeovers: Vec<TakeoverView>,
-    /// What running hosts report for [`REPORTED_ALARMS`].
+    /// The conditions that running hosts report, with their causes.
     #[serde(skip)]
-    pub causes: Vec<(Alarm, String)>,
+    pub causes: Vec<(Condition, String)>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -208,12 +199,12 @@ fn unreached(roster: &Roster) -> Vec<String> {
     found
 }
 
-fn causes(roster: &Roster) -> Vec<(Alarm, String)> {
+fn causes(roster: &Roster) -> Vec<(Condition, String)> {
     let alive = roster.hosts.iter().filter(|row| roster.is_alive(row));
     let of_hosts = alive.flat_map(|row| {
-        REPORTED_ALARMS.into_iter().filter_map(move |(alarm, _)| {
-            let (name, cause) = (&row.report.identity.name, row.report.cause_of(alarm)?);
-            Some((alarm, format!("host \"{name}\": {cause}")))
+        Condition::ALL.into_iter().filter_map(move |condition| {
+            let (name, cause) = (&row.report.identity.name, row.report.cause_of(condition)?);
+            Some((condition, format!("host \"{name}\": {cause}")))
         })
     });
     of_hosts.collect()

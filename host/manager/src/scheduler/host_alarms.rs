@@ -9,7 +9,7 @@ use oncue_store::cluster::{Member, UNFIT};
 
 use super::alarms::Subject;
 use super::main_loop::Manager;
-use crate::contract::hosts::{HostRole, HostsView, REPORTED_ALARMS};
+use crate::contract::hosts::{HostRole, HostsView};
 use crate::contract::plugin::UNSHARED;
 
 /// Since when the cause of each alarm has lasted.
@@ -66,11 +66,6 @@ impl Manager {
             ),
         ];
         for (alarm, cause, leases) in causes {
-            self.turn_after(alarm, cause, leases * lease, now);
-        }
-        for (alarm, leases) in REPORTED_ALARMS {
-            let causes = view.causes.iter().filter(|(its, _)| *its == alarm);
-            let cause = listed(causes.map(|(_, cause)| cause.clone()));
             self.turn_after(alarm, cause, leases * lease, now);
         }
     }

@@ -8,14 +8,13 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use oncue_core::alarm::Alarm;
 use oncue_core::canary::canary;
 use oncue_core::time::Timestamp;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::database::{Connection, Database, Lease, State};
-use super::roster::{HostReport, Roster, UNFIT, alarm_note};
+use super::roster::{Condition, HostReport, Roster, UNFIT};
 use crate::clock::Clock;
 use crate::random::Random;
 
@@ -214,16 +213,16 @@ impl Member {
         };
     }
 
-    /// Reports the cause of an alarm, or its end, for the owner to raise or clear the alarm.
-    pub fn report_cause(&self, alarm: Alarm, cause: Option<String>) {
-        self.note(&alarm_note(alarm), cause);
+    /// Reports the cause of a condition to all hosts, or its end.
+    pub fn report_cause(&self, condition: Condition, cause: Option<String>) {
+        self.note(condition.note(), cause);
     }
 
-    /// Returns whether this host has reported a cause for [`Alarm::HostUnfit`].
+    /// Returns whether this host has reported a cause for [`Condition::HostUnfit`].
     #[must_use]
     pub fn is_unfit(&self) -> bool {
         let memory = self.memory.lock();
-        memory.report.cause_of(Alarm::HostUnfit).is_some()
+        memory.report.cause_of(Condition::HostUnfit).is_some()
     }
 
     /// Sets a note that is removed after `time`.
@@ -243,7 +242,7 @@ impl Member {
         }
         let lag = now.saturating_sub(memory.caught_up);
         // As a trouble, so that older versions do not hand the store to this host either.
-        let unfit = memory.report.cause_of(Alarm::HostUnfit);
+        let unfit = memory.report.cause_of(Condition::HostUnfit);
         let unfit = unfit.map(|why| format!("{UNFIT}{why}"));
         HostReport {
             trouble: memory.report.trouble.clone().or(unfit),

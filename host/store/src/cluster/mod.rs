@@ -25,5 +25,5 @@ pub(crate) use self::candidate::Candidate;
 pub use self::database::{Base, Beat, Claim, Connection, Database, Entry, Lease, Rejected, State};
 pub use self::mark::origin_of_copy;
 pub use self::member::{Identity, LEASE, Member, Presence, Role};
-pub use self::roster::{HostReport, HostRow, Reason, Roster, Takeover, UNFIT};
+pub use self::roster::{Condition, HostReport, HostRow, Reason, Roster, Takeover, UNFIT};
 pub(crate) use self::shared_log::{Mismatch, SharedLog};

@@ -5,11 +5,11 @@
 
 use std::io;
 
-use oncue_core::alarm::Alarm;
 use parking_lot::Mutex;
 
 use super::database::Connection;
 use super::member::Member;
+use super::roster::Condition;
 use crate::disk::is_shortage;
 
 /// Bounds for the size of a test write. The least is more than a page of the database holds.
@@ -36,7 +36,7 @@ impl Refusal {
         let mut facts = self.0.lock();
         (facts.is_refused, facts.is_full) = (true, is_shortage(error));
         let cause = format!("the database refuses commits: {error}");
-        member.report_cause(Alarm::DatabaseRefusing, Some(cause));
+        member.report_cause(Condition::DatabaseRefusing, Some(cause));
     }
 
     pub(crate) fn is_database_full(&self) -> bool {
@@ -50,7 +50,7 @@ impl Refusal {
         if before.is_refused && connection.probe(bytes).is_ok() {
             let mut facts = self.0.lock();
             (facts.is_refused, facts.is_full) = (false, false);
-            member.report_cause(Alarm::DatabaseRefusing, None);
+            member.report_cause(Condition::DatabaseRefusing, None);
             tracing::info!("the database accepts writes again");
         }
     }

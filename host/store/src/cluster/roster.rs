@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use oncue_core::alarm::Alarm;
 use oncue_core::time::Timestamp;
 
 use super::database::State;
@@ -31,15 +30,42 @@ pub struct HostReport {
 }
 
 impl HostReport {
-    /// Returns the cause that the host reports for an alarm.
+    /// Returns the cause that the host reports for a condition.
     #[must_use]
-    pub fn cause_of(&self, alarm: Alarm) -> Option<&str> {
-        self.notes.get(&alarm_note(alarm)).map(String::as_str)
+    pub fn cause_of(&self, condition: Condition) -> Option<&str> {
+        self.notes.get(condition.note()).map(String::as_str)
     }
 }
 
-pub(super) fn alarm_note(alarm: Alarm) -> String {
-    format!("alarm-{}", alarm.as_str())
+/// A lasting problem that a host reports in a note, so that the owner can raise an alarm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition {
+    /// The host would not serve properly as the owner.
+    HostUnfit,
+    /// The database rejects commits.
+    DatabaseRefusing,
+    /// More than one of the listed servers accepts writes.
+    DatabaseSplit,
+    /// Vacuum cannot reclaim deleted rows.
+    DatabaseBloat,
+}
+
+impl Condition {
+    pub const ALL: [Self; 4] = [
+        Self::HostUnfit,
+        Self::DatabaseRefusing,
+        Self::DatabaseSplit,
+        Self::DatabaseBloat,
+    ];
+
+    pub(super) const fn note(self) -> &'static str {
+        match self {
+            Self::HostUnfit => "host-unfit",
+            Self::DatabaseRefusing => "database-refusing",
+            Self::DatabaseSplit => "database-split",
+            Self::DatabaseBloat => "database-bloat",
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

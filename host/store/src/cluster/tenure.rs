@@ -7,11 +7,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use oncue_core::alarm::Alarm;
 use oncue_core::canary::canary;
 
 use super::database::{Beat, Connection, Entry, Rejected, State, position_after};
 use super::member::{Member, Role};
+use super::roster::Condition;
 use crate::disk::is_shortage;
 use crate::log::{Appended, Position, WRITE_AGAIN};
 
@@ -212,7 +212,7 @@ impl Tenure {
         memory.caught_up = self.member.clock.stopwatch();
         memory.report.trouble = Some("it is closing the store".to_owned());
         drop((memory, carry));
-        self.member.report_cause(Alarm::DatabaseRefusing, None);
+        self.member.report_cause(Condition::DatabaseRefusing, None);
         self.member.set_role(Role::Waiting(why.to_owned()));
     }
 }

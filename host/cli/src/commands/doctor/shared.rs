@@ -63,12 +63,6 @@ pub(super) fn hosts(view: &HostsView) -> Vec<Line> {
         let (fact, cure) = (view.unreached.join("; "), Alarm::HostUnreachable.cure(""));
         lines.push(Line::warn("host connections", fact, cure));
     }
-    // The checks of the database find the other causes by themselves.
-    lines.extend(view.causes.iter().filter_map(|(alarm, cause)| match alarm {
-        Alarm::HostUnfit => Some(Line::warn("host fitness", cause, alarm.cure(""))),
-        Alarm::DatabaseRefusing => Some(Line::fail("database writes", cause, alarm.cure(""))),
-        _ => None,
-    }));
     let off = view.hosts.iter().filter(|host| host.is_clock_off());
     let off: Vec<_> = off.map(|host| host.name.as_str()).collect();
     if !off.is_empty() {

@@ -5,9 +5,8 @@ use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use oncue_core::alarm::Alarm;
 use oncue_postgres::{Postgres, Vacuum};
-use oncue_store::cluster::{Member, Role};
+use oncue_store::cluster::{Condition, Member, Role};
 
 /// The time between two rounds is a lease, or this if it is shorter.
 const MAX_PAUSE: Duration = Duration::from_secs(5);
@@ -28,17 +27,17 @@ fn watch(database: &Postgres, member: &Weak<Member>) {
         let mut pause = member.lease().min(MAX_PAUSE);
         if *member.role().borrow() != Role::Owning {
             vacuum = None;
-            member.report_cause(Alarm::DatabaseSplit, None);
-            member.report_cause(Alarm::DatabaseBloat, None);
+            member.report_cause(Condition::DatabaseSplit, None);
+            member.report_cause(Condition::DatabaseBloat, None);
         } else if member.is_confirmed() {
-            member.report_cause(Alarm::DatabaseSplit, database.survey().conflict);
+            member.report_cause(Condition::DatabaseSplit, database.survey().conflict);
             let begun = Instant::now();
             match vacuum.get_or_insert_with(|| Vacuum::new(database)).run() {
                 Ok(bloat) => {
                     if bloat.is_some() {
                         pause = pause.max(begun.elapsed() * REST_WHEN_BLOCKED);
                     }
-                    member.report_cause(Alarm::DatabaseBloat, bloat);
+                    member.report_cause(Condition::DatabaseBloat, bloat);
                 }
                 Err(error) => tracing::warn!(%error, "the shared log cannot be vacuumed"),
             }

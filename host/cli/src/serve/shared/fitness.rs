@@ -9,12 +9,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use oncue_core::alarm::Alarm;
 use oncue_manager::Handle;
 use oncue_manager::contract::hosts::unreached_note;
 use oncue_runtime::Secrets;
 use oncue_server::Front;
-use oncue_store::cluster::{HostReport, Member, Roster};
+use oncue_store::cluster::{Condition, HostReport, Member, Roster};
 use tokio::task::block_in_place;
 
 use crate::config::Config;
@@ -74,7 +73,7 @@ impl Fitness {
             if let Some(cause) = cause.as_ref().filter(|_| !self.member.is_unfit()) {
                 tracing::warn!("this host is unfit to own the store: {cause}");
             }
-            self.member.report_cause(Alarm::HostUnfit, cause);
+            self.member.report_cause(Condition::HostUnfit, cause);
             tokio::time::sleep(self.member.beat().min(MAX_PAUSE)).await;
         }
     }
