@@ -13,3 +13,4 @@ mod python_imports;
 mod replay;
 mod script;
 mod templates;
+mod tutorial;

@@ -35,7 +35,7 @@ fn examples<const N: usize>(page: &str, replacements: &[(&str, &str)]) -> [Strin
 }
 
 /// Returns a shell that runs `script` with `oncue` on its path and stops at the first failure.
-fn shell(script: &str) -> Command {
+pub fn shell(script: &str) -> Command {
     let mut command = Command::new("bash");
     command
         .args(["-ec", &format!("PATH=$0:$PATH\n{script}")])

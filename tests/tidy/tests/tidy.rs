@@ -243,7 +243,9 @@ fn paths_and_links_in_pages_lead_somewhere() {
         .filter(|page| !page.path.contains("/templates/"));
     let mut found = Vec::new();
     for page in ours {
-        let dead = dead_references(page);
+        let mut dead = dead_references(page);
+        // The tutorial's reader creates this directory.
+        dead.retain(|name| (page.path.as_str(), *name) != ("host/docs/tutorial.md", "../plugins/"));
         found.extend(dead.iter().map(|name| format!("{}: {name}", page.path)));
     }
     none("paths and links that lead nowhere", found);
