@@ -45,6 +45,7 @@ mod packaging;
 mod plugins;
 mod power_cuts;
 mod pressure;
+mod released_data;
 mod replay;
 mod restart;
 mod samples;
