@@ -139,3 +139,22 @@ fn check_and_restore_accept_only_backups_that_a_host_can_start_from() {
     expect(&other, "restore b --data-dir data", 0, "restored");
     assert_eq!(other.start().bodies("q"), ["same"]);
 }
+
+#[test]
+fn an_abandoned_backup_is_listed_and_cancelled() {
+    let home = Dirs::new();
+    let host = home.start();
+    let [abandoned, _] = [(); 2].map(|()| host.post("/v1/backups", &[]).expect(201).json());
+    let id = abandoned["id"].as_str().unwrap();
+    let backup = |rest: &str| format!("backup {rest} --url {}", host.url);
+    expect(&home, &backup("--list"), 0, id);
+    expect(&home, &backup(&format!("--cancel {id}")), 0, "cancelled");
+    expect(
+        &home,
+        &backup(&format!("--cancel {id}")),
+        3,
+        "[unknown-backup]",
+    );
+    expect(&home, &backup("b"), 0, "backed up");
+    expect(&home, "backup", 2, "FILE");
+}

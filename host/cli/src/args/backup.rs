@@ -11,6 +11,7 @@ Examples:
   oncue backup monday.backup                      of the running host; needs the role admin
   oncue backup monday.backup --data-dir ./data    of a stopped host
   oncue backup - | gzip > monday.backup.gz
+  oncue backup --list                             those under way; --cancel ID ends one
 
 In it, as of one moment: persistent messages in every state, leases, idempotency keys, the state \
 of plugins, definitions, pauses, open circuits, rollbacks, rollouts, positions of schedules and \
@@ -40,14 +41,20 @@ that the old host never gives. What was handled since the backup is handled agai
 #[command(after_long_help = BACKUP)]
 pub(crate) struct BackupArgs {
     /// The file to write; - is stdout
-    #[arg(value_name = "FILE")]
-    pub(crate) file: PathBuf,
+    #[arg(value_name = "FILE", required_unless_present_any = ["list", "cancel"])]
+    pub(crate) file: Option<PathBuf>,
     /// Read this data directory of a stopped host, and ask no host
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
     /// Replace FILE once the new backup is whole
     #[arg(long)]
     pub(crate) force: bool,
+    /// List the backups that the running host holds
+    #[arg(long, conflicts_with_all = ["file", "data_dir", "force", "cancel"])]
+    pub(crate) list: bool,
+    /// Cancel an abandoned backup, so that the host can reuse its disk space
+    #[arg(long, value_name = "ID", conflicts_with_all = ["file", "data_dir", "force"])]
+    pub(crate) cancel: Option<String>,
 }
 
 /// Arguments of `restore`.

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use oncue_core::code::Code;
+use oncue_core::time::Millis;
 use oncue_store::backup::{Backup, Summary};
 
 use super::Handle;
@@ -22,6 +23,12 @@ impl Handle {
         let summary = backup.summary().clone();
         shared.backups.hold(backup, shared.now())?;
         Ok(summary)
+    }
+
+    /// Returns each backup that the host holds, and how long it has not been read.
+    #[must_use]
+    pub fn backups(&self) -> Vec<(Summary, Millis)> {
+        self.shared.backups.list(self.shared.now())
     }
 
     /// Some bytes of a backup's file from `offset` on; none at its end.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use oncue_core::code::Code;
 use oncue_core::time::{Millis, Timestamp};
-use oncue_store::backup::Backup;
+use oncue_store::backup::{Backup, Summary};
 use parking_lot::Mutex;
 
 use crate::contract::error::ApiError;
@@ -21,6 +21,8 @@ const IDLE: Millis = IDLE_MINUTES * 60_000;
 
 struct Held {
     backup: Arc<Mutex<Backup>>,
+    /// A copy, so that listing does not wait for a read.
+    summary: Summary,
     last_read: Timestamp,
 }
 
@@ -34,21 +36,29 @@ impl Backups {
         if all.len() >= MAX_BACKUPS {
             let ids = Vec::from_iter(all.keys().map(String::as_str)).join(", ");
             let message = format!(
-                "{MAX_BACKUPS} backups are under way ({ids}); let one finish, end it with DELETE \
-                 /v1/backups/ID, or wait until it was not read for {IDLE_MINUTES} minutes"
+                "{MAX_BACKUPS} backups are under way ({ids}); let one finish, cancel one with \
+                 \"oncue backup --cancel ID\" or DELETE /v1/backups/ID, or wait until it was not \
+                 read for {IDLE_MINUTES} minutes"
             );
             return Err(ApiError::new(Code::TooManyBackups, message));
         }
-        let id = backup.summary().id.clone();
+        let summary = backup.summary().clone();
         let backup = Arc::new(Mutex::new(backup));
         all.insert(
-            id,
+            summary.id.clone(),
             Held {
                 backup,
+                summary,
                 last_read: now,
             },
         );
         Ok(())
+    }
+
+    /// Returns each backup, and how long it has not been read.
+    pub(crate) fn list(&self, now: Timestamp) -> Vec<(Summary, Millis)> {
+        let listed = |held: &Held| (held.summary.clone(), now.since(held.last_read));
+        self.0.lock().values().map(listed).collect()
     }
 
     /// A backup to read from; its idle time begins again.

@@ -4,6 +4,7 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
+use oncue_store::backup::Summary;
 use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -18,7 +19,7 @@ use crate::wire::fields::integer;
 
 pub(super) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::default()
-        .routes(routes!(begin_backup))
+        .routes(routes!(list_backups, begin_backup))
         .routes(routes!(read_backup, end_backup))
 }
 
@@ -34,6 +35,41 @@ struct Backup {
     messages: u64,
     /// Bytes of their bodies; the file is longer.
     body_bytes: u64,
+    /// Milliseconds since it was last read.
+    idle: u64,
+}
+
+impl Backup {
+    fn new(summary: Summary, idle: u64) -> Self {
+        Self {
+            id: summary.id,
+            time: summary.time.0,
+            queues: summary.contents.queues,
+            messages: summary.contents.messages,
+            body_bytes: summary.contents.body_bytes,
+            idle,
+        }
+    }
+}
+
+/// The backups that the host holds: two at most.
+#[derive(Serialize, ToSchema)]
+struct Backups {
+    backups: Vec<Backup>,
+}
+
+/// Lists the backups that were begun and have not ended.
+#[utoipa::path(
+    get, path = "/v1/backups", tag = "host",
+    responses((status = 200, description = "The backups", body = Backups), Common)
+)]
+async fn list_backups(State(app): State<App>, query: Query) -> RouteResult<Json<Backups>> {
+    query.nothing()?;
+    let held = app.handle.backups().into_iter();
+    let backups = held
+        .map(|(summary, idle)| Backup::new(summary, idle))
+        .collect();
+    Ok(Json(Backups { backups }))
 }
 
 /// Begins a backup of everything that is durable now. The host goes on working. It holds two
@@ -50,14 +86,7 @@ async fn begin_backup(
 ) -> RouteResult<(StatusCode, Json<Backup>)> {
     query.nothing()?;
     let summary = off_the_loop(move || app.handle.begin_backup()).await??;
-    let backup = Backup {
-        id: summary.id,
-        time: summary.time.0,
-        queues: summary.contents.queues,
-        messages: summary.contents.messages,
-        body_bytes: summary.contents.body_bytes,
-    };
-    Ok((StatusCode::CREATED, Json(backup)))
+    Ok((StatusCode::CREATED, Json(Backup::new(summary, 0))))
 }
 
 /// The next piece of a backup's file, about 2 MiB. Append pieces until one is empty. The same

@@ -6,7 +6,7 @@ use crate::harness::Server;
 use crate::schema::Document;
 
 /// Every route of the API. The order is that of the formats' table.
-pub(crate) const ROUTES: [&str; 89] = [
+pub(crate) const ROUTES: [&str; 91] = [
     "GET /v1/queues",
     "PUT /v1/queues/{queue}",
     "GET /v1/queues/{queue}",
@@ -84,6 +84,7 @@ pub(crate) const ROUTES: [&str; 89] = [
     "GET /v1/events",
     "GET /v1/audit",
     "GET /v1/doctor",
+    "GET /v1/backups",
     "POST /v1/backups",
     "GET /v1/backups/{backup}",
     "DELETE /v1/backups/{backup}",

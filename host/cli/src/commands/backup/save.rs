@@ -1,5 +1,7 @@
 //! `backup`: bytes from a source to a file, checked on their way as a restore would check them.
 
+mod held;
+
 use std::io::{self, BufReader, Cursor, IsTerminal as _, Read, Write};
 use std::path::Path;
 
@@ -16,10 +18,16 @@ const NOT_IN_IT: &str =
     "not in it: non-persistent messages, plugins, tokens, secrets, settings, the audit log";
 
 pub(in crate::commands) fn run(context: &Context, args: &BackupArgs) -> Result<(), Failure> {
-    if is_standard_stream(&args.file) {
+    let Some(file) = &args.file else {
+        return match &args.cancel {
+            Some(id) => held::cancel(context, id),
+            None => held::list(context),
+        };
+    };
+    if is_standard_stream(file) {
         to_stdout(context, args)?;
     } else {
-        to_file(context, args)?;
+        to_file(context, args, file)?;
     }
     context.screen.say(NOT_IN_IT);
     Ok(())
@@ -47,8 +55,8 @@ fn to_stdout(context: &Context, args: &BackupArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn to_file(context: &Context, args: &BackupArgs) -> Result<(), Failure> {
-    let (target, shown) = (&args.file, args.file.display());
+fn to_file(context: &Context, args: &BackupArgs, target: &Path) -> Result<(), Failure> {
+    let shown = target.display();
     if target.exists() && !target.is_file() || shown.to_string().ends_with('/') {
         let message = format!("\"{shown}\" is not a regular file; name a file, or - for stdout");
         return Err(Failure::new(Exit::Usage, message));

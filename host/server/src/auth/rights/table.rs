@@ -330,6 +330,7 @@ pub(super) const TABLE: &[Rule] = &[
     look("/v1/audit", Everywhere(Admin)),
     // A backup has every body, all state and the tokens of leases.
     change("POST", "/v1/backups", Everywhere(Admin), "backup-begin"),
+    look("/v1/backups", Everywhere(Admin)),
     look("/v1/backups/{backup}", Everywhere(Admin)),
     change(
         "DELETE",
