@@ -2,13 +2,28 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use clap::CommandFactory as _;
 
-use super::Cli;
+use super::{Cli, tips};
 
-/// What stands before a command, as against the product's name in a sentence.
-const OPENINGS: [&str; 6] = ["`", "\\\"", "/usr/bin/", "<code>", "ask ", "see "];
+/// What opens a command whose end is marked too, so that all of it can be parsed.
+const QUOTES: [&str; 3] = ["`", "\\\"", "<code>"];
+
+/// What else stands before a command, as against the product's name in a sentence.
+const OPENINGS: [&str; 10] = [
+    "/usr/bin/",
+    "ask ",
+    "see ",
+    "run ",
+    "with ",
+    "and ",
+    ": ",
+    "; ",
+    ", ",
+    "(",
+];
 
 /// What is wrong with the command line at the start of `text`, which follows `oncue `.
 fn fault(program: &clap::Command, text: &str) -> Option<String> {
@@ -33,12 +48,43 @@ fn fault(program: &clap::Command, text: &str) -> Option<String> {
     None
 }
 
-fn faults(program: &clap::Command, text: &str) -> Vec<String> {
+/// Parses the quoted command line at the start of `text`, which follows `oncue `.
+fn parse_fault(program: &clap::Command, text: &str) -> Option<String> {
+    let line = text
+        .split(['`', '"', '\\', '<', '>', '|', '&', ';', '#'])
+        .next()?;
+    // Quoted, optional and template arguments do not split at spaces; `fault` checks the flags.
+    if line.contains(['\'', '[', '$']) || line.contains("...") || line.contains("{{") {
+        return None;
+    }
+    let words: Vec<&str> = ["oncue"]
+        .into_iter()
+        .chain(line.split_whitespace())
+        .collect();
+    let is_wrong = tips::has_unknown_argument(program, &words);
+    is_wrong.then(|| format!("oncue {line}: an argument too many"))
+}
+
+/// Joins the continued lines of string literals.
+fn joined(text: &str) -> String {
+    text.split("\\\n").map(str::trim_start).collect()
+}
+
+fn faults(text: &str) -> Vec<String> {
+    static PROGRAM: LazyLock<clap::Command> = LazyLock::new(|| {
+        let mut program = tips::any_values(Cli::command());
+        program.build();
+        program
+    });
     let mut found = Vec::new();
-    for line in text.lines() {
+    for line in joined(text).lines() {
         for (at, name) in line.match_indices("oncue ") {
-            if OPENINGS.iter().any(|opening| line[..at].ends_with(opening)) {
-                found.extend(fault(program, &line[at + name.len()..]));
+            let follows = |openings: &[&str]| openings.iter().any(|it| line[..at].ends_with(it));
+            let command = &line[at + name.len()..];
+            if follows(&QUOTES) {
+                found.extend(fault(&PROGRAM, command).or_else(|| parse_fault(&PROGRAM, command)));
+            } else if follows(&OPENINGS) {
+                found.extend(fault(&PROGRAM, command));
             }
         }
     }
@@ -59,10 +105,10 @@ fn files(path: PathBuf) -> Vec<PathBuf> {
 
 #[test]
 fn commands_and_flags_that_files_name_exist() {
-    let mut program = Cli::command();
-    program.build();
-    let sample = "`oncue task erase`, `oncue tasks --lost` and `oncue tasks --failed`; oncue runs";
-    assert_eq!(faults(&program, sample).len(), 2);
+    let sample = "`oncue task erase`, `oncue tasks --lost` and `oncue tasks --failed`. oncue runs";
+    assert_eq!(faults(sample).len(), 2);
+    assert_eq!(faults("`oncue message find QUEUE ID`").len(), 1);
+    assert_eq!(faults("try: oncue \\\n    task erase").len(), 1);
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let places = ["README.md", "host", "plugins", "wit"];
     let all: Vec<_> = places.iter().flat_map(|it| files(root.join(it))).collect();
@@ -70,7 +116,7 @@ fn commands_and_flags_that_files_name_exist() {
     let mut found = Vec::new();
     for path in all {
         let text = fs::read_to_string(&path).unwrap_or_default();
-        let faults = faults(&program, &text).into_iter();
+        let faults = faults(&text).into_iter();
         found.extend(faults.map(|fault| format!("{}: {fault}", path.display())));
     }
     assert!(found.is_empty(), "{}", found.join("\n"));

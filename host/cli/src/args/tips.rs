@@ -3,7 +3,9 @@
 //! Asked only after a line was refused. It reads the words up to the next option; where it is
 //! not sure it says nothing, for a wrong tip is worse than none.
 
+use clap::error::ErrorKind;
 use clap::{Command, CommandFactory};
+use oncue_core::message::MessageId;
 
 use super::{Cli, synonyms};
 
@@ -21,7 +23,29 @@ pub(crate) fn meant(arguments: &[String]) -> Option<String> {
         .map(String::as_str)
         .take_while(|word| !word.starts_with('-'))
         .collect();
-    reordered(&words).or_else(|| Some(line(&synonyms::meant(&program, &words)?)))
+    let tip = reordered(&words).or_else(|| Some(line(&synonyms::meant(&program, &words)?)))?;
+    let words: Vec<&str> = tip.split(' ').collect();
+    (!has_unknown_argument(&any_values(program), &words)).then_some(tip)
+}
+
+/// Returns the command with every value accepted, so that a placeholder can stand for one.
+pub(super) fn any_values(command: Command) -> Command {
+    let relaxed = command.mut_args(|arg| match arg.get_action().takes_values() {
+        true => arg.value_parser(clap::value_parser!(String)),
+        false => arg,
+    });
+    relaxed.mut_subcommands(any_values)
+}
+
+/// Returns whether a command line has a flag that its command lacks, or too many arguments.
+pub(super) fn has_unknown_argument(program: &Command, words: &[&str]) -> bool {
+    let refusal = program.clone().try_get_matches_from(words).err();
+    refusal.is_some_and(|it| {
+        matches!(
+            it.kind(),
+            ErrorKind::UnknownArgument | ErrorKind::TooManyValues
+        )
+    })
 }
 
 /// The line without the options that stand before its command.
@@ -52,6 +76,9 @@ fn reordered(words: &[&str]) -> Option<String> {
         }
         ("trigger", queue, Some(state @ ("on" | "off"))) => Some(line(&["trigger", state, queue])),
         ("queue", "trigger", Some(queue)) => Some(line(&["trigger", "on|off", queue])),
+        ("message", "find", Some(text)) if text.parse::<MessageId>().is_err() => {
+            Some(line(&["browse", "QUEUE", "--search", text]))
+        }
         ("message", verb, Some(id)) if words.len() == 3 => {
             let verb = group("message")?
                 .find_subcommand(verb)?
@@ -137,6 +164,12 @@ mod tests {
         check("trigger orders on", Some("oncue trigger on orders"));
         check("queue trigger orders", Some("oncue trigger on|off orders"));
         check("revoke token shop", Some("oncue token revoke shop"));
+        check(
+            "message find o-17",
+            Some("oncue browse QUEUE --search o-17"),
+        );
+        check("message lineage o-17", None);
+        check("list plugins all", None);
         check("queue show", None);
         check("queue frobnicate x", None);
         check("plugin list everything", None);
