@@ -15,6 +15,7 @@ use crate::trigger::rule::{Facts, open_for_input, unsigned};
 
 mod list;
 pub mod outbox;
+pub mod progress;
 
 pub use list::Alarm;
 
@@ -47,6 +48,21 @@ pub struct Change {
     pub alarm: Alarm,
     /// What became of it.
     pub news: News,
+}
+
+impl Change {
+    /// Returns the news of an alarm that `was` raised or not, and is now raised with this text or
+    /// not.
+    #[must_use]
+    pub fn between(alarm: Alarm, was: bool, raised: Option<String>) -> Option<Self> {
+        let news = match (raised, was) {
+            (Some(text), false) => News::Raised(text),
+            (Some(text), true) => News::Stands(text),
+            (None, true) => News::Cleared,
+            (None, false) => return None,
+        };
+        Some(Self { alarm, news })
+    }
 }
 
 /// The two clocks that alarms go by.
@@ -122,6 +138,12 @@ impl Watch {
         self.raised != 0
     }
 
+    /// Returns whether this alarm is raised.
+    #[must_use]
+    pub fn has(&self, alarm: Alarm) -> bool {
+        self.raised & alarm.bit() != 0
+    }
+
     /// Takes all raised alarms back, for a queue that is no more.
     pub fn take_raised(&mut self) -> Vec<Alarm> {
         let raised = std::mem::take(&mut self.raised);
@@ -135,13 +157,7 @@ impl Watch {
         if was != raised.is_some() {
             self.raised ^= alarm.bit();
         }
-        let news = match (raised, was) {
-            (Some(text), false) => News::Raised(text),
-            (Some(text), true) => News::Stands(text),
-            (None, true) => News::Cleared,
-            (None, false) => return None,
-        };
-        Some(Change { alarm, news })
+        Change::between(alarm, was, raised)
     }
 
     /// True when [`AlarmInput::oldest`] matters. A healthy queue's is never looked for.
@@ -156,7 +172,10 @@ impl Watch {
         let Some(limit) = facts.attributes.alarm_oldest else {
             return false;
         };
-        self.got > 0 && self.idle(now) > limit && nothing_serves(facts, now.time)
+        // Tasks that keep ending without a message would otherwise clear the alarm at each start.
+        let is_futile =
+            self.has(Alarm::OldestWaiting) && facts.backoff.is_some() && facts.counted() > 0;
+        self.got > 0 && self.idle(now) > limit && (is_futile || nothing_serves(facts, now.time))
     }
 
     /// How long no message was got.
@@ -297,16 +316,18 @@ fn waiting(counted: u64) -> String {
 
 /// Whether messages count, a start is to be thought of, and neither a task nor a consumer is there.
 fn nothing_serves(facts: &Facts<'_>, now: Timestamp) -> bool {
-    let attributes = facts.attributes;
-    // A depth trigger that has not reached its depth waits as it was told to.
-    let gathers = attributes.trigger == TriggerType::Depth
-        && facts.control == Control::On
-        && facts.counted() < attributes.trigger_depth;
     facts.counted() > 0
         && facts.running == 0
-        && attributes.trigger != TriggerType::None
-        && !gathers
+        && facts.attributes.trigger != TriggerType::None
+        && !is_gathering(facts)
         && open_for_input(facts, now).is_none()
+}
+
+/// Returns whether a depth trigger waits for more messages, as it was configured to.
+fn is_gathering(facts: &Facts<'_>) -> bool {
+    facts.attributes.trigger == TriggerType::Depth
+        && facts.control == Control::On
+        && facts.counted() < facts.attributes.trigger_depth
 }
 
 /// Whether `depth` is at least `percent` of `max`.

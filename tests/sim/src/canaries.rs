@@ -21,6 +21,9 @@ pub const CANARIES: &[&str] = &[
     "resume-asks-no-rule",
     "loop-sleeps-past-due",
     "freed-disk-leaves-dues",
+    // Alarms.
+    "sweep-checks-no-alarms",
+    "backout-queue-raises-no-alarm",
     // Units of work.
     "puts-apart-from-gets",
     "failed-call-keeps-puts",

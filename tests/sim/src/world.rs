@@ -9,7 +9,7 @@ use oncue_manager::Clock;
 use oncue_store::embedded::OpenError;
 use oncue_store::{StopReason, Store};
 
-use crate::auditor::{Auditor, Contents, Promise, SharedAuditor};
+use crate::auditor::{ALARM_SWEEPS, Auditor, Contents, Promise, SharedAuditor};
 use crate::host::{DiskIs, Host};
 use crate::machine::Machine;
 use crate::plan::{Action, End, GUARD_INTERVAL, PATIENCE, Plan, SERVED, Setup, Step, TICK};
@@ -40,7 +40,7 @@ impl Scene for World {
         self.machine.disk.state().dies_after = (calls < 20).then_some(calls);
         self.start()?;
         plan.steps.iter().try_for_each(|step| self.step(step))?;
-        self.finish()
+        self.finish(plan.seed.is_multiple_of(2))
     }
 
     fn clear_away(&mut self) {
@@ -123,7 +123,8 @@ impl World {
     }
 
     /// The faults end. Then every message is handled, and the result survives a power cut.
-    fn finish(&mut self) -> Checked {
+    /// If the operator `is_late`, held queues first stay held until their alarms are due.
+    fn finish(&mut self, is_late: bool) -> Checked {
         self.note(format_args!("the faults end"));
         self.machine.heal();
         self.pass_until("the store has room", |world| {
@@ -131,6 +132,10 @@ impl World {
         })?;
         if self.stop_reason() == Some(StopReason::SyncFailed) {
             self.restart(End::Kill)?;
+        }
+        let absence = (ALARM_SWEEPS + 1) * self.setup.sweep_period;
+        if is_late && absence < PATIENCE {
+            self.pass(absence, DiskIs::Answering)?;
         }
         for queue in SERVED {
             let rules = self.auditor.lock().rules[queue];
@@ -188,7 +193,7 @@ impl World {
         for _ in 0..millis / TICK {
             self.come_to_rest(disk)?;
             match disk == DiskIs::Answering && self.stop_reason().is_none() {
-                true => self.auditor.lock().check_service(),
+                true => self.host().check_duties(),
                 false => self.auditor.lock().excuse_delays(),
             }
             self.machine.clock.advance(TICK);

@@ -15,7 +15,9 @@ const FIXED_SHARED_SEEDS: Range<u64> = 0..40;
 const CANARY_SEEDS: Range<u64> = 0..1_000;
 
 /// A run that passes proves little unless these came about.
-const SITUATIONS: [&str; 16] = [
+const SITUATIONS: [&str; 18] = [
+    "dead letter expired",
+    "stall covered by an alarm",
     "batch in doubt is absent",
     "batch in doubt is there",
     "suspect charged",

@@ -54,6 +54,19 @@ alarms! {
     /// Dead letters wait to be looked at.
     DeadLetter = "dead-letter",
         "look at them (oncue dlq list, oncue dlq show), then redrive or discard them";
+    /// Dead letters from this queue wait in the dead-letter queue or in a backout queue.
+    QueueDeadLetters = "queue-dead-letters",
+        "see why they failed (oncue dlq list --from {name}), then redrive or discard them";
+    /// Attempts fail, and none succeeds.
+    QueueFailing = "queue-failing",
+        "see the errors (oncue browse {name}) and fix their cause; to retry at once, run oncue \
+         queue retry {name}";
+    /// Messages wait or are in flight, none is completed, and no other alarm says why.
+    NoProgress = "no-progress",
+        "check its tasks (oncue tasks --queue {name}) or its consumers; alarm-oldest sets the time";
+    /// Alarms cannot be put to a queue that receives them.
+    AlarmsUndelivered = "alarms-undelivered",
+        "enable put, make room or raise max-message-length (oncue queue show {name})";
     /// A scheduled put was refused.
     ScheduleRefused = "schedule-refused",
         "enable put, or make room in the queue; it is tried again until the next time is due";
@@ -164,13 +177,17 @@ impl Alarm {
         )
     }
 
-    /// Its place in a [`Watch`]. Only alarms of queues have one.
+    /// Its place in a [`Watch`]. Zero for an alarm whose state is kept elsewhere.
     pub(super) const fn bit(self) -> u16 {
         match self {
             Self::Quarantined
             | Self::StoreStopped
             | Self::StoreDamaged
             | Self::TokensUnusable
+            | Self::QueueDeadLetters
+            | Self::QueueFailing
+            | Self::NoProgress
+            | Self::AlarmsUndelivered
             | Self::ClockStepped
             | Self::CircuitOpen
             | Self::WorkerLost

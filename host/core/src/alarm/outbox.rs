@@ -54,6 +54,12 @@ impl Outbox {
         self.waiting.drain(..most.min(self.waiting.len())).collect()
     }
 
+    /// Returns how many notices wait for the queue, without those that damping holds back.
+    #[must_use]
+    pub fn waiting(&self) -> usize {
+        self.waiting.len()
+    }
+
     /// Takes back notices that could not be put.
     pub fn put_back(&mut self, notices: Vec<Notice>) {
         for notice in notices.into_iter().rev() {

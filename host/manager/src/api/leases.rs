@@ -373,7 +373,12 @@ impl Handle {
         };
         let disposition = decide(&queue, &message);
         let done = disposition.clone();
-        self.shared.settled(&queue, [sequence]);
+        self.shared.look_up(&queue, |state| {
+            state.settled([sequence]);
+            if matches!(done, Disposition::Remove) {
+                state.note_success();
+            }
+        });
         let settle = Settle {
             queue: queue.clone(),
             sequence,

@@ -48,6 +48,10 @@ pub struct QueueView {
     pub waiting_inputs: u32,
     /// Age of the oldest ready message in milliseconds.
     pub oldest_age: Option<Millis>,
+    /// For how many milliseconds it has had work without completing a message.
+    pub stalled_for: Option<Millis>,
+    /// The names of its raised alarms.
+    pub alarms: Vec<&'static str>,
     /// When the queue manager itself puts the next message.
     pub next_scheduled: Option<Timestamp>,
     /// The same on the clocks of the schedule's zone.
@@ -110,6 +114,8 @@ pub struct QueueFilter {
     pub search: String,
     /// Only those that hold messages.
     pub non_empty: bool,
+    /// With `non_empty`: also empty queues that are failing, or have dead letters or an alarm.
+    pub keeps_troubled: bool,
     /// Only those that the queue manager does not keep for itself.
     pub no_reserved: bool,
     /// Only those with a schedule.

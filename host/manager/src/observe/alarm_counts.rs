@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use oncue_core::alarm::Alarm;
 
 /// How many alarms there are, readable without asking the loop.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct AlarmCounts {
     active: [AtomicU64; Alarm::ALL.len()],
     raised: [AtomicU64; Alarm::ALL.len()],
@@ -19,6 +19,15 @@ pub struct AlarmCount {
     pub active: u64,
     /// How often it was raised since the start of the host.
     pub raised: u64,
+}
+
+impl Default for AlarmCounts {
+    fn default() -> Self {
+        Self {
+            active: [const { AtomicU64::new(0) }; Alarm::ALL.len()],
+            raised: [const { AtomicU64::new(0) }; Alarm::ALL.len()],
+        }
+    }
 }
 
 impl AlarmCounts {

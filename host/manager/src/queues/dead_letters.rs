@@ -1,11 +1,33 @@
-//! Where a message may go that cannot be handled: the room there is now, as core's decision wants
-//! to know it.
+//! The queues that take messages which cannot be handled: whether they have room, and which dead
+//! letters have arrived since the last sweep.
+
+use std::collections::BTreeMap;
 
 use oncue_core::backout::Room;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::names::QueueName;
+use parking_lot::Mutex;
 
 use super::ManagerState;
+
+/// Numbers of new dead letters, by the queue that holds them and the queue that they came from.
+type Arrivals = BTreeMap<(QueueName, QueueName), u64>;
+
+/// Dead letters that the loop has not seen yet. Each sweep takes them.
+#[derive(Debug, Default)]
+pub(crate) struct NewDeadLetters(Mutex<Arrivals>);
+
+impl NewDeadLetters {
+    #[cold]
+    pub(super) fn add(&self, holder: &QueueName, origin: &QueueName) {
+        let key = (holder.clone(), origin.clone());
+        *self.0.lock().entry(key).or_default() += 1;
+    }
+
+    pub(crate) fn take(&self) -> Arrivals {
+        std::mem::take(&mut *self.0.lock())
+    }
+}
 
 /// Whether the backout queue exists, takes puts and has room. The dead-letter queue is bounded by
 /// the disk only.

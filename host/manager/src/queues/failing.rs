@@ -43,6 +43,7 @@ pub(crate) struct FailingQueues {
     attempts: Mutex<BTreeMap<QueueName, Attempts>>,
     /// By the queue they came from, then by their holder.
     dead_letters: Mutex<BTreeMap<QueueName, BTreeMap<QueueName, FailuresView>>>,
+    pub(crate) new_dead_letters: super::dead_letters::NewDeadLetters,
     /// By holder.
     pub(crate) censuses: Mutex<BTreeMap<QueueName, Census>>,
     /// Held while counting, so that many readers cause one count.
@@ -110,6 +111,7 @@ impl ManagerState {
             Trouble::LeaseExpired => (consumer, "the lease ended before the message was settled"),
             Trouble::Deferred(_) | Trouble::Interrupted { .. } | Trouble::Released => return,
         };
+        queue.note_failure();
         let last = LastFailure {
             queue: queue.name.clone(),
             reason,

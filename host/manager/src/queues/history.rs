@@ -21,7 +21,7 @@ pub(crate) enum Settler {
 }
 
 impl ManagerState {
-    /// Adds a settlement to the message's history.
+    /// Adds a settlement to the message's history, and reports a new dead letter to the loop.
     pub(crate) fn remember(
         &self,
         queue: &QueueName,
@@ -29,6 +29,14 @@ impl ManagerState {
         disposition: &Disposition,
         by: Settler,
     ) {
+        if let Disposition::Move {
+            to,
+            record: Some(record),
+            ..
+        } = disposition
+        {
+            self.failing.new_dead_letters.add(to, &record.queue);
+        }
         let (removal, task, skew) = match by {
             Settler::Task(task, skew) => (EventKind::Handled, Some(task), skew),
             Settler::Consumer => (EventKind::Acknowledged, None, Skew(0)),

@@ -4,7 +4,7 @@
 //! Nothing here decides. When a queue is put on the dirty list, [`super::ManagerState`] says.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU32, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use oncue_core::backout::UnitLimit;
@@ -37,7 +37,11 @@ pub struct QueueState {
     /// State conflicts in a row of this queue's trigger-style units.
     pub conflicts: AtomicU32,
     /// Clears that are under way.
-    pub(crate) clears: AtomicU32,
+    pub(crate) clears: AtomicU16,
+    /// A message was completed since the last sweep.
+    succeeded: AtomicBool,
+    /// An attempt failed since the last sweep.
+    failed: AtomicBool,
     pub(super) moving: Box<Moving>,
     /// The queue was deleted. One that is defined again under its name has another state.
     pub(super) gone: AtomicBool,
@@ -87,7 +91,9 @@ impl QueueState {
             unit_limit: Mutex::new(UnitLimit::default()),
             limited: AtomicBool::new(false),
             conflicts: AtomicU32::new(0),
-            clears: AtomicU32::new(0),
+            clears: AtomicU16::new(0),
+            succeeded: AtomicBool::new(false),
+            failed: AtomicBool::new(false),
             moving: Box::new(Moving {
                 depth: AtomicI64::new(counts.depth()),
                 wakeups: Wakeups::new(counts.ready.iter().sum()),
@@ -171,6 +177,31 @@ impl QueueState {
     /// The same, once.
     pub(crate) fn take_refused(&self) -> bool {
         self.is_refused() && self.refused.swap(false, Ordering::Relaxed)
+    }
+
+    /// Returns whether a success has been noted since the last sweep.
+    #[inline]
+    pub(crate) fn has_succeeded(&self) -> bool {
+        self.succeeded.load(Ordering::Relaxed)
+    }
+
+    /// Notes that a handler committed a message or a consumer acknowledged one.
+    #[inline]
+    pub(crate) fn note_success(&self) {
+        // Other cores read this cache line for each message, so it is written once per sweep.
+        if !self.has_succeeded() {
+            self.succeeded.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn note_failure(&self) {
+        self.failed.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether a message succeeded, and whether an attempt failed, since the last call.
+    pub(crate) fn take_outcomes(&self) -> (bool, bool) {
+        let take = |flag: &AtomicBool| flag.swap(false, Ordering::Relaxed);
+        (take(&self.succeeded), take(&self.failed))
     }
 
     /// Notes messages that were put.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use oncue_core::alarm::outbox::{Notice, Outbox};
+use oncue_core::alarm::{Alarm, Change, coarse};
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Put, Unit};
@@ -34,6 +35,9 @@ const MAX_PUTS: u64 = 100;
 /// Time after a refused commit, milliseconds.
 const AGAIN: Millis = 1_000;
 
+/// How long notices may wait before `alarms-undelivered` is raised, milliseconds.
+const DELIVERY_GRACE: Millis = 30_000;
+
 /// The queues that receive alarms.
 pub(crate) type AlarmQueues = BTreeMap<QueueName, Receiver>;
 
@@ -44,6 +48,10 @@ pub(crate) struct Receiver {
     /// The commit that is not answered, its notices, and the omissions that it reports.
     under_way: Option<(Commit, Vec<Notice>, u64)>,
     not_before: Timestamp,
+    /// Since when notices have waited or been dropped without a successful put.
+    blocked_since: Option<Timestamp>,
+    /// Whether `alarms-undelivered` is raised.
+    is_reported: bool,
 }
 
 /// A message's body.
@@ -65,7 +73,12 @@ impl Manager {
             .get(name)
             .is_some_and(|entry| entry.attributes.receives_alarms)
         {
-            self.alarm_queues.remove(name);
+            let was = self
+                .alarm_queues
+                .remove(name)
+                .is_some_and(|it| it.is_reported);
+            let change = Change::between(Alarm::AlarmsUndelivered, was, None);
+            self.queue_alarms_changed(name, change, now);
         } else if !self.alarm_queues.contains_key(name)
             && let Some(queue) = self.shared.queue_state(name)
         {
@@ -82,6 +95,8 @@ impl Manager {
                 outbox,
                 under_way: None,
                 not_before: now,
+                blocked_since: None,
+                is_reported: false,
             };
             self.alarm_queues.insert(name.clone(), receiver);
         }
@@ -135,6 +150,15 @@ impl Manager {
         })
     }
 
+    /// Raises or clears `alarms-undelivered`, once in each sweep.
+    pub(super) fn check_alarm_delivery(&mut self, now: Timestamp) {
+        let receivers = self.alarm_queues.iter_mut();
+        let changes = receivers.filter_map(|(name, it)| Some((name.clone(), it.check(now)?)));
+        for (name, change) in changes.collect::<Vec<_>>() {
+            self.queue_alarms_changed(&name, [change], now);
+        }
+    }
+
     /// Puts what waits, one commit at a time for each queue.
     pub(crate) fn put_alarms(&mut self, now: Timestamp) {
         for (name, receiver) in &mut self.alarm_queues {
@@ -147,6 +171,19 @@ impl Manager {
 }
 
 impl Receiver {
+    fn check(&mut self, now: Timestamp) -> Option<Change> {
+        if self.outbox.waiting() > 0 || self.under_way.is_some() {
+            self.blocked_since.get_or_insert(now);
+        }
+        let lasted = self.blocked_since.map(|since| now.since(since));
+        let text = lasted.filter(|it| *it >= DELIVERY_GRACE).map(|lasted| {
+            let (queue, lasted) = (&self.queue.name, coarse(lasted));
+            format!("queue \"{queue}\" receives alarms, and none could be put to it for {lasted}")
+        });
+        let was = std::mem::replace(&mut self.is_reported, text.is_some());
+        Change::between(Alarm::AlarmsUndelivered, was, text)
+    }
+
     fn submit(&mut self, shared: &ManagerState, now: Timestamp) {
         let attributes = self.queue.attributes.load_full();
         if self.under_way.is_some() || now < self.not_before || !attributes.put {
@@ -160,6 +197,7 @@ impl Receiver {
                 let queue = &self.queue.name;
                 tracing::warn!(%queue, "an alarm is too long to be put; raise max-message-length");
                 self.outbox.omitted += 1;
+                self.blocked_since.get_or_insert(now);
             }
             fits
         });
@@ -209,7 +247,10 @@ impl Receiver {
         let waker = Waker::from(Arc::new(LoopWaker(Arc::clone(&shared.inbox))));
         match Pin::new(&mut commit).poll(&mut Context::from_waker(&waker)) {
             Poll::Pending => self.under_way = Some((commit, notices, omitted)),
-            Poll::Ready(Ok(_)) => self.outbox.omitted -= omitted,
+            Poll::Ready(Ok(_)) => {
+                self.outbox.omitted -= omitted;
+                self.blocked_since = None;
+            }
             Poll::Ready(Err(error)) => {
                 tracing::warn!(queue = %self.queue.name, %error, "alarms could not be put");
                 self.outbox.put_back(notices);

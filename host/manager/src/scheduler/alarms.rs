@@ -11,7 +11,9 @@ use oncue_core::alarm::{Alarm, AlarmInput, Change, News, Now};
 use oncue_core::names::{PluginName, QueueName, TargetName};
 use oncue_core::time::{Millis, Timestamp};
 
+use super::dead_letter_alarms::DeadLetterAlarms;
 use super::main_loop::Manager;
+use super::progress_alarms::Stalls;
 use crate::contract::plugin::PluginState;
 use crate::contract::status::{AlarmView, AlarmsView, HostEvent};
 
@@ -59,6 +61,8 @@ pub(crate) struct Alarms {
     listed: BTreeMap<(Subject, Alarm), Listed>,
     /// Those of the last run that this one has not raised yet.
     before: RaisedTimes,
+    pub(super) stalls: Stalls,
+    pub(super) dead_letters: DeadLetterAlarms,
 }
 
 /// When alarms were raised, by [`stored_name`]. Durable.
@@ -72,9 +76,23 @@ impl Alarms {
     /// None is raised yet; one of `before` that is raised soon has stood since then.
     pub(crate) fn after(before: RaisedTimes) -> Self {
         Self {
-            listed: BTreeMap::new(),
             before,
+            ..Self::default()
         }
+    }
+
+    /// Returns whether the last run left this alarm raised and this run has not raised it yet.
+    pub(super) fn was_raised(&self, queue: &QueueName, alarm: Alarm) -> bool {
+        let key = || stored_name(&(Subject::Queue(queue.clone()), alarm));
+        !self.before.is_empty() && self.before.contains_key(&key())
+    }
+
+    /// Returns the names of a queue's listed alarms.
+    pub(super) fn of_queue(&self, queue: &QueueName) -> impl Iterator<Item = &'static str> {
+        let first = (Subject::Queue(queue.clone()), Alarm::OldestWaiting);
+        let subject = first.0.clone();
+        let listed = self.listed.range(first..).map(|(key, _)| key);
+        listed.map_while(move |(other, alarm)| (*other == subject).then_some(alarm.as_str()))
     }
 
     /// What the next start is to know.
@@ -122,6 +140,16 @@ impl Manager {
         if let Some(entry) = self.queues.get_mut(queue) {
             entry.watch = watch;
         }
+        self.queue_alarms_changed(queue, changes, now);
+    }
+
+    /// Reports changes of a queue's alarms. The caller remembers which of them are raised.
+    pub(super) fn queue_alarms_changed(
+        &mut self,
+        queue: &QueueName,
+        changes: impl IntoIterator<Item = Change>,
+        now: Timestamp,
+    ) {
         for change in changes {
             self.alarm_changed(Subject::Queue(queue.clone()), change, now);
         }
@@ -312,7 +340,8 @@ impl Manager {
     }
 
     /// Raised alarms, the newest first.
-    pub(crate) fn alarms_view(&self) -> AlarmsView {
+    #[must_use]
+    pub fn alarms_view(&self) -> AlarmsView {
         let listed = self.alarms.listed.iter();
         let mut alarms: Vec<AlarmView> = listed
             .map(|(key, listed)| self.alarm_view(key, listed.since, listed.detail.clone()))

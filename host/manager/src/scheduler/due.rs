@@ -110,7 +110,7 @@ impl Manager {
 
     /// What becomes of a due message; what is to be told of it once that is durable goes to
     /// `spans`.
-    fn settle_due(&self, due: Due, spans: &mut Vec<Span>) -> Settle {
+    fn settle_due(&mut self, due: Due, spans: &mut Vec<Span>) -> Settle {
         let Due {
             queue,
             message,
@@ -129,6 +129,9 @@ impl Manager {
                         sequence,
                         disposition,
                     };
+                }
+                if message.attempts.backout_count > 0 && message.dead_letter.is_none() {
+                    self.failed_message_expired(&queue);
                 }
                 self.shared.metrics.expired.add(1);
                 Disposition::Remove

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use oncue_core::backout::{self, Case, Culprit};
+use oncue_core::canary::canary;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
@@ -122,15 +123,20 @@ impl Manager {
         let all = self.sweep.at >= self.sweep.queue_states.len();
         if all {
             self.sweep.at = 0;
+            self.check_idle_stalls(now);
+            self.check_dead_letter_alarms(now);
+            self.check_alarm_delivery(now);
         }
         all
     }
 
     fn sweep_one(&mut self, queue_state: &Arc<QueueState>, now: Timestamp) {
         self.absorb(queue_state, now);
-        if !self.host.draining {
+        if !self.host.draining && !canary("sweep-checks-no-alarms") {
             self.check_alarms(&queue_state.name, now);
+            self.check_progress(queue_state, now);
         }
+        self.alarms.dead_letters.watch(&queue_state.name);
         self.ready.push(&queue_state.name);
         let Some(entry) = self.queues.get_mut(&queue_state.name) else {
             return;

@@ -109,8 +109,13 @@ impl Manager {
     /// Some of the queues. Those outside the part cost a look at what they are sorted by, no more.
     fn queue_page(&self, filter: &QueueFilter, now: Timestamp) -> QueuePage {
         let search = filter.search.to_ascii_lowercase();
+        let keeps_although_empty = |entry: &QueueEntry| {
+            filter.keeps_troubled
+                && (self.urgency(entry) >= Urgency::DeadLetters
+                    || self.alarms.of_queue(&entry.name).next().is_some())
+        };
         let wanted = |entry: &QueueEntry| {
-            (!filter.non_empty || entry.counts.depth() > 0)
+            (!filter.non_empty || entry.counts.depth() > 0 || keeps_although_empty(entry))
                 && !(filter.no_reserved && entry.name.is_reserved())
                 && (!filter.scheduled || entry.attributes.schedule.is_some())
                 && (!filter.troubled || self.urgency(entry) >= Urgency::DeadLetters)
@@ -191,6 +196,8 @@ impl Manager {
             paused: entry.paused,
             waiting_inputs: entry.waiting_inputs,
             oldest_age: oldest.map(|oldest| now.since(oldest)),
+            stalled_for: self.stalled_for(&entry.name),
+            alarms: self.alarms.of_queue(&entry.name).collect(),
             next_scheduled: self.schedules.next(&entry.name, self.shared.to_wall(now)),
             warnings: self.unserved_warning(entry).into_iter().collect(),
             next_scheduled_local: self.next_scheduled_local(entry, now),

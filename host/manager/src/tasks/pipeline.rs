@@ -319,11 +319,24 @@ impl TaskSession {
             self.queue_state.settled([id.sequence]);
             if taken.is_done {
                 progress.note(id, Outcome::Committed, None);
+                if !self.queue_state.has_succeeded() {
+                    self.note_successes(&submitted);
+                }
             }
         }
         drop(progress);
         if !released.is_empty() && !canary("untried-messages-stay-held") {
             self.shared.store.release(submitted.owner, &released);
+        }
+    }
+
+    /// Notes a success for each queue from which the unit completed a message. Under load, only the
+    /// first unit after a sweep gets here.
+    #[cold]
+    fn note_successes(&self, submitted: &Submitted) {
+        for taken in submitted.taken.iter().filter(|taken| taken.is_done) {
+            let queue = &taken.delivered.queue;
+            self.shared.look_up(queue, |state| state.note_success());
         }
     }
 

@@ -11,7 +11,7 @@ use crate::circuits::outage;
 use crate::rig::Rig;
 use crate::values::{Pairs, retry};
 
-const RECEIVES: Pairs<'_> = &[("receives-alarms", "on"), ("trigger", "none")];
+pub(crate) const RECEIVES: Pairs<'_> = &[("receives-alarms", "on"), ("trigger", "none")];
 const RAISED: &str = "raised depth-high q";
 const CLEARED: &str = "cleared depth-high q";
 
@@ -28,7 +28,7 @@ fn raise_and_clear(rig: &mut Rig) {
 }
 
 /// State, alarm and subject of each message, in the order of their puts.
-fn told(rig: &Rig) -> Vec<String> {
+pub(crate) fn told(rig: &Rig) -> Vec<String> {
     let mut messages: Vec<_> = rig
         .browse("mail")
         .into_iter()

@@ -168,11 +168,19 @@ fn dead_letters_raise_an_alarm_until_none_is_left_and_again_after_a_restart() {
     let mut events = rig.handle.events();
     rig.advance(1_000);
     rig.advance(1_000);
-    assert_eq!(raised(&mut rig), about("dead-letter", "oncue.dead-letter"));
+    let mut both = raised(&mut rig);
+    both.sort();
+    let of_holder = about("dead-letter", "oncue.dead-letter");
+    assert_eq!(both, [of_holder, about("queue-dead-letters", "q")].concat());
     let handle = rig.handle.clone();
     rig.ask(async move { handle.clear(&name("oncue.dead-letter")).await })
         .unwrap();
-    assert_eq!(reported(&mut events), ["dead-letter", "-dead-letter"]);
+    rig.advance(1_000);
+    let (holder, origin) = ("dead-letter", "queue-dead-letters");
+    assert_eq!(
+        reported(&mut events),
+        [holder, origin, "-dead-letter", "-queue-dead-letters"]
+    );
 }
 
 #[test]

@@ -33,6 +33,7 @@ mod logged;
 mod memory;
 mod one_thread;
 mod orders;
+mod outages;
 mod pipelines;
 mod placement;
 mod plugins;

@@ -261,6 +261,7 @@ pub(super) async fn list(State(app): State<App>, viewer: Viewer, params: Params)
         seen: viewer.seen(),
         search: asked.search.to_owned(),
         non_empty: asked.hides_empty,
+        keeps_troubled: true,
         sort: asked.sort,
         descending: asked.descending,
         offset: first,

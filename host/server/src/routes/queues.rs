@@ -133,7 +133,8 @@ fn read_place(text: &str) -> Option<QueuePlace> {
         ("max" = Option<u32>, Query, description = "At most so many, 1 to 1000; 100 if left out"),
         ("search" = Option<String>, Query,
             description = "Only those whose name contains this text, in capitals or not"),
-        ("hide-empty" = Option<bool>, Query, description = "Only those that hold messages"),
+        ("hide-empty" = Option<bool>, Query,
+            description = "Only those that hold messages, or have dead letters or an alarm"),
         ("sort" = Option<String>, Query,
             description = "`name`, `depth`, `oldest-age`, `running` or `failures`; \
                            `name` if left out"),
@@ -156,6 +157,7 @@ async fn list_queues(
         seen: VisibleQueues::by(move |queue| identity.sees(queue)),
         search: asked.search.clone(),
         non_empty: asked.hides_empty,
+        keeps_troubled: true,
         sort: asked.sort,
         descending: asked.is_descending(),
         after: asked.page.after(&list, read_place)?,

@@ -12,6 +12,7 @@ macro_rules! ensure {
     };
 }
 
+mod alarms;
 mod clients;
 mod contents;
 mod explain;
@@ -30,6 +31,7 @@ use oncue_core::time::Millis;
 use oncue_manager::{Clock, ManualClock};
 use parking_lot::Mutex;
 
+pub(crate) use self::alarms::ALARM_SWEEPS;
 pub(crate) use self::clients::Wish;
 pub(crate) use self::contents::Contents;
 pub(crate) use self::tasks::Call;
@@ -52,6 +54,8 @@ pub enum Promise {
     Attempts,
     /// What is due happens within the bound.
     Service,
+    /// Stalled queues and dead letters have an alarm.
+    Alarms,
     /// No start or put goes past a definition or the capacity.
     Limits,
     /// What clients and operators are told is true.
@@ -123,6 +127,7 @@ struct Process {
     /// When a task of each queue last ended, or failed to start.
     last_end: BTreeMap<Queue, Millis>,
     owed_since: BTreeMap<service::Duty, Millis>,
+    alarm_gaps: alarms::Gaps,
     /// Refused units and lapses of the lease. Each may undo calls of the tasks that run.
     refusals: u64,
     is_draining: bool,

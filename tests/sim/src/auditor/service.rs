@@ -32,6 +32,7 @@ impl Auditor {
     /// The disk is full, broken or slow: nothing is owed for this time.
     pub(crate) fn excuse_delays(&mut self) {
         self.process.owed_since.clear();
+        self.process.alarm_gaps.clear();
     }
 
     /// The process has stood still, so its loop may learn only now of what happened before.

@@ -241,6 +241,7 @@ impl Auditor {
         for (sequence, fate) in &unit.effects.settles {
             self.note_lease(*sequence, *fate);
         }
+        self.note_progress(&unit.effects);
         if let Err(detail) = self.oracle.apply(&unit.effects) {
             self.fail(Promise::NothingTwice, detail);
         }

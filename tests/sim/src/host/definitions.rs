@@ -40,7 +40,7 @@ pub(super) fn queue_patch(setup: &Setup, queue: Queue) -> QueuePatch {
         "{own} delivery={delivery} max-tasks={max_tasks} backout-threshold={backout_threshold} \
          retry.initial={RETRY_INITIAL}ms retry.max={RETRY_MAX}ms retry.jitter=0 \
          backoff.initial=10ms backoff.max={BACKOFF_MAX}ms input-linger={LINGER}ms \
-         trigger-depth={TRIGGER_DEPTH} idempotency-window=7d defer-max-age=7d"
+         trigger-depth={TRIGGER_DEPTH} idempotency-window=7d defer-max-age=7d alarm-oldest=500ms"
     ))
 }
 

@@ -175,6 +175,14 @@ impl Host {
         self.auditor.lock().host_drains();
     }
 
+    /// Has the auditor check that nothing is overdue without an alarm. The host is at rest.
+    pub(crate) fn check_duties(&self) {
+        let alarms = self.manager.borrow().alarms_view().alarms;
+        let mut auditor = self.auditor.lock();
+        auditor.check_service();
+        auditor.check_alarms(&alarms);
+    }
+
     /// Has the auditor compare all that the host shows. It is at rest.
     pub(crate) fn audit(&self) {
         let (handle, auditor) = (&self.handle, &self.auditor);

@@ -24,7 +24,7 @@ pub(crate) struct Entry {
     pub(crate) standing: Standing,
     /// Where a redrive puts it.
     pub(crate) came_from: Queue,
-    is_dead_letter: bool,
+    pub(crate) is_dead_letter: bool,
     /// It expired as a dead letter.
     pub(crate) is_outlived: bool,
 }

@@ -41,12 +41,16 @@ pub(super) fn check(context: &Context, config: &Config) -> (Vec<Line>, bool) {
     match status {
         Ok(status) => {
             let mut lines = vec![judge_status(&status, context.client.base())];
-            lines.push(dead_letters(&status));
+            let queues = context.client.list("queues", &[], None);
+            lines.push(dead_letters(&status, queues.as_ref().map_or(&[], items)));
             if let Ok(plugins) = context.client.list("plugins", &[], None) {
                 lines.push(judge_plugins(items(&plugins)));
             }
-            if let Ok(queues) = context.client.list("queues", &[], None) {
-                lines.push(judge_queues(items(&queues)));
+            if let Ok(queues) = &queues {
+                lines.push(judge_queues(items(queues)));
+            }
+            if let Ok(alarms) = client.ask(Request::get(&["alarms"])) {
+                lines.push(judge_alarms(items(at(&alarms, "alarms"))));
             }
             let machines = client.ask(Request::get(&["workers"])).unwrap_or_default();
             let troubles = workers::troubles(&machines).into_iter().take(NAMED);
@@ -121,9 +125,24 @@ fn judge_status(status: &Value, base: &str) -> Line {
     Line::ok(NAME, fact)
 }
 
-fn dead_letters(status: &Value) -> Line {
+fn judge_alarms(alarms: &[Value]) -> Line {
+    const NAME: &str = "alarms";
+    let name = |alarm: &Value| match at(alarm, "queue").as_str() {
+        Some(queue) => format!("{} ({queue})", plain(at(alarm, "alarm"))),
+        None => plain(at(alarm, "alarm")),
+    };
+    match alarms.iter().map(name).collect::<Vec<_>>().as_slice() {
+        [] => Line::ok(NAME, "none"),
+        names => Line::warn(NAME, some(names), "\"oncue alarms\" says what to do."),
+    }
+}
+
+fn dead_letters(status: &Value, queues: &[Value]) -> Line {
     const NAME: &str = "dead letters";
-    match at(status, "dead-letters").as_u64().unwrap_or_default() {
+    // The status omits backout queues, and the queues' counts omit deleted queues.
+    let of_queue = |queue| at(queue, "failures.dead-letters").as_u64();
+    let by_origin: u64 = queues.iter().filter_map(of_queue).sum();
+    match by_origin.max(at(status, "dead-letters").as_u64().unwrap_or_default()) {
         0 => Line::ok(NAME, "none"),
         count => Line::warn(
             NAME,
@@ -212,9 +231,13 @@ mod tests {
         assert_eq!(status(json!({ "paused": true })), FindingState::Warn);
         assert_eq!(status(json!({ "store": "full" })), FindingState::Fail);
         assert_eq!(
-            dead_letters(&json!({ "dead-letters": 3 })).state,
+            dead_letters(&json!({ "dead-letters": 3 }), &[]).state,
             FindingState::Warn
         );
+        let backed_out = [json!({ "failures": { "dead-letters": 2 } })];
+        assert_eq!(dead_letters(&json!({}), &backed_out).fact, "2");
+        let alarm = [json!({ "alarm": "queue-failing", "queue": "q" })];
+        assert_eq!(judge_alarms(&alarm).fact, "queue-failing (q)");
         let plugins = [json!({ "name": "a", "state": "quarantined" })];
         assert!(
             judge_plugins(&plugins)

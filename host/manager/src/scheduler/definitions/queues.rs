@@ -244,6 +244,7 @@ impl Manager {
         self.bindings_changed();
         self.update_target_of(queue, now);
         self.update_alarm_queue(queue, now);
+        self.update_backout_queue_of(queue);
         self.update_home_of(queue, now);
     }
 

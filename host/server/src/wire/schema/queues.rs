@@ -40,6 +40,10 @@ pub(crate) struct QueueSchema {
     waiting_inputs: u32,
     /// Age of the oldest ready message, in milliseconds.
     oldest_age: Option<u64>,
+    /// For how many milliseconds it has had work without completing a message.
+    stalled_for: Option<u64>,
+    /// The names of its raised alarms.
+    alarms: Vec<String>,
     /// When the queue manager itself puts the next message.
     next_scheduled: Option<u64>,
     /// The same on the clocks of the schedule's zone, for people.

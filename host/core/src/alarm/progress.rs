@@ -1,0 +1,162 @@
+//! The rules for a queue on which no message succeeds: `queue-failing` and `no-progress`.
+//!
+//! The other rules of a queue ask whether work is started. These two ask only whether work is
+//! completed, so they also cover causes that have no alarm of their own. A message that expires or
+//! becomes a dead letter is not a success.
+
+use super::{Alarm, Change, ERROR_GRACE, coarse, is_gathering};
+use crate::definition::{TriggerType, Usage};
+use crate::names::QueueName;
+use crate::quantity::number_of;
+use crate::time::Millis;
+use crate::trigger::rule::{Facts, unsigned};
+
+/// How long attempts may fail without a success, unless `alarm-oldest` is shorter. With the default
+/// retry delays, a single bad message is a dead letter before this time is over.
+const FAILING_GRACE: Millis = 30_000;
+
+/// How long a failed message that expired keeps `queue-failing` raised on an empty queue.
+const EXPIRY_MEMORY: Millis = 3_600_000;
+
+/// The state of a queue at one check.
+#[derive(Clone, Copy, Debug)]
+pub struct Observation<'a> {
+    pub queue: &'a QueueName,
+    pub facts: Facts<'a>,
+    /// An attempt has failed since the last check.
+    pub has_failed: bool,
+    /// Applications get messages from the queue, so they are expected to go on.
+    pub has_consumers: bool,
+    /// Another alarm reports why the queue's messages wait.
+    pub is_explained: bool,
+    /// `no-progress` was raised when the host last ran.
+    pub was_stalled: bool,
+}
+
+/// What has happened on a queue since its last success. Times are [`Now::ran`](super::Now::ran).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Stall {
+    /// Since when the queue has had work to complete.
+    pending_since: Option<Millis>,
+    /// Since when no other alarm has explained that.
+    unexplained_since: Option<Millis>,
+    first_failure: Option<Millis>,
+    /// When a message last expired after failed attempts.
+    last_expiry: Option<Millis>,
+    is_failing: bool,
+    is_stalled: bool,
+}
+
+impl Stall {
+    /// Returns whether there is nothing to remember.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns for how long work has been pending without a success.
+    #[must_use]
+    pub fn duration(&self, ran: Millis) -> Option<Millis> {
+        self.pending_since.map(|since| ran.saturating_sub(since))
+    }
+
+    /// Records that a message expired after failed attempts. It leaves no dead letter, so nothing
+    /// else would show that the queue is failing.
+    pub fn failed_message_expired(&mut self, ran: Millis) {
+        self.first_failure.get_or_insert(ran);
+        self.last_expiry = Some(ran);
+    }
+
+    /// Clears the alarms, because a message has succeeded or the queue was deleted.
+    pub fn end(self) -> impl Iterator<Item = Change> {
+        let failing = Change::between(Alarm::QueueFailing, self.is_failing, None);
+        let stalled = Change::between(Alarm::NoProgress, self.is_stalled, None);
+        failing.into_iter().chain(stalled)
+    }
+
+    /// Evaluates both rules for a queue that has had no success since the last check.
+    pub fn check(&mut self, seen: &Observation<'_>, ran: Millis) -> [Option<Change>; 2] {
+        let was = *self;
+        let is_pending = has_pending_work(seen, was.is_stalled || seen.was_stalled);
+        self.pending_since = is_pending.then(|| was.pending_since.unwrap_or(ran));
+        let failing = self.failing(seen, ran);
+        self.is_failing = failing.is_some();
+        let stalled = self.stalled(seen, ran);
+        self.is_stalled = stalled.is_some();
+        [
+            Change::between(Alarm::QueueFailing, was.is_failing, failing),
+            Change::between(Alarm::NoProgress, was.is_stalled, stalled),
+        ]
+    }
+
+    fn failing(&mut self, seen: &Observation<'_>, ran: Millis) -> Option<String> {
+        let counts = seen.facts.counts;
+        self.last_expiry
+            .take_if(|time| ran.saturating_sub(*time) >= EXPIRY_MEMORY);
+        let has_expired = self.last_expiry.is_some();
+        if counts.depth() <= counts.delayed && !has_expired {
+            self.first_failure = None;
+            return None;
+        }
+        // A first retry that is still running is no evidence that the queue keeps failing.
+        if !(self.is_failing || seen.has_failed || counts.retrying > 0 || has_expired) {
+            return None;
+        }
+        let lasted = ran.saturating_sub(*self.first_failure.get_or_insert(ran));
+        let limit = seen.facts.attributes.alarm_oldest;
+        let grace = limit.map_or(FAILING_GRACE, |limit| limit.min(FAILING_GRACE));
+        (self.is_failing || lasted >= grace).then(|| {
+            let expired = match has_expired {
+                true => "; failed messages have expired",
+                false => "",
+            };
+            format!(
+                "queue \"{}\": attempts have failed for {} and none has succeeded ({}, {} waiting \
+                 for a retry){expired}",
+                seen.queue,
+                coarse(lasted),
+                number_of(unsigned(counts.depth()), "message"),
+                counts.retrying
+            )
+        })
+    }
+
+    fn stalled(&mut self, seen: &Observation<'_>, ran: Millis) -> Option<String> {
+        let unexplained_since = self.unexplained_since.take().unwrap_or(ran);
+        let (limit, lasted) = (seen.facts.attributes.alarm_oldest?, self.duration(ran)?);
+        if !self.is_stalled && !seen.was_stalled {
+            if seen.is_explained || self.is_failing {
+                return None;
+            }
+            // A queue whose hold has just ended gets time to complete its first message.
+            self.unexplained_since = Some(unexplained_since);
+            if lasted <= limit || ran.saturating_sub(unexplained_since) < limit.min(ERROR_GRACE) {
+                return None;
+            }
+        }
+        let counts = seen.facts.counts;
+        Some(format!(
+            "queue \"{}\": no message has been completed for at least {} ({} ready, {} in tasks, \
+             {} leased)",
+            seen.queue,
+            coarse(lasted),
+            counts.counted(0),
+            counts.in_unit,
+            counts.leased
+        ))
+    }
+}
+
+/// Returns whether the queue holds messages that do not wait by design. A raised alarm proves that
+/// the queue had consumers, which the host otherwise forgets when it restarts.
+fn has_pending_work(seen: &Observation<'_>, is_raised: bool) -> bool {
+    let (facts, counts) = (&seen.facts, seen.facts.counts);
+    let is_served = match facts.attributes.trigger {
+        TriggerType::None => seen.has_consumers || is_raised,
+        _ => !is_gathering(facts),
+    };
+    // A channel has alarms of its own.
+    facts.attributes.usage != Usage::Transmission
+        && ((is_served && facts.counted() > 0)
+            || counts.in_unit + counts.leased + counts.retrying > 0)
+}

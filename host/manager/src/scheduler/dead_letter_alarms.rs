@@ -1,0 +1,235 @@
+//! The alarm `queue-dead-letters`: one for each queue whose dead letters wait in the dead-letter
+//! queue or in a backout queue, which are called holders here.
+//!
+//! The store has no index by origin, so a holder is scanned after it changes, a bounded part in
+//! each sweep. Moves are also reported directly, so that a new alarm does not wait for a long scan.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oncue_core::alarm::{Alarm, Change};
+use oncue_core::canary::canary;
+use oncue_core::names::QueueName;
+use oncue_core::quantity::number_of;
+use oncue_core::time::{Millis, Timestamp};
+use oncue_store::{Browse, Store};
+
+use super::alarms::MAX_LISTED;
+use super::main_loop::Manager;
+
+/// Messages of one read.
+const PAGE: usize = 32;
+
+/// Bytes that one sweep may read.
+const SWEEP_BYTES: u64 = 4 << 20;
+
+/// The least and the most that a message counts toward [`SWEEP_BYTES`]. A large body is not read.
+const MESSAGE_BYTES: (u64, u64) = (4 << 10, 1 << 20);
+
+/// The delay before a scan that missed messages or failed is repeated.
+const RESCAN_DELAY: Millis = 60_000;
+
+/// Numbers of dead letters by the queue that they came from.
+type Origins = BTreeMap<QueueName, u64>;
+
+/// A holder's depth and removals. Its contents change only together with these.
+type Version = (u64, u64);
+
+#[derive(Debug, Default)]
+pub(super) struct DeadLetterAlarms {
+    /// Queues that were named as a backout queue since the host started.
+    backout_queues: BTreeSet<QueueName>,
+    /// Holders that are not empty.
+    holders: BTreeMap<QueueName, Holder>,
+    raised: BTreeSet<QueueName>,
+}
+
+#[derive(Debug, Default)]
+struct Holder {
+    origins: Origins,
+    /// The version at the start of the last finished scan.
+    scanned: Option<Version>,
+    rescan_at: Option<Timestamp>,
+    scan: Option<Scan>,
+    last_read: Timestamp,
+}
+
+#[derive(Debug, Default)]
+struct Scan {
+    version: Version,
+    cursor: Option<String>,
+    messages: u64,
+    found: Origins,
+    /// Dead letters that arrived during the scan, which may have passed their position.
+    arrived: Origins,
+}
+
+fn add(origins: &mut Origins, origin: &QueueName, count: u64) {
+    if origins.len() < MAX_LISTED || origins.contains_key(origin) {
+        *origins.entry(origin.clone()).or_default() += count;
+    }
+}
+
+/// Raises each count in `origins` to at least that in `other`.
+fn merge(origins: &mut Origins, other: &Origins) {
+    for (origin, count) in other {
+        let known = origins.get(origin).copied().unwrap_or(0);
+        add(origins, origin, count.saturating_sub(known));
+    }
+}
+
+impl Holder {
+    fn arrived(&mut self, origin: &QueueName, count: u64) {
+        add(&mut self.origins, origin, count);
+        match &mut self.scan {
+            Some(scan) => add(&mut scan.arrived, origin, count),
+            None => self.scanned = None,
+        }
+    }
+
+    fn start_scan_if_due(&mut self, version: Version, now: Timestamp) {
+        let is_due = self.scanned != Some(version) || self.rescan_at.is_some_and(|at| at <= now);
+        if is_due && self.scan.is_none() {
+            self.scan = Some(Scan {
+                version,
+                ..Scan::default()
+            });
+        }
+    }
+
+    /// Reads the next page of the scan, and returns the bytes that it counts as.
+    fn read_page(&mut self, store: &dyn Store, queue: &QueueName, now: Timestamp) -> u64 {
+        let (least, most) = MESSAGE_BYTES;
+        let Some(mut scan) = self.scan.take() else {
+            return least;
+        };
+        self.last_read = now;
+        let page = store.browse(&Browse {
+            queue: queue.clone(),
+            cursor: scan.cursor.take(),
+            max: PAGE,
+            // Includes dead letters that have just expired and are not marked yet.
+            now: Timestamp(0),
+            ready_only: false,
+        });
+        let Ok(page) = page else {
+            (self.scanned, self.rescan_at) = (Some(scan.version), Some(now.after(RESCAN_DELAY)));
+            return least;
+        };
+        let mut bytes = least;
+        for message in page.messages.iter().map(|browsed| &browsed.message) {
+            scan.messages += 1;
+            bytes += message.header.size.clamp(least, most);
+            if let Some(record) = &message.dead_letter {
+                add(&mut scan.found, &record.queue, 1);
+            }
+        }
+        scan.cursor = page.next;
+        match scan.cursor {
+            Some(_) => self.scan = Some(scan),
+            None => self.finish(scan, now),
+        }
+        bytes
+    }
+
+    fn finish(&mut self, scan: Scan, now: Timestamp) {
+        let (depth, _) = scan.version;
+        self.scanned = scan.arrived.is_empty().then_some(scan.version);
+        // A message that changes its state during a scan can be missed.
+        self.rescan_at = (scan.messages != depth).then(|| now.after(RESCAN_DELAY));
+        self.origins = scan.found;
+        merge(&mut self.origins, &scan.arrived);
+    }
+}
+
+impl DeadLetterAlarms {
+    pub(super) fn is_holder(&self, queue: &QueueName) -> bool {
+        queue.is_dead_letter() || self.backout_queues.contains(queue)
+    }
+
+    /// Starts to watch a queue that holds messages, if it is a holder.
+    pub(super) fn watch(&mut self, queue: &QueueName) {
+        if self.is_holder(queue) && !self.holders.contains_key(queue) {
+            self.holders.insert(queue.clone(), Holder::default());
+        }
+    }
+
+    /// Continues the scans, those first that have waited longest.
+    fn scan(&mut self, store: &dyn Store, now: Timestamp) {
+        let scanning = self.holders.iter_mut().filter(|(_, it)| it.scan.is_some());
+        let mut scanning: Vec<_> = scanning.collect();
+        scanning.sort_by_key(|(_, holder)| holder.last_read);
+        let mut bytes = 0;
+        for (queue, holder) in scanning {
+            while holder.scan.is_some() && bytes < SWEEP_BYTES {
+                bytes += holder.read_page(store, queue, now);
+            }
+            if let Some(scan) = &holder.scan {
+                merge(&mut holder.origins, &scan.found);
+            }
+        }
+    }
+
+    /// Returns the changes of alarms that follow from the present counts.
+    fn changes(&mut self) -> Vec<(QueueName, Change)> {
+        let mut texts: BTreeMap<&QueueName, String> = BTreeMap::new();
+        for (holder, Holder { origins, .. }) in &self.holders {
+            if !holder.is_dead_letter() && canary("backout-queue-raises-no-alarm") {
+                continue;
+            }
+            for (origin, count) in origins {
+                let part = format!("{} in \"{holder}\"", number_of(*count, "dead letter"));
+                texts
+                    .entry(origin)
+                    .and_modify(|text| text.extend([" and ", part.as_str()]))
+                    .or_insert_with(|| format!("queue \"{origin}\" has {part}"));
+            }
+        }
+        let now_raised = texts.keys().map(|origin| (*origin).clone()).collect();
+        let was_raised = std::mem::replace(&mut self.raised, now_raised);
+        let all = was_raised.union(&self.raised);
+        all.filter_map(|origin| {
+            let was = was_raised.contains(origin);
+            let change = Change::between(Alarm::QueueDeadLetters, was, texts.remove(origin))?;
+            Some((origin.clone(), change))
+        })
+        .collect()
+    }
+}
+
+impl Manager {
+    /// Records the backout queue of a queue that was defined, altered or deleted.
+    pub(crate) fn update_backout_queue_of(&mut self, queue: &QueueName) {
+        let known = &mut self.alarms.dead_letters.backout_queues;
+        match self.queues.get(queue) {
+            Some(entry) => known.extend(entry.attributes.backout_queue.clone()),
+            None => {
+                known.remove(queue);
+            }
+        }
+    }
+
+    /// Raises or clears `queue-dead-letters`, once in each sweep.
+    pub(super) fn check_dead_letter_alarms(&mut self, now: Timestamp) {
+        let (shared, alarms) = (&self.shared, &mut self.alarms.dead_letters);
+        for ((holder, origin), count) in shared.failing.new_dead_letters.take() {
+            let holder = alarms.holders.entry(holder).or_default();
+            holder.arrived(&origin, count);
+        }
+        let mut has_changed = false;
+        alarms.holders.retain(|queue, holder| {
+            let Some(state) = shared.queue_state(queue).filter(|state| state.depth() > 0) else {
+                has_changed = true;
+                return false;
+            };
+            holder.start_scan_if_due((state.depth(), state.removals()), now);
+            has_changed |= holder.scan.is_some();
+            true
+        });
+        if has_changed {
+            alarms.scan(shared.store.as_ref(), now);
+            for (origin, change) in alarms.changes() {
+                self.queue_alarms_changed(&origin, [change], now);
+            }
+        }
+    }
+}
