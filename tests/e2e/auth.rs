@@ -134,6 +134,9 @@ fn a_running_host_asks_for_tokens_as_soon_as_there_are_some() {
         listed.contains("ops") && !listed.contains("oncue_"),
         "{listed}"
     );
+    let elsewhere = format!("{data}/elsewhere");
+    let (code, _, err) = run(&home, &["token", "list", "--data-dir", &elsewhere], &[]);
+    assert!(code == 3 && err.contains(&elsewhere), "{err}");
     let revoke = ["token", "revoke", "ops", "--data-dir", &data];
     let (code, _, err) = run(&home, &revoke, &[]);
     assert_eq!(code, 0, "{err}");

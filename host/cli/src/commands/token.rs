@@ -135,6 +135,15 @@ fn read(path: &Path) -> Result<Tokens, Failure> {
 }
 
 fn list(context: &Context, path: &Path) -> Result<(), Failure> {
+    let data = path.parent().unwrap_or(Path::new("."));
+    let data = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
+    if data.try_exists().is_ok_and(|exists| !exists) {
+        let message = format!(
+            "data directory \"{}\" does not exist; name the host's with --data-dir",
+            data.display()
+        );
+        return Err(Failure::coded(Code::NotFound, message));
+    }
     let tokens = read(path)?;
     if context.screen.is_json() {
         let all = tokens.all().iter().map(as_json);
@@ -158,7 +167,8 @@ fn list(context: &Context, path: &Path) -> Result<(), Failure> {
             Cell::new(expires),
         ]);
     }
-    context.screen.table(&table, "there are no tokens")
+    let none = format!("data directory \"{}\" has no tokens", data.display());
+    context.screen.table(&table, &none)
 }
 
 /// The grants that are given, by right.

@@ -26,6 +26,11 @@ const SLOW_SYNC: Duration = Duration::from_millis(20);
 /// No disk answers sooner than this: whatever does keeps nothing.
 const IMPLAUSIBLE_SYNC: Duration = Duration::from_micros(5);
 
+/// With fewer free inodes, the store may be unable to create its next files.
+const FEW_INODES: u64 = 100;
+
+const NO_INODES: &str = "The file system is out of inodes (df -i): delete files on it.";
+
 /// File systems in memory: a power cut takes all of it.
 const IN_MEMORY: &[(u32, &str)] = &[(0x0102_1994, "tmpfs"), (0x8584_58f6, "ramfs")];
 
@@ -59,6 +64,9 @@ pub(super) fn data(path: &Path, config: &Config, measured: Option<&Distribution>
     }
     lines.push(kind("data file system", &there, true));
     lines.push(space(&there, config));
+    let few = free_inodes(&there).filter(|free| *free < FEW_INODES);
+    let hint = "The file system is nearly out of inodes (df -i): delete files on it.";
+    lines.extend(few.map(|free| Line::warn("free inodes", free.to_string(), hint)));
     let measured = measured.filter(|times| times.count() > 0);
     lines.push(
         match measured.map_or_else(|| tried(&there), |it| Ok(told(it))) {
@@ -116,13 +124,32 @@ fn directory(name: &'static str, path: &Path, there: &Path) -> Line {
     }
     if let Err(error) = tempfile::NamedTempFile::new_in(there) {
         let fact = format!("\"{}\" cannot be written to: {error}", there.display());
-        let cure = "Give it to the user that the host runs as (chown), or name another.";
-        return Line::fail(name, fact, cure);
+        return Line::fail(name, fact, write_hint(&error, free_inodes(there)));
     }
     if !is_there {
         return Line::ok(name, format!("\"{shown}\" is made at the first start"));
     }
     judge_mode(name, &shown.to_string(), metadata.mode(), metadata.uid())
+}
+
+/// Returns the free inodes, or `None` for a file system that has no fixed number of them.
+fn free_inodes(path: &Path) -> Option<u64> {
+    let disk = rustix::fs::statvfs(path).ok()?;
+    (disk.f_files > 0).then_some(disk.f_favail)
+}
+
+/// Returns the fix for an error in creating a file.
+fn write_hint(error: &io::Error, free_inodes: Option<u64>) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::StorageFull if free_inodes == Some(0) => NO_INODES,
+        io::ErrorKind::StorageFull => "The disk is full: free some space.",
+        io::ErrorKind::QuotaExceeded => "The user's quota of space or inodes is used up: raise it.",
+        io::ErrorKind::ReadOnlyFilesystem => "Mount the file system writable, or name another.",
+        io::ErrorKind::PermissionDenied => {
+            "Give it to the user that the host runs as (chown), or name another."
+        }
+        _ => "Check the disk and the kernel's log, or name another directory.",
+    }
 }
 
 fn judge_mode(name: &'static str, shown: &str, mode: u32, owner: u32) -> Line {
@@ -334,6 +361,15 @@ fn judge_watching(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_hint_for_a_failed_write_fits_its_cause() {
+        let hint = |kind: io::ErrorKind, inodes| write_hint(&kind.into(), Some(inodes));
+        assert!(hint(io::ErrorKind::StorageFull, 0).contains("inodes"));
+        assert!(hint(io::ErrorKind::StorageFull, 9).contains("space"));
+        assert!(hint(io::ErrorKind::PermissionDenied, 9).contains("chown"));
+        assert!(!hint(io::ErrorKind::ReadOnlyFilesystem, 9).contains("chown"));
+    }
 
     fn check(line: &Line, wanted: FindingState) {
         assert_eq!(line.state, wanted, "{line:?}");
