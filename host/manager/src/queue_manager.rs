@@ -78,6 +78,8 @@ pub struct ManagerConfig {
     pub sweep_period: Millis,
     /// How much is kept of task records.
     pub retention: Retention,
+    /// Whether a dead letter that expires is marked and kept, or deleted.
+    pub keeps_expired_dead_letters: bool,
     /// The in-flight file; `None` for a volatile manager.
     pub in_flight: Option<PathBuf>,
     /// Stands for that file in a simulation: what [`Manager::in_flight`] said at the last end.
@@ -123,6 +125,7 @@ impl Default for ManagerConfig {
             default_demand,
             sweep_period: 1000,
             retention: Retention::default(),
+            keeps_expired_dead_letters: true,
             in_flight: None,
             left_in_flight: None,
             member: None,
@@ -286,6 +289,7 @@ impl Manager {
             grace: crate::scheduler::due::Grace::new(config.lease_grace),
             next_checkpoint: now,
             retention: config.retention,
+            keeps_expired_dead_letters: config.keeps_expired_dead_letters,
             records_looked: now,
             orders: crate::scheduler::orders::Orders::default(),
             random,

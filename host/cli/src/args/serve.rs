@@ -93,6 +93,9 @@ pub(crate) struct ServeArgs {
     /// How long a worker may be silent before its messages go elsewhere [default: 10s]
     #[arg(long, value_name = "TIME")]
     worker_timeout: Option<String>,
+    /// What becomes of a dead letter that expires: keep or delete [default: keep]
+    #[arg(long, value_name = "ACTION")]
+    expired_dead_letters: Option<String>,
     /// How long a plugin's file must stay the same before it is read [default: 200ms]
     #[arg(long, value_name = "TIME")]
     plugin_settle: Option<String>,
@@ -200,6 +203,7 @@ impl ServeArgs {
             ("labels", self.labels.clone()),
             ("shutdown-deadline", self.shutdown_deadline.clone()),
             ("worker-timeout", self.worker_timeout.clone()),
+            ("expired-dead-letters", self.expired_dead_letters.clone()),
             ("plugin-settle", self.plugin_settle.clone()),
             ("plugin-rescan", self.plugin_rescan.clone()),
             ("plugin-keys", self.plugin_keys.clone()),

@@ -154,6 +154,12 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "How long a worker may be silent before its messages go elsewhere.",
     ),
     setting(
+        "expired-dead-letters",
+        "keep",
+        SettingKind::Word(&["keep", "delete"]),
+        "Whether a dead letter that expires is kept and marked as expired, or deleted.",
+    ),
+    setting(
         "plugin-settle",
         "200ms",
         SettingKind::Millis,

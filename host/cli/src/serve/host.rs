@@ -128,6 +128,7 @@ pub(super) fn start_on(
         headroom: Some(Box::new(machine::headroom())),
         worker_timeout: for_workers::timeout(config)?,
         retention: retention(config),
+        keeps_expired_dead_letters: config.text("expired-dead-letters") == "keep",
         awaits_plugins: true,
         labels: config.labels(),
         ignores_runs_on: home.is_dev,

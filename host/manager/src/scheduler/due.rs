@@ -103,6 +103,11 @@ impl Manager {
     /// Returns the move that keeps an expired message, if it is a dead letter that is to be kept.
     fn keep_expired(&self, queue: &QueueName, message: &Message) -> Option<Disposition> {
         let record = message.dead_letter.as_deref()?;
+        if !self.keeps_expired_dead_letters {
+            let (id, from) = (message.header.id, &record.queue);
+            tracing::warn!(%queue, %id, %from, "a dead letter expired and is deleted");
+            return None;
+        }
         let attributes = &self.queues.get(queue)?.attributes;
         let kept = backout::keep_expired(queue, attributes, record, message.attempts);
         Some(kept)

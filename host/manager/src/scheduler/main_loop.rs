@@ -115,6 +115,7 @@ pub struct Manager {
     pub(crate) grace: super::due::Grace,
     pub(crate) next_checkpoint: Timestamp,
     pub(crate) retention: Retention,
+    pub(crate) keeps_expired_dead_letters: bool,
     /// When old task records are looked for.
     pub(crate) records_looked: Timestamp,
     pub(crate) orders: Orders,

@@ -1,6 +1,7 @@
 //! Dead letters that reach their expiry.
 
 use oncue_core::outcome::{CallEnd, Failure};
+use oncue_manager::ManagerConfig;
 use oncue_manager::api::{DeadLetterFilter, DeadLettersDone};
 use oncue_manager::contract::port::PutOptions;
 
@@ -59,4 +60,17 @@ fn the_handler_of_a_backout_queue_does_not_get_an_expired_dead_letter() {
     assert_eq!(rig.run_all(), [""; 0]);
     let record = rig.browse(DEAD).remove(0).message.dead_letter.unwrap();
     assert_eq!((record.queue, record.expired), (name("q"), true));
+}
+
+#[test]
+fn a_setting_deletes_expired_dead_letters() {
+    let mut rig = Rig::with(ManagerConfig {
+        keeps_expired_dead_letters: false,
+        ..ManagerConfig::default()
+    });
+    rig.plugin("q", &[], &[("q", &[])]);
+    reject(&mut rig);
+    assert_eq!(rig.depth(DEAD), 1);
+    rig.advance(6_000);
+    assert_eq!(rig.depth(DEAD), 0);
 }
