@@ -296,8 +296,9 @@ attributes! {
     delivery = delivery: Delivery, "delivery", Word, "priority",
         "The order of gets: by priority and then arrival, or by arrival alone.";
     hop_limit = hop_limit: u8, "hop-limit", Integer { min: 1, max: MAX_HOP_LIMIT }, "16",
-        "How many handlers a message may pass through. A put past it is a dead letter: the loop \
-         ends.";
+        "How many handlers a message may pass through. A put past it is a dead letter, which ends \
+         a loop. It applies only at a queue with a process or towards another queue manager; 255 \
+         turns it off for handlers.";
     idempotency_window = idempotency_window: u64, "idempotency-window",
         Millis { min: 0, max: MAX_WINDOW }, "10m",
         "How long an idempotency key is remembered. 0s turns it off.";

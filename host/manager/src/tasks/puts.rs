@@ -143,7 +143,7 @@ impl TaskSession {
             .map_err(|error| PortError::Other(error.message))?;
         put.header.hop_count = hop;
         self.shared.history.put(&put.queue, &put.header, unit.input);
-        if hop > attributes.hop_limit && !canary("hop-limit-ignored") {
+        if hop > attributes.hop_limit && may_loop(route) && !canary("hop-limit-ignored") {
             put.dead_letter = Some(Box::new(self.hop_limit_record(route, &put.header, now)));
             put.queue = QueueName::dead_letter();
             put.key = None;
@@ -163,7 +163,8 @@ impl TaskSession {
             digest: Some(self.spec.component.digest.clone()),
             attempts: 0,
             detail: format!(
-                "hop {} of {limit}: a handler's puts came back to a handler too often",
+                "hop {} of {limit}: the message has passed through too many handlers; if that is \
+                 no loop, raise the queue's hop-limit (255 turns it off)",
                 header.hop_count
             ),
             backtrace: None,
@@ -308,6 +309,13 @@ impl TaskSession {
             options,
         })
     }
+}
+
+/// Returns whether a put can continue a loop: its queue has a handler, or belongs to another queue
+/// manager whose handlers are not known here. The hop limit applies only to such puts.
+#[cold]
+fn may_loop(route: &Route) -> bool {
+    route.attributes.process.is_some() || route.remote().is_some()
 }
 
 /// What an answer to a message carries as its correlation id.

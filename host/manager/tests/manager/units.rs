@@ -285,6 +285,22 @@ fn a_put_past_the_hop_limit_is_a_dead_letter_in_the_same_unit() {
 }
 
 #[test]
+fn the_hop_limit_does_not_apply_at_a_queue_without_a_handler() {
+    let mut rig = pipe(false, &[("hop-limit", "255")]);
+    rig.put("in", "step");
+    let task = rig.next_task();
+    let mut steps = 0;
+    rig.run_session(&task, |task, body| {
+        steps += 1;
+        let next = if steps < 300 { "in" } else { "out" };
+        task.put(plain(next, body)).unwrap();
+        CallEnd::Ok
+    });
+    assert_eq!(steps, 300);
+    assert_eq!((rig.depth("out"), rig.depth("oncue.dead-letter")), (1, 0));
+}
+
+#[test]
 fn an_idempotency_key_makes_a_handlers_repeat_harmless() {
     let mut rig = pipe(true, &[]);
     let keyed = |body: &str| {
