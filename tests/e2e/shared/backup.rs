@@ -7,6 +7,7 @@ use super::hosts::{join, owner};
 use super::plugins::STEADY;
 use crate::backup::expect;
 use crate::host::{Dirs, Host};
+use crate::mount::contents;
 use crate::work::sample;
 
 /// Has the plugin add one to its state, which must then be `total`.
@@ -78,4 +79,30 @@ fn messages_ids_state_and_keys_go_into_a_shared_store_and_come_back() {
     assert_eq!(single.browse("q"), before);
     assert_eq!(single.bodies("q"), ["first", "second"]);
     counts_to(&single, 3);
+}
+
+#[test]
+fn the_copy_of_a_stopped_host_can_be_backed_up_without_its_database() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let home = Dirs::new();
+    // Without its database, the host takes three leases to stop.
+    let host = join(&home, &database.url(), "a", &["--store-lease", "5s"]);
+    owner([&host]);
+    host.define_plain("q");
+    let ids = ["first", "second"].map(|key| put_once(&host, key));
+    expect(&home, "backup out --data-dir data", 4, "[store-in-use]");
+    database.psql("DROP SCHEMA oncue CASCADE");
+    host.stop();
+
+    let copy = home.data().join("copy");
+    let tables = contents(&copy.join("tables"));
+    expect(&home, "backup out --data-dir data", 0, "one host's copy");
+    assert!(contents(&copy.join("tables")) == tables && !copy.join("tables.new").exists());
+    fs::remove_dir_all(copy).unwrap();
+    expect(&home, "restore out --data-dir data", 0, "2 messages");
+    let single = home.start();
+    assert_eq!(["first", "second"].map(|key| put_once(&single, key)), ids);
+    assert_eq!(single.bodies("q"), ["first", "second"]);
 }

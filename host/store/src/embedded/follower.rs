@@ -12,6 +12,7 @@ use super::copy::{Filling, LocalCopy, Stage};
 use super::data_dir::DataDir;
 use super::layers::Extent;
 use super::options::{EmbeddedOptions, OpenError};
+use super::salvaged_copy::fold_before_closing;
 use super::{EmbeddedStore, base};
 use crate::StoreError;
 use crate::cluster::{Candidate, Member, Mismatch, Reason, Role, SharedLog, State};
@@ -105,7 +106,7 @@ impl Follower {
         let (path, options) = (self.copy.dir.path().to_owned(), self.copy.options.clone());
         let member = self.log.member.clone();
         while !stop.load(Ordering::Acquire) {
-            match self.step()? {
+            match self.step().inspect_err(|_| self.fold_all())? {
                 Step::Busy => {}
                 Step::Idle if self.trouble.is_none() => self.log.line.lock().pause(LOOK_INTERVAL),
                 Step::Idle if self.copy.dir.was_deleted() => {
@@ -122,10 +123,17 @@ impl Follower {
                 }
             }
         }
+        self.fold_all();
         if let Err(error) = self.checkpoint() {
             tracing::warn!(%error, "the high-water file cannot be written");
         }
         Ok(None)
+    }
+
+    fn fold_all(&self) {
+        if let Some(engine) = self.copy.engine() {
+            fold_before_closing(&self.copy.dir, engine);
+        }
     }
 
     /// Looks at the database once, and does a bounded amount of what follows from that.

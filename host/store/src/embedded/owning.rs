@@ -10,6 +10,7 @@ use super::layout::OPENING_KEY;
 use super::options::OpenError;
 use super::plan::Progress;
 use super::recovery::{self, LOST_OPENINGS_MAX, Opened, SEQUENCE_BITS};
+use super::salvaged_copy::fold_before_closing;
 use super::shared::StoreState;
 use super::{EmbeddedOptions, EmbeddedStore, loading, write_last};
 use crate::cluster::{Reason, Role, SharedLog};
@@ -52,12 +53,17 @@ impl EmbeddedStore {
 
     /// Ends a turn as the owner, once the committer has ended.
     pub(super) fn hand_over(&self, log: &SharedLog, engine: &Engine, progress: Progress) {
-        if self.shared.stop_reason() != Some(StopReason::Moved)
-            && let Err(error) = write_last(&self.shared, engine, progress)
-        {
+        let mut is_cut_off = self.shared.stop_reason() == Some(StopReason::Moved);
+        if !is_cut_off && let Err(error) = write_last(&self.shared, engine, progress) {
             tracing::debug!(%error, "the queues' cursors are not written");
+            is_cut_off = true;
         }
         log.release();
+        let is_sound = !log.member.memory.lock().distrusts_copy;
+        // After a planned handover the database has every entry, and a fold would only add tables.
+        if is_cut_off && is_sound && !self.shared.options.stepped {
+            fold_before_closing(&self.shared.dir, engine);
+        }
         if let Err(error) = log.checkpoint() {
             tracing::warn!(%error, "the high-water file cannot be written");
         }

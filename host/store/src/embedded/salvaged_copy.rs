@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 
 use super::codec::FoldRow;
 use super::data_dir::{DataDir, Marker, NEW_TABLES_FOLDER, TABLES_FOLDER};
+use super::engine::Engine;
+use super::layers::Extent;
 use super::layout::{FOLD_KEY, Space};
 use super::legacy::copy::copy_folder;
 use super::{EmbeddedOptions, EmbeddedStore, OpenError, losses, opening, recovery};
@@ -94,6 +96,15 @@ impl SalvagedCopy {
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
+    }
+}
+
+/// Writes the entries that a copy holds only in memory to its tables, before the copy is closed.
+/// The database may be gone, and the copy then has the only messages left.
+pub(super) fn fold_before_closing(dir: &DataDir, engine: &Engine) {
+    let room = dir.free_bytes().map_or(u64::MAX, |free| free / 2);
+    if let Err(error) = engine.fold(Extent::All, room) {
+        tracing::warn!(%error, "the newest entries cannot be written to this host's copy");
     }
 }
 
