@@ -111,8 +111,14 @@ fn dead_letter_commands_follow_the_backout_queue() {
     let answer = json_of(&host, &["redrive", "--from", "q"]);
     assert_eq!([&answer["redriven"], &answer["skipped-resent"]], [1, 1]);
     assert_eq!((host.depth("q"), host.depth("failed")), (2, 1));
-    done(&host, &["dlq", "redrive", &one, "--include-resent"]);
+    done(&host, &["redrive", "--id", &one, "--include-resent"]);
     assert_eq!((host.depth("q"), host.depth("failed")), (3, 0));
+    let last = dead_letter(&host, "r", "late", b"four");
+    done(
+        &host,
+        &["message", "resend", "oncue.dead-letter", &last, "--remove"],
+    );
+    assert_eq!((host.depth("r"), host.depth("oncue.dead-letter")), (1, 0));
 }
 
 #[test]

@@ -103,7 +103,7 @@ pub(crate) struct DestinationArgs {
 }
 
 /// Marked dead letters that a redrive takes although it normally skips them.
-#[derive(Args, Clone, Copy, Debug, Default)]
+#[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct IncludeArgs {
     /// Also redrive dead letters that have expired; they do not expire again
     #[arg(long)]

@@ -50,11 +50,12 @@ Examples:
   oncue message resend orders 00c0ffee0000000000000042 --file order.json --to test
 
 The copy has the original's body, fields and properties unless others are given, but not its \
-expiry or delay. Its id is printed. The original stays where it is.";
+expiry or delay. Its id is printed. The original stays unless --remove is given. A dead letter \
+that stays is marked as resent, and a redrive skips it.";
 
 const REDRIVE_EXAMPLES: &str = "\
 Examples:
-  oncue redrive --all                    all of oncue.dead-letter
+  oncue redrive --all                    all dead letters
   oncue redrive --from orders --detail 'not an order' --max 100";
 
 /// Arguments of `put`.
@@ -152,7 +153,7 @@ pub(crate) enum MessageCommand {
     Search(SearchArgs),
     /// Show a message's way from queue to queue: what led to it, what came of it
     Lineage(IdArg),
-    /// Put an edited copy of a message; the original stays
+    /// Put an edited copy of a message
     #[command(after_long_help = RESEND_EXAMPLES)]
     Resend(Box<ResendArgs>),
     /// Remove a message from its queue
@@ -219,6 +220,9 @@ pub(crate) struct ResendArgs {
     /// Leave this property out; may be repeated
     #[arg(long, value_name = "NAME")]
     pub(crate) unset: Vec<String>,
+    /// Remove the original in the same commit
+    #[arg(long)]
+    pub(crate) remove: bool,
     /// Fields that differ.
     #[command(flatten)]
     pub(crate) fields: FieldArgs,
@@ -294,9 +298,9 @@ pub(crate) struct ExtendArgs {
 #[derive(Args, Debug)]
 #[command(after_long_help = REDRIVE_EXAMPLES)]
 pub(crate) struct RedriveArgs {
-    /// The queue that holds the dead letters
-    #[arg(value_name = "QUEUE", value_parser = queue_name, default_value = "oncue.dead-letter")]
-    pub(crate) queue: QueueName,
+    /// The queue that holds the dead letters [default: the dead-letter and all backout queues]
+    #[arg(value_name = "QUEUE", value_parser = queue_name)]
+    pub(crate) queue: Option<QueueName>,
     /// Only this message; may be repeated
     #[arg(long, value_name = "ID", value_parser = message_id)]
     pub(crate) id: Vec<MessageId>,
@@ -306,4 +310,7 @@ pub(crate) struct RedriveArgs {
     /// All of them
     #[arg(long, conflicts_with_all = ["id", "from", "reason", "detail"])]
     pub(crate) all: bool,
+    /// Which marked ones.
+    #[command(flatten)]
+    pub(crate) include: super::dead_letters::IncludeArgs,
 }

@@ -164,13 +164,14 @@ fn detail(message: &Value) -> Cell {
     Cell::new(fit_line(&words_first(&detail), DETAIL_LENGTH))
 }
 
-/// The reason of a dead letter, with the last attempt's outcome.
+/// The reason of a dead letter, with the last attempt's outcome and its marks.
 fn reason(message: &Value) -> Cell {
-    let reason = plain(at(message, "dead-letter.reason"));
-    match at(message, "dead-letter.outcome").as_str() {
-        Some(outcome) => Cell::new(format!("{reason}, {outcome}")),
-        None => Cell::new(reason),
-    }
+    let record = at(message, "dead-letter");
+    let words = ["reason", "outcome"].into_iter();
+    let words = words.filter_map(|field| at(record, field).as_str());
+    let marks = ["expired", "resent"].into_iter();
+    let marks = marks.filter(|mark| at(record, mark) == true);
+    Cell::new(words.chain(marks).collect::<Vec<_>>().join(", "))
 }
 
 #[cfg(test)]

@@ -334,7 +334,7 @@ pub(super) fn redrive_plainly(context: &Context, args: &PlainRedriveArgs) -> Res
     let meant = MeantArgs {
         id: args.id.clone(),
         holder: HolderArgs {
-            queue: Some(args.queue.clone()).filter(|queue| !queue.is_dead_letter()),
+            queue: args.queue.clone(),
         },
         filter: args.filter.clone(),
     };
@@ -343,7 +343,7 @@ pub(super) fn redrive_plainly(context: &Context, args: &PlainRedriveArgs) -> Res
         &RedriveArgs {
             meant,
             all: args.all,
-            include: crate::args::dead_letters::IncludeArgs::default(),
+            include: args.include,
         },
     )
 }

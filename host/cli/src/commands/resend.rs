@@ -98,6 +98,7 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
     let unknown = "whether the copy was put is not known; look at its queue before you repeat \
                    this, unless you gave an --idempotency-key";
     let request = Request::post(&["queues", queue, "messages", &id, "resend"]);
+    let request = request.query("remove", args.remove.then_some(true));
     let answer = context
         .client
         .ask(request.json(&edit).when_unknown(unknown))?;
@@ -111,9 +112,15 @@ fn send(context: &Context, args: &ResendArgs, body: Option<Vec<u8>>) -> Result<(
     } else {
         ""
     };
+    let original = match args.remove {
+        true => "is removed".to_owned(),
+        false => format!(
+            "stays, and can still be handled, but a redrive skips it; to remove it: oncue message \
+             remove {queue} {id}"
+        ),
+    };
     context.screen.say(&format!(
-        "the copy was put to \"{to}\"{when}; the original stays, and can still be handled or \
-         redriven, until: oncue message remove {queue} {id}"
+        "the copy was put to \"{to}\"{when}; the original {original}"
     ));
     Ok(())
 }
