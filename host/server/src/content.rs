@@ -69,7 +69,11 @@ pub(crate) async fn one(
     asked: &HeaderMap,
 ) -> RouteResult<Response> {
     if wants_json(asked) {
+        let error = place
+            .state
+            .and_then(|state| app.handle.last_error(message, state));
         return JsonAnswer::new(Shape::Object, [(message, place)])
+            .with_last_error(error)
             .respond(app, holder)
             .await;
     }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use oncue_core::message::{Body, Message};
 use oncue_core::message_limits::metadata_bytes;
 use oncue_manager::api::Handle;
+use oncue_manager::contract::failures::LastFailure;
 
 use crate::app::App;
 use crate::error::Problem;
@@ -63,6 +64,14 @@ impl JsonAnswer {
             messages,
             metadata,
         }
+    }
+
+    /// Adds the last error to an answer of one message.
+    pub(crate) fn with_last_error(mut self, error: Option<LastFailure>) -> Self {
+        if let Some((json, body)) = self.messages.pop() {
+            self.messages.push((json.with_last_error(error), body));
+        }
+        self
     }
 
     /// # Errors

@@ -119,6 +119,8 @@ fn table_with(page: &Value, has_queues: bool) -> Table {
     titles.extend(dead.then_some("REASON"));
     titles.extend(dead.then_some("FROM"));
     titles.extend(dead.then_some("DETAIL"));
+    let errors = has("last-error");
+    titles.extend(errors.then_some("LAST ERROR"));
     let bodies = has("preview");
     titles.extend(bodies.then_some("BODY"));
     let mut table = Table::new(&titles);
@@ -143,6 +145,8 @@ fn table_with(page: &Value, has_queues: bool) -> Table {
         row.extend(dead.then(|| reason(message)));
         row.extend(dead.then(|| cell(message, "dead-letter.queue")));
         row.extend(dead.then(|| detail(message)));
+        let error = plain(at(message, "last-error.detail"));
+        row.extend(errors.then(|| Cell::new(fit_line(&error, DETAIL_LENGTH))));
         let preview = at(message, "preview").as_str().unwrap_or("(binary)");
         row.extend(bodies.then(|| Cell::new(fit_line(preview, DETAIL_LENGTH))));
         table.row(row);

@@ -1,5 +1,6 @@
-//! Ending the retry delays of a whole queue.
+//! Messages that wait for a retry: why they failed, and ending their delays.
 
+use oncue_core::message::Message;
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::{Disposition, Wait};
 use oncue_store::MessageState;
@@ -7,8 +8,24 @@ use oncue_store::MessageState;
 use super::Handle;
 use super::bulk::{BULK_PAGE, MAX_BULK_PAGES, interrupted};
 use crate::contract::error::ApiError;
+use crate::contract::failures::LastFailure;
 
 impl Handle {
+    /// Returns why the last attempt on a message failed, if the host still remembers it. A dead
+    /// letter has its record instead.
+    #[must_use]
+    pub fn last_error(&self, message: &Message, state: MessageState) -> Option<LastFailure> {
+        // A failure during a target's outage is not counted as an attempt.
+        let has_failed = message.attempts.backout_count > 0
+            || matches!(state, MessageState::Waiting(Wait::Retry, _));
+        if !has_failed || message.dead_letter.is_some() {
+            return None;
+        }
+        let mut error = self.shared.failing.last_errors.of(message.header.id)?;
+        error.time = self.shared.to_wall(error.time);
+        Some(error)
+    }
+
     /// Makes every message that waits for a retry ready, with its backout count; answers how many.
     /// The queue is walked once, so one that fails again meanwhile waits as usual.
     ///

@@ -1,11 +1,13 @@
 //! Failed attempts and dead letters by queue. A queue on which nothing failed has no entry.
 
+mod last_errors;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::backout::Trouble;
 use oncue_core::cause;
 use oncue_core::failing::{Evidence, LastHour, WINDOW};
-use oncue_core::message::DeadLetterReason;
+use oncue_core::message::{DeadLetterReason, MessageId};
 use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_core::queue::Counts;
@@ -44,6 +46,7 @@ pub(crate) struct FailingQueues {
     /// By the queue they came from, then by their holder.
     dead_letters: Mutex<BTreeMap<QueueName, BTreeMap<QueueName, FailuresView>>>,
     pub(crate) new_dead_letters: super::dead_letters::NewDeadLetters,
+    pub(crate) last_errors: last_errors::LastErrors,
     /// By holder.
     pub(crate) censuses: Mutex<BTreeMap<QueueName, Census>>,
     /// Held while counting, so that many readers cause one count.
@@ -93,12 +96,12 @@ impl FailingQueues {
 }
 
 impl ManagerState {
-    /// Counts an attempt on so many messages, if the trouble is a failure.
+    /// Counts an attempt on these messages, if the trouble is a failure.
     pub(crate) fn attempt_failed(
         &self,
         queue: &QueueState,
         trouble: &Trouble,
-        messages: u64,
+        ids: impl ExactSizeIterator<Item = MessageId>,
         task: Option<TaskId>,
     ) {
         let (consumer, _) = DeadLetterReason::Consumer.words();
@@ -120,6 +123,10 @@ impl ManagerState {
             words: cause::summary(detail),
             cause: None,
         };
+        let messages = ids.len() as u64;
+        for id in ids {
+            self.failing.last_errors.set(id, last.clone());
+        }
         let mut all = self.failing.attempts.lock();
         let known = all.remove(&queue.name).map(|it| (it.total, it.last_hour));
         let (total, mut last_hour) = known.unwrap_or_default();

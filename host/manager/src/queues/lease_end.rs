@@ -30,7 +30,12 @@ pub(crate) fn consumer_failed(
         random: shared.random.fork().u64(..),
     };
     let decision = backout::after_failure(&case, trouble);
-    shared.attempt_failed(&queue_state, trouble, 1, None);
+    shared.attempt_failed(
+        &queue_state,
+        trouble,
+        std::iter::once(message.header.id),
+        None,
+    );
     if decision.is_parked() {
         shared.alarm_parked(queue, message.header.id);
     }

@@ -106,7 +106,7 @@ impl TaskSession {
         self.shared.attempt_failed(
             &queue_state,
             &trouble,
-            members.len() as u64,
+            members.iter().map(|member| member.message.header.id),
             Some(self.spec.id),
         );
         if let Some(uncharged) = self.tell_failure(members, &case, &trouble, outcome(&report.end)) {

@@ -188,11 +188,21 @@ pub(super) async fn show(
     let (browsed, body) = off_the_loop(read).await??;
     let now = app.handle.now();
     let row = MessageRow::of(&browsed, now);
+    let mut fields = fields(&browsed.message, now);
+    fields.extend(
+        app.handle
+            .last_error(&browsed.message, browsed.state)
+            .map(|error| {
+                let (reason, ago) = (error.reason, ago(error.time, now));
+                let text = format!("{reason}, {ago} ago: {}", error.words);
+                ("Last error", format::plain(&text))
+            }),
+    );
     page(&MessagePage {
         frame: Frame::new(&app, "/queues", &params, &viewer).await?,
         offers: viewer.offers(&queue),
         queue: queue.to_string(),
-        fields: fields(&browsed.message, now),
+        fields,
         properties: plain_pairs(&browsed.message.header.properties),
         may_resend: viewer.may_on(Right::Put, resend_target(&queue, &browsed.message)),
         lineage: Drawing::of(&app, &who, id).await?,

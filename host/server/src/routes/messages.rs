@@ -315,7 +315,8 @@ async fn browse_messages(
         };
         let messages = page.messages.into_iter().map(|(mut browsed, preview)| {
             crate::homes::name_reply_for(&shared, &headers, &mut browsed.message.header);
-            MessageJson::listed(&queue, &browsed, preview)
+            let error = shared.handle.last_error(&browsed.message, browsed.state);
+            MessageJson::listed(&queue, &browsed, preview).with_last_error(error)
         });
         let page = PageJson {
             messages: messages.collect(),

@@ -9,6 +9,7 @@ use oncue_core::quantity::format_millis;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{LeaseToken, Wait};
 use oncue_manager::api::{Browsed, MessageState};
+use oncue_manager::contract::failures::LastFailure;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use utoipa::ToSchema;
@@ -96,6 +97,10 @@ pub(crate) struct MessageJson {
     /// Why it is in a backout or dead-letter queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     dead_letter: Option<DeadLetterJson>,
+    /// Why its last attempt failed, when it is browsed. The host forgets this when it restarts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<LastErrorJson>)]
+    last_error: Option<Box<LastErrorJson>>,
     /// The lease under which it was got.
     #[serde(skip_serializing_if = "Option::is_none")]
     lease: Option<LeaseJson>,
@@ -138,6 +143,21 @@ pub(crate) struct LeaseJson {
     token: String,
     /// When it ends.
     until: u64,
+}
+
+/// The last failed attempt on a message that is not a dead letter.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+#[schema(as = LastError)]
+pub(crate) struct LastErrorJson {
+    /// How the attempt ended, or `consumer`.
+    reason: &'static str,
+    /// A one-line summary of the error message.
+    detail: String,
+    /// The task that made the attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    task: Option<String>,
+    /// When it failed.
+    time: u64,
 }
 
 /// Why a message was moved to a backout or dead-letter queue.
@@ -274,6 +294,7 @@ impl MessageJson {
             put_by: header.put_by.clone(),
             size: header.size,
             dead_letter: dead_letter.as_deref().map(DeadLetterJson::from),
+            last_error: None,
             lease: place.lease.map(|(token, until)| LeaseJson {
                 token: place.token_text(token),
                 until: until.0,
@@ -297,6 +318,19 @@ impl MessageJson {
             preview,
             ..Self::new(&browsed.message, place)
         }
+    }
+
+    /// Adds the error of the last attempt.
+    pub(crate) fn with_last_error(mut self, error: Option<LastFailure>) -> Self {
+        self.last_error = error.map(|error| {
+            Box::new(LastErrorJson {
+                reason: error.reason,
+                detail: error.words,
+                task: error.task.map(|task| task.to_string()),
+                time: error.time.0,
+            })
+        });
+        self
     }
 
     /// Adds the body, as text if it is one.

@@ -369,3 +369,23 @@ async fn the_form_for_a_copy_shows_direction_characters_and_keeps_them() {
         .has("The copy");
     assert_eq!(first(&server, "r").await["body"], "pay \u{202e}002");
 }
+
+#[tokio::test]
+async fn a_retrying_message_shows_its_own_last_error() {
+    let server = Server::start().await;
+    server.queue("q").await;
+    let id = server.put("q", &[], "a").await;
+    server.put("q", &[], "b").await;
+    for reason in ["timeout", "declined"] {
+        let got = server.post("/v1/queues/q/get").await.is(200);
+        let lease = got.header("oncue-lease");
+        let nack = format!("/v1/leases/{lease}/nack?reason={reason}&delay=1h");
+        server.post(&nack).await.is(204);
+    }
+    let page = server.get("/v1/queues/q/messages").await.json();
+    let errors = column(&page["messages"], "last-error");
+    assert_eq!(column(&errors, "detail"), json!(["timeout", "declined"]));
+    assert_eq!(first(&server, "q").await["last-error"], errors[0]);
+    let shown = console::get(&server, &format!("/queues/q/messages/{id}")).await;
+    shown.has("Last error").has("timeout");
+}
