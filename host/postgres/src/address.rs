@@ -1,17 +1,21 @@
-//! The URL of a store. The client reads it, but for the parameters that it does not know, and gets
-//! one server at a time, so that a silent one does not use up the time of the next.
+//! The connection string of a store. Each parameter means what it means to libpq, or is refused
+//! with the reason. The client gets one server at a time, so that a silent one does not use up the
+//! time of the next.
 
-use std::error::Error as _;
+mod syntax;
+
 use std::fs::File;
 use std::io;
+use std::net::IpAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use oncue_core::text::read_text;
-use percent_encoding::percent_decode_str;
 use tokio_postgres::Config;
-use tokio_postgres::config::Host;
+use tokio_postgres::config::{ChannelBinding, Host, LoadBalanceHosts};
 
-use crate::tls::Trust;
+pub(crate) use self::syntax::Parameters;
+use crate::tls::{Mode, Trust};
 
 const FORM: &str = "write postgres://USER:PASSWORD@HOST:PORT/DATABASE, with @ / ? % in a password \
                     as %40 %2F %3F %25";
@@ -21,6 +25,70 @@ const NAME_BYTES_MAX: usize = 63;
 
 /// Of a file that the URL names.
 pub(crate) const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+/// The variables of libpq that protect a connection, with their parameters. Those that choose a
+/// server or a database are not read, because a stray one would lead a host to another store.
+const VARIABLES: [(&str, &str); 14] = [
+    ("PGSSLMODE", "sslmode"),
+    ("PGSSLROOTCERT", "sslrootcert"),
+    ("PGSSLCERT", "sslcert"),
+    ("PGSSLKEY", "sslkey"),
+    ("PGSSLCERTMODE", "sslcertmode"),
+    ("PGSSLCRL", "sslcrl"),
+    ("PGSSLCRLDIR", "sslcrldir"),
+    ("PGSSLSNI", "sslsni"),
+    ("PGSSLMINPROTOCOLVERSION", "ssl_min_protocol_version"),
+    ("PGSSLMAXPROTOCOLVERSION", "ssl_max_protocol_version"),
+    ("PGCHANNELBINDING", "channel_binding"),
+    ("PGREQUIREAUTH", "require_auth"),
+    ("PGREQUIREPEER", "requirepeer"),
+    ("PGGSSENCMODE", "gssencmode"),
+];
+
+/// Parameters that change nothing here: they tune features that are never used, or are upper
+/// bounds that are never reached. Text always travels as UTF-8.
+const WITHOUT_EFFECT: [&str; 6] = [
+    "client_encoding",
+    "gssdelegation",
+    "gsslib",
+    "krbsrvname",
+    "max_protocol_version",
+    "sslcompression",
+];
+
+/// Parameters of libpq that cannot be honoured, each with the reason or the fix.
+const UNSUPPORTED: [(&str, &str); 13] = [
+    ("oauth_client_id", "use a password or a client certificate"),
+    (
+        "oauth_client_secret",
+        "use a password or a client certificate",
+    ),
+    ("oauth_issuer", "use a password or a client certificate"),
+    ("oauth_scope", "use a password or a client certificate"),
+    (
+        "passfile",
+        "name a file with only the password in password_file",
+    ),
+    (
+        "requirepeer",
+        "protect the socket by its directory's permissions",
+    ),
+    ("scram_client_key", "give the password"),
+    ("scram_server_key", "give the password"),
+    ("service", "write out the service's parameters"),
+    ("sslcrl", "revocation lists are not checked"),
+    ("sslcrldir", "revocation lists are not checked"),
+    ("sslkeylogfile", "session keys are never written"),
+    ("sslpassword", "name an unencrypted key in sslkey"),
+];
+
+/// Parameters of which only some values can be honoured. Those values describe what is done anyway.
+const RESTRICTED: [(&str, &[&str]); 4] = [
+    ("gssencmode", &["disable", "prefer"]),
+    ("min_protocol_version", &["3.0"]),
+    ("replication", &["false", "off", "no", "0"]),
+    ("target_session_attrs", &["any", "read-write", "primary"]),
+];
 
 pub(crate) struct Server {
     /// Host and port.
@@ -44,58 +112,45 @@ pub(crate) fn invalid(what: impl std::fmt::Display) -> io::Error {
 }
 
 impl Address {
-    pub(crate) fn parse(url: &str) -> io::Result<Self> {
-        let url = url.trim();
-        let rest = url
-            .strip_prefix("postgres://")
-            .or_else(|| url.strip_prefix("postgresql://"));
-        let rest = rest.ok_or_else(|| invalid(format!("is not one of PostgreSQL; {FORM}")))?;
-        let (authority, rest) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        if rest.contains('@') {
-            // What stands before it may be a password, so none of it is quoted.
-            return Err(invalid(format!("has an @ behind its host; {FORM}")));
-        }
-        let (login, hosts) = match authority.rsplit_once('@') {
-            Some((login, hosts)) => (login.replace('@', "%40") + "@", hosts),
-            None => (String::new(), authority),
-        };
-        let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let mut address = Self {
-            servers: Vec::new(),
-            schema: "oncue".to_owned(),
-            trust: Trust::default(),
-            password_file: None,
-            shown: String::new(),
-        };
-        let query = address.take_parameters(query)?;
-        for host in hosts.split(',') {
-            address
-                .servers
-                .push(server(&format!("postgres://{login}{host}{path}?{query}"))?);
-        }
-        address.shown = address.show();
-        Ok(address)
+    pub(crate) fn parse(text: &str) -> io::Result<Self> {
+        Self::parse_in(text, |name| std::env::var(name).ok())
     }
 
-    /// Answers those that are the client's.
-    fn take_parameters(&mut self, query: &str) -> io::Result<String> {
-        let mut others = Vec::new();
-        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-            let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let value = percent_decode_str(value).decode_utf8_lossy().into_owned();
-            match key {
-                "schema" => self.schema = schema_name(value)?,
-                "password_file" => self.password_file = Some(value.into()),
-                "sslmode" => self.trust.mode = value.parse()?,
-                "sslrootcert" => self.trust.roots = Some(value.into()),
-                "sslcert" => self.trust.certificate = Some(value.into()),
-                "sslkey" => self.trust.key = Some(value.into()),
-                // Only a primary is ever taken.
-                "target_session_attrs" => {}
-                _ => others.push(pair),
+    /// `variable` reads the environment.
+    fn parse_in(text: &str, variable: impl Fn(&str) -> Option<String>) -> io::Result<Self> {
+        let text = text.trim();
+        let mut parameters = Parameters::parse(text)?;
+        for (name, key) in VARIABLES {
+            // The environment may add protection, but only the string itself turns TLS off.
+            if let Some(value) = variable(name).filter(|it| key != "sslmode" || it != "disable") {
+                parameters.default_to(key, value);
             }
         }
-        Ok(others.join("&"))
+        if variable("PGREQUIRESSL").is_some_and(|value| value.starts_with('1')) {
+            parameters.default_to("sslmode", "require".to_owned());
+        }
+        take_unused(&mut parameters)?;
+        let trust = Trust::take(&mut parameters, variable("HOME").map(PathBuf::from))?;
+        let common = take_config(&mut parameters)?;
+        let schema = parameters.take("schema");
+        let mut address = Self {
+            servers: take_servers(&mut parameters, &common, &trust)?,
+            schema: schema.map_or_else(|| Ok("oncue".to_owned()), schema_name)?,
+            trust,
+            password_file: parameters.take("password_file").map(PathBuf::from),
+            shown: String::new(),
+        };
+        match parameters.first_left() {
+            // The name may be a part of a password.
+            Some(_) if syntax::has_at_sign_in_query(text) => Err(syntax::misplaced_at_sign()),
+            Some(key) => Err(invalid(format!(
+                "has the unknown parameter {key:?}; {FORM}"
+            ))),
+            None => {
+                address.shown = address.show();
+                Ok(address)
+            }
+        }
     }
 
     fn show(&self) -> String {
@@ -120,10 +175,6 @@ impl Address {
     /// How to connect now. The password's file is read each time, so that it can be changed.
     pub(crate) fn config(&self, server: &Server) -> io::Result<Config> {
         let mut config = server.config.clone();
-        config.ssl_mode(self.trust.mode.of_client());
-        if config.get_application_name().is_none() {
-            config.application_name("oncue");
-        }
         if let Some(path) = &self.password_file {
             let text = File::open(path)
                 .and_then(|file| read_text(file, FILE_BYTES_MAX))
@@ -141,26 +192,150 @@ impl Address {
     }
 }
 
-fn server(url: &str) -> io::Result<Server> {
-    let config: Config = url.parse().map_err(|error: tokio_postgres::Error| {
-        let cause = error.source().map(ToString::to_string).unwrap_or_default();
-        invalid(format!("is not understood ({cause}); {FORM}"))
-    })?;
-    let host = match config.get_hosts() {
-        [Host::Tcp(host)] if host.contains(':') => format!("[{host}]"),
-        [Host::Tcp(host)] if !host.is_empty() => host.clone(),
-        [Host::Unix(path)] => path.display().to_string(),
-        _ => return Err(invalid(format!("must name each host once; {FORM}"))),
+/// Takes the parameters that are not passed on, and refuses those that ask for something.
+fn take_unused(parameters: &mut Parameters) -> io::Result<()> {
+    for key in WITHOUT_EFFECT {
+        parameters.take(key);
+    }
+    for (key, fix) in UNSUPPORTED {
+        if parameters.take(key).is_some() {
+            return Err(invalid(format!("has {key}, which is not supported; {fix}")));
+        }
+    }
+    for (key, values) in RESTRICTED {
+        let choices: Vec<_> = values.iter().map(|value| (*value, ())).collect();
+        parameters.choose(key, &choices)?;
+    }
+    Ok(())
+}
+
+/// Takes what all servers have in common.
+fn take_config(parameters: &mut Parameters) -> io::Result<Config> {
+    let mut config = Config::new();
+    if let Some(user) = parameters.take("user") {
+        config.user(user);
+    }
+    if let Some(password) = parameters.take_bytes("password") {
+        config.password(password);
+    }
+    if let Some(database) = parameters.take("dbname") {
+        config.dbname(database);
+    }
+    if let Some(options) = parameters.take("options") {
+        config.options(options);
+    }
+    let fallback = parameters.take("fallback_application_name");
+    let name = parameters.take("application_name").or(fallback);
+    config.application_name(name.as_deref().unwrap_or("oncue"));
+    let bindings = [
+        ("disable", ChannelBinding::Disable),
+        ("prefer", ChannelBinding::Prefer),
+        ("require", ChannelBinding::Require),
+    ];
+    if let Some(binding) = parameters.choose("channel_binding", &bindings)? {
+        config.channel_binding(binding);
+    }
+    let orders = [
+        ("disable", LoadBalanceHosts::Disable),
+        ("random", LoadBalanceHosts::Random),
+    ];
+    if let Some(order) = parameters.choose("load_balance_hosts", &orders)? {
+        config.load_balance_hosts(order);
+    }
+    take_timeouts(parameters, &mut config)?;
+    Ok(config)
+}
+
+fn take_timeouts(parameters: &mut Parameters, config: &mut Config) -> io::Result<()> {
+    let seconds = |number: u32| Duration::from_secs(number.into());
+    if let Some(timeout) = parameters.positive("connect_timeout")? {
+        config.connect_timeout(seconds(timeout));
+    }
+    if let Some(milliseconds) = parameters.positive("tcp_user_timeout")? {
+        config.tcp_user_timeout(Duration::from_millis(milliseconds.into()));
+    }
+    parameters.default_to("keepalives", "1".to_owned());
+    config.keepalives(parameters.positive("keepalives")?.is_some());
+    if let Some(idle) = parameters.positive("keepalives_idle")? {
+        config.keepalives_idle(seconds(idle));
+    }
+    if let Some(interval) = parameters.positive("keepalives_interval")? {
+        config.keepalives_interval(seconds(interval));
+    }
+    // The second name is not libpq's, but earlier versions accepted only that.
+    let count = parameters.positive("keepalives_count")?;
+    if let Some(count) = count.or(parameters.positive("keepalives_retries")?) {
+        config.keepalives_retries(count);
+    }
+    Ok(())
+}
+
+/// Takes the lists `host`, `hostaddr` and `port`, whose items belong together by position.
+fn take_servers(
+    parameters: &mut Parameters,
+    common: &Config,
+    trust: &Trust,
+) -> io::Result<Vec<Server>> {
+    let lists = ["host", "hostaddr", "port"].map(|key| parameters.take(key));
+    let [hosts, addresses, ports] = lists
+        .each_ref()
+        .map(|list| Vec::from_iter(list.iter().flat_map(|list| list.split(','))));
+    let count = hosts.len().max(addresses.len()).max(1);
+    let fits = |list: &[&str]| list.is_empty() || list.len() == count;
+    let all_fit = fits(&hosts) && fits(&addresses) && (fits(&ports) || ports.len() == 1);
+    if !all_fit {
+        return Err(invalid(
+            "has lists host, hostaddr and port of different lengths; give one port, or one for \
+             each host",
+        ));
+    }
+    let servers = (0..count).map(|index| {
+        let [host, address] = [&hosts, &addresses].map(|list| list.get(index).unwrap_or(&""));
+        let port = ports.get(index).or(ports.first()).unwrap_or(&"");
+        server([*host, *address, *port], common.clone(), trust)
+    });
+    servers.collect()
+}
+
+fn server(
+    [host, address, port]: [&str; 3],
+    mut config: Config,
+    trust: &Trust,
+) -> io::Result<Server> {
+    let port = match port.trim() {
+        "" => Some(5432),
+        port => port.parse::<u16>().ok().filter(|port| *port > 0),
     };
-    let port = match config.get_ports() {
-        [] => 5432,
-        [port] => *port,
-        _ => return Err(invalid(format!("must name a port behind its host; {FORM}"))),
+    let port = port.ok_or_else(|| invalid(format!("has a port that is not 1 to 65535; {FORM}")))?;
+    let mut host = host;
+    if !address.is_empty() {
+        let parsed = address.parse::<IpAddr>();
+        config.hostaddr(parsed.map_err(|_| invalid("has a hostaddr that is no IP address"))?);
+        if host.is_empty() || host.starts_with('/') {
+            if trust.mode == Mode::VerifyFull {
+                return Err(invalid(
+                    "needs a host beside hostaddr for sslmode=verify-full",
+                ));
+            }
+            host = address;
+        }
+    }
+    if host.is_empty() {
+        return Err(invalid(format!(
+            "must name each host once, or the directory of a socket as host=/PATH; {FORM}"
+        )));
+    }
+    if host.starts_with('@') {
+        return Err(invalid("names an abstract socket, which is not supported"));
+    }
+    config.host(host).port(port);
+    let is_socket = matches!(config.get_hosts(), [Host::Unix(_)]);
+    trust.configure(&mut config, is_socket)?;
+    let name = match host.contains(':') && !is_socket {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
     };
-    Ok(Server {
-        name: format!("{host}:{port}"),
-        config,
-    })
+    Ok(Server { name, config })
 }
 
 fn schema_name(name: String) -> io::Result<String> {
@@ -177,52 +352,4 @@ fn schema_name(name: String) -> io::Result<String> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn urls_as_people_write_them_are_read_and_shown_without_their_password() {
-        for (url, shown, password) in [
-            ("postgres://u:s3cr@db/q", "u@db:5432/q", "s3cr"),
-            (" postgresql://u:s3@cr@db:1/q\r\n", "u@db:1/q", "s3@cr"),
-            (
-                "postgres://u:s3%2Fcr@a,[::1]:2/q?",
-                "u@a:5432,[::1]:2/q",
-                "s3/cr",
-            ),
-            (
-                "postgres://db/q?user=u&password=s3cr&schema=b",
-                "u@db:5432/q?schema=b",
-                "s3cr",
-            ),
-            (
-                "postgres://u:s3cr@/q?host=/run/pg&port=7",
-                "u@%2Frun%2Fpg:7/q",
-                "s3cr",
-            ),
-        ] {
-            let address = Address::parse(url).expect(url);
-            assert_eq!(address.shown, format!("postgres://{shown}"));
-            for server in &address.servers {
-                assert_eq!(server.config.get_password(), Some(password.as_bytes()));
-            }
-        }
-    }
-
-    #[test]
-    fn a_wrong_url_is_refused_with_its_cause_and_without_its_password() {
-        for (url, cause) in [
-            ("mysql://u:s3cr@db/q", "not one of PostgreSQL"),
-            ("postgres://u:s3cr/s3cr@db/q", "%2F"),
-            ("postgres://u:a?s3cr=1@db/q", "%3F"),
-            ("postgres://u:s3cr/q", "port"),
-            ("postgres://u:s3cr@/q", "each host once"),
-            ("postgres://u:s3cr@db/q?shema=a", "shema"),
-            ("postgres://u:s3cr@db/q?schema=a%22b", "a-z"),
-            ("postgres://u:s3cr@db/q?sslmode=on", "verify-full"),
-        ] {
-            let error = Address::parse(url).err().expect(url).to_string();
-            assert!(error.contains(cause) && !error.contains("s3cr"), "{error}");
-        }
-    }
-}
+mod tests;

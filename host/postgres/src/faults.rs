@@ -42,6 +42,8 @@ pub(crate) fn explain(error: tokio_postgres::Error) -> io::Error {
         ))
     } else if text.contains("does not support TLS") {
         unsupported("it has no TLS; set ssl = on there, or change sslmode in --store")
+    } else if text.contains("require_auth") {
+        unsupported(text)
     } else if text.contains("password missing") {
         unsupported("it asks for a password; give it in the URL, ?password_file=FILE or PGPASSWORD")
     } else {

@@ -14,14 +14,13 @@ use std::time::{Duration, Instant};
 use oncue_store::cluster::Rejected;
 use tokio::runtime::Runtime;
 use tokio_postgres::error::Severity;
-use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{AsyncMessage, Client, Error, Row, Socket, Statement};
-use tokio_postgres_rustls::MakeRustlsConnect;
 
 use crate::address::{Address, Server};
 use crate::faults::{POOLER, explain, log_warning, puts_commit_in_doubt, unsupported};
 use crate::primaries::Ranking;
+use crate::tls::Stream;
 
 /// The first with `transaction_timeout`.
 const VERSION_MIN: u32 = 17;
@@ -38,7 +37,6 @@ const EXTRA_TIME_MAX: Duration = Duration::from_secs(300);
 const SUPERSEDED: &str =
     "another listed server has superseded it; stop this old primary, or make it a standby";
 
-type Stream = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream;
 type Wire = tokio_postgres::Connection<Socket, Stream>;
 
 struct Line {

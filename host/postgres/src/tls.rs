@@ -1,95 +1,155 @@
-//! TLS to the database. `sslmode` and the files mean what they mean to `psql`.
+//! TLS and authentication requirements for the database. The parameters mean what they mean to
+//! libpq.
+
+mod connector;
+mod required_auth;
+mod verifier;
 
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 use std::sync::Arc;
 
-use tokio_postgres::config::SslMode;
+use tokio_postgres::Config;
+use tokio_postgres::config::{SslMode, SslNegotiation};
 use tokio_postgres_rustls::MakeRustlsConnect;
-use tokio_rustls::rustls::client::danger::{
-    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
-};
-use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms, ring};
+use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use tokio_rustls::rustls::server::ParsedCertificate;
-use tokio_rustls::rustls::{
-    ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
-};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::version::{TLS12, TLS13};
+use tokio_rustls::rustls::{ClientConfig, SupportedProtocolVersion};
 
-use crate::address::{FILE_BYTES_MAX, invalid};
+pub(crate) use self::connector::{Connector, Stream};
+use self::required_auth::RequiredAuth;
+use self::verifier::Verifier;
+use crate::address::{FILE_BYTES_MAX, Parameters, invalid};
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Mode {
     Disable,
-    #[default]
     Prefer,
     Require,
     VerifyCa,
     VerifyFull,
 }
 
-impl FromStr for Mode {
-    type Err = io::Error;
+const MODES: [(&str, Mode); 6] = [
+    ("disable", Mode::Disable),
+    ("allow", Mode::Prefer),
+    ("prefer", Mode::Prefer),
+    ("require", Mode::Require),
+    ("verify-ca", Mode::VerifyCa),
+    ("verify-full", Mode::VerifyFull),
+];
 
-    fn from_str(text: &str) -> io::Result<Self> {
-        match text {
-            "disable" => Ok(Self::Disable),
-            "allow" | "prefer" => Ok(Self::Prefer),
-            "require" => Ok(Self::Require),
-            "verify-ca" => Ok(Self::VerifyCa),
-            "verify-full" => Ok(Self::VerifyFull),
-            _ => Err(invalid(format!(
-                "has sslmode {text:?}; use disable, prefer, require, verify-ca or verify-full"
-            ))),
-        }
-    }
+/// Whose signature a server's certificate needs.
+enum Roots {
+    /// The connection is only encrypted.
+    Unchecked,
+    System,
+    File(PathBuf),
 }
 
-impl Mode {
-    pub(crate) fn of_client(self) -> SslMode {
-        match self {
-            Self::Disable => SslMode::Disable,
-            Self::Prefer => SslMode::Prefer,
-            _ => SslMode::Require,
-        }
-    }
-}
-
-#[derive(Default)]
 pub(crate) struct Trust {
     pub(crate) mode: Mode,
-    pub(crate) roots: Option<PathBuf>,
-    pub(crate) certificate: Option<PathBuf>,
-    pub(crate) key: Option<PathBuf>,
+    roots: Roots,
+    certificate: Option<PathBuf>,
+    key: Option<PathBuf>,
+    versions: Vec<&'static SupportedProtocolVersion>,
+    sends_name: bool,
+    /// TLS begins at once, without asking the server first.
+    is_direct: bool,
+    required_auth: Option<RequiredAuth>,
 }
 
 impl Trust {
-    /// Reads the files anew, so that they can be changed.
-    pub(crate) fn connector(&self) -> io::Result<MakeRustlsConnect> {
-        let provider = Arc::new(ring::default_provider());
-        let own_roots = self
-            .roots
-            .as_ref()
-            .filter(|path| path.as_os_str() != "system");
-        let roots = match own_roots {
-            Some(path) => Some(read_pem("sslrootcert", path)?),
-            None if self.mode >= Mode::VerifyCa || self.roots.is_some() => {
-                Some(rustls_native_certs::load_native_certs().certs)
+    /// Takes its parameters. `home` is the user's directory, where libpq has its default files.
+    pub(crate) fn take(parameters: &mut Parameters, home: Option<PathBuf>) -> io::Result<Self> {
+        let mode = parameters.choose("sslmode", &MODES)?;
+        let (mode, roots) = match parameters.take("sslrootcert").as_deref() {
+            Some("system") if mode.is_some_and(|mode| mode != Mode::VerifyFull) => {
+                return Err(invalid(
+                    "has sslrootcert=system, which needs sslmode=verify-full because anybody can \
+                     get a certificate from a public authority",
+                ));
             }
-            None => None,
+            Some("system") => (Mode::VerifyFull, Roots::System),
+            file => {
+                let mode = mode.unwrap_or(Mode::Prefer);
+                (mode, find_roots(mode, file, home)?)
+            }
+        };
+        let negotiations = [("postgres", false), ("direct", true)];
+        let is_direct = parameters.choose("sslnegotiation", &negotiations)? == Some(true);
+        if is_direct && mode < Mode::Require {
+            return Err(invalid(
+                "has sslnegotiation=direct, which needs sslmode=require or stricter",
+            ));
+        }
+        let certificate_modes = [("disable", false), ("allow", true)];
+        let may_send = parameters.choose("sslcertmode", &certificate_modes)? != Some(false);
+        let uses_certificate = may_send && mode != Mode::Disable;
+        let [certificate, key] = ["sslcert", "sslkey"].map(|name| {
+            parameters
+                .take(name)
+                .filter(|_| uses_certificate)
+                .map(PathBuf::from)
+        });
+        let required_auth = parameters.take("require_auth");
+        Ok(Self {
+            mode,
+            roots,
+            certificate,
+            key,
+            versions: take_versions(parameters)?,
+            sends_name: parameters
+                .take("sslsni")
+                .is_none_or(|it| it.starts_with('1')),
+            is_direct,
+            required_auth: required_auth
+                .as_deref()
+                .map(RequiredAuth::parse)
+                .transpose()?,
+        })
+    }
+
+    /// Tells the client when to hand a server's socket to [`Self::connector`].
+    pub(crate) fn configure(&self, config: &mut Config, is_socket: bool) -> io::Result<()> {
+        let checks_auth = self.required_auth.is_some();
+        if is_socket && checks_auth {
+            return Err(invalid(
+                "has require_auth, which is not supported on a Unix socket; connect over TCP",
+            ));
+        }
+        config.ssl_mode(match self.mode {
+            // libpq ignores sslmode there, as PostgreSQL has no TLS on Unix sockets.
+            _ if is_socket => SslMode::Disable,
+            Mode::Disable if !checks_auth => SslMode::Disable,
+            Mode::Prefer if !checks_auth => SslMode::Prefer,
+            _ => SslMode::Require,
+        });
+        if self.is_direct || checks_auth {
+            config.ssl_negotiation(SslNegotiation::Direct);
+        }
+        Ok(())
+    }
+
+    /// Reads the files anew, so that they can be changed.
+    pub(crate) fn connector(&self) -> io::Result<Connector> {
+        let provider = Arc::new(ring::default_provider());
+        let roots = match &self.roots {
+            Roots::Unchecked => None,
+            Roots::System => Some(rustls_native_certs::load_native_certs().certs),
+            Roots::File(path) => Some(read_pem("sslrootcert", path)?),
         };
         let verifier = Verifier {
             roots,
             // Anybody gets a certificate from a public authority.
-            checks_name: self.mode == Mode::VerifyFull || own_roots.is_none(),
+            checks_name: self.mode == Mode::VerifyFull || matches!(self.roots, Roots::System),
             algorithms: provider.signature_verification_algorithms,
         };
         let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
+            .with_protocol_versions(&self.versions)
             .map_err(io::Error::other)?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
@@ -98,7 +158,10 @@ impl Trust {
             (Some(certificate), Some(key)) => {
                 let key = read_pem::<PrivateKeyDer<'_>>("sslkey", key)?.swap_remove(0);
                 builder
-                    .with_client_auth_cert(read_pem("sslcert", certificate)?, key)
+                    .with_client_auth_cert(
+                        read_pem::<CertificateDer<'_>>("sslcert", certificate)?,
+                        key,
+                    )
                     .map_err(|error| {
                         invalid(format!("names an unusable sslcert or sslkey: {error}"))
                     })?
@@ -106,8 +169,66 @@ impl Trust {
             _ => return Err(invalid("needs sslcert and sslkey together")),
         };
         config.alpn_protocols = vec![b"postgresql".to_vec()];
-        Ok(MakeRustlsConnect::new(config))
+        config.enable_sni = self.sends_name;
+        let negotiates = self.required_auth.is_some() && !self.is_direct;
+        Ok(Connector {
+            tls: MakeRustlsConnect::new(config),
+            negotiate: negotiates.then_some(self.mode),
+            required_auth: self.required_auth.clone(),
+        })
     }
+}
+
+/// Returns the roots for `mode`: those in the named `file`, else in libpq's default file.
+fn find_roots(mode: Mode, file: Option<&str>, home: Option<PathBuf>) -> io::Result<Roots> {
+    // Under a weaker mode, libpq would answer a failed check by connecting without TLS.
+    let home = home.filter(|_| mode >= Mode::Require);
+    let default = |name: &str| {
+        let path = home.as_ref()?.join(".postgresql").join(name);
+        path.exists().then_some(path)
+    };
+    let Some(file) = file.map(PathBuf::from).or_else(|| default("root.crt")) else {
+        return Ok(match mode >= Mode::VerifyCa {
+            true => Roots::System,
+            false => Roots::Unchecked,
+        });
+    };
+    if let Some(list) = default("root.crl") {
+        return Err(invalid(format!(
+            "implies the revocation list \"{}\", and revocation lists are not checked; run the \
+             host as a user without that file",
+            list.display()
+        )));
+    }
+    Ok(match mode {
+        Mode::Disable => Roots::Unchecked,
+        _ => Roots::File(file),
+    })
+}
+
+fn take_versions(
+    parameters: &mut Parameters,
+) -> io::Result<Vec<&'static SupportedProtocolVersion>> {
+    const NAMES: [&str; 4] = ["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"];
+    let mut minor_of = |key: &str, default: usize| match parameters.take(key) {
+        Some(value) => NAMES
+            .iter()
+            .position(|name| name.eq_ignore_ascii_case(&value))
+            .ok_or_else(|| invalid(format!("has an unknown {key}; use TLSv1.2 or TLSv1.3"))),
+        None => Ok(default),
+    };
+    let allowed =
+        minor_of("ssl_min_protocol_version", 2)?..=minor_of("ssl_max_protocol_version", 3)?;
+    let versions = [(3, &TLS13), (2, &TLS12)].into_iter();
+    let versions = versions.filter_map(|(minor, it)| allowed.contains(&minor).then_some(it));
+    let versions: Vec<_> = versions.collect();
+    if versions.is_empty() {
+        return Err(invalid(
+            "allows neither TLSv1.2 nor TLSv1.3; correct ssl_min_protocol_version and \
+             ssl_max_protocol_version",
+        ));
+    }
+    Ok(versions)
 }
 
 /// At least one item.
@@ -119,64 +240,5 @@ fn read_pem<T: PemObject>(parameter: &str, path: &Path) -> io::Result<Vec<T>> {
     match T::pem_slice_iter(text.as_ref()).collect::<Result<Vec<_>, _>>() {
         Ok(items) if !items.is_empty() => Ok(items),
         _ => Err(wrong("it holds none in PEM form".to_owned())),
-    }
-}
-
-#[derive(Debug)]
-struct Verifier {
-    /// Without them the line is only encrypted.
-    roots: Option<Vec<CertificateDer<'static>>>,
-    checks_name: bool,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        if let Some(roots) = &self.roots {
-            let parsed = ParsedCertificate::try_from(certificate)?;
-            let mut store = RootCertStore::empty();
-            store.add_parsable_certificates(roots.iter().cloned());
-            let algorithms = self.algorithms.all;
-            verify_server_cert_signed_by_trust_anchor(
-                &parsed,
-                &store,
-                intermediates,
-                now,
-                algorithms,
-            )?;
-            if self.checks_name {
-                verify_server_name(&parsed, name)?;
-            }
-        }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
     }
 }

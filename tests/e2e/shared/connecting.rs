@@ -4,6 +4,8 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpListener;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use oncue_postgres::Postgres;
 
 use super::database::{Database, url_of};
@@ -127,6 +129,98 @@ fn tls_proves_as_much_as_sslmode_asks_for() {
     let by_name = url("verify-full").replace("127.0.0.1", "localhost");
     assert_refused(&by_name, "sslrootcert");
     assert!(fact(&(by_name + &root)).contains("verified"));
+}
+
+/// Returns the version of TLS on a connection, or an empty text without TLS.
+fn tls_version(url: &str) -> String {
+    let query = "SELECT coalesce(version, '') FROM pg_stat_ssl WHERE pid = pg_backend_pid()";
+    at(url).session().query(query, &[]).expect(url)[0].get(0)
+}
+
+#[test]
+fn connection_strings_of_psql_connect_and_system_roots_never_fall_back_to_plaintext() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (url, port) = (database.url(), database.port);
+    assert_refused(&format!("{url}?sslrootcert=system"), "has no TLS");
+    for form in [
+        format!("host=127.0.0.1 port={port} user='postgres' dbname = postgres"),
+        format!("postgres://postgres@127.0.0.1/postgres?port={port}"),
+        format!("postgres://postgres@/postgres?host=127.0.0.1,127.0.0.1&port={port}"),
+        format!("{url}?gssencmode=disable&keepalives_count=3&ssl_min_protocol_version=TLSv1.3"),
+    ] {
+        assert_eq!(tls_version(&form), "");
+    }
+}
+
+/// Returns a certificate of X.509 version 1 and its key. Its own signature is not valid.
+fn version_1_certificate() -> (String, String) {
+    let key = rcgen::KeyPair::generate().unwrap();
+    let made = rcgen::CertificateParams::default()
+        .self_signed(&key)
+        .unwrap();
+    let mut der = made.der().to_vec();
+    let version: Vec<u8> = der.drain(7..12).collect();
+    assert_eq!(version, [0xa0, 3, 2, 1, 2]);
+    let length = u16::try_from(der.len() - 4).unwrap();
+    der[2..4].copy_from_slice(&length.to_be_bytes());
+    der[6] -= 5;
+    let lines: Vec<_> = der.chunks(48).map(|it| STANDARD.encode(it)).collect();
+    let body = lines.join("\n");
+    let pem = format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n");
+    (pem, key.serialize_pem())
+}
+
+#[test]
+fn a_version_1_certificate_encrypts_with_the_version_of_tls_that_is_asked_for() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let (certificate, key) = version_1_certificate();
+    database.write("server.crt", &certificate);
+    database.write("server.key", &key);
+    database.set("ssl", "on");
+    let url = |query: &str| format!("{}?{query}", database.url());
+    assert_eq!(tls_version(&url("sslmode=prefer")), "TLSv1.3");
+    assert_eq!(
+        tls_version(&url("ssl_max_protocol_version=TLSv1.2")),
+        "TLSv1.2"
+    );
+    assert_eq!(tls_version(&url("require_auth=none")), "TLSv1.3");
+    assert_refused(&url("require_auth=md5"), "require_auth");
+    assert_refused(&url("sslmode=verify-full"), "version 3");
+}
+
+#[test]
+fn require_auth_refuses_a_server_that_asks_for_another_method() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    database.psql("CREATE USER strong PASSWORD 's3cr'; CREATE USER weak PASSWORD 's3cr'");
+    let access = "host all postgres all trust\nhost all strong all scram-sha-256\n\
+                  host all weak all password";
+    database.write("pg_hba.conf", access);
+    database.restart();
+    let url = |user: &str, methods: &str| {
+        let url = database
+            .url()
+            .replace("postgres@", &format!("{user}:s3cr@"));
+        format!("{url}?require_auth={methods}")
+    };
+    for allowed in [
+        url("strong", "scram-sha-256"),
+        url("strong", "!password,!none&sslmode=disable"),
+        url("weak", "md5,password"),
+    ] {
+        assert_eq!(tls_version(&allowed), "");
+    }
+    assert_refused(&url("weak", "scram-sha-256"), "\"password\"");
+    assert_refused(&url("postgres", "!none"), "\"none\"");
+    assert_refused(
+        &url("strong", "scram-sha-256&sslmode=require"),
+        "has no TLS",
+    );
 }
 
 /// The URL of a server that answers a login with these messages.

@@ -40,11 +40,13 @@ pub(super) fn run(context: &Context, cli: &Cli, command: &ConfigCommand) -> Resu
 /// A setting's value, without the credentials that a URL may hold.
 fn shown(resolved: &Resolved) -> String {
     let is_url = matches!(resolved.setting.name, "url" | "otlp-endpoint");
-    if is_url || resolved.text.contains("://") {
-        mask_url(&resolved.text)
-    } else if resolved.setting.name == "store" && !resolved.text.is_empty() {
-        // Such as "host=db password=...", which other programs take.
+    let scheme = resolved.text.split_once("://").map(|(scheme, _)| scheme);
+    let is_list = !resolved.text.is_empty() && scheme.is_none_or(|it| it.contains('='));
+    if resolved.setting.name == "store" && is_list {
+        // Such as "host=db password=...".
         "***".to_owned()
+    } else if is_url || scheme.is_some() {
+        mask_url(&resolved.text)
     } else {
         resolved.text.clone()
     }

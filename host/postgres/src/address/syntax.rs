@@ -1,0 +1,184 @@
+//! The two syntaxes of a libpq connection string: a URL, and `keyword=value` pairs. Both become the
+//! same parameters, whose meaning is not known here. No error quotes a value, which may be secret.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use percent_encoding::percent_decode_str;
+
+use super::{FORM, invalid};
+
+/// The parameters that have not been taken yet. A later value replaces an earlier one.
+#[derive(Default)]
+pub(crate) struct Parameters(BTreeMap<String, Vec<u8>>);
+
+impl Parameters {
+    pub(super) fn parse(text: &str) -> io::Result<Self> {
+        let mut parameters = Self::default();
+        match without_scheme(text) {
+            Some(rest) => parameters.read_url(rest)?,
+            None => parameters.read_pairs(text)?,
+        }
+        Ok(parameters)
+    }
+
+    /// Removes a parameter and returns its value. An empty value counts as none.
+    pub(super) fn take_bytes(&mut self, key: &str) -> Option<Vec<u8>> {
+        self.0.remove(key).filter(|value| !value.is_empty())
+    }
+
+    /// As [`Self::take_bytes`], as text.
+    pub(crate) fn take(&mut self, key: &str) -> Option<String> {
+        let value = self.take_bytes(key)?;
+        Some(String::from_utf8_lossy(&value).into_owned())
+    }
+
+    /// Removes a parameter whose value must be one of `choices`, and returns what that stands for.
+    pub(crate) fn choose<T: Copy>(
+        &mut self,
+        key: &str,
+        choices: &[(&str, T)],
+    ) -> io::Result<Option<T>> {
+        let Some(value) = self.take(key) else {
+            return Ok(None);
+        };
+        let found = choices.iter().find(|(name, _)| *name == value);
+        found.map(|(_, choice)| Some(*choice)).ok_or_else(|| {
+            let names: Vec<_> = choices.iter().map(|(name, _)| *name).collect();
+            let names = names.join(", ");
+            invalid(format!("has an unsupported {key}; use one of: {names}"))
+        })
+    }
+
+    /// Removes a number. As in libpq, zero and negative numbers select the default.
+    pub(super) fn positive(&mut self, key: &str) -> io::Result<Option<u32>> {
+        let Some(value) = self.take(key) else {
+            return Ok(None);
+        };
+        let number = value.trim().parse::<i32>();
+        let number = number.map_err(|_| invalid(format!("has a {key} that is not an integer")))?;
+        Ok(u32::try_from(number).ok().filter(|number| *number > 0))
+    }
+
+    /// Sets a parameter unless the connection string has it.
+    pub(super) fn default_to(&mut self, key: &str, value: String) {
+        self.0.entry(key.to_owned()).or_insert(value.into_bytes());
+    }
+
+    /// Returns the name of a parameter that nobody has taken.
+    pub(super) fn first_left(&self) -> Option<&str> {
+        self.0.keys().next().map(String::as_str)
+    }
+
+    fn set(&mut self, key: &str, value: Vec<u8>) {
+        // libpq accepts these two from JDBC and from its own past.
+        let (key, value) = match (key, value.as_slice()) {
+            ("ssl", b"true") | ("requiressl", [b'1', ..]) => ("sslmode", b"require".to_vec()),
+            ("requiressl", _) => ("sslmode", b"prefer".to_vec()),
+            _ => (key, value),
+        };
+        self.0.insert(key.to_owned(), value);
+    }
+
+    /// Sets a part of a URL, unless it is left out.
+    fn set_part(&mut self, key: &str, encoded: &str) {
+        if !encoded.is_empty() {
+            self.set(key, percent_decode_str(encoded).collect());
+        }
+    }
+
+    fn read_url(&mut self, url: &str) -> io::Result<()> {
+        let (authority, rest) = url.split_at(url.find(['/', '?']).unwrap_or(url.len()));
+        let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
+        if path.contains('@') || (path.is_empty() && query.contains('@')) {
+            return Err(misplaced_at_sign());
+        }
+        let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
+        let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        self.set_part("user", user);
+        self.set_part("password", password);
+        let hosts: io::Result<Vec<_>> = hosts.split(',').map(host_and_port).collect();
+        let (hosts, ports): (Vec<_>, Vec<_>) = hosts?.into_iter().unzip();
+        self.set_part("host", &hosts.join(","));
+        self.set_part("port", &ports.join(","));
+        self.set_part("dbname", path.strip_prefix('/').unwrap_or(path));
+        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+            let (key, value) = pair
+                .split_once('=')
+                .ok_or_else(|| invalid(format!("has a parameter without =; {FORM}")))?;
+            let key = percent_decode_str(key).decode_utf8_lossy();
+            self.set(&key, percent_decode_str(value).collect());
+        }
+        Ok(())
+    }
+
+    fn read_pairs(&mut self, text: &str) -> io::Result<()> {
+        let is_keyword = |key: &str| {
+            !key.is_empty()
+                && key
+                    .bytes()
+                    .all(|it| it.is_ascii_alphanumeric() || it == b'_')
+        };
+        let mut rest = text.trim_start();
+        loop {
+            let pair = rest.split_once('=');
+            let Some((key, after)) = pair.filter(|(key, _)| is_keyword(key.trim_end())) else {
+                return Err(invalid(format!(
+                    "is not one of PostgreSQL, nor a list of KEYWORD=VALUE; {FORM}"
+                )));
+            };
+            let (value, after) = read_value(after.trim_start())?;
+            self.set(key.trim_end(), value.into_bytes());
+            rest = after.trim_start();
+            if rest.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+fn without_scheme(text: &str) -> Option<&str> {
+    let rest = text.strip_prefix("postgres://");
+    rest.or_else(|| text.strip_prefix("postgresql://"))
+}
+
+/// Returns whether a URL's parameters may really be the tail of an unescaped password.
+pub(super) fn has_at_sign_in_query(text: &str) -> bool {
+    let query = without_scheme(text).and_then(|url| url.split_once('?'));
+    query.is_some_and(|(_, query)| query.contains('@'))
+}
+
+pub(super) fn misplaced_at_sign() -> io::Error {
+    invalid(format!("has an @ behind its host; {FORM}"))
+}
+
+fn host_and_port(text: &str) -> io::Result<(&str, &str)> {
+    let Some(bracketed) = text.strip_prefix('[') else {
+        return Ok(text.split_once(':').unwrap_or((text, "")));
+    };
+    match bracketed.split_once(']') {
+        Some((host, "")) => Ok((host, "")),
+        Some((host, port)) if port.starts_with(':') => Ok((host, &port[1..])),
+        _ => Err(invalid(
+            "has a malformed IPv6 address; write [ADDRESS]:PORT",
+        )),
+    }
+}
+
+/// Reads a value that ends at white space or stands in single quotes. Returns it and the rest.
+fn read_value(text: &str) -> io::Result<(String, &str)> {
+    let is_quoted = text.starts_with('\'');
+    let mut characters = text[usize::from(is_quoted)..].chars();
+    let mut value = String::new();
+    loop {
+        match characters.next() {
+            Some('\\') => value.extend(characters.next()),
+            Some('\'') if is_quoted => break,
+            Some(space) if !is_quoted && space.is_ascii_whitespace() => break,
+            Some(character) => value.push(character),
+            None if is_quoted => return Err(invalid("has a quoted value without its closing '")),
+            None => break,
+        }
+    }
+    Ok((value, characters.as_str()))
+}

@@ -1,0 +1,153 @@
+//! Sets up a connection's stream, with TLS or without, and enforces `require_auth` on it.
+//!
+//! The client does not report which authentication method a server asks for, so the stream has to
+//! look. The client only hands over sockets that it wants encrypted. With `require_auth` it is
+//! therefore configured for direct TLS, and the negotiation happens here instead.
+
+use std::convert::Infallible;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
+use tokio_postgres::Socket;
+use tokio_postgres::tls::{ChannelBinding, MakeTlsConnect, TlsConnect, TlsStream};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::Mode;
+use super::required_auth::RequiredAuth;
+
+/// The protocol's `SSLRequest`: its length, and the code 1234.5679.
+const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
+
+type Encrypted = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream;
+
+#[derive(Clone)]
+pub(crate) struct Connector {
+    pub(super) tls: MakeRustlsConnect,
+    /// Set if the client has not negotiated whether to use TLS.
+    pub(super) negotiate: Option<Mode>,
+    pub(super) required_auth: Option<RequiredAuth>,
+}
+
+/// A [`Connector`] for one host name.
+pub(crate) struct HostConnector(Connector, String);
+
+impl MakeTlsConnect<Socket> for Connector {
+    type Stream = Stream;
+    type TlsConnect = HostConnector;
+    type Error = Infallible;
+
+    fn make_tls_connect(&mut self, host: &str) -> Result<HostConnector, Infallible> {
+        Ok(HostConnector(self.clone(), host.to_owned()))
+    }
+}
+
+impl TlsConnect<Socket> for HostConnector {
+    type Stream = Stream;
+    type Error = io::Error;
+    type Future = Pin<Box<dyn Future<Output = io::Result<Stream>> + Send>>;
+
+    fn connect(self, mut socket: Socket) -> Self::Future {
+        let Self(mut connector, host) = self;
+        Box::pin(async move {
+            let uses_tls = match connector.negotiate {
+                Some(mode) => negotiate(&mut socket, mode).await?,
+                None => true,
+            };
+            let transport = if uses_tls {
+                let tls = MakeTlsConnect::<Socket>::make_tls_connect(&mut connector.tls, &host);
+                let stream = tls.map_err(io::Error::other)?.connect(socket).await?;
+                Transport::Encrypted(Box::new(stream))
+            } else {
+                Transport::Plain(socket)
+            };
+            Ok(Stream {
+                transport,
+                required_auth: connector.required_auth,
+            })
+        })
+    }
+}
+
+/// Asks the server for TLS unless `mode` forbids it, and returns whether to use it.
+async fn negotiate(socket: &mut Socket, mode: Mode) -> io::Result<bool> {
+    if mode == Mode::Disable {
+        return Ok(false);
+    }
+    socket.write_all(&SSL_REQUEST).await?;
+    match socket.read_u8().await? {
+        b'S' => Ok(true),
+        _ if mode == Mode::Prefer => Ok(false),
+        _ => Err(io::Error::other("server does not support TLS")),
+    }
+}
+
+enum Transport {
+    Plain(Socket),
+    Encrypted(Box<Encrypted>),
+}
+
+trait Duplex: AsyncRead + AsyncWrite + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
+
+pub(crate) struct Stream {
+    transport: Transport,
+    /// `None` once the check is complete.
+    required_auth: Option<RequiredAuth>,
+}
+
+impl Stream {
+    fn inner(&mut self) -> Pin<&mut dyn Duplex> {
+        let inner: &mut dyn Duplex = match &mut self.transport {
+            Transport::Plain(socket) => socket,
+            Transport::Encrypted(stream) => stream.as_mut(),
+        };
+        Pin::new(inner)
+    }
+}
+
+impl TlsStream for Stream {
+    fn channel_binding(&self) -> ChannelBinding {
+        match &self.transport {
+            Transport::Plain(_) => ChannelBinding::none(),
+            Transport::Encrypted(stream) => stream.channel_binding(),
+        }
+    }
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        ready!(self.inner().poll_read(context, buffer))?;
+        if let Some(required) = &mut self.required_auth
+            && required.inspect(&buffer.filled()[before..])?
+        {
+            self.required_auth = None;
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.inner().poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.inner().poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.inner().poll_shutdown(context)
+    }
+}

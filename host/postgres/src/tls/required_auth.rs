@@ -1,0 +1,75 @@
+//! The parameter `require_auth`: which ways to authenticate a server may ask for.
+
+use std::io;
+
+use crate::address::invalid;
+
+/// libpq's names of the methods, with the codes of their authentication requests. Both `oauth` and
+/// SCRAM are SASL, of which the client speaks only SCRAM, so `oauth` can match no request.
+const METHODS: [(&str, Option<u32>); 7] = [
+    ("none", Some(0)),
+    ("password", Some(3)),
+    ("md5", Some(5)),
+    ("gss", Some(7)),
+    ("sspi", Some(9)),
+    ("scram-sha-256", Some(10)),
+    ("oauth", None),
+];
+
+/// Bytes at the start of an authentication request: its type, its length and its code.
+const HEADER_BYTES: usize = 9;
+
+/// Checks the first message of a server, which names the method.
+#[derive(Clone, Debug)]
+pub(super) struct RequiredAuth {
+    allowed: Vec<&'static str>,
+    header: Vec<u8>,
+}
+
+impl RequiredAuth {
+    /// Parses a list of allowed methods, or a list of forbidden ones that each begin with `!`.
+    pub(super) fn parse(list: &str) -> io::Result<Self> {
+        let is_negated = list.starts_with('!');
+        let prefix = if is_negated { "!" } else { "" };
+        let named: Vec<_> = list.split(',').map(|it| it.strip_prefix(prefix)).collect();
+        let names = METHODS.map(|(name, _)| name);
+        if !named
+            .iter()
+            .all(|it| it.is_some_and(|it| names.contains(&it)))
+        {
+            return Err(invalid(format!(
+                "has an unknown require_auth; list some of {}, with ! before all or none of them",
+                names.join(", ")
+            )));
+        }
+        let is_allowed = |name: &&str| named.contains(&Some(*name)) != is_negated;
+        Ok(Self {
+            allowed: names.into_iter().filter(is_allowed).collect(),
+            header: Vec::new(),
+        })
+    }
+
+    /// Takes the next bytes from the server, and returns whether the check is complete.
+    ///
+    /// # Errors
+    /// The server asks for a method that is not allowed. The client must not see these bytes.
+    pub(super) fn inspect(&mut self, bytes: &[u8]) -> io::Result<bool> {
+        let missing = HEADER_BYTES - self.header.len();
+        self.header.extend(bytes.iter().take(missing));
+        let code = match self.header[..] {
+            [b'R', _, _, _, _, a, b, c, d] => u32::from_be_bytes([a, b, c, d]),
+            [] | [b'R', ..] => return Ok(false),
+            // The client ends the connection at any other first message.
+            _ => return Ok(true),
+        };
+        let method = METHODS.iter().find(|(_, its)| *its == Some(code));
+        let method = method.map_or("unknown", |(name, _)| name);
+        if self.allowed.contains(&method) {
+            return Ok(true);
+        }
+        Err(io::Error::other(format!(
+            "it asks for the authentication method \"{method}\", which require_auth does not \
+             allow; check its pg_hba.conf"
+        )))
+    }
+}
