@@ -1,5 +1,8 @@
 //! Opens an HTTP connection to another host, plain or over TLS.
 
+mod addresses;
+mod trust;
+
 use std::error::Error;
 use std::io;
 use std::sync::Arc;
@@ -8,13 +11,17 @@ use axum::body::Body;
 use axum::http::Uri;
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::lookup_host;
 use tokio::task::AbortHandle;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+use self::addresses::{Connection, first_to_answer};
+pub use self::trust::Trust;
 
 /// Headers of an answer; a message's properties are among them.
 const MAX_HEADERS: usize = 512;
@@ -30,36 +37,62 @@ impl Drop for Driver {
     }
 }
 
-pub(crate) struct Dialer(TlsConnector);
+pub(crate) struct Dialer {
+    pub(crate) trust: Trust,
+    /// The connector, with the authorities that it was made for.
+    tls: Mutex<(Arc<RootCertStore>, TlsConnector)>,
+}
 
 impl Dialer {
-    pub(crate) fn new(roots: Arc<RootCertStore>) -> io::Result<Self> {
-        let tls = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(io::Error::other)?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        Ok(Self(Arc::new(tls).into()))
+    pub(crate) fn new(trust: Trust) -> io::Result<Self> {
+        let roots = trust.last_read();
+        let tls = Mutex::new((Arc::clone(&roots), connector(roots)?));
+        Ok(Self { trust, tls })
     }
 
     pub(crate) async fn dial(&self, url: &Uri) -> Result<(SendRequest<Body>, Driver), Failed> {
         let is_secure = url.scheme_str() == Some("https");
         let host = host_of(url);
         let port = url.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
-        let stream = TcpStream::connect((host, port)).await?;
-        stream.set_nodelay(true)?;
+        let addresses = lookup_host((host, port)).await?.collect();
         if !is_secure {
-            return speak_http(stream).await;
+            let connect = |address| async move { Ok(Connection::open(address).await?) };
+            return speak_http(first_to_answer(addresses, connect).await?).await;
         }
-        let name = ServerName::try_from(host.to_owned())?;
-        let stream = self.0.connect(name, stream).await.map_err(|error| {
-            format!(
-                "{error}; its certificate must be current and name {host}, and ca-file must \
-                 vouch for it"
-            )
-        })?;
-        speak_http(stream).await
+        self.trust.refresh().await;
+        let (tls, name) = (self.connector()?, ServerName::try_from(host.to_owned())?);
+        let connect = |address| {
+            let (tls, name, host) = (tls.clone(), name.clone(), host.to_owned());
+            async move {
+                let connection = Connection::open(address).await?;
+                tls.connect(name, connection).await.map_err(|error| {
+                    Failed::from(format!(
+                        "{error}; its certificate must be current and name {host}, and ca-file \
+                         must vouch for it"
+                    ))
+                })
+            }
+        };
+        speak_http(first_to_answer(addresses, connect).await?).await
     }
+
+    /// Returns a connector for the current authorities. A new one resumes no earlier session.
+    fn connector(&self) -> io::Result<TlsConnector> {
+        let (roots, mut tls) = (self.trust.last_read(), self.tls.lock());
+        if !Arc::ptr_eq(&roots, &tls.0) {
+            *tls = (Arc::clone(&roots), connector(roots)?);
+        }
+        Ok(tls.1.clone())
+    }
+}
+
+fn connector(roots: Arc<RootCertStore>) -> io::Result<TlsConnector> {
+    let tls = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(io::Error::other)?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    Ok(Arc::new(tls).into())
 }
 
 /// The name or address, without the brackets of IPv6.

@@ -20,8 +20,8 @@ use oncue_manager::contract::link::{LinkError, MEDIA_TYPE};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::time::{Instant, timeout};
-use tokio_rustls::rustls::RootCertStore;
 
+pub use crate::dial::Trust;
 use crate::dial::{Dialer, Driver, host_of};
 
 /// For connecting and TLS together.
@@ -71,7 +71,7 @@ impl Peer {
     ///
     /// # Errors
     /// What is wrong with the URL.
-    pub fn new(url: &str, roots: Arc<RootCertStore>) -> Result<Self, String> {
+    pub fn new(url: &str, trust: impl Into<Trust>) -> Result<Self, String> {
         let shown = url.trim().trim_end_matches('/').to_owned();
         let parsed = shown.parse::<Uri>().ok().filter(|url| {
             let authority = url.authority().map(|authority| authority.as_str());
@@ -89,7 +89,7 @@ impl Peer {
         Ok(Self(Arc::new(Inner {
             url,
             shown,
-            dialer: Dialer::new(roots).map_err(|error| error.to_string())?,
+            dialer: Dialer::new(trust.into()).map_err(|error| error.to_string())?,
             idle: Mutex::default(),
         })))
     }

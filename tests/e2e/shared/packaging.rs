@@ -116,6 +116,33 @@ fn two_machines_with_the_settings_for_systemd_serve_with_the_token_of_the_first(
     serve_with_the_token_only(&hosts, &admin);
 }
 
+#[test]
+fn a_host_trusts_a_replaced_ca_file_without_a_restart() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    let files = ["host.pem", "host.key", "ca.pem"];
+    let (homes, [stranger, _]) = (homes_with(files), homes_with(files));
+    let install = |from: &Dirs| {
+        let draft = homes[1].path().join("draft.pem");
+        std::fs::copy(from.path().join("host.pem"), &draft).unwrap();
+        std::fs::rename(draft, homes[1].path().join("ca.pem")).unwrap();
+    };
+    install(&stranger);
+    let flags = "--tls-cert host.pem --tls-key host.key --ca-file ca.pem --store-lease 60s";
+    let (url, flags) = (database.url(), Vec::from_iter(flags.split(' ')));
+    let a = unverified(join(&homes[0], &url, "a", &flags));
+    owner([&a]);
+    let b = unverified(join(&homes[1], &url, "b", &flags));
+    until("the follower to distrust the owner", || {
+        String::from_utf8_lossy(&b.get("/readyz?role=any").body).contains("ca-file")
+            || b.log().contains("ca-file")
+    });
+    install(&homes[0]);
+    until("forwarding", || b.get("/v1/queues").status == 200);
+    assert!(is_owner(&a));
+}
+
 /// The variables that a manifest gives as text, with their files in the working directory.
 fn variables(manifest: &str) -> Vec<(&str, &str)> {
     let pairs = manifest.lines().filter_map(|line| {

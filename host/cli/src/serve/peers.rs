@@ -1,9 +1,12 @@
-//! What channels need of the settings: secrets, and whom to trust.
+//! What connections to other hosts need of the settings: secrets, and whom to trust.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use oncue_runtime::Secrets;
 use oncue_server::Peers;
+use oncue_server::peer::Trust;
+use oncue_terminal::exit::Failure;
 use tokio::runtime;
 use tokio_rustls::rustls::RootCertStore;
 
@@ -34,8 +37,27 @@ pub(crate) fn secret(config: &Config, name: &str) -> Result<String, String> {
 /// The authorities of a channel's `ca-file`; if that is empty, the host's.
 pub(crate) fn roots(config: &Config, file: &str) -> Result<RootCertStore, String> {
     let file = Some(file).filter(|file| !file.is_empty());
-    let found = tls::roots(file.or(config.optional("ca-file")));
-    let found = found.map_err(|failure| without_code(&failure.message))?;
+    let found = read_roots(file.or(config.optional("ca-file")));
+    found.map_err(|failure| without_code(&failure.message))
+}
+
+/// Returns the authorities of the setting `ca-file`, which follow changes of that file.
+pub(super) fn trust(config: &Config) -> Result<Trust, Failure> {
+    let trust = Trust::from(Arc::new(read_roots(config.optional("ca-file"))?));
+    follow_ca_file(config, &trust);
+    Ok(trust)
+}
+
+/// Has `trust` follow changes of the file that the setting `ca-file` names, if any.
+pub(super) fn follow_ca_file(config: &Config, trust: &Trust) {
+    if let Some(file) = config.optional("ca-file").map(str::to_owned) {
+        trust.reread_with(move || read_roots(Some(&file)).map_err(|it| it.message));
+    }
+}
+
+/// Returns the authorities in a file, or else the system's.
+pub(super) fn read_roots(file: Option<&str>) -> Result<RootCertStore, Failure> {
+    let found = tls::roots(file)?;
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(found.iter().map(|it| it.der().into()));
     Ok(roots)

@@ -17,9 +17,9 @@ use tokio::time::Instant;
 use tokio::time::error::Elapsed;
 use tokio_rustls::rustls::RootCertStore;
 
-use super::Process;
 use super::proof::{self, Greeting, HELLO, Secret};
-use crate::dial::{Dialer, Driver, Failed};
+use super::{Front, Process};
+use crate::dial::{Dialer, Driver, Failed, Trust};
 
 /// How long an answer vouches for its connection: less than a crowded host leaves one open.
 pub(super) const FRESH: Duration = Duration::from_millis(250);
@@ -48,11 +48,19 @@ pub(super) struct Links {
     has_met_tokens: AtomicBool,
 }
 
+impl Front {
+    /// Returns the authorities that vouch for other hosts.
+    #[must_use]
+    pub fn trust(&self) -> &Trust {
+        &self.links.dialer.trust
+    }
+}
+
 impl Links {
     pub(super) fn new(secret: Secret, roots: RootCertStore, max_idle: usize) -> io::Result<Self> {
         Ok(Self {
             secret,
-            dialer: Dialer::new(Arc::new(roots))?,
+            dialer: Dialer::new(Trust::from(Arc::new(roots)))?,
             idle: Mutex::default(),
             max_idle,
             has_met_tokens: AtomicBool::new(false),

@@ -2,10 +2,11 @@
 //! thread of the runtime that is there for that, one at a time.
 
 use std::pin::Pin;
-use std::sync::Once;
+use std::sync::{Arc, Once};
 
 use oncue_terminal::exit::Failure;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
+use parking_lot::Mutex;
 
 use super::TIMEOUT;
 use crate::client::{tls, unfit_certificate};
@@ -16,7 +17,8 @@ const MAX_ANSWER: u64 = 1 << 20;
 /// Sends over TLS.
 #[derive(Debug)]
 pub(super) struct TlsClient {
-    agent: ureq::Agent,
+    agent: Arc<Mutex<ureq::Agent>>,
+    ca_file: Option<String>,
 }
 
 impl TlsClient {
@@ -25,16 +27,21 @@ impl TlsClient {
     /// # Errors
     /// Usage, when the file cannot be read or has no certificate.
     pub(super) fn new(ca_file: Option<&str>) -> Result<Self, Failure> {
-        let config = ureq::Agent::config_builder()
-            .http_status_as_error(false)
-            .https_only(true)
-            .max_redirects(0)
-            .timeout_global(Some(TIMEOUT))
-            .tls_config(tls::config(ca_file)?);
         Ok(Self {
-            agent: config.build().new_agent(),
+            agent: Arc::new(Mutex::new(new_agent(ca_file)?)),
+            ca_file: ca_file.map(str::to_owned),
         })
     }
+}
+
+fn new_agent(ca_file: Option<&str>) -> Result<ureq::Agent, Failure> {
+    let config = ureq::Agent::config_builder()
+        .http_status_as_error(false)
+        .https_only(true)
+        .max_redirects(0)
+        .timeout_global(Some(TIMEOUT))
+        .tls_config(tls::config(ca_file)?);
+    Ok(config.build().new_agent())
 }
 
 /// An answer that is not yet there.
@@ -47,8 +54,17 @@ impl HttpClient for TlsClient {
         'me: 'out,
         Self: 'out,
     {
-        let agent = self.agent.clone();
-        Box::pin(async move { tokio::task::spawn_blocking(move || send(&agent, request)).await? })
+        let (shared, ca_file) = (Arc::clone(&self.agent), self.ca_file.clone());
+        let send = move || {
+            let agent = shared.lock().clone();
+            send(&agent, request).inspect_err(|_| {
+                // The collector may have a certificate from an authority that was added since.
+                if let Some(Ok(agent)) = ca_file.as_deref().map(|file| new_agent(Some(file))) {
+                    *shared.lock() = agent;
+                }
+            })
+        };
+        Box::pin(async move { tokio::task::spawn_blocking(send).await? })
     }
 }
 

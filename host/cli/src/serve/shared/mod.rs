@@ -30,7 +30,6 @@ use oncue_store::embedded::Follower;
 use oncue_terminal::exit::Failure;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{block_in_place, spawn_blocking};
-use tokio_rustls::rustls::RootCertStore;
 
 use self::files::{SharedFiles, SharedTokens};
 use super::capacity::TaskRuntime;
@@ -39,8 +38,7 @@ use super::listener::{address_of, announce, listen, server_options, server_resul
 use super::log::Log;
 use super::otlp::Otlp;
 use super::signals::Signals;
-use super::{Home, ended_at_once, home, notify, security, start_runtime};
-use crate::client::tls;
+use super::{Home, ended_at_once, home, notify, peers, security, start_runtime};
 use crate::commands::doctor;
 use crate::config::Config;
 
@@ -112,9 +110,7 @@ impl<'a> SharedHost<'a> {
         database: &Postgres,
         traces: Option<TraceConfig>,
     ) -> Result<(Self, Follower, TcpListener), Failure> {
-        let mut roots = RootCertStore::empty();
-        let certificates = tls::roots(config.optional("ca-file"))?;
-        roots.add_parsable_certificates(certificates.iter().map(|it| it.der().into()));
+        let roots = peers::read_roots(config.optional("ca-file"))?;
         let secret = joining::prepare(database).await?;
         if !config.is_on("accept-loss") {
             joining::check_origin(database, &home.data.join(home::COPY)).await?;
@@ -149,6 +145,7 @@ impl<'a> SharedHost<'a> {
         };
         let front = Front::new(Arc::clone(&member), secret, roots, options);
         let front = front.context("set up TLS to other hosts")?;
+        peers::follow_ca_file(config, front.trust());
         joining::enrol(database, &member, &front).await?;
         database_watch::start(database, &member).context("start the thread that vacuums")?;
         let directory = plugin_directory(config, home, &runtime)?;

@@ -8,12 +8,11 @@ use oncue_core::names::WorkerName;
 use oncue_server::OwnerClient;
 use oncue_server::peer::Peer;
 use oncue_terminal::exit::Failure;
-use tokio_rustls::rustls::RootCertStore;
 
 use crate::args::worker::WorkerArgs;
-use crate::client::tls;
 use crate::client::token::Token;
 use crate::config::Config;
+use crate::serve::peers;
 
 /// Between two reads of the token file.
 const TOKEN_AGE: Duration = Duration::from_secs(1);
@@ -29,13 +28,10 @@ pub(super) fn name(args: &WorkerArgs) -> Result<WorkerName, Failure> {
 }
 
 pub(super) fn owner(config: &Config, args: &WorkerArgs) -> Result<OwnerClient, Failure> {
-    let mut roots = RootCertStore::empty();
-    let certificates = tls::roots(config.optional("ca-file"))?;
-    roots.add_parsable_certificates(certificates.iter().map(|it| it.der().into()));
-    let (roots, mut hosts) = (Arc::new(roots), Vec::new());
+    let (trust, mut hosts) = (peers::trust(config)?, Vec::new());
     let urls = config.is_set("url").then(|| config.text("url").split(','));
     for url in urls.into_iter().flatten() {
-        let host = Peer::new(url, Arc::clone(&roots)).map_err(invalid)?;
+        let host = Peer::new(url, trust.clone()).map_err(invalid)?;
         if !host.is_private() && !config.is_on("insecure-http") {
             return Err(invalid(format!(
                 "\"{}\" is plain HTTP to another machine, where others can read the token, \

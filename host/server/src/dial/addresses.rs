@@ -1,0 +1,176 @@
+//! Connects to one of the addresses of a name, so that a silent address cuts nobody off.
+//!
+//! Attempts overlap as in RFC 8305 ("Happy Eyeballs"). An address may also accept connections and
+//! then say nothing, which only the caller's timeout reveals, so such an address is tried last from
+//! then on.
+
+use std::io::{self, IoSlice};
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+
+use super::Failed;
+
+/// How long an attempt runs alone before the next address is tried beside it.
+const HEAD_START: Duration = Duration::from_millis(250);
+
+/// Silent addresses that are remembered.
+const MAX_SILENT: usize = 256;
+
+/// Addresses whose last connection ended without a byte from them, the most recent last. It is
+/// process-wide because clients are replaced after a failure.
+static SILENT: Mutex<Vec<SocketAddr>> = Mutex::new(Vec::new());
+
+/// Returns the result of the first attempt that succeeds, or else the last error.
+pub(super) async fn first_to_answer<T, F>(
+    mut addresses: Vec<SocketAddr>,
+    attempt: impl Fn(SocketAddr) -> F,
+) -> Result<T, Failed>
+where
+    T: Send + 'static,
+    F: Future<Output = Result<T, Failed>> + Send + 'static,
+{
+    let silent = SILENT.lock().clone();
+    addresses.sort_by_key(|address| silent.iter().position(|it| it == address));
+    let (mut waiting, mut running) = (addresses.into_iter(), JoinSet::new());
+    let mut failure: Failed = "its name has no address".into();
+    loop {
+        if let Some(address) = waiting.next() {
+            running.spawn(attempt(address));
+        }
+        tokio::select! {
+            biased;
+            ended = running.join_next() => match ended {
+                Some(Ok(Ok(connected))) => return Ok(connected),
+                Some(Ok(Err(error))) => failure = error,
+                Some(Err(error)) => failure = error.into(),
+                None => return Err(failure),
+            },
+            () = tokio::time::sleep(HEAD_START), if waiting.len() > 0 => {}
+        }
+    }
+}
+
+/// Records its address as silent if it is dropped before a byte has come from there.
+struct Unanswered(Option<SocketAddr>);
+
+impl Unanswered {
+    fn answered(&mut self) {
+        if let Some(address) = self.0.take() {
+            SILENT.lock().retain(|it| *it != address);
+        }
+    }
+}
+
+impl Drop for Unanswered {
+    fn drop(&mut self) {
+        if let Some(address) = self.0 {
+            let mut silent = SILENT.lock();
+            silent.retain(|it| *it != address);
+            if silent.len() >= MAX_SILENT {
+                silent.remove(0);
+            }
+            silent.push(address);
+        }
+    }
+}
+
+/// A TCP connection that notes whether its address ever answers.
+pub(super) struct Connection {
+    // Dropped first, so the address is recorded before the socket closes.
+    unanswered: Unanswered,
+    stream: TcpStream,
+}
+
+impl Connection {
+    pub(super) async fn open(address: SocketAddr) -> io::Result<Self> {
+        let unanswered = Unanswered(Some(address));
+        let stream = TcpStream::connect(address).await?;
+        stream.set_nodelay(true)?;
+        Ok(Self { unanswered, stream })
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
+        if buffer.filled().len() > before {
+            self.unanswered.answered();
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_attempt_that_never_ends_or_fails_does_not_keep_the_next_address_waiting() {
+        let addresses = [1, 2, 3].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let attempt = |address: SocketAddr| async move {
+            match address.port() {
+                1 => std::future::pending().await,
+                2 => Err(Failed::from("refused")),
+                port => Ok(port),
+            }
+        };
+        let found = first_to_answer(addresses.to_vec(), attempt).await;
+        assert_eq!(found.expect("the third answers"), 3);
+        let failed = first_to_answer(addresses[1..2].to_vec(), attempt).await;
+        assert_eq!(failed.expect_err("none answers").to_string(), "refused");
+    }
+
+    #[tokio::test]
+    async fn an_address_that_accepted_and_never_answered_is_tried_last() {
+        let mute = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let silent = mute.local_addr().expect("an address");
+        let other = SocketAddr::from(([127, 0, 0, 1], 4));
+        drop(Connection::open(silent).await.expect("it accepts"));
+        let first = first_to_answer(vec![silent, other], |address| async move { Ok(address) });
+        assert_eq!(first.await.expect("an address"), other);
+    }
+}

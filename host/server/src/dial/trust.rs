@@ -1,0 +1,91 @@
+//! The certificate authorities that vouch for other hosts, reread so that they can be replaced
+//! without a restart.
+
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio_rustls::rustls::RootCertStore;
+
+/// Time between two reads, at least.
+const REREAD_TIME: Duration = Duration::from_secs(1);
+
+type ReadRoots = dyn Fn() -> Result<RootCertStore, String> + Send + Sync;
+
+/// The authorities for new connections. Clones share them.
+#[derive(Clone)]
+pub struct Trust {
+    read: Arc<OnceLock<Arc<ReadRoots>>>,
+    known: Arc<Mutex<Known>>,
+}
+
+struct Known {
+    roots: Arc<RootCertStore>,
+    read_at: Instant,
+    has_warned: bool,
+}
+
+impl From<Arc<RootCertStore>> for Trust {
+    fn from(roots: Arc<RootCertStore>) -> Self {
+        let known = Known {
+            roots,
+            read_at: Instant::now(),
+            has_warned: false,
+        };
+        Self {
+            read: Arc::default(),
+            known: Arc::new(Mutex::new(known)),
+        }
+    }
+}
+
+impl Trust {
+    /// Has `read`, which may block, replace the authorities before a connection is opened. While it
+    /// fails, the previous ones stay in effect.
+    pub fn reread_with(
+        &self,
+        read: impl Fn() -> Result<RootCertStore, String> + Send + Sync + 'static,
+    ) {
+        let read: Arc<ReadRoots> = Arc::new(read);
+        self.read.get_or_init(|| read);
+    }
+
+    /// Returns the authorities as they were last read. The pointer changes only when they do.
+    pub(super) fn last_read(&self) -> Arc<RootCertStore> {
+        Arc::clone(&self.known.lock().roots)
+    }
+
+    /// Rereads the authorities, unless that was done a moment ago.
+    pub(super) async fn refresh(&self) {
+        let Some(read) = self.read.get().filter(|_| self.claim_read()).cloned() else {
+            return;
+        };
+        let known = Arc::clone(&self.known);
+        let reread = tokio::task::spawn_blocking(move || {
+            let found = read();
+            let mut known = known.lock();
+            let had_warned = std::mem::replace(&mut known.has_warned, found.is_err());
+            match found {
+                Ok(found) if found.roots != known.roots.roots => {
+                    tracing::info!("ca-file has changed and was read again");
+                    known.roots = Arc::new(found);
+                }
+                Err(why) if !had_warned => {
+                    tracing::warn!("the previous ca-file stays in use: {why}")
+                }
+                _ => {}
+            }
+        });
+        // The panic hook has reported a panic, and the previous authorities stay.
+        let _ = reread.await;
+    }
+
+    fn claim_read(&self) -> bool {
+        let mut known = self.known.lock();
+        let is_due = known.read_at.elapsed() >= REREAD_TIME;
+        if is_due {
+            known.read_at = Instant::now();
+        }
+        is_due
+    }
+}
