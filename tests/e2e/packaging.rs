@@ -175,3 +175,59 @@ fn a_certificate_that_is_not_there_yet_lets_systemd_start_the_host_again() {
     std::fs::write(home.path().join("late.pem"), "no certificate").unwrap();
     assert_eq!(exit(), Some(2));
 }
+
+#[test]
+fn the_units_reload_with_nothing_but_a_shell() {
+    let home = Dirs::new();
+    let host = home.start();
+    for (reloads, unit) in [
+        (
+            1,
+            include_str!("../../host/packaging/systemd/oncue.service"),
+        ),
+        (
+            2,
+            include_str!("../../host/packaging/systemd/oncue-worker.service"),
+        ),
+    ] {
+        let script = after(unit, "ExecReload=/bin/sh -c '").split('\'').next();
+        let script = script
+            .unwrap()
+            .replace("${MAINPID}", &host.id().to_string());
+        let mut shell = std::process::Command::new("/bin/sh");
+        shell.args(["-c", &script]).env("PATH", "/nonexistent");
+        assert!(shell.status().unwrap().success());
+        until("the reload", || {
+            host.log().matches("the same filter").count() == reloads
+        });
+    }
+}
+
+#[test]
+fn a_host_starts_on_a_volume_that_kubernetes_made_writable_for_its_group() {
+    let home = Dirs::new();
+    let admin = token(&home, &["ops", "--role", "admin"]);
+    assert_eq!(home.start().stop(), 0);
+    let chmod = |arguments: &[&str]| {
+        let mut command = std::process::Command::new("chmod");
+        assert!(
+            command
+                .args(arguments)
+                .arg(home.data())
+                .status()
+                .unwrap()
+                .success()
+        );
+    };
+    // As the kubelet applies fsGroup.
+    chmod(&["-R", "g+rwX"]);
+    let host = home.start();
+    crate::auth::ask(&host, &admin, "GET", "/v1/queues").expect(200);
+    host.get("/v1/queues").expect(401);
+    assert_eq!(host.stop(), 0);
+    // Here the file's mode would give the group a power that the directory does not.
+    chmod(&["-R", "g+rwX"]);
+    chmod(&["g-w"]);
+    let log = home.try_start(&[], &[]).err().unwrap();
+    assert!(log.contains("can be written by others"), "{log}");
+}

@@ -1,7 +1,7 @@
 //! What a restart finds again, and what it must not find.
 
 mod data_dir;
-mod panics;
+pub mod panics;
 
 use std::path::PathBuf;
 use std::process::Command;

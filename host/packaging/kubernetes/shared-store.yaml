@@ -123,6 +123,8 @@ spec:
           # Followers count as ready: they forward, and an update would wait for them for ever.
           readinessProbe:
             httpGet: { scheme: HTTPS, port: https, path: "/readyz?role=any" }
+            # Older clusters ignore minReadySeconds under Parallel, so the probe waits as long.
+            initialDelaySeconds: 35
             periodSeconds: 2
             timeoutSeconds: 5
           volumeMounts:

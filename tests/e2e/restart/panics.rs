@@ -7,7 +7,7 @@ use crate::host::Dirs;
 use crate::wait::until;
 
 /// Kills its process when the test ends.
-struct Running(Child);
+pub struct Running(pub Child);
 
 impl Drop for Running {
     fn drop(&mut self) {

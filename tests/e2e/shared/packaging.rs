@@ -1,6 +1,7 @@
 //! What `host/packaging` has for a shared store: the newcomer's script, and the settings for
 //! systemd and Kubernetes. Their addresses are replaced by the test's own.
 
+use std::os::unix::net::UnixDatagram;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use super::hosts::{is_owner, join, owner};
 use crate::auth::{ask, run, token};
 use crate::host::{Dirs, Host};
 use crate::packaging::{after, probe};
+use crate::restart::panics::Running;
 use crate::wait::until;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/host/packaging/three-hosts");
@@ -212,6 +214,36 @@ fn a_pod_is_given_the_time_to_hand_over() {
 
 #[test]
 fn an_update_waits_until_dns_caches_have_a_pods_new_address() {
-    let seconds = after(KUBERNETES, "minReadySeconds: ").lines().next();
-    assert!(seconds.unwrap().parse::<u32>().unwrap() > 30);
+    let readiness = after(KUBERNETES, "readinessProbe");
+    for (part, mark) in [
+        (KUBERNETES, "minReadySeconds: "),
+        (readiness, "initialDelaySeconds: "),
+    ] {
+        let seconds = after(part, mark).lines().next();
+        assert!(seconds.unwrap().parse::<u32>().unwrap() > 30, "{mark}");
+    }
+}
+
+#[test]
+fn the_start_of_the_service_ends_while_the_database_is_down_and_its_watchdog_is_fed() {
+    let Some(database) = Database::start() else {
+        return;
+    };
+    database.crash();
+    let home = Dirs::new();
+    let path = home.path().join("notify");
+    let socket = UnixDatagram::bind(&path).unwrap();
+    socket.set_nonblocking(true).unwrap();
+    let environment = [
+        ("NOTIFY_SOCKET", path.to_str().unwrap()),
+        ("WATCHDOG_USEC", "300000"),
+    ];
+    let mut command = home.command(&["--store", &database.url()], &environment);
+    let _host = Running(command.stderr(Stdio::null()).spawn().unwrap());
+    for wanted in ["READY=1\nSTATUS=waiting", "WATCHDOG=1", "WATCHDOG=1"] {
+        until(wanted, || {
+            let mut told = [0; 256];
+            socket.recv(&mut told).is_ok() && told.starts_with(wanted.as_bytes())
+        });
+    }
 }

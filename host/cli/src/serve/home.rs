@@ -1,14 +1,15 @@
 //! The directories of a host.
 
-use std::fs::{DirBuilder, File};
+use std::fs::{self, DirBuilder, File, Permissions};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use anyhow::Context as _;
 use oncue_core::code::Code;
 use oncue_server::Owner;
+use oncue_server::auth::tokens::Tokens;
 use oncue_terminal::exit::{Exit, Failure};
 
 use super::host::IN_FLIGHT_FILE;
@@ -159,6 +160,10 @@ impl Home {
                 format!("{what} directory \"{}\" cannot be made", path.display())
             })?;
         }
+        if let Err(error) = undo_group_write(&data) {
+            // Reading the tokens reports what is wrong with their file.
+            tracing::debug!(%error, "the mode of the tokens file is left as it is");
+        }
         let home = Self {
             data,
             plugins,
@@ -183,6 +188,26 @@ impl Home {
         }
         Ok(())
     }
+}
+
+/// Removes its group's write access from the tokens file, which a host would refuse. Kubernetes'
+/// `fsGroup` adds that to a whole volume. The file is left alone if that access may have let
+/// somebody change it who could not have replaced it through the directory anyway.
+fn undo_group_write(data: &Path) -> io::Result<()> {
+    const GROUP_WRITE: u32 = 0o020;
+    const STICKY: u32 = 0o1000;
+    const OTHERS_ENTER: u32 = 0o011;
+    let path = Tokens::path(data);
+    let (file, directory) = (path.symlink_metadata()?, data.metadata()?);
+    let can_replace =
+        directory.gid() == file.gid() && directory.mode() & (GROUP_WRITE | STICKY) == GROUP_WRITE;
+    let was_harmless = can_replace || directory.mode() & OTHERS_ENTER == 0;
+    if file.is_file() && file.mode() & GROUP_WRITE != 0 && was_harmless {
+        let mode = file.mode() & 0o777 & !GROUP_WRITE;
+        fs::set_permissions(&path, Permissions::from_mode(mode))?;
+        tracing::info!("removed the group's write access to \"{}\"", path.display());
+    }
+    Ok(())
 }
 
 /// Refuses a start as root on another user's directory: that user's next start would meet journals
@@ -214,9 +239,6 @@ pub(crate) fn make_data(path: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::fs::{self, Permissions};
-    use std::os::unix::fs::PermissionsExt as _;
-
     use super::*;
 
     #[test]

@@ -9,7 +9,7 @@ mod settings;
 use std::io::{self, Write as _};
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use oncue_core::names::WorkerName;
@@ -34,9 +34,6 @@ use super::{ended_at_once, log, notify, plugin_keys, start_runtime};
 use crate::args::Globals;
 use crate::args::worker::WorkerArgs;
 use crate::config::Config;
-
-/// How long the service manager's start waits for a host. A boot or an upgrade waits with it.
-const START_TIME: Duration = Duration::from_secs(20);
 
 /// For each step after the deadline: telling the owner, and ending the compiler.
 const LAST_STEP: Duration = Duration::from_secs(1);
@@ -202,17 +199,14 @@ impl Parts {
     }
 
     async fn first_join(&self) -> Result<(), Failure> {
-        let (mut standing, begun) = (self.worker.standing(), Instant::now());
+        let mut standing = self.worker.standing();
         loop {
             let status = match &*standing.borrow_and_update() {
                 Standing::Joined { .. } => return Ok(()),
                 Standing::Failed(why) => format!("waiting: {why}"),
                 _ => "joining".to_owned(),
             };
-            match begun.elapsed() < START_TIME {
-                true => notify::waiting(&status),
-                false => notify::ready_as(&status),
-            }
+            notify::waiting(&status);
             // Each join that fails is a change, and none takes long.
             tokio::select! {
                 (code, why) = self.owner.shut_out() => return Err(Failure::coded(code, why)),
