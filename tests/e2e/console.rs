@@ -15,9 +15,6 @@ use crate::work::sample;
 /// Where Debian has the browser.
 const CHROMIUM: &str = "/usr/bin/chromium";
 
-/// Set where the walk must be done: then what is missing fails the test.
-const NEEDED: &str = "ONCUE_NEED_BROWSER";
-
 /// Why the walk cannot be done here.
 fn missing(tests: &Path) -> Option<String> {
     if !Path::new(CHROMIUM).exists() {
@@ -27,15 +24,11 @@ fn missing(tests: &Path) -> Option<String> {
     (!client.exists()).then(|| format!("npm ci --prefix {} was not run", tests.display()))
 }
 
-/// Runs a script of `tests/browser` against a host, if there is a browser.
+/// Runs a script of `tests/browser` against a host.
 fn walk(script: &str, host: &Host, environment: &[(&str, &Path)]) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let tests = root.join("tests/browser");
-    if let Some(why) = missing(&tests) {
-        assert!(std::env::var_os(NEEDED).is_none(), "{why}");
-        eprintln!("\n*** THE CONSOLE IS NOT TRIED: {why} ***\n");
-        return;
-    }
+    assert_eq!(missing(&tests), None);
     let walk = Command::new("node")
         .arg(tests.join(script))
         .env("ONCUE_URL", &host.url)
@@ -51,6 +44,7 @@ fn walk(script: &str, host: &Host, environment: &[(&str, &Path)]) {
 }
 
 #[test]
+#[ignore = "needs Chromium: run .ci/tool-tests"]
 fn the_console_is_walked_in_a_browser() {
     let home = Dirs::new();
     let host = home.start();
@@ -66,6 +60,7 @@ fn the_console_is_walked_in_a_browser() {
 }
 
 #[test]
+#[ignore = "needs Chromium: run .ci/tool-tests"]
 fn the_console_is_entered_with_a_token_and_left() {
     let home = Dirs::new();
     let host = home.start();
@@ -77,6 +72,7 @@ fn the_console_is_entered_with_a_token_and_left() {
 }
 
 #[test]
+#[ignore = "needs Chromium: run .ci/tool-tests"]
 fn three_failing_queues_among_forty_are_seen_first_at_every_width() {
     let home = Dirs::new();
     for name in ["traps", "spins", "route-orders", "echo"] {

@@ -79,10 +79,9 @@ fn below_the_reserve_puts_are_refused_and_gets_go_on() {
 }
 
 #[test]
+#[ignore = "needs root: run .ci/tool-tests"]
 fn a_disk_that_fills_up_refuses_puts_loses_nothing_and_serves_again_when_there_is_room() {
-    let Some(disk) = Disk::mount(1024) else {
-        return;
-    };
+    let disk = Disk::mount(1024);
     let home = Dirs::within(&disk.path());
     Ledger::prepare(&home);
     let ledger = Ledger::default();
@@ -104,10 +103,9 @@ fn a_disk_that_fills_up_refuses_puts_loses_nothing_and_serves_again_when_there_i
 }
 
 #[test]
+#[ignore = "needs root: run .ci/tool-tests"]
 fn a_disk_without_a_reserve_that_is_full_to_the_last_byte_loses_nothing() {
-    let Some(disk) = Disk::mount(1024) else {
-        return;
-    };
+    let disk = Disk::mount(1024);
     let home = Dirs::within(&disk.path());
     let flags = ["--store-reserve", "0", "--store-ballast", "4 MiB"];
     let host = home.start_with(&flags, &[]);
@@ -204,10 +202,9 @@ fn after_a_failed_sync_the_store_stops_writing_says_so_and_recovers_on_restart()
 }
 
 #[test]
+#[ignore = "needs root: run .ci/tool-tests"]
 fn a_disk_that_dies_under_load_is_told_from_a_full_one() {
-    let Some(disk) = Disk::mount(1024) else {
-        return;
-    };
+    let disk = Disk::mount(1024);
     let home = Dirs::within(&disk.path());
     Ledger::prepare(&home);
     disk.sync();
@@ -232,10 +229,9 @@ fn a_disk_that_dies_under_load_is_told_from_a_full_one() {
 }
 
 #[test]
+#[ignore = "needs root: run .ci/tool-tests"]
 fn a_directory_that_can_only_be_read_is_refused_with_a_sentence_and_not_touched() {
-    let Some(disk) = Disk::mount(1024) else {
-        return;
-    };
+    let disk = Disk::mount(1024);
     let home = Dirs::within(&disk.path());
     Ledger::prepare(&home);
     let ledger = Ledger::default();

@@ -11,9 +11,6 @@ use crate::host::{Dirs, Host};
 use crate::wait::until;
 use crate::work::{DEAD_LETTERS, sample};
 
-/// Set where it must be tried: then what is missing fails the test.
-const NEEDED: &str = "ONCUE_NEED_SCHEMATHESIS";
-
 /// Test cases of each operation and phase; more by this variable.
 const CASES: (&str, &str) = ("ONCUE_CASES", "4");
 
@@ -51,14 +48,9 @@ fn stocked(home: &Dirs) -> Host {
     host
 }
 
-/// Tries the document of a host in all phases, if it can be done here.
+/// Tries the document of a host in all phases.
 fn try_document(host: &Host, flags: &[&str]) {
-    if !program().exists() {
-        let why = "target/schemathesis is not there; see tests/README.md";
-        assert!(std::env::var_os(NEEDED).is_none(), "{why}");
-        eprintln!("\n*** THE DOCUMENT IS NOT TRIED: {why} ***\n");
-        return;
-    }
+    assert!(program().exists(), "no Schemathesis; run .ci/tools");
     let setting = |(name, usual): (&str, &str)| std::env::var(name).unwrap_or(usual.to_owned());
     let folder = tempfile::tempdir().expect("a directory");
     let tried = Command::new(program())
@@ -92,6 +84,7 @@ fn try_document(host: &Host, flags: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs OpenAPI tools: run .ci/tool-tests"]
 fn the_document_is_true_of_a_host_that_asks_nobody() {
     let home = Dirs::new();
     let host = stocked(&home);
@@ -101,6 +94,7 @@ fn the_document_is_true_of_a_host_that_asks_nobody() {
 }
 
 #[test]
+#[ignore = "needs OpenAPI tools: run .ci/tool-tests"]
 fn the_document_is_true_of_a_host_with_tokens() {
     let home = Dirs::new();
     let host = stocked(&home);
@@ -115,14 +109,10 @@ fn the_document_is_true_of_a_host_with_tokens() {
 }
 
 #[test]
+#[ignore = "needs OpenAPI tools: run .ci/tool-tests"]
 fn a_generated_python_client_puts_gets_and_acknowledges() {
     let tools = root().join("target/openapi-client/bin");
-    if !tools.exists() {
-        let why = "target/openapi-client is not there; run .ci/tools";
-        assert!(std::env::var_os(NEEDED).is_none(), "{why}");
-        eprintln!("\n*** NO CLIENT IS GENERATED: {why} ***\n");
-        return;
-    }
+    assert!(tools.exists(), "no client generator; run .ci/tools");
     let home = Dirs::new();
     let host = home.start();
     host.define_plain("orders");

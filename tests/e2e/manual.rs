@@ -59,10 +59,9 @@ fn run_at(site: &Site, script: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn the_shared_store_example_starts_a_host_on_an_empty_server() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let home = Dirs::new();
     let (_, key, pem) = certificate(home.path(), "db-ca");
     database.write("server.crt", &pem);

@@ -1,9 +1,7 @@
 //! A small disk of a test's own: an ext4 file system in a file. It can be filled, and its power can
 //! be cut.
 //!
-//! Mounting needs root and loop devices. Where they are missing the tests that ask for a disk say
-//! so on standard error and show what can be shown with fail points alone; with
-//! `ONCUE_NEED_MOUNT=1`, as in CI, they fail instead.
+//! Mounting needs root and loop devices.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,8 +18,8 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Makes and mounts one. `None`, loudly: this machine lets us mount nothing.
-    pub fn mount(mebibytes: u64) -> Option<Self> {
+    /// Creates and mounts a disk.
+    pub fn mount(mebibytes: u64) -> Self {
         let disk = Self {
             directory: tempfile::tempdir().expect("a temporary directory"),
         };
@@ -31,15 +29,9 @@ impl Disk {
         let made = run(Command::new("mkfs.ext4")
             .args(["-q", "-m", "0"])
             .arg(disk.image()));
-        match made.and_then(|()| disk.attach()) {
-            Ok(()) => Some(disk),
-            Err(why) => {
-                let sentence = format!("no disk of its own for this test: {why}");
-                assert!(std::env::var_os("ONCUE_NEED_MOUNT").is_none(), "{sentence}");
-                eprintln!("\nWARNING: {sentence}; only fail points are tried\n");
-                None
-            }
-        }
+        made.and_then(|()| disk.attach())
+            .expect("mounting a disk needs root and loop devices");
+        disk
     }
 
     fn image(&self) -> PathBuf {

@@ -1,6 +1,6 @@
 //! The host dies at each durable step of the store, in every other turn with its machine.
 //!
-//! `ONCUE_KILLS=1000 cargo test --test e2e power_cuts -- --nocapture` is the long run.
+//! `ONCUE_KILLS=1000 cargo test --test e2e power_cuts -- --ignored --nocapture` is the long run.
 
 use std::time::Duration;
 
@@ -38,9 +38,19 @@ const FLAGS: &[&str] = &[
 ];
 
 #[test]
+#[ignore = "needs root: run .ci/tool-tests"]
 fn death_and_power_cuts_at_every_durable_step_lose_nothing_and_double_nothing() {
+    die_at_every_step(Some(Disk::mount(1024)));
+}
+
+#[test]
+fn death_at_every_durable_step_loses_nothing_and_doubles_nothing() {
+    die_at_every_step(None);
+}
+
+/// With a disk of its own, every second death also cuts the power.
+fn die_at_every_step(disk: Option<Disk>) {
     let mut chance = chance("power cuts");
-    let disk = Disk::mount(1024);
     for first in (0..kills()).step_by(DEATHS_PER_STORE as usize) {
         let home = disk
             .as_ref()

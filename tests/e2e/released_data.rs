@@ -96,10 +96,9 @@ fn a_backup_of_the_release_restores_whole() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_postgresql_store_of_the_release_opens_whole() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (fixture, home) = (unpacked(), Dirs::new());
     database.psql(&format!("\\i {}/shared.sql", fixture.path().display()));
     let host = join(&home, &database.url(), "new", &["--store-lease", "60s"]);

@@ -92,10 +92,19 @@ fn a_second_signal_ends_at_once_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "needs root: run .ci/tool-tests"]
 fn sigterm_sigkill_and_power_cuts_in_a_loop_under_load() {
-    let mut chance = chance("a83");
-    // Without a disk of its own the cut is an abort between write and sync, which drops nothing.
-    let disk = Disk::mount(512);
+    end_in_a_loop(Some(Disk::mount(512)));
+}
+
+#[test]
+fn sigterm_sigkill_and_aborts_in_a_loop_under_load() {
+    end_in_a_loop(None);
+}
+
+/// Without a disk of its own, an abort between write and sync takes the place of the power cut.
+fn end_in_a_loop(disk: Option<Disk>) {
+    let mut chance = chance("shutdown");
     let home = disk
         .as_ref()
         .map_or_else(Dirs::new, |disk| Dirs::within(&disk.path()));
@@ -140,7 +149,10 @@ fn sigterm_sigkill_and_power_cuts_in_a_loop_under_load() {
             disk.restore_power();
         }
     }
-    eprintln!("a83: TERM, KILL, power {ends:?}; {:?}", ledger.counts());
+    eprintln!(
+        "shutdown: TERM, KILL, power {ends:?}; {:?}",
+        ledger.counts()
+    );
     assert!(ledger.counts().acknowledged > 0);
     ledger.drain_and_judge(&home);
     // Not needed by the judgement; shows that the queue manager still takes new definitions.

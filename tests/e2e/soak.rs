@@ -1,8 +1,8 @@
 //! Random load with reloads, traps, restarts and a disk that fills and empties. Sums must agree,
 //! and what the host holds must stay flat.
 //!
-//! `ONCUE_SOAK=3600 cargo test --test e2e soak -- --nocapture` runs for so many seconds. A restart
-//! would hide a leak, so one process lives through the middle three fifths.
+//! `ONCUE_SOAK=3600 cargo test --test e2e soak -- --ignored --nocapture` runs for an hour. A
+//! restart would hide a leak, so one process lives through the middle three fifths.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -53,8 +53,7 @@ struct Soak {
 }
 
 impl Soak {
-    fn new() -> Self {
-        let disk = Disk::mount(1024);
+    fn new(disk: Option<Disk>) -> Self {
         let home = disk
             .as_ref()
             .map_or_else(Dirs::new, |disk| Dirs::within(&disk.path()));
@@ -197,9 +196,18 @@ fn bytes_in(path: &std::path::Path) -> u64 {
 }
 
 #[test]
+#[ignore = "needs root: run .ci/tool-tests"]
 fn a_host_under_every_kind_of_trouble_stays_flat_and_its_sums_agree() {
+    run(Soak::new(Some(Disk::mount(1024))));
+}
+
+#[test]
+fn a_host_under_traps_reloads_and_restarts_stays_flat_and_its_sums_agree() {
+    run(Soak::new(None));
+}
+
+fn run(mut soak: Soak) {
     let fifth = Duration::from_secs(number_from("ONCUE_SOAK", 10).into()) / 5;
-    let mut soak = Soak::new();
     let medians = [true, false, false, false, true].map(|may_restart| {
         let (begun, mut measures) = (Instant::now(), Vec::new());
         while measures.is_empty() || begun.elapsed() < fifth {

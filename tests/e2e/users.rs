@@ -13,12 +13,10 @@ use crate::work::sample;
 const SERVICE: u32 = 61_001;
 const COLLEAGUE: u32 = 61_002;
 
-/// A home whose data directory belongs to [`SERVICE`]. `None`, loudly, unless this is root.
-fn home_of_the_service() -> Option<Dirs> {
-    if !rustix::process::geteuid().is_root() {
-        eprintln!("\nWARNING: only root can act as other users; this test shows nothing\n");
-        return None;
-    }
+/// A home whose data directory belongs to [`SERVICE`].
+fn home_of_the_service() -> Dirs {
+    let is_root = rustix::process::geteuid().is_root();
+    assert!(is_root, "only root can act as other users");
     let home = Dirs::new();
     fs::set_permissions(home.path(), Permissions::from_mode(0o755)).unwrap();
     fs::create_dir(home.data()).unwrap();
@@ -28,7 +26,7 @@ fn home_of_the_service() -> Option<Dirs> {
     let mut copy = Command::new("install");
     copy.arg(env!("CARGO_BIN_EXE_oncue")).arg(home.path());
     assert!(copy.status().unwrap().success());
-    Some(home)
+    home
 }
 
 fn as_user(home: &Dirs, user: u32, line: &str) -> Command {
@@ -43,10 +41,9 @@ fn serve(home: &Dirs) -> Result<Host, String> {
 }
 
 #[test]
+#[ignore = "needs root: run .ci/tool-tests"]
 fn tokens_that_root_makes_and_revokes_reach_a_host_of_another_user() {
-    let Some(home) = home_of_the_service() else {
-        return;
-    };
+    let home = home_of_the_service();
     let early = token(&home, &["early", "--role", "admin"]);
     let host = serve(&home).unwrap();
     ask(&host, &early, "GET", "/v1/status").expect(200);
@@ -65,10 +62,9 @@ fn tokens_that_root_makes_and_revokes_reach_a_host_of_another_user() {
 }
 
 #[test]
+#[ignore = "needs root: run .ci/tool-tests"]
 fn commands_that_would_leave_files_closed_to_the_host_refuse_and_name_its_user() {
-    let Some(home) = home_of_the_service() else {
-        return;
-    };
+    let home = home_of_the_service();
     assert_eq!(serve(&home).unwrap().stop(), 0);
     let refused = home.try_start(&[], &[]).err().expect("root is refused");
     assert!(refused.contains("sudo -u '#61001'"), "{refused}");
@@ -84,10 +80,9 @@ fn commands_that_would_leave_files_closed_to_the_host_refuse_and_name_its_user()
 }
 
 #[test]
+#[ignore = "needs root: run .ci/tool-tests"]
 fn a_host_that_cannot_read_its_tokens_is_closed_and_alarmed_until_it_can() {
-    let Some(home) = home_of_the_service() else {
-        return;
-    };
+    let home = home_of_the_service();
     let admin = token(&home, &["ops", "--role", "admin"]);
     let (file, aside) = (home.data().join("tokens.toml"), home.path().join("aside"));
     chown(&file, Some(0), None).unwrap();
@@ -143,10 +138,9 @@ fn a_token_in_a_directory_that_no_host_has_used_comes_with_a_warning() {
 }
 
 #[test]
+#[ignore = "needs root: run .ci/tool-tests"]
 fn a_plugin_that_root_packs_keeps_its_owner() {
-    let Some(home) = home_of_the_service() else {
-        return;
-    };
+    let home = home_of_the_service();
     home.drop_sample(sample("echo"));
     let plugin = home.plugins().join("echo.wasm");
     chown(&plugin, Some(SERVICE), Some(SERVICE)).unwrap();

@@ -18,9 +18,6 @@ const USAGE: &str = "usage: cargo budget [check|write] [PATH]
   write  write what is measured into it
   run PATH COUNT  only run a path so often";
 
-/// Set where valgrind must be there: without it nothing would be checked, and that must be seen.
-const NEED: &str = "ONCUE_NEED_VALGRIND";
-
 fn main() -> anyhow::Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
@@ -43,24 +40,17 @@ fn find(name: &str) -> anyhow::Result<&'static Path> {
     found.with_context(|| format!("path \"{name}\" is not one of {}", names().join(", ")))
 }
 
-/// True when there is a valgrind; else says that nothing is checked.
-fn has_valgrind() -> anyhow::Result<bool> {
+fn require_valgrind() -> anyhow::Result<()> {
     let version = Command::new("valgrind").arg("--version").output();
-    if version.is_ok_and(|output| output.status.success()) {
-        return Ok(true);
-    }
     anyhow::ensure!(
-        std::env::var_os(NEED).is_none(),
-        "valgrind is not installed; install it, or unset {NEED}"
+        version.is_ok_and(|output| output.status.success()),
+        "valgrind is not installed; .ci/tools installs it"
     );
-    println!("not run: valgrind is not installed, so no instruction was counted");
-    Ok(false)
+    Ok(())
 }
 
 fn compare(paths: impl Iterator<Item = &'static Path>, rewrite: bool) -> anyhow::Result<()> {
-    if !has_valgrind()? {
-        return Ok(());
-    }
+    require_valgrind()?;
     let mut budget = Budget::read(rewrite)?;
     for path in paths {
         let cost = cost(path)?;

@@ -94,10 +94,9 @@ fn after_a_restore_reset_shows_what_is_at_stake_and_acts_only_on_a_choice() {
 }
 
 #[test]
+#[ignore = "needs root: run .ci/tool-tests"]
 fn a_sender_whose_disk_is_full_sends_its_backlog() {
-    let Some(disk) = Disk::mount(1024) else {
-        return;
-    };
+    let disk = Disk::mount(1024);
     let homes = [Dirs::within(&disk.path()), Dirs::new()];
     let flags = ["--store-reserve", "16 MiB", "--store-ballast", "4 MiB"];
     let paris = homes[0].start_with(&flags, &[]);

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use super::cases::MOST_FUEL;
-use super::project::{Project, build, build_from, copy_into, has, large_plugin};
+use super::project::{Project, build, build_from, copy_into, large_plugin, require};
 use crate::host::{Dirs, Host, oncue};
 use crate::work::{outcome_of, task};
 
@@ -65,9 +65,7 @@ fn check(language: &str, tools: &[&str], failures: &[Failure<'_>]) {
 }
 
 fn check_then(language: &str, tools: &[&str], failures: &[Failure<'_>], more: fn(&Host)) {
-    if !has(tools) {
-        return;
-    }
+    require(tools);
     check_project(
         language,
         &build(&format!("{language}/fails")),
@@ -92,6 +90,7 @@ fn check_project(language: &str, project: &Project, failures: &[Failure<'_>], mo
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_rust_failures_are_readable() {
     let failures = [
         Failure {
@@ -119,6 +118,7 @@ fn the_rust_failures_are_readable() {
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_c_failures_are_readable() {
     let failures = [
         Failure {
@@ -141,6 +141,7 @@ fn the_c_failures_are_readable() {
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_go_failures_are_readable() {
     let failures = [
         Failure {
@@ -172,10 +173,9 @@ fn dropped(body: &[u8]) -> Failure<'_> {
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn a_size_build_of_componentize_qjs_0_5_is_guarded() {
-    if !has(&["npm"]) {
-        return;
-    }
+    require(&["npm"]);
     let place = tempfile::tempdir().expect("a temporary directory");
     let samples = Path::new(env!("CARGO_MANIFEST_DIR")).join("sample-plugins/languages");
     copy_into(&samples.join("javascript/fails"), place.path());
@@ -190,6 +190,7 @@ fn a_size_build_of_componentize_qjs_0_5_is_guarded() {
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_javascript_failures_are_readable() {
     let failures = [
         Failure {
@@ -221,6 +222,7 @@ fn the_javascript_failures_are_readable() {
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_typescript_failures_are_readable() {
     let failures = [
         Failure {
@@ -247,6 +249,7 @@ fn the_typescript_failures_are_readable() {
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_python_failures_are_readable() {
     let failures = [
         Failure {

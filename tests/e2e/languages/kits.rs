@@ -7,7 +7,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::project::{Project, build_from, copy_into, has, new_project};
+use super::project::{Project, build_from, copy_into, new_project, require};
 use crate::web::Web;
 
 struct Kit {
@@ -104,89 +104,89 @@ impl Kit {
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_rust_kit_does_a_handlers_usual_work() {
-    if has(&["cargo"]) {
-        let kit = Kit::check("rust", "src/lib.rs");
-        kit.fails("add", "{}", "not the expected JSON: missing field `name`");
-        kit.puts("fraction", "985.6906946328695", "985.6906946328695");
-        kit.fails("forward", "kit out", "[invalid-name]");
-        let told = kit.fails("options", "", "retry: no region").to_string();
-        assert!(told.contains("src/lib.rs:"), "{told}");
-    }
+    require(&["cargo"]);
+    let kit = Kit::check("rust", "src/lib.rs");
+    kit.fails("add", "{}", "not the expected JSON: missing field `name`");
+    kit.puts("fraction", "985.6906946328695", "985.6906946328695");
+    kit.fails("forward", "kit out", "[invalid-name]");
+    let told = kit.fails("options", "", "retry: no region").to_string();
+    assert!(told.contains("src/lib.rs:"), "{told}");
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_javascript_kit_does_a_handlers_usual_work() {
-    if has(&["npm", "tsc", "componentize-qjs"]) {
-        let kit = Kit::check("ts", "handler.ts");
-        let url = "https://xn--bcher-kva.example/b?x=1&to=Zo%C3%AB+%26+co";
-        kit.puts("url", "HTTPS://bücher.example:443/a/", url);
-        kit.fails(
-            "misspelt-retry",
-            "busy",
-            "retry: busy (in this retry, \"delay\"",
-        );
-        let numbers = "[1234567890123456789,-9007199254740993,0.5,1e+30]";
-        kit.fails("json", numbers, numbers);
-        kit.puts(
-            "sort",
-            "Zoe adam Émile Bob Adam _x 10",
-            "_x 10 adam Adam Bob Émile Zoe",
-        );
-        kit.fails("sort", "b Ж", "localeCompare has no order for");
-        kit.passes_faults_in_several_units();
-        kit.fails("date", "soon", "an invalid date");
-        kit.fails("unawaited", "", "a promise; await it (handler.ts:");
-        kit.fails(
-            "given-options",
-            r#"{"delay":"1s"}"#,
-            "(string) (handler.ts:",
-        );
-    }
+    require(&["npm", "tsc", "componentize-qjs"]);
+    let kit = Kit::check("ts", "handler.ts");
+    let url = "https://xn--bcher-kva.example/b?x=1&to=Zo%C3%AB+%26+co";
+    kit.puts("url", "HTTPS://bücher.example:443/a/", url);
+    kit.fails(
+        "misspelt-retry",
+        "busy",
+        "retry: busy (in this retry, \"delay\"",
+    );
+    let numbers = "[1234567890123456789,-9007199254740993,0.5,1e+30]";
+    kit.fails("json", numbers, numbers);
+    kit.puts(
+        "sort",
+        "Zoe adam Émile Bob Adam _x 10",
+        "_x 10 adam Adam Bob Émile Zoe",
+    );
+    kit.fails("sort", "b Ж", "localeCompare has no order for");
+    kit.passes_faults_in_several_units();
+    kit.fails("date", "soon", "an invalid date");
+    kit.fails("unawaited", "", "a promise; await it (handler.ts:");
+    kit.fails(
+        "given-options",
+        r#"{"delay":"1s"}"#,
+        "(string) (handler.ts:",
+    );
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_python_kit_does_a_handlers_usual_work() {
-    if has(&["python3", "componentize-py"]) {
-        let kit = Kit::check("python", "app.py");
-        for library in ["zone", "dateutil", "pytz"] {
-            kit.puts(library, "Asia/Kolkata", "05:30");
-        }
-        kit.fails("zone", "Asia/Atlantis", "no time zone Asia/Atlantis");
-        kit.fails(
-            "given-options",
-            r#"{"delay":5}"#,
-            "delay must be timedelta, not int (app.py:",
-        );
+    require(&["python3", "componentize-py"]);
+    let kit = Kit::check("python", "app.py");
+    for library in ["zone", "dateutil", "pytz"] {
+        kit.puts(library, "Asia/Kolkata", "05:30");
     }
+    kit.fails("zone", "Asia/Atlantis", "no time zone Asia/Atlantis");
+    kit.fails(
+        "given-options",
+        r#"{"delay":5}"#,
+        "delay must be timedelta, not int (app.py:",
+    );
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_go_kit_does_a_handlers_usual_work() {
-    if has(&["go"]) {
-        let kit = Kit::check("go", "main.go");
-        kit.puts("zone", "Asia/Kolkata", "05:30");
-        kit.fails("add", "[]", "rejected: the body is not the expected JSON");
-        assert_eq!(kit.wrong("churn", "abc", json!([])), json!([]));
-        kit.puts("goroutine", "audit", "audit");
-        kit.puts("worker", "audit", "audit");
-        kit.fails("leak", "", "a goroutine has not ended");
-        // Go simulates the network inside the guest, so nothing is contacted.
-        let server = kit.web.origin().replace("http://", "");
-        kit.fails("dial", &server, "has no sockets");
-    }
+    require(&["go"]);
+    let kit = Kit::check("go", "main.go");
+    kit.puts("zone", "Asia/Kolkata", "05:30");
+    kit.fails("add", "[]", "rejected: the body is not the expected JSON");
+    assert_eq!(kit.wrong("churn", "abc", json!([])), json!([]));
+    kit.puts("goroutine", "audit", "audit");
+    kit.puts("worker", "audit", "audit");
+    kit.fails("leak", "", "a goroutine has not ended");
+    // Go simulates the network inside the guest, so nothing is contacted.
+    let server = kit.web.origin().replace("http://", "");
+    kit.fails("dial", &server, "has no sockets");
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_c_kit_does_a_handlers_usual_work() {
-    if has(&["clang-19"]) {
-        let kit = Kit::check("c", "handler.c");
-        kit.fails(
-            "add",
-            r#"{"name":"","amount":1.5}"#,
-            "must be a whole number",
-        );
-        kit.fails("add", &"[".repeat(100_000), "at byte 129");
-        kit.fails("add", "{}\0", "a zero byte");
-    }
+    require(&["clang-19"]);
+    let kit = Kit::check("c", "handler.c");
+    kit.fails(
+        "add",
+        r#"{"name":"","amount":1.5}"#,
+        "must be a whole number",
+    );
+    kit.fails("add", &"[".repeat(100_000), "at byte 129");
+    kit.fails("add", "{}\0", "a zero byte");
 }

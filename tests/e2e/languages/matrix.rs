@@ -8,7 +8,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::project::{Project, build_from, copy_into, has, large_plugin, new_project};
+use super::project::{Project, build_from, copy_into, large_plugin, new_project, require};
 use crate::host::{Dirs, Host, oncue};
 use crate::wait::until;
 use crate::web::Web;
@@ -272,25 +272,27 @@ fn quickjs(lang: &str, add_dependency: &str) -> Matrix {
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn rust_is_never_wrong_quietly() {
-    if has(&["cargo"]) {
-        compiled("rust", CARGO_ADD);
-    }
+    require(&["cargo"]);
+    compiled("rust", CARGO_ADD);
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn c_is_never_wrong_quietly() {
-    if has(&["clang-19"]) {
-        compiled("c", "mkdir vendor && cp -R library vendor/json");
-    }
+    require(&["clang-19"]);
+    compiled("c", "mkdir vendor && cp -R library vendor/json");
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn javascript_is_never_wrong_quietly() {
     javascript(NPM_INSTALL);
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_javascript_template_works_with_componentize_qjs_0_5() {
     javascript(&format!(
         "{NPM_INSTALL} --save-exact componentize-qjs@0.5.0"
@@ -298,32 +300,30 @@ fn the_javascript_template_works_with_componentize_qjs_0_5() {
 }
 
 fn javascript(add_dependency: &str) {
-    if has(&["npm", "componentize-qjs"]) {
-        let matrix = quickjs("js", add_dependency);
-        matrix.javascript_values_are_checked();
-        matrix.javascript_time_outs_work();
-        matrix.any_reason_is_kept();
-        assert_eq!(matrix.answer("collects a"), "a,a");
-        assert_eq!(matrix.answer("measures time"), "true");
-        matrix.commit_refuses_unfinished_work();
-        assert_eq!(matrix.answer("races won"), "won");
-        assert_eq!(matrix.answer("leaves-promise 1"), "1");
-        matrix.fails("leaves-promise x", "trapped", "SyntaxError");
-    }
+    require(&["npm", "componentize-qjs"]);
+    let matrix = quickjs("js", add_dependency);
+    matrix.javascript_values_are_checked();
+    matrix.javascript_time_outs_work();
+    matrix.any_reason_is_kept();
+    assert_eq!(matrix.answer("collects a"), "a,a");
+    assert_eq!(matrix.answer("measures time"), "true");
+    matrix.commit_refuses_unfinished_work();
+    assert_eq!(matrix.answer("races won"), "won");
+    assert_eq!(matrix.answer("leaves-promise 1"), "1");
+    matrix.fails("leaves-promise x", "trapped", "SyntaxError");
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn typescript_is_never_wrong_quietly() {
-    if has(&["npm", "tsc", "componentize-qjs"]) {
-        quickjs("ts", NPM_INSTALL);
-    }
+    require(&["npm", "tsc", "componentize-qjs"]);
+    quickjs("ts", NPM_INSTALL);
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn python_is_never_wrong_quietly() {
-    if !has(&["python3", "componentize-py"]) {
-        return;
-    }
+    require(&["python3", "componentize-py"]);
     let matrix = Matrix::start("python", PIP_INSTALL);
     matrix.common();
     matrix.interfaces("trapped");
@@ -344,10 +344,9 @@ fn python_is_never_wrong_quietly() {
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn go_is_never_wrong_quietly() {
-    if !has(&["go"]) {
-        return;
-    }
+    require(&["go"]);
     let add = "go mod edit -replace example.com/money=./library && go mod tidy";
     let matrix = Matrix::start("go", add);
     matrix.common();

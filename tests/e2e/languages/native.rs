@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use super::cases::{MOST_MEMORY, shared, suite, within};
-use super::project::{build, has};
+use super::project::{build, require};
 use crate::host::{Dirs, oncue};
 use crate::work::sample;
 
@@ -13,9 +13,7 @@ const CASES_OF_COMMANDS: usize = 12;
 
 /// Builds the sample of a language, and tries it both ways.
 fn check(language: &str, tools: &[&str], most_memory: u64) {
-    if !has(tools) {
-        return;
-    }
+    require(tools);
     let project = build(&format!("{language}/route-orders"));
     let home = Dirs::new();
     project.drop_into(&home);
@@ -29,11 +27,13 @@ fn check(language: &str, tools: &[&str], most_memory: u64) {
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_c_sample_routes_orders() {
     check("c", &["clang-19"], MOST_MEMORY);
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_go_sample_routes_orders_as_far_as_a_command_can() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("sample-plugins/languages/go");
     let cases = within(&folder.join("route-orders/cases"));

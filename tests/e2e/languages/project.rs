@@ -125,21 +125,15 @@ fn search_path() -> String {
     format!("{}:{own}:{rest}", bin.display())
 }
 
-/// Whether the tools are there. Without them a test has nothing to do, unless it must.
-pub fn has(tools: &[&str]) -> bool {
+/// Fails the test unless the tools are installed.
+pub fn require(tools: &[&str]) {
     let path = search_path();
     let is_there = |tool: &&&str| {
         let mut folders = path.split(':');
         folders.any(|folder| Path::new(folder).join(tool).exists())
     };
     let missing: Vec<&&str> = tools.iter().filter(|tool| !is_there(tool)).collect();
-    if missing.is_empty() {
-        return true;
-    }
-    let must = std::env::var("ONCUE_NEED_LANGUAGES").is_ok_and(|value| value == "1");
-    assert!(!must, "{missing:?} are missing; run .ci/guest-tools");
-    eprintln!("skipped: {missing:?} are missing; .ci/guest-tools installs them");
-    false
+    assert!(missing.is_empty(), "{missing:?} are missing; run .ci/tools");
 }
 
 /// Builds the project in a folder of `sample-plugins/languages`, unless it was built before.

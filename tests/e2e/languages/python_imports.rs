@@ -4,7 +4,7 @@
 use std::fs;
 use std::process::Command;
 
-use super::project::{has, new_project};
+use super::project::{new_project, require};
 
 const IMPORT: &str = "from oncue_entry.snapshot import Snapshot; Snapshot().add('OnMessage')";
 
@@ -37,37 +37,37 @@ fn is_refused(lines: &str, words: &str) {
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn a_package_that_draws_at_import_fails_the_build_until_it_is_accepted() {
-    if has(&["python3"]) {
-        is_refused("import tickets", "['tickets'] draw random numbers");
-        let accepted = "import tickets\nONCUE_FROZEN_PACKAGES = ['tickets']";
-        assert_eq!(import(accepted), Ok(()));
-    }
+    require(&["python3"]);
+    is_refused("import tickets", "['tickets'] draw random numbers");
+    let accepted = "import tickets\nONCUE_FROZEN_PACKAGES = ['tickets']";
+    assert_eq!(import(accepted), Ok(()));
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn a_file_read_at_import_fails_the_build_if_each_instance_imports_again() {
-    if has(&["python3"]) {
-        let reads = "open('README.md').close()";
-        assert_eq!(import(reads), Ok(()));
-        for varies in ["os.getenv('A')", "time.strftime('%F')", "time.gmtime()"] {
-            is_refused(&format!("{reads}\n{varies}"), "line 2 of app opens a file");
-        }
+    require(&["python3"]);
+    let reads = "open('README.md').close()";
+    assert_eq!(import(reads), Ok(()));
+    for varies in ["os.getenv('A')", "time.strftime('%F')", "time.gmtime()"] {
+        is_refused(&format!("{reads}\n{varies}"), "line 2 of app opens a file");
     }
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn a_variable_that_is_missing_at_build_time_names_the_cure() {
-    if has(&["python3"]) {
-        is_refused("os.environ['RATES_REGION']", "use os.getenv");
-    }
+    require(&["python3"]);
+    is_refused("os.environ['RATES_REGION']", "use os.getenv");
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn a_failed_import_names_the_authors_file_and_line() {
-    if has(&["python3"]) {
-        is_refused("import absent", "error: app.py:2: ModuleNotFoundError");
-        is_refused("import absent", "help: packages go in requirements.txt");
-        is_refused("def", "error: app.py:2: SyntaxError");
-    }
+    require(&["python3"]);
+    is_refused("import absent", "error: app.py:2: ModuleNotFoundError");
+    is_refused("import absent", "help: packages go in requirements.txt");
+    is_refused("def", "error: app.py:2: SyntaxError");
 }

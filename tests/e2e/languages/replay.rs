@@ -7,7 +7,7 @@ use std::path::Path;
 use serde_json::json;
 
 use super::matrix::{CARGO_ADD, NPM_INSTALL, PIP_INSTALL, build};
-use super::project::{Project, has, large_plugin};
+use super::project::{Project, large_plugin, require};
 use crate::host::Dirs;
 use crate::replay::Desk;
 use crate::web::Web;
@@ -65,22 +65,22 @@ fn check(lang: &str, add_dependency: &str) {
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn a_failure_by_chance_clock_and_http_replays_in_rust() {
-    if has(&["cargo"]) {
-        check("rust", CARGO_ADD);
-    }
+    require(&["cargo"]);
+    check("rust", CARGO_ADD);
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn a_failure_by_chance_clock_and_http_replays_in_javascript() {
-    if has(&["npm", "componentize-qjs"]) {
-        check("js", NPM_INSTALL);
-    }
+    require(&["npm", "componentize-qjs"]);
+    check("js", NPM_INSTALL);
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn a_failure_by_chance_clock_and_http_replays_in_python() {
-    if has(&["python3", "componentize-py"]) {
-        check("python", PIP_INSTALL);
-    }
+    require(&["python3", "componentize-py"]);
+    check("python", PIP_INSTALL);
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::cases::{MOST_MEMORY, shared, suite};
-use super::project::{Project, build, has, large_plugin};
+use super::project::{Project, build, large_plugin, require};
 use crate::host::{Dirs, Host};
 use crate::work::{outcome_of, sample, task};
 
@@ -20,9 +20,7 @@ fn routes_orders(home: &Dirs, host: &Host, project: &Project) {
 }
 
 fn check(folder: &str, tools: &[&str]) {
-    if !has(tools) {
-        return;
-    }
+    require(tools);
     let project = build(folder);
     let home = Dirs::new();
     project.drop_into(&home);
@@ -32,11 +30,13 @@ fn check(folder: &str, tools: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_javascript_sample_routes_orders() {
     check("javascript/route-orders", &["npm", "componentize-qjs"]);
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_typescript_sample_routes_orders() {
     let tools = ["npm", "tsc", "componentize-qjs"];
     check("typescript/route-orders", &tools);
@@ -60,10 +60,9 @@ fn echoes(host: &Host) {
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_python_sample_routes_orders_and_compiles_off_the_delivery_path() {
-    if !has(&["componentize-py"]) {
-        return;
-    }
+    require(&["componentize-py"]);
     let project = build("python/route-orders");
     let size = project.component.metadata().expect("the component").len();
     assert!(size > 10 << 20, "{size} bytes");

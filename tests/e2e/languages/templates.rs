@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use serde_json::json;
 
 use super::cases::{MOST_FUEL, MOST_MEMORY};
-use super::project::{build_from, has, large_plugin, new_project};
+use super::project::{build_from, large_plugin, new_project, require};
 use crate::host::Dirs;
 use crate::work::outcome_of;
 
@@ -14,9 +14,7 @@ const LANGUAGES: &[&str] = &["rust", "js", "ts", "python", "c", "go"];
 
 fn check(lang: &str, tools: &[&str]) {
     assert!(LANGUAGES.contains(&lang));
-    if !has(tools) {
-        return;
-    }
+    require(tools);
     let place = tempfile::tempdir().expect("a temporary directory");
     let folder = new_project(place.path(), "greeter", lang);
     let project = build_from(&folder, &format!("template-{lang}"));
@@ -48,31 +46,37 @@ fn check(lang: &str, tools: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_rust_template_greets() {
     check("rust", &["cargo"]);
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_javascript_template_greets() {
     check("js", &["npm", "componentize-qjs"]);
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_typescript_template_greets() {
     check("ts", &["npm", "tsc", "componentize-qjs"]);
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_python_template_greets() {
     check("python", &["componentize-py"]);
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_c_template_greets() {
     check("c", &["clang-19"]);
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_go_template_greets() {
     check("go", &["go"]);
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::project::has;
+use super::project::require;
 use crate::host::{Dirs, Host};
 use crate::manual::shell;
 use crate::wait::until;
@@ -75,10 +75,9 @@ fn single_spaced(text: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs guest toolchains: run .ci/tool-tests"]
 fn the_tutorial_works_as_written() {
-    if !has(&["cargo"]) {
-        return;
-    }
+    require(&["cargo"]);
     let fenced = PAGE.split("```").skip(1).step_by(2);
     let mut blocks = fenced.map(|block| block.split_once('\n').unwrap());
     let home = Dirs::new();

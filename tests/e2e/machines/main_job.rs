@@ -123,10 +123,9 @@ impl Machine {
 }
 
 #[test]
+#[ignore = "needs root: run .ci/tool-tests"]
 fn two_hosts_and_a_worker_in_three_networks_run_the_main_job_with_unchanged_plugins() {
-    if !network::is_available() {
-        return;
-    }
+    network::require();
     let (paris, berlin) = (
         Machine::new("paris", "192.0.2.1"),
         Machine::new("berlin", "192.0.2.2"),

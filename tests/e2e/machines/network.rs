@@ -1,27 +1,21 @@
 //! Machines as network namespaces, joined by virtual cables. They have no name and no route to
 //! anything else, and end with their processes, so the real network is never touched.
 //!
-//! This needs root. Without it a test says so and passes untried; with `ONCUE_NEED_NAMESPACES=1`,
-//! as in CI, it fails.
+//! This needs root.
 
 use std::io::Read as _;
 use std::process::{Child, Command, Stdio};
 
-/// Whether namespaces and cables can be made here.
-pub fn is_available() -> bool {
+/// Fails the test unless namespaces and virtual interfaces can be created here.
+pub fn require() {
     let mut trial = Command::new("unshare");
     trial.args("--net ip link add one type veth peer name other".split(' '));
     let ended = trial.output();
     let works = ended.as_ref().is_ok_and(|it| it.status.success());
-    if !works {
-        let sentence = format!("network namespaces need root and iproute2: {ended:?}");
-        assert!(
-            std::env::var_os("ONCUE_NEED_NAMESPACES").is_none(),
-            "{sentence}"
-        );
-        eprintln!("\nWARNING: {sentence}; this test is not tried\n");
-    }
-    works
+    assert!(
+        works,
+        "network namespaces need root and iproute2: {ended:?}"
+    );
 }
 
 pub struct Namespace {

@@ -24,10 +24,9 @@ fn put_once(host: &Host, key: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn messages_ids_state_and_keys_go_into_a_shared_store_and_come_back() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (url, home, other) = (database.url(), Dirs::new(), Dirs::new());
     home.drop_sample(sample("running-total"));
     let single = home.start();
@@ -82,10 +81,9 @@ fn messages_ids_state_and_keys_go_into_a_shared_store_and_come_back() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn the_copy_of_a_stopped_host_can_be_backed_up_without_its_database() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let home = Dirs::new();
     // Without its database, the host takes three leases to stop.
     let host = join(&home, &database.url(), "a", &["--store-lease", "5s"]);

@@ -95,9 +95,7 @@ fn at_every_place(
     statements: usize,
     round: impl Fn(&mut Scene<'_>, &mut Option<EmbeddedStore>, Trap) -> bool + Sync,
 ) {
-    let Some(database) = Database::start_with(&["fsync = off"]) else {
-        return;
-    };
+    let database = Database::start_with(&["fsync = off"]);
     let place_at = match number_from("ONCUE_EVERY_BYTE", 0) {
         0 => Place::AfterMessages,
         _ => Place::AfterBytes,
@@ -137,11 +135,13 @@ fn commit_through(scene: &mut Scene<'_>, kept: &mut Option<EmbeddedStore>, traps
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn an_append_that_breaks_anywhere_is_acknowledged_and_stored_once() {
     at_every_place(1, |scene, kept, trap| commit_through(scene, kept, &[trap]));
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_stored_append_is_not_repeated_wherever_its_settling_breaks() {
     let answer_lost = Trap {
         way: Way::ToClient,
@@ -154,6 +154,7 @@ fn a_stored_append_is_not_repeated_wherever_its_settling_breaks() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn an_absent_append_is_repeated_wherever_its_settling_breaks() {
     let rolled_back = Trap {
         damage: Damage::Cut,
@@ -165,6 +166,7 @@ fn an_absent_append_is_repeated_wherever_its_settling_breaks() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn an_owner_that_is_replaced_amid_a_broken_append_answers_what_is_true() {
     at_every_place(1, |scene, _, trap| {
         let store = scene.machine.own();
@@ -185,6 +187,7 @@ fn an_owner_that_is_replaced_amid_a_broken_append_answers_what_is_true() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_claim_that_breaks_anywhere_ends_with_one_owner_who_has_every_unit() {
     at_every_place(4, |scene, _, trap| {
         let deposed = scene.rival.own();
@@ -208,10 +211,9 @@ fn a_claim_that_breaks_anywhere_ends_with_one_owner_who_has_every_unit() {
 
 /// Later the entry's number is taken, which would refuse it too.
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn the_epoch_refuses_an_append_before_the_next_owner_has_written() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let mut scene = Scene::new(&database, "oncue".to_owned(), LEASE);
     let deposed = scene.machine.own();
     scene.machine.beat(&deposed);
@@ -247,10 +249,9 @@ fn claim_against_a_lock(database: &Database, lease: Duration, meanwhile: impl Fn
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn an_append_whose_sync_is_lost_does_not_block_the_take_over() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     assert!(!claim_against_a_lock(
         &database,
         Duration::from_secs(4),
@@ -260,10 +261,9 @@ fn an_append_whose_sync_is_lost_does_not_block_the_take_over() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_claim_waits_for_an_append_whose_sync_is_late_and_then_reads_it() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let waiting = "SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
     assert!(claim_against_a_lock(
         &database,

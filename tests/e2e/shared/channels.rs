@@ -13,10 +13,9 @@ fn connect(from: &Host, to: &str, urls: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn large_batches_pass_a_follower_and_the_next_owner_keeps_name_and_numbers() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let homes = [(); 3].map(|()| Dirs::new());
     let flags = [
         "--body-limit",

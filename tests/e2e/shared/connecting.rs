@@ -30,10 +30,9 @@ fn warnings(url: &str) -> Vec<&'static str> {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_user_needs_a_password_and_a_schema_and_nothing_more() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     database.psql("CREATE USER app PASSWORD 's3cr/t'");
     database.write(
         "pg_hba.conf",
@@ -57,10 +56,9 @@ fn a_user_needs_a_password_and_a_schema_and_nothing_more() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn hosts_that_start_together_make_one_schema_and_older_ones_stay_until_they_must_not() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let url = database.url();
     let secrets = std::thread::scope(|scope| {
         let hosts = [(); 4].map(|()| scope.spawn(|| at(&url).prepare().unwrap()));
@@ -81,11 +79,10 @@ fn hosts_that_start_together_make_one_schema_and_older_ones_stay_until_they_must
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn settings_that_can_lose_messages_are_overridden_or_warned_of() {
     let settings = ["synchronous_commit = off", "autovacuum = off"];
-    let Some(database) = Database::start_with(&settings) else {
-        return;
-    };
+    let database = Database::start_with(&settings);
     let standby = database.standby();
     let url = url_of(&[standby.port, database.port]);
     let rows = at(&url)
@@ -106,10 +103,9 @@ fn settings_that_can_lose_messages_are_overridden_or_warned_of() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn tls_proves_as_much_as_sslmode_asks_for() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let url = |query: &str| format!("{}?sslmode={query}", database.url());
     assert_refused(&url("require"), "has no TLS");
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
@@ -138,10 +134,9 @@ fn tls_version(url: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn connection_strings_of_psql_connect_and_system_roots_never_fall_back_to_plaintext() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (url, port) = (database.url(), database.port);
     assert_refused(&format!("{url}?sslrootcert=system"), "has no TLS");
     for form in [
@@ -173,10 +168,9 @@ fn version_1_certificate() -> (String, String) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_version_1_certificate_encrypts_with_the_version_of_tls_that_is_asked_for() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (certificate, key) = version_1_certificate();
     database.write("server.crt", &certificate);
     database.write("server.key", &key);
@@ -193,10 +187,9 @@ fn a_version_1_certificate_encrypts_with_the_version_of_tls_that_is_asked_for() 
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn require_auth_refuses_a_server_that_asks_for_another_method() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     database.psql("CREATE USER strong PASSWORD 's3cr'; CREATE USER weak PASSWORD 's3cr'");
     let access = "host all postgres all trust\nhost all strong all scram-sha-256\n\
                   host all weak all password";
@@ -255,10 +248,9 @@ fn an_old_server_and_a_pooler_are_refused() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_read_that_outlasts_the_timeout_gets_more_time_and_other_statements_do_not() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let postgres = Postgres::new(&database.url(), Duration::from_millis(500)).unwrap();
     let mut session = postgres.session();
     let slow = "SELECT FROM pg_sleep_for('400 ms')";
@@ -268,10 +260,9 @@ fn a_read_that_outlasts_the_timeout_gets_more_time_and_other_statements_do_not()
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn the_log_is_compressed_from_the_first_start_that_no_dump_is_in_the_way_of() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let postgres = at(&database.url());
     let stored_as = || {
         postgres.prepare().unwrap();

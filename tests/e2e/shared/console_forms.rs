@@ -37,10 +37,9 @@ fn between<'a>(text: &'a str, start: &str, end: char) -> &'a str {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn unfinished_requests_without_a_session_do_not_block_console_forms() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (homes, url) = ([Dirs::new(), Dirs::new()], database.url());
     let admin = token(&homes[0], &["ops", "--role", "admin"]);
     let flags = [LONG_LEASE, ["--body-limit", "64KiB"]].concat();

@@ -111,10 +111,9 @@ fn hand_over(owner: EmbeddedStore, mut follower: Follower) -> EmbeddedStore {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn the_log_stays_short_and_copies_that_are_old_new_or_damaged_get_all_rows() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
     let [a, b, c] = ["a", "b", "c"].map(|name| folder.path().join(name));
     let owner = own(follow(&url, &a));
@@ -144,10 +143,9 @@ fn the_log_stays_short_and_copies_that_are_old_new_or_damaged_get_all_rows() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn nobody_takes_over_from_a_damaged_base_or_log() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
     let [a, b] = ["a", "b"].map(|name| folder.path().join(name));
     let owner = own(follow(&url, &a));
@@ -168,10 +166,9 @@ fn nobody_takes_over_from_a_damaged_base_or_log() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn the_owner_replaces_what_a_follower_finds_damaged() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
     let owning = member(&url, &folder.path().join("a"));
     let owner = own(Follower::open(&folder.path().join("a"), owning.clone(), options()).unwrap());
@@ -196,10 +193,9 @@ fn the_owner_replaces_what_a_follower_finds_damaged() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn an_upload_fills_only_an_unused_store_and_a_copy_stays_with_its_own() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
     let [local, copy] = ["local", "copy"].map(|name| folder.path().join(name));
     let store = EmbeddedStore::open(&local, options()).unwrap();
@@ -229,10 +225,9 @@ fn an_upload_fills_only_an_unused_store_and_a_copy_stays_with_its_own() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_log_that_goes_back_under_an_open_line_takes_no_append_and_no_beat() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let mut line = prepared(&database.url()).connect();
     let entry = |number: u32| Entry {
         position: Position {
@@ -257,10 +252,9 @@ fn a_log_that_goes_back_under_an_open_line_takes_no_append_and_no_beat() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn bases_that_fail_do_not_pile_up() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let folder = tempfile::tempdir().unwrap();
     let owner = own(follow(&database.url(), &folder.path().join("a")));
     database.psql("ALTER TABLE oncue.base_parts ADD CHECK (part = 0)");
@@ -269,10 +263,9 @@ fn bases_that_fail_do_not_pile_up() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn an_owner_replaces_its_copy_each_time_that_its_disk_damages_it() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
     let copy = folder.path().join("a");
     let member = member(&url, &copy);
@@ -296,10 +289,9 @@ fn an_owner_replaces_its_copy_each_time_that_its_disk_damages_it() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_copy_that_is_deleted_while_it_is_filled_is_filled_again() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
     let [a, b] = ["a", "b"].map(|name| folder.path().join(name));
     let owner = own(follow(&url, &a));
@@ -316,10 +308,9 @@ fn a_copy_that_is_deleted_while_it_is_filled_is_filled_again() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn tables_that_fail_in_a_fill_are_not_taken_for_a_damaged_base() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
     let [a, b] = ["a", "b"].map(|name| folder.path().join(name));
     let owner = own(follow(&url, &a));
@@ -331,10 +322,9 @@ fn tables_that_fail_in_a_fill_are_not_taken_for_a_damaged_base() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_follower_on_a_full_disk_gives_its_copy_up_once_the_store_has_shrunk() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
     let [a, b] = ["a", "b"].map(|name| folder.path().join(name));
     let owner = own(follow(&url, &a));
@@ -355,10 +345,9 @@ fn a_follower_on_a_full_disk_gives_its_copy_up_once_the_store_has_shrunk() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_new_host_that_reads_ahead_gets_all_rows_of_base_and_log() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (url, folder) = (database.url(), tempfile::tempdir().unwrap());
     let [a, b] = ["a", "b"].map(|name| folder.path().join(name));
     let owner = own(follow(&url, &a));

@@ -161,13 +161,11 @@ impl Site {
         for (home, hours) in self.homes.iter().zip(self.hours) {
             wrong_clock::set(home, hours);
         }
-        if wrong_clock::is_available() {
-            let ahead = "round((clock_ms / 1000 - extract(epoch FROM seen)) / 3600)";
-            let [a, b, c] = self.hours;
-            self.wait_for_roster(&format!(
-                "(name, {ahead}) IN (('a', {a}), ('b', {b}), ('c', {c}))"
-            ));
-        }
+        let ahead = "round((clock_ms / 1000 - extract(epoch FROM seen)) / 3600)";
+        let [a, b, c] = self.hours;
+        self.wait_for_roster(&format!(
+            "(name, {ahead}) IN (('a', {a}), ('b', {b}), ('c', {c}))"
+        ));
     }
 
     /// Waits until something holds for the rows of all three running hosts.
@@ -234,10 +232,9 @@ fn after(work: impl FnOnce()) -> Instant {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn three_hosts_lose_nothing_and_do_nothing_twice_whatever_fails() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let mut chance = chance("cycles");
     let mut site = Site::new(database);
     let mut times: BTreeMap<Fault, Vec<Duration>> = BTreeMap::new();

@@ -1,8 +1,8 @@
 //! A PostgreSQL of a test's own, on a free port of 127.0.0.1. It ends with the test.
 //!
 //! The programs come from the folder in `ONCUE_POSTGRES`, from target/postgres/bin or from the
-//! `PATH`. Without them a test says so and passes untried; with `ONCUE_NEED_POSTGRES=1`, as in CI,
-//! it fails. For root they must lie where other users can reach them, which `.ci/tools` sees to.
+//! `PATH`. Without them a test fails.
+//! For root they must lie where other users can reach them, which `.ci/tools` sees to.
 
 use std::fs::{self, File};
 use std::net::{TcpListener, TcpStream};
@@ -48,16 +48,12 @@ static INSTALLED: LazyLock<Option<(PathBuf, u32)>> = LazyLock::new(|| {
     })
 });
 
-/// The folder with `postgres`, `psql` and the rest; none when the test has to pass untried.
-pub fn programs() -> Option<&'static Path> {
-    if INSTALLED.is_none() {
-        let sentence =
-            format!("no PostgreSQL {OLDEST} or later can be run: .ci/tools installs one");
-        let is_needed = std::env::var_os("ONCUE_NEED_POSTGRES").is_some();
-        assert!(!is_needed, "{sentence}");
-        eprintln!("\nWARNING: {sentence}; this test is not tried\n");
-    }
-    INSTALLED.as_ref().map(|(folder, _)| folder.as_path())
+/// Returns the folder with `postgres`, `psql` and the rest.
+pub fn programs() -> &'static Path {
+    let Some((folder, _)) = INSTALLED.as_ref() else {
+        panic!("no PostgreSQL {OLDEST} or later can be run: .ci/tools installs one");
+    };
+    folder
 }
 
 /// A server whose superuser `postgres` needs no password.
@@ -71,19 +67,19 @@ pub struct Database {
 }
 
 impl Database {
-    /// An empty server that accepts connections; none when the test has to pass untried.
-    pub fn start() -> Option<Self> {
+    /// An empty server that accepts connections.
+    pub fn start() -> Self {
         Self::start_with(&[])
     }
 
     /// The same with more lines in postgresql.conf.
-    pub fn start_with(settings: &[&str]) -> Option<Self> {
-        let database = Self::without_data(programs()?);
+    pub fn start_with(settings: &[&str]) -> Self {
+        let database = Self::without_data(programs());
         database.initialise();
         let settings = format!("{SETTINGS}{}\n", settings.join("\n"));
         database.write("postgresql.conf", &settings);
         database.restart();
-        Some(database)
+        database
     }
 
     fn without_data(programs: &'static Path) -> Self {
@@ -146,7 +142,7 @@ impl Database {
 
     /// One of PostgreSQL's clients, pointed at this server.
     fn client(&self, name: &str) -> Command {
-        let mut command = Command::new(programs().unwrap().join(name));
+        let mut command = Command::new(programs().join(name));
         command.env_clear().args(["-w", "--dbname", &self.url()]);
         command
     }
@@ -205,7 +201,7 @@ impl Database {
 
     /// A standby that commits do not wait for.
     pub fn standby(&self) -> Self {
-        let standby = Self::without_data(programs().unwrap());
+        let standby = Self::without_data(programs());
         run(self
             .client("pg_basebackup")
             .args(["--checkpoint=fast", "--no-sync", "--no-manifest", "-D"])

@@ -22,10 +22,9 @@ pub fn address(host: &Host) -> &str {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_follower_answers_as_the_owner_does_with_large_bodies_streams_and_pages() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (_homes, [a, b]) = hosts::start(&database.url(), &LONG_LEASE);
     let events = b.agent.get(format!("{}/v1/events", b.url)).call().unwrap();
     let mut events = BufReader::new(events.into_body().into_reader()).lines();
@@ -102,10 +101,9 @@ fn lossy_relay(listener: TcpListener, owner: &Host) -> Arc<AtomicBool> {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn after_a_lost_answer_puts_and_reads_are_repeated_unnoticed_and_gets_are_not() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (homes, url) = ([Dirs::new(), Dirs::new()], database.url());
     let relay = TcpListener::bind("127.0.0.1:0").unwrap();
     let advertised = format!("http://{}", relay.local_addr().unwrap());
@@ -165,10 +163,9 @@ fn after_a_lost_answer_puts_and_reads_are_repeated_unnoticed_and_gets_are_not() 
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_put_waits_through_a_frozen_and_a_killed_owner_and_the_frozen_one_follows_again() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (_homes, [a, b]) = hosts::start(&database.url(), &["--store-lease", "3s"]);
     b.define("orders", json!({}));
     b.put("orders", b"1");
@@ -183,10 +180,9 @@ fn a_put_waits_through_a_frozen_and_a_killed_owner_and_the_frozen_one_follows_ag
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn without_a_database_requests_are_refused_in_the_end_and_no_host_is_ready() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (_homes, all) = hosts::start::<2>(&database.url(), &[]);
     all[1].define("orders", json!({}));
     database.crash();
@@ -211,10 +207,9 @@ fn without_a_database_requests_are_refused_in_the_end_and_no_host_is_ready() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn after_a_lost_answer_a_lease_is_settled_again_and_never_wrongly_called_unknown() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (homes, url) = ([Dirs::new(), Dirs::new()], database.url());
     let relay = TcpListener::bind("127.0.0.1:0").unwrap();
     let advertised = format!("http://{}", relay.local_addr().unwrap());
@@ -237,10 +232,9 @@ fn after_a_lost_answer_a_lease_is_settled_again_and_never_wrongly_called_unknown
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_waiting_get_command_and_a_short_lease_outlast_a_killed_owner() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (_homes, [a, b]) = hosts::start(&database.url(), &["--store-lease", "5s"]);
     b.define("orders", json!({}));
     b.put("orders", b"1");
@@ -280,10 +274,9 @@ fn send_from(source: &str, host: &Host, head: &str) -> TcpStream {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn audit_and_limits_go_by_the_clients_address_which_only_a_host_can_vouch_for() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let flags = [LONG_LEASE, ["--connections-per-address", "4"]].concat();
     let (_homes, [a, b]) = hosts::start(&database.url(), &flags);
     let mac = "A".repeat(43);
@@ -309,10 +302,9 @@ fn audit_and_limits_go_by_the_clients_address_which_only_a_host_can_vouch_for() 
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_follower_lets_nobody_in_whom_it_or_the_owner_would_refuse() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (homes, url) = ([Dirs::new(), Dirs::new()], database.url());
     let admin = format!("Bearer {}", token(&homes[0], &["ops", "--role", "admin"]));
     let admin = [("authorization", admin.as_str())];
@@ -355,10 +347,9 @@ fn a_follower_lets_nobody_in_whom_it_or_the_owner_would_refuse() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn hosts_speak_tls_with_each_other_and_check_the_certificate() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (homes, url) = ([Dirs::new(), Dirs::new(), Dirs::new()], database.url());
     let (cert, key, _) = certificate(homes[0].path(), "host");
     let (cert, key) = (cert.to_str().unwrap(), key.to_str().unwrap());

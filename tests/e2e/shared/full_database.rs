@@ -13,10 +13,9 @@ const FILL: &str = "
     CREATE TRIGGER refuse BEFORE INSERT ON oncue.log FOR EACH ROW EXECUTE FUNCTION oncue.refuse()";
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_host_that_takes_over_from_a_full_database_waits_for_room() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (_homes, [a, b]) = hosts::start(&database.url(), &[]);
     a.define_plain("orders");
     a.put("orders", b"kept");

@@ -71,10 +71,9 @@ impl Balanced {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn handovers_under_load_refuse_no_request_and_answer_when_the_new_owner_serves() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (_homes, all) = hosts::start(&database.url(), &LONG_LEASE);
     Balanced::under_load(all, |all| {
         for to in [1, 2, 0, 2, 1, 0] {
@@ -90,10 +89,9 @@ fn handovers_under_load_refuse_no_request_and_answer_when_the_new_owner_serves()
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn hosts_are_replaced_one_by_one_and_back_without_a_refused_request() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let url = database.url();
     let (homes, all) = hosts::start(&url, &LONG_LEASE);
     Balanced::under_load(all, |all| {
@@ -115,10 +113,9 @@ fn hosts_are_replaced_one_by_one_and_back_without_a_refused_request() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn waiting_gets_go_on_at_the_new_owner_and_end_empty_when_their_own_host_stops() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (_homes, [a, b]) = hosts::start(&database.url(), &LONG_LEASE);
     a.define("orders", json!({}));
     let get = |host: &Host| host.post("/v1/queues/orders/get?wait=60s", b"").status;
@@ -156,10 +153,9 @@ fn drop_sleeping_plugin(home: &Dirs) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn clients_are_served_while_a_handover_waits_for_a_task_which_is_cut_off_uncharged() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let flags = [LONG_LEASE, ["--shutdown-deadline", "5s"]].concat();
     let (homes, [a, b]) = hosts::start(&database.url(), &flags);
     drop_sleeping_plugin(&homes[0]);
@@ -183,6 +179,7 @@ fn clients_are_served_while_a_handover_waits_for_a_task_which_is_cut_off_uncharg
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_handover_is_refused_with_its_reason_when_nobody_can_take_over() {
     let refused = |host: &Host, arguments: &[&str], reason| {
         let (code, _, err) = oncue(host, &[&["handover"], arguments].concat());
@@ -194,9 +191,7 @@ fn a_handover_is_refused_with_its_reason_when_nobody_can_take_over() {
     };
     let (alone, home) = (Dirs::new(), Dirs::new());
     refused(&alone.start(), &[], "--store");
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (_homes, [a]) = hosts::start(&database.url(), &LONG_LEASE);
     refused(&a, &[], "no other host");
     refused(&a, &["--to", "z"], "no host \"z\"");
@@ -206,10 +201,9 @@ fn a_handover_is_refused_with_its_reason_when_nobody_can_take_over() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_drained_host_hands_over_and_owns_again_only_when_no_other_can() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (_homes, [a, b]) = hosts::start(&database.url(), &LONG_LEASE);
     says(&a, "drain a", 0, "can be switched off");
     assert!(is_owner(&b));
@@ -228,10 +222,9 @@ fn a_drained_host_hands_over_and_owns_again_only_when_no_other_can() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn one_connection_lasts_through_many_turns_which_leave_no_thread_file_or_mapping_behind() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (homes, [a, _b]) = hosts::start(&database.url(), &LONG_LEASE);
     let mut connection = TcpStream::connect(address(&a)).unwrap();
     let mut lines = BufReader::new(connection.try_clone().unwrap()).lines();

@@ -18,10 +18,9 @@ fn with_password(database: &Database) -> String {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn what_cannot_work_is_refused_with_a_cure_and_without_the_password() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (url, home) = (with_password(&database), Dirs::new());
     let refused = |home: &Dirs, store: &str, flags: &[&str], cure: &str| {
         let log = home
@@ -68,10 +67,9 @@ fn what_cannot_work_is_refused_with_a_cure_and_without_the_password() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_host_waits_for_its_database_says_so_and_obeys_signals_meanwhile() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     database.set("fsync", "off");
     database.crash();
     let home = Dirs::new();
@@ -107,10 +105,9 @@ fn a_host_waits_for_its_database_says_so_and_obeys_signals_meanwhile() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_follower_tells_the_service_manager_that_it_is_ready_and_alive() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (_homes, [_owner]) = hosts::start(&database.url(), &LONG_LEASE);
     let home = Dirs::new();
     let path = home.path().join("notify");

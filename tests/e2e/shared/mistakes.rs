@@ -9,10 +9,9 @@ use crate::host::{Dirs, oncue};
 use crate::wait::until;
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_host_of_another_store_is_refused_before_it_shares_tokens_or_plugins() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let url = database.url();
     let ([home], [staging]) = hosts::start(&format!("{url}?schema=staging"), &[]);
     assert_eq!(staging.stop(), 0);
@@ -29,10 +28,9 @@ fn a_host_of_another_store_is_refused_before_it_shares_tokens_or_plugins() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_new_host_with_another_name_is_refused_and_a_member_is_warned() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let url = database.url();
     let ([home], [production]) = hosts::start(&url, &["--name", "production"]);
     let stranger = Dirs::new();
@@ -61,10 +59,9 @@ fn an_empty_store_flag_starts_no_host_of_its_own() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_follower_at_a_wrong_address_is_shown_before_it_takes_over() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (_homes, [a]) = hosts::start(&database.url(), &["--store-lease", "3s"]);
     let (home, wrong) = (Dirs::new(), ["--advertise", a.url.as_str()]);
     let b = join(&home, &database.url(), "b", &wrong);
@@ -83,10 +80,9 @@ fn a_follower_at_a_wrong_address_is_shown_before_it_takes_over() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn the_doctor_fails_a_follower_that_does_not_reach_the_owner() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let wrong = format!("http://{}", silent.local_addr().unwrap());
     let flags = ["--store-lease", "60s", "--advertise", &wrong];
@@ -98,10 +94,9 @@ fn the_doctor_fails_a_follower_that_does_not_reach_the_owner() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn the_doctor_fails_store_settings_that_a_start_would_refuse() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (home, url) = (Dirs::new(), database.url());
     let plugins = format!("--plugins-dir={}", home.plugins().display());
     let fails = |flags: &[&str], cure: &str| {
@@ -121,10 +116,9 @@ fn the_doctor_fails_store_settings_that_a_start_would_refuse() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn without_a_database_a_browser_gets_a_page_and_only_a_token_gets_the_address() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (homes, url) = ([Dirs::new(), Dirs::new()], database.url());
     let bearer = format!("Bearer {}", token(&homes[0], &["ops", "--role", "admin"]));
     let a = join(&homes[0], &url, "a", &[]);

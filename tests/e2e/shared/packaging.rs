@@ -22,10 +22,10 @@ const KUBERNETES: &str = include_str!("../../../host/packaging/kubernetes/shared
 const FIRST_TOKEN: &str = include_str!("../../../host/packaging/kubernetes/first-token.yaml");
 
 /// Runs the script, which must leave nothing behind; answers its success and all that it printed.
-fn three_hosts(binary: &str) -> Option<(bool, String)> {
+fn three_hosts(binary: &str) -> (bool, String) {
     let output = Command::new(SCRIPT)
         .args(["--binary", binary])
-        .env("ONCUE_POSTGRES", programs()?)
+        .env("ONCUE_POSTGRES", programs())
         .stdin(Stdio::null())
         .output()
         .unwrap();
@@ -38,21 +38,21 @@ fn three_hosts(binary: &str) -> Option<(bool, String)> {
         .output()
         .unwrap();
     assert_eq!(String::from_utf8_lossy(&running.stdout), "");
-    Some((output.status.success(), said))
+    (output.status.success(), said)
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn the_script_kills_the_owner_finds_nothing_lost_and_cleans_up() {
-    if let Some((is_done, said)) = three_hosts(env!("CARGO_BIN_EXE_oncue")) {
-        assert!(is_done && said.contains("lost=0 twice=0 ok"), "{said}");
-    }
+    let (is_done, said) = three_hosts(env!("CARGO_BIN_EXE_oncue"));
+    assert!(is_done && said.contains("lost=0 twice=0 ok"), "{said}");
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn the_script_cleans_up_after_a_host_that_does_not_start() {
-    if let Some((is_done, said)) = three_hosts("/bin/false") {
-        assert!(!is_done && said.contains("in vain for host a"), "{said}");
-    }
+    let (is_done, said) = three_hosts("/bin/false");
+    assert!(!is_done && said.contains("in vain for host a"), "{said}");
 }
 
 /// Two homes that have one certificate, with its key, under each of these names.
@@ -87,10 +87,9 @@ fn serve_with_the_token_only(hosts: &[Host], admin: &str) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn two_machines_with_the_settings_for_systemd_serve_with_the_token_of_the_first() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let homes = homes_with(["host.pem", "host.key", "ca.pem"]);
     let pem = std::fs::read_to_string(homes[0].path().join("host.pem")).unwrap();
     database.write("server.crt", &pem);
@@ -119,10 +118,9 @@ fn two_machines_with_the_settings_for_systemd_serve_with_the_token_of_the_first(
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_host_trusts_a_replaced_ca_file_without_a_restart() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let files = ["host.pem", "host.key", "ca.pem"];
     let (homes, [stranger, _]) = (homes_with(files), homes_with(files));
     let install = |from: &Dirs| {
@@ -163,10 +161,9 @@ fn variables(manifest: &str) -> Vec<(&str, &str)> {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn pods_start_with_the_first_token_pass_their_probes_and_outlive_the_database() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (home, url) = (Dirs::new(), database.url());
     let first = join(&home, &url, "first-token", &[]);
     let listen = [("ONCUE_LISTEN", after(&first.url, "://"))];
@@ -225,10 +222,9 @@ fn an_update_waits_until_dns_caches_have_a_pods_new_address() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn the_start_of_the_service_ends_while_the_database_is_down_and_its_watchdog_is_fed() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     database.crash();
     let home = Dirs::new();
     let path = home.path().join("notify");

@@ -28,10 +28,9 @@ fn arrives(home: &Dirs, name: &str, bytes: Option<&[u8]>) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_signed_plugin_and_definitions_from_a_follower_outlive_it_and_are_compiled_ahead() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (keys, author) = (pair(), Dirs::new());
     let public = keys.pk.to_base64();
     let flags = [&STEADY[..], &["--plugin-keys", &public]].concat();
@@ -74,10 +73,9 @@ fn a_signed_plugin_and_definitions_from_a_follower_outlive_it_and_are_compiled_a
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_rollout_a_rollback_and_the_last_good_version_hold_under_the_next_owner() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (homes, [a, b]) = start(&database.url(), &["--store-lease", "4s"]);
     a.define_plain("echo.out");
     homes[0].write("p.toml", MANIFEST);
@@ -112,10 +110,9 @@ fn a_rollout_a_rollback_and_the_last_good_version_hold_under_the_next_owner() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_large_file_travels_once_it_is_whole_and_is_pruned_after_its_removal() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (homes, [a, _b]) = start(&database.url(), &[]);
     // Exactly two parts.
     let bytes = vec![7; 2 << 20];
@@ -139,10 +136,9 @@ fn a_large_file_travels_once_it_is_whole_and_is_pruned_after_its_removal() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_wait_and_a_redrive_do_not_pass_over_a_drop_that_has_not_arrived() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (homes, hosts) = start::<2>(&database.url(), &STEADY);
     for (home, host) in homes.iter().zip(&hosts) {
         home.write("huge.toml", vec![b'#'; 2 << 20]);
@@ -161,10 +157,9 @@ fn a_wait_and_a_redrive_do_not_pass_over_a_drop_that_has_not_arrived() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn logs_are_followed_through_a_handover() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (homes, [a, b]) = start(&database.url(), &STEADY);
     homes[0].drop_sample(sample("traps"));
     run(&a, "plugin wait traps");

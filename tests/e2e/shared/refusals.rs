@@ -23,10 +23,9 @@ fn before_each_append(database: &Database, statement: &str) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn an_ordinary_warning_does_not_put_a_commit_in_doubt() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let machine = Machine::new(&database.url(), LEASE);
     before_each_append(&database, "RAISE WARNING 'database must be vacuumed'");
     let store = machine.own();
@@ -37,10 +36,9 @@ fn an_ordinary_warning_does_not_put_a_commit_in_doubt() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_commit_that_a_read_only_database_rejects_is_not_unknown() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let machine = Machine::new(&database.url(), LEASE);
     let store = machine.own();
     machine.beat(&store);
@@ -59,10 +57,9 @@ fn a_commit_that_a_read_only_database_rejects_is_not_unknown() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_full_database_keeps_the_store_stopped_until_it_has_room() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let machine = Machine::new(&database.url(), LEASE);
     let store = machine.own();
     before_each_append(&database, "RAISE disk_full");
@@ -81,10 +78,9 @@ fn a_full_database_keeps_the_store_stopped_until_it_has_room() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_database_that_rejects_commits_raises_an_alarm_and_fails_the_doctor() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (_homes, [a]) = hosts::start(&database.url(), &["--store-lease", "4s"]);
     a.define_plain("orders");
     before_each_append(&database, "RAISE insufficient_privilege");
@@ -102,10 +98,9 @@ fn a_database_that_rejects_commits_raises_an_alarm_and_fails_the_doctor() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_unit_that_the_database_could_not_take_is_refused_before_it_is_sent() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let machine = Machine::new(&database.url(), LEASE);
     let store = machine.own();
     // The writes share one buffer, so the test needs little memory.

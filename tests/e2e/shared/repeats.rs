@@ -42,10 +42,9 @@ struct Gate {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_stored_put_is_neither_doubled_nor_refused_after_a_change_of_window_or_tokens() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (homes, url) = ([Dirs::new(), Dirs::new()], database.url());
     let relay = TcpListener::bind("127.0.0.1:0").unwrap();
     let advertised = format!("http://{}", relay.local_addr().unwrap());

@@ -43,10 +43,9 @@ fn expect_loss(mut follower: Follower) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_commit_whose_wait_for_the_standby_was_cancelled_is_not_believed() {
-    let Some(primary) = Database::start() else {
-        return;
-    };
+    let primary = Database::start();
     let standby = primary.synchronous_standby();
     let [first, second] = machines(&primary, &standby);
     let (store, mut follower) = (first.own(), second.follow());
@@ -77,10 +76,9 @@ fn a_commit_whose_wait_for_the_standby_was_cancelled_is_not_believed() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_loss_is_noticed_by_each_copy_even_after_the_log_has_grown_past_it() {
-    let Some(primary) = Database::start() else {
-        return;
-    };
+    let primary = Database::start();
     let standby = primary.standby();
     let [mut first, mut second] = machines(&primary, &standby);
     let (store, mut follower) = (first.own(), second.follow());
@@ -111,10 +109,9 @@ fn a_loss_is_noticed_by_each_copy_even_after_the_log_has_grown_past_it() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_host_ends_when_an_asynchronous_standby_is_promoted_and_goes_on_with_accept_loss() {
-    let Some(primary) = Database::start() else {
-        return;
-    };
+    let primary = Database::start();
     let standby = primary.standby();
     let (home, url) = (Dirs::new(), url_of(&[primary.port, standby.port]));
     let mut host = join(&home, &url, "a", &[]);
@@ -148,10 +145,9 @@ fn hosts_page(host: &Host) -> String {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_known_loss_stops_hosts_that_never_saw_the_commits_until_it_is_accepted() {
-    let Some(primary) = Database::start() else {
-        return;
-    };
+    let primary = Database::start();
     let standby = primary.standby();
     let homes: [Dirs; 3] = std::array::from_fn(|_| Dirs::new());
     let a = join(&homes[0], &primary.url(), "a", &[]);
@@ -191,10 +187,9 @@ fn a_known_loss_stops_hosts_that_never_saw_the_commits_until_it_is_accepted() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_second_loss_is_recorded_after_the_first_was_accepted() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let mut machine = Machine::new(&database.url(), LEASE);
     for number in 1..=2 {
         machine.accept_loss = true;
@@ -231,10 +226,9 @@ fn fail_over_and_return(primary: &Database, standby: &Database, host: &Host) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_new_host_joins_the_newer_primary_when_the_old_one_is_back() {
-    let Some(primary) = Database::start() else {
-        return;
-    };
+    let primary = Database::start();
     let standby = primary.synchronous_standby();
     let (homes, url) = (
         [Dirs::new(), Dirs::new()],
@@ -256,10 +250,9 @@ fn a_new_host_joins_the_newer_primary_when_the_old_one_is_back() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_host_that_knows_only_the_old_primary_does_not_claim_while_the_owner_serves() {
-    let Some(primary) = Database::start() else {
-        return;
-    };
+    let primary = Database::start();
     let standby = primary.synchronous_standby();
     let (homes, url) = (
         [Dirs::new(), Dirs::new()],

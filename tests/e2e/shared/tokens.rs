@@ -20,10 +20,9 @@ fn revoke(home: &Dirs, name: &str) -> (i32, String, String) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn tokens_hold_on_all_hosts_and_no_old_file_brings_a_revoked_one_back() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (homes, [a, b]) = start(&database.url(), &STEADY);
     let [kept, gone, late] =
         ["kept", "gone", "late"].map(|name| token(&homes[1], &[name, "--role", "admin"]));
@@ -53,10 +52,9 @@ fn tokens_hold_on_all_hosts_and_no_old_file_brings_a_revoked_one_back() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn the_first_token_of_a_name_holds_and_its_session_survives_a_handover() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let homes = [Dirs::new(), Dirs::new()];
     let [first, second] = homes
         .each_ref()
@@ -87,10 +85,9 @@ fn the_first_token_of_a_name_holds_and_its_session_survives_a_handover() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_damaged_file_stops_no_revocation_and_an_unwritable_one_is_no_wrong_setting() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (homes, [a, b]) = start(&database.url(), &STEADY);
     let gone = token(&homes[1], &["gone", "--role", "admin"]);
     until("the owner to know it", || status(&a, "none") == 401);
@@ -108,10 +105,9 @@ fn a_damaged_file_stops_no_revocation_and_an_unwritable_one_is_no_wrong_setting(
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_revocation_takes_effect_on_an_owner_that_cannot_write_its_tokens_file() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (homes, [a, b]) = start(&database.url(), &STEADY);
     let [kept, gone] = ["kept", "gone"].map(|name| token(&homes[1], &[name, "--role", "admin"]));
     until("the owner to know them", || {
@@ -126,10 +122,9 @@ fn a_revocation_takes_effect_on_an_owner_that_cannot_write_its_tokens_file() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_revocation_fails_until_every_running_host_has_confirmed_it() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (homes, [a, b]) = start(&database.url(), &["--store-lease", "5m"]);
     let gone = token(&homes[1], &["gone", "--role", "admin"]);
     until("the owner to know it", || status(&a, "none") == 401);

@@ -28,10 +28,9 @@ fn hosts_of(host: &Host) -> impl Fn() -> serde_json::Value {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn an_owner_that_others_cannot_reach_hands_over_to_a_fit_host() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (homes, url) = ([Dirs::new(), Dirs::new()], database.url());
     // The database listens there, so no host ever answers.
     let wrong = format!("http://127.0.0.1:{}", database.port);
@@ -47,10 +46,9 @@ fn an_owner_that_others_cannot_reach_hands_over_to_a_fit_host() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_host_without_a_secret_is_unfit_until_it_has_the_secret() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (homes, url) = ([Dirs::new(), Dirs::new()], database.url());
     let secrets = homes.each_ref().map(|home| home.path().join("secrets"));
     for folder in &secrets {
@@ -72,10 +70,9 @@ fn a_host_without_a_secret_is_unfit_until_it_has_the_secret() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_host_that_cannot_write_its_tokens_is_unfit_and_serves_as_the_last_resort() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (homes, [a, b]) = hosts::start(&database.url(), &["--store-lease", "5s"]);
     fs::create_dir(homes[1].data().join("tokens.new")).unwrap();
     let admin = token(&homes[0], &["ops", "--role", "admin"]);

@@ -16,11 +16,10 @@ const CHURN: &str = "
     DELETE FROM oncue.base_parts WHERE id = 2";
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn the_owner_vacuums_and_raises_an_alarm_while_a_snapshot_prevents_that() {
     // Only the owner's own vacuum can end the alarm.
-    let Some(database) = Database::start_with(&["autovacuum_naptime = 1d"]) else {
-        return;
-    };
+    let database = Database::start_with(&["autovacuum_naptime = 1d"]);
     let (_homes, [a]) = hosts::start(&database.url(), &["--store-lease", "4s"]);
     let options = database.psql(
         "SELECT toast.reloptions FROM pg_class log JOIN pg_class toast

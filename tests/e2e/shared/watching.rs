@@ -18,10 +18,9 @@ fn shows(text: impl Fn() -> String, parts: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn every_view_shows_followers_a_takeover_and_a_database_that_is_away() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (_homes, [a, b]) = hosts::start(&database.url(), &["--store-lease", "4s"]);
     assert_eq!(wait_for_followers(&b, 1)["answered-by"], "b");
     b.define_plain("q");
@@ -71,10 +70,9 @@ fn every_view_shows_followers_a_takeover_and_a_database_that_is_away() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn the_doctor_looks_at_the_database_before_any_host_runs() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     database.set("autovacuum", "off");
     let home = Dirs::new();
     let plugins = format!("--plugins-dir={}", home.plugins().display());
@@ -91,10 +89,9 @@ fn the_doctor_looks_at_the_database_before_any_host_runs() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_restarted_host_tells_the_others_what_it_had_in_hand() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let (home, lease) = (Dirs::new(), ["--store-lease", "60s"]);
     let slow = [("20 M", "100 G"), ("5s", "60s")];
     home.drop_as("spins", sample("spins"), &slow);

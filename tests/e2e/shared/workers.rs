@@ -7,10 +7,9 @@ use crate::workers::process::Worker;
 use crate::workers::{drop_for_workers, handled, shared_cache};
 
 #[test]
+#[ignore = "needs PostgreSQL: run .ci/tool-tests"]
 fn a_worker_works_through_a_follower_and_goes_on_with_the_next_owner() {
-    let Some(database) = Database::start() else {
-        return;
-    };
+    let database = Database::start();
     let flags = [&STEADY[..], &["--body-limit", "200", "--fuel", "1000 G"]].concat();
     let (homes, [a, b]) = start(&database.url(), &flags);
     drop_for_workers(&homes[0], "echo", &[]);

@@ -9,24 +9,13 @@ use crate::host::{Dirs, Host};
 const FILE: &str = "clock";
 
 /// The command `faketime` would stay between test and host, and take the host's signals.
-static LIBRARY: LazyLock<Option<String>> = LazyLock::new(|| {
+static LIBRARY: LazyLock<String> = LazyLock::new(|| {
     let line = ["-m", "-f", "+0", "printenv", "LD_PRELOAD"];
     let output = Command::new("faketime").args(line).output().ok();
     let output = output.filter(|output| output.status.success());
-    if output.is_none() {
-        let sentence = "faketime cannot be run: .ci/tools installs it";
-        assert!(
-            std::env::var_os("ONCUE_NEED_FAKETIME").is_none(),
-            "{sentence}"
-        );
-        eprintln!("\nWARNING: {sentence}; wrong clocks are not tried\n");
-    }
-    Some(String::from_utf8(output?.stdout).ok()?.trim().to_owned())
+    let output = output.expect("faketime cannot be run: .ci/tools installs it");
+    String::from_utf8_lossy(&output.stdout).trim().to_owned()
 });
-
-pub fn is_available() -> bool {
-    LIBRARY.is_some()
-}
 
 /// Sets how far ahead the clock is. A running host sees that within two seconds.
 pub fn set(home: &Dirs, hours: i32) {
@@ -37,12 +26,9 @@ pub fn set(home: &Dirs, hours: i32) {
 
 /// Starts a host on the clock that was [`set`].
 pub fn start(home: &Dirs, flags: &[&str]) -> Host {
-    let Some(library) = &*LIBRARY else {
-        return home.start_with(flags, &[]);
-    };
     let file = home.path().join(FILE);
     let environment = [
-        ("LD_PRELOAD", library.as_str()),
+        ("LD_PRELOAD", LIBRARY.as_str()),
         ("FAKETIME_TIMESTAMP_FILE", file.to_str().unwrap()),
         ("FAKETIME_CACHE_DURATION", "1"),
         ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),

@@ -205,15 +205,31 @@ fn no_leftovers() {
                 "X"
             }
     });
-    let ignored = format!("#[{}", "ignore");
     let mut found = Vec::new();
     for source in rust() {
-        let words = banned.iter().chain(&notes).chain(std::iter::once(&ignored));
+        let words = banned.iter().chain(&notes);
         for word in words.filter(|word| source.text.contains(word.as_str())) {
             found.push(format!("{}: {word}", source.path));
         }
     }
     none("leftovers", found);
+}
+
+/// `.ci/tool-tests` runs the ignored end-to-end tests, so no other test may be ignored.
+#[test]
+fn a_test_is_ignored_only_for_a_tool_and_names_the_command_that_runs_it() {
+    let attribute = format!("#[{}", "ignore");
+    let mut found = Vec::new();
+    for source in rust() {
+        let lines = source.text.lines();
+        for line in lines.filter(|line| line.contains(&attribute)) {
+            let says_why = line.contains("\"needs ") && line.ends_with(": run .ci/tool-tests\"]");
+            if !(says_why && source.is_in("tests/e2e")) {
+                found.push(format!("{}: {line}", source.path));
+            }
+        }
+    }
+    none("tests that nothing runs", found);
 }
 
 #[test]

@@ -36,7 +36,6 @@ const OTHERS: &[&str] = &[
     "ONCUE_EVERY_BYTE",
     "ONCUE_FAIL_POINT",
     "ONCUE_MEASURE",
-    "ONCUE_NEED_",
     "ONCUE_POSTGRES",
     "ONCUE_SECRET_",
     "ONCUE_SOAK",
@@ -431,7 +430,7 @@ mod tests {
         let names = [
             "ONCUE_LISTNE",
             "ONCUE_LISTEN",
-            "ONCUE_NEED_MOUNT",
+            "ONCUE_SOAK",
             "ONCUE_",
             "PATH",
         ];
