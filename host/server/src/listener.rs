@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::future::{Ready, ready as at_once};
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -15,7 +16,7 @@ use axum::response::Response;
 use axum::serve::{IncomingStream, Listener};
 use oncue_manager::api::Handle;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::futures::OwnedNotified;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
@@ -33,6 +34,9 @@ use crate::tls::Tls;
 /// How long to wait after a failed accept: it fails for want of file descriptors, and more tries at
 /// once would burn a core without gaining one.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Connections that may wait to be accepted. Linux caps this at `net.core.somaxconn`.
+const BACKLOG: u32 = 4_096;
 
 /// How a connection begins that speaks HTTP/2 without asking. Other crates may bring it into the
 /// server below us, and its streams are not counted as our connections are.
@@ -121,7 +125,7 @@ where
     listener.set_nonblocking(true)?;
     let connections = Connections::new(options, Closing::new(options).await);
     let listener = BoundedListener {
-        inner: TcpListener::from_std(listener)?,
+        inner: with_long_backlog(listener)?,
         connections: Arc::clone(&connections),
         addresses: Addresses::new(options.max_connections_per_address, options.max_connections),
         idle_time: options.idle_time,
@@ -149,6 +153,13 @@ where
             Ok(Stopped::CutOff)
         }
     }
+}
+
+/// Raises the standard library's backlog of 128. When a burst overflows the backlog, the kernel
+/// may reset connections that their clients already consider open.
+fn with_long_backlog(listener: std::net::TcpListener) -> io::Result<TcpListener> {
+    let socket = std::net::TcpStream::from(OwnedFd::from(listener));
+    TcpSocket::from_std_stream(socket).listen(BACKLOG)
 }
 
 /// Gives each connection its service.
