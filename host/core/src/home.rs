@@ -224,7 +224,7 @@ pub struct HomeChange<'a> {
     pub is_connected: bool,
     /// The queue has named this manager as its home, and a channel leads to the home after.
     pub could_move: bool,
-    /// Puts to the queue may wait for that channel.
+    /// Puts to the queue may wait for that channel, or a running task may have made some.
     pub has_puts_under_way: bool,
 }
 
@@ -250,7 +250,7 @@ impl HomeChange<'_> {
             ),
             (Some(before), Some(_)) if self.has_puts_under_way => format!(
                 "is \"{before}\", and puts that wait for that channel would be overtaken; try \
-                 again when they have left"
+                 again when they have left and no handler that may put to the queue is running"
             ),
             _ => return None,
         })

@@ -142,7 +142,12 @@ impl Manager {
             could_move: before.home.is_some()
                 && (after.home.as_ref())
                     .is_some_and(|home| self.shared.channels.get(home).is_some()),
-            has_puts_under_way: channel.is_some_and(|it| self.may_carry(&it.queue, queue)),
+            has_puts_under_way: channel.is_some_and(|it| {
+                // A put is routed when it is made, so one in an open unit of work goes the old way.
+                let mut tasks = self.running.values();
+                tasks.any(|task| uses(task, queue, MovePhase::Pausing))
+                    || self.may_carry(&it.queue, queue)
+            }),
         };
         Some(Fault::new("home", change.refusal(queue, own)?))
     }

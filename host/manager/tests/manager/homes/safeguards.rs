@@ -190,3 +190,20 @@ fn a_queue_does_not_move_away_from_a_dead_letter_that_blocks_a_group() {
     net.at[A].ask(handle.redrive(&name(DEAD), &all)).unwrap();
     net.order(A, to(B)).unwrap();
 }
+
+#[test]
+fn a_third_manager_keeps_the_old_home_while_a_handler_has_an_uncommitted_put_for_it() {
+    let mut net = Net::new();
+    net.order(A, to(B)).unwrap();
+    net.finish();
+    net.at[C].trigger_plugin("p", &[("grants.put", "q")], &[("in", &[])]);
+    net.at[C].put("in", "m");
+    let task = net.at[C].task_of("in");
+    net.at[C].got(&task);
+    task.put(plain("q", "by way of a")).unwrap();
+    let changed = net.at[C].try_define("q", &[("home", "b")]);
+    refused(changed, "would be overtaken");
+    net.at[C].end(&task, CallEnd::Ok);
+    net.finish();
+    net.at[C].define("q", &[("home", "b")]);
+}
