@@ -18,7 +18,7 @@ use crate::contract::idempotency::key_for;
 use crate::contract::port::{PortError, PutRequest};
 use crate::contract::probe::SessionCall;
 use crate::contract::put::{MAX_TEXT, is_refused_by, property_bytes};
-use crate::contract::reply::is_reply_queue;
+use crate::contract::reply::{REPLY_LIFETIME, is_reply_queue};
 use crate::contract::task::Delivered;
 use crate::observe::traces::Sending;
 use crate::queues::route::Route;
@@ -300,7 +300,10 @@ impl TaskSession {
             content_type: header.content_type.clone(),
             properties: header.properties.clone(),
             delay: None,
-            expiry: header.expires.map(|at| at.since(now)),
+            expiry: header
+                .expires
+                .filter(|at| !is_reply_lifetime(message, *at))
+                .map(|at| at.since(now)),
             idempotency_key: None,
         };
         Ok(PutRequest {
@@ -316,6 +319,15 @@ impl TaskSession {
 #[cold]
 fn may_loop(route: &Route) -> bool {
     route.attributes.process.is_some() || route.remote().is_some()
+}
+
+/// Returns whether `expires` is only the reply queue's bound for stray replies. A forwarded reply
+/// is no stray, so its copy must not expire then.
+fn is_reply_lifetime(message: &Delivered, expires: Timestamp) -> bool {
+    /// The put time of a reply from another queue manager is by that manager's clock.
+    const CLOCK_TOLERANCE: u64 = 3_600_000;
+    is_reply_queue(&message.queue)
+        && expires.since(message.message.header.put_time) >= REPLY_LIFETIME - CLOCK_TOLERANCE
 }
 
 /// What an answer to a message carries as its correlation id.
