@@ -146,6 +146,19 @@ alarms! {
     /// A host cannot exchange plugin files or tokens with the others.
     FilesUnshared = "files-unshared",
         "mend the file or the disk of that host; its log has all causes";
+    /// A host would not serve properly as the owner of the shared store.
+    HostUnfit = "host-unfit",
+        "fix the cause on that host; until then it takes over last, and hands over when it can";
+    /// The database of a shared store rejects commits.
+    DatabaseRefusing = "database-refusing",
+        "fix the cause in the database; the owner tests it every second and resumes by itself";
+    /// More than one of the listed database servers accepts writes.
+    DatabaseSplit = "database-split",
+        "stop the old primary, or make it a standby";
+    /// Vacuum cannot reclaim the deleted rows of a shared store.
+    DatabaseBloat = "database-bloat",
+        "end the transaction or drop the slot with the oldest xmin in pg_stat_activity or \
+         pg_replication_slots; the hosts' database user must own the tables";
 }
 
 /// In the text of a cure, the queue or the plugin that the alarm is about.
@@ -199,6 +212,10 @@ impl Alarm {
             | Self::HostUnreachable
             | Self::DuplicateHostName
             | Self::UnplannedTakeover
+            | Self::HostUnfit
+            | Self::DatabaseRefusing
+            | Self::DatabaseSplit
+            | Self::DatabaseBloat
             | Self::FilesUnshared => 0,
             Self::OldestWaiting => 1,
             Self::ServiceInterval => 1 << 1,

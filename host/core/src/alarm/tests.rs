@@ -111,6 +111,10 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "duplicate-host-name",
             "unplanned-takeover",
             "files-unshared",
+            "host-unfit",
+            "database-refusing",
+            "database-split",
+            "database-bloat",
         ]
     );
     for alarm in Alarm::ALL {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use oncue_core::alarm::{Alarm, coarse};
 use oncue_core::time::{Millis, Timestamp};
 use oncue_store::StopReason;
-use oncue_store::cluster::{Member, UNFIT};
+use oncue_store::cluster::{Condition, Member, UNFIT};
 
 use super::alarms::Subject;
 use super::main_loop::Manager;
@@ -68,6 +68,12 @@ impl Manager {
         for (alarm, cause, leases) in causes {
             self.turn_after(alarm, cause, leases * lease, now);
         }
+        for condition in Condition::ALL {
+            let (alarm, leases) = alarm_of(condition);
+            let causes = view.causes.iter().filter(|(its, _)| *its == condition);
+            let cause = listed(causes.map(|(_, cause)| cause.clone()));
+            self.turn_after(alarm, cause, leases * lease, now);
+        }
     }
 
     /// Raises an alarm whose cause has lasted for `grace`, or clears one that has no cause.
@@ -78,6 +84,16 @@ impl Manager {
             return;
         }
         self.turn_listed(Subject::Host, alarm, cause, now);
+    }
+}
+
+/// Returns the alarm of a condition, and for how many leases the condition must last.
+fn alarm_of(condition: Condition) -> (Alarm, u64) {
+    match condition {
+        Condition::HostUnfit => (Alarm::HostUnfit, 2),
+        Condition::DatabaseRefusing => (Alarm::DatabaseRefusing, 1),
+        Condition::DatabaseSplit => (Alarm::DatabaseSplit, 1),
+        Condition::DatabaseBloat => (Alarm::DatabaseBloat, 2),
     }
 }
 

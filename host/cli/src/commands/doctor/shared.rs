@@ -6,6 +6,7 @@ use std::io;
 use oncue_core::alarm::Alarm;
 use oncue_manager::contract::hosts::HostsView;
 use oncue_postgres::{Check, Postgres};
+use oncue_store::cluster::Condition;
 
 use super::Line;
 use crate::config::Config;
@@ -62,6 +63,16 @@ pub(super) fn hosts(view: &HostsView) -> Vec<Line> {
     if !view.unreached.is_empty() {
         let (fact, cure) = (view.unreached.join("; "), Alarm::HostUnreachable.cure(""));
         lines.push(Line::warn("host connections", fact, cure));
+    }
+    for (condition, cause) in &view.causes {
+        lines.push(match condition {
+            Condition::HostUnfit => Line::warn("host fitness", cause, Alarm::HostUnfit.cure("")),
+            Condition::DatabaseRefusing => {
+                Line::fail("database writes", cause, Alarm::DatabaseRefusing.cure(""))
+            }
+            // The checks of the database find these by themselves.
+            Condition::DatabaseSplit | Condition::DatabaseBloat => continue,
+        });
     }
     let off = view.hosts.iter().filter(|host| host.is_clock_off());
     let off: Vec<_> = off.map(|host| host.name.as_str()).collect();
