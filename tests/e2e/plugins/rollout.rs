@@ -216,3 +216,33 @@ fn the_lineage_in_the_console_begins_with_the_words_of_a_panic() {
     let (_, lineage) = page.split_once("h-lineage").expect("the panel");
     assert!(lineage.contains(">cannot handle"), "{lineage}");
 }
+
+/// Version 2 with a module that looks like QuickJS and has none of the functions that are guarded.
+fn of_an_unknown_toolchain() -> Vec<u8> {
+    const CORE_MODULE_SECTION: u8 = 1;
+    let text = r#"(module (memory 1) (data (i32.const 0) "<arg_var> wit_dylib"))"#;
+    let module = wat::parse_str(text).expect("a module");
+    let length = i8::try_from(module.len()).expect("a length of one byte");
+    let header = vec![CORE_MODULE_SECTION, length.unsigned_abs()];
+    [version(2), header, module].concat()
+}
+
+#[test]
+fn an_unguarded_toolchain_is_an_alarm_for_as_long_as_its_version_gets_messages() {
+    let unknown = of_an_unknown_toolchain();
+    let (home, host) = rolling_out(&unknown, "rollout.share=50");
+    let is_raised = || {
+        let alarms = host.get("/v1/alarms").expect(200).json();
+        let mut alarms = alarms["alarms"].as_array().expect("a list").iter();
+        alarms.any(|it| it["alarm"] == "unguarded-toolchain" && it["plugin"] == "p")
+    };
+    assert!(is_raised());
+    run(&host, "plugin promote p", 0);
+    serves(&host, "p", &unknown);
+    assert!(is_raised());
+    let warning = ["warning", "componentize-qjs"];
+    super::modules::check(&home.plugins(), "plugin check p.wasm", 0, &warning);
+    run(&host, "plugin rollback p", 0);
+    serves(&host, "p", &version(1));
+    assert!(!is_raised());
+}

@@ -73,6 +73,9 @@ alarms! {
     /// A plugin was refused.
     Quarantined = "quarantined",
         "see oncue plugin show {name} for the reason, and drop a version that is in order";
+    /// A plugin was built with a toolchain version that the host's guard does not fit.
+    UnguardedToolchain = "unguarded-toolchain",
+        "rebuild the plugin with the toolchain that oncue plugin show {name} names, and deploy it";
     /// The store does not write.
     StoreStopped = "store-stopped",
         "free disk space or inodes, for a shared store also the database's; after a disk error \
@@ -194,6 +197,7 @@ impl Alarm {
     pub(super) const fn bit(self) -> u16 {
         match self {
             Self::Quarantined
+            | Self::UnguardedToolchain
             | Self::StoreStopped
             | Self::StoreDamaged
             | Self::TokensUnusable

@@ -90,6 +90,7 @@ fn names_are_permanent_and_every_alarm_says_what_to_do() {
             "alarms-undelivered",
             "schedule-refused",
             "quarantined",
+            "unguarded-toolchain",
             "store-stopped",
             "store-damaged",
             "tokens-unusable",

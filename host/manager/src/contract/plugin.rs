@@ -40,7 +40,21 @@ pub const NEXT_VERSION: &str = "next version";
 /// The fact of a plugin that a rollback holds at a version.
 pub const PINNED: &str = "pinned";
 
+/// The fact of a version whose toolchain needs a guard that does not fit it. Its text is a warning.
+pub const UNGUARDED: &str = "unguarded";
+
+/// The same fact of the next version in a rollout.
+pub const NEXT_UNGUARDED: &str = "next version unguarded";
+
 impl PluginUpdate {
+    /// Returns the warning if a version that gets messages is not guarded against its toolchain.
+    #[must_use]
+    pub fn unguarded(&self) -> Option<&str> {
+        let mut facts = self.facts.iter();
+        let found = facts.find(|(name, _)| name == UNGUARDED || name == NEXT_UNGUARDED);
+        found.map(|(_, warning)| warning.as_str())
+    }
+
     /// Whether this is only the news that the next version is being found out: what serves is what
     /// served before.
     #[must_use]

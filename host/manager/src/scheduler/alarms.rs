@@ -197,15 +197,19 @@ impl Manager {
         let alarm = *Alarm::ALL.iter().find(|known| known.as_str() == alarm)?;
         let subject = match alarm {
             _ if name.is_empty() => Subject::Host,
-            Alarm::Quarantined => Subject::Plugin(name.parse().ok()?),
+            Alarm::Quarantined | Alarm::UnguardedToolchain => Subject::Plugin(name.parse().ok()?),
             Alarm::CircuitOpen => Subject::Target(name.parse().ok()?),
             _ => Subject::Queue(name.parse().ok()?),
         };
         Some((subject, alarm))
     }
 
-    /// A plugin changed: whether it is quarantined.
+    /// Raises or clears the alarms of a plugin that has changed.
     pub(crate) fn check_plugin_alarm(&mut self, plugin: &PluginName, now: Timestamp) {
+        let unguarded = self.plugins.get(plugin).and_then(|known| known.unguarded());
+        let unguarded = unguarded.map(|warning| format!("plugin \"{plugin}\": {warning}"));
+        let subject = Subject::Plugin(plugin.clone());
+        self.turn_listed(subject, Alarm::UnguardedToolchain, unguarded, now);
         let reason = match self.plugins.get(plugin).map(|known| &known.state) {
             Some(PluginState::Quarantined { reason, .. }) => {
                 Some(format!("plugin \"{plugin}\" is quarantined: {reason}"))

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use oncue_core::code::Code;
 use oncue_core::definition::ProcessAttributes;
 use oncue_core::quantity::{format_bytes, format_count, format_millis};
+use oncue_manager::contract::plugin::UNGUARDED;
 use tempfile::NamedTempFile;
 use tokio::runtime::Runtime;
 use tracing::warn;
@@ -361,6 +362,8 @@ fn facts(fit: &Fit, size: usize) -> Vec<(String, String)> {
     ];
     let warning = judgement.warning.iter().cloned();
     facts.extend(warning.map(|text| fact("warning", text)));
+    let unguarded = judgement.unguarded.iter().cloned();
+    facts.extend(unguarded.map(|text| fact(UNGUARDED, text)));
     facts
 }
 

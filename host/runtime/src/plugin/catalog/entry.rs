@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use oncue_core::definition::Style;
 use oncue_core::names::{PluginName, QueueName};
+use oncue_manager::contract::plugin::NEXT_UNGUARDED;
 
 use super::super::bounds::KEPT_VERSIONS;
 use super::super::digest::Digest;
@@ -66,7 +67,7 @@ pub(super) struct PendingRollback {
 
 /// Facts of a version itself, whatever holds it.
 fn lasting(facts: &[(String, String)]) -> Vec<(String, String)> {
-    let lasts = |fact: &&(String, String)| fact.0 != PINNED;
+    let lasts = |fact: &&(String, String)| fact.0 != PINNED && fact.0 != NEXT_UNGUARDED;
     facts.iter().filter(lasts).cloned().collect()
 }
 

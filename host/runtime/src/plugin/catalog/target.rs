@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use oncue_core::names::{PluginName, QueueName};
+use oncue_manager::contract::plugin::{NEXT_UNGUARDED, UNGUARDED};
 
 use super::super::digest::Digest;
 use super::super::manifest::Definitions;
 use super::candidate::{Candidate, Capacity, Key, attributes};
 use super::entry::{Good, Passed, PluginEntry, RefusedUpdate, VersionCheck};
+use super::rollout::Next;
 use super::{NEXT_VERSION, PINNED, Runnable, Trial, Update, Version};
 
 /// What an entry comes to.
@@ -85,6 +87,9 @@ impl PluginEntry {
                 update
                     .facts
                     .extend(manifest.map(|at| ("manifest".to_owned(), at)));
+                if matches!(next, Some(Next::Running(_))) {
+                    update.facts.extend(self.next_unguarded());
+                }
                 update.next = next;
                 if self.is_pinned() && update.next.is_none() {
                     let until = "by a rollback, until the file changes".to_owned();
@@ -111,6 +116,15 @@ impl PluginEntry {
         };
         target.trials.extend(trial);
         target
+    }
+
+    /// Returns the fact that the next version of a rollout is unguarded, if it is.
+    fn next_unguarded(&self) -> Option<(String, String)> {
+        let VersionCheck::Passed(next) = self.checks.get(&self.file_key()?)? else {
+            return None;
+        };
+        let (_, warning) = next.facts.iter().find(|(name, _)| name == UNGUARDED)?;
+        Some((NEXT_UNGUARDED.to_owned(), warning.clone()))
     }
 
     /// The news that its component comes; its definitions stay until it is whole. `None` when that
