@@ -37,6 +37,11 @@ impl Candidate {
         }
     }
 
+    /// Returns whether the lease that was observed last has stood still for its whole length.
+    pub(crate) fn has_outwaited(&self, lease: &Lease) -> bool {
+        self.still >= lease.length
+    }
+
     pub(crate) fn objection(&self) -> Option<&str> {
         self.objection.as_ref().map(|(why, _)| why.as_str())
     }

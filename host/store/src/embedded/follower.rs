@@ -226,8 +226,13 @@ impl Follower {
             .candidate
             .reason(&state.lease, &member, self.hindrance().is_some())
         {
-            // The lease was revoked, so its last owner did not stop in order.
-            Some(Reason::Released) if accepts_loss => self.claim(&state, Reason::LeaseExpired),
+            // The lease was revoked, and its last holder may rely on it until it would have ended.
+            Some(Reason::Released) if accepts_loss => {
+                match self.candidate.has_outwaited(&state.lease) {
+                    true => self.claim(&state, Reason::LeaseExpired),
+                    false => Ok(Step::Idle),
+                }
+            }
             Some(reason) => self.claim(&state, reason),
             None => Ok(Step::Idle),
         }

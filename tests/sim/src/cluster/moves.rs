@@ -95,7 +95,11 @@ impl Cluster {
 
     /// Whoever is confirmed holds the lease, so there are never two, and knows the database's time.
     fn check_owner(&self) {
-        let lease = &self.common.server.lock().tables.lease;
+        let tables = &self.common.server.lock().tables;
+        let lease = &tables.lease;
+        // A reported loss revokes the lease. Its holder learns that by the next beat, and no host
+        // claims it meanwhile.
+        let is_revoked = tables.loss.is_some() && lease.nonce == 0;
         for node in &self.nodes {
             let Some(process) = &node.process else {
                 continue;
@@ -112,7 +116,7 @@ impl Cluster {
                 .unwrap_or_default()
                 .0
                 .abs_diff(self.clock.now().0);
-            if member.nonce() != lease.nonce {
+            if member.nonce() != lease.nonce && !is_revoked {
                 let detail = format!("host {host} is confirmed, and epoch {epoch} is not its own");
                 self.common.fail(Promise::OneOwner, detail);
             } else if off > TIME_SLIP {

@@ -23,7 +23,7 @@ pub(crate) struct Tables {
     pub(super) now: Timestamp,
     pub(crate) begun: Option<u64>,
     carried: Vec<u8>,
-    loss: Option<String>,
+    pub(crate) loss: Option<String>,
     loss_accepted: Timestamp,
 }
 
