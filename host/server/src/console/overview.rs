@@ -5,7 +5,7 @@ use axum::extract::State;
 use oncue_core::time::Timestamp;
 use oncue_manager::api::{MAX_TASKS, TaskFilter};
 use oncue_manager::contract::error::ApiError;
-use oncue_manager::contract::status::{AlarmView, QueueFilter, QueueSort, StatusView};
+use oncue_manager::contract::status::{AlarmView, QueueFilter, QueueSort, QueueView, StatusView};
 use oncue_manager::contract::task_record::TaskRecord;
 
 use super::format;
@@ -89,14 +89,27 @@ struct OfHost {
 }
 
 impl OfHost {
-    async fn of(app: &App, viewer: &Viewer, status: &StatusView) -> Result<Self, PageError> {
+    /// `troubled` are the queues that the page lists under "Needs attention".
+    async fn of(
+        app: &App,
+        viewer: &Viewer,
+        status: &StatusView,
+        troubled: &[QueueView],
+    ) -> Result<Self, PageError> {
         let ledger = app.handle.ledger().await?;
         let plugins = app.handle.plugins().await?;
         let bad = plugins.into_iter().filter(|plugin| plugin.state != "ready");
         let mut raised = app.handle.alarms().await?;
         let unlisted = raised.active.saturating_sub(raised.alarms.len() as u64);
-        // Those have their line among the plugins.
-        raised.alarms.retain(|alarm| alarm.alarm != "quarantined");
+        // "Needs attention" already reports these, with their causes.
+        raised.alarms.retain(|alarm| match alarm.alarm {
+            "quarantined" => false,
+            "queue-failing" | "queue-dead-letters" => {
+                let mut listed = troubled.iter();
+                !listed.any(|queue| alarm.queue.as_ref() == Some(&queue.name))
+            }
+            _ => true,
+        });
         raised.alarms.sort_by_key(|alarm| !alarm.needs_a_person);
         let failures = status.outcomes.iter().filter(|(word, _)| is_failure(word));
         Ok(Self {
@@ -193,7 +206,7 @@ pub(super) async fn show(State(app): State<App>, viewer: Viewer, params: Params)
     let (mut status, mut host) = (None, None);
     if viewer.may(Right::Observe) {
         let known = app.handle.status().await?;
-        host = Some(OfHost::of(&app, &viewer, &known).await?);
+        host = Some(OfHost::of(&app, &viewer, &known, &troubled.queues).await?);
         status = Some(known);
     }
     let waiting = app.handle.queue_page(QueueFilter {
