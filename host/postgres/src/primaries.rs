@@ -17,7 +17,7 @@ const FACTS: &str = "
         NOT current_setting('transaction_read_only')::bool AS is_writable,
         to_regclass('lease') IS NOT NULL AS has_store";
 
-/// The control file is only written at checkpoints, so a primary is asked for its WAL file.
+/// The control file is only written at checkpoints, so this queries a primary's WAL file.
 const TIMELINE: &str = "
     SELECT (pg_control_system()).system_identifier, CASE WHEN pg_is_in_recovery()
         THEN greatest((pg_control_checkpoint()).timeline_id,

@@ -90,7 +90,7 @@ pub(super) fn announce(config: &Config, address: SocketAddr, home: &Home) {
     }
     let mut out = io::stdout().lock();
     let written = writeln!(out, "{line}").and_then(|()| out.flush());
-    // Whoever started the host may not want to read, and a full disk needs a host to drain it.
+    // The parent process may not read stdout, and a full disk needs a running host to drain it.
     if let Err(error) = written
         && error.kind() != io::ErrorKind::BrokenPipe
     {

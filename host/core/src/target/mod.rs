@@ -2,7 +2,7 @@
 //!
 //! It is asked twice: by the loop between steps 12 and 14 ([`Target::admit`]), and by a running
 //! task before it takes messages ([`Target::allow`]). A task that is refused ends, so nothing waits
-//! with a slot or a message in hand; its queue lines up behind the others. Only an open circuit is
+//! with a slot or a message in flight; its queue waits behind the others. Only an open circuit is
 //! stored.
 
 mod circuit;

@@ -65,7 +65,7 @@ impl Parameters {
         self.0.entry(key.to_owned()).or_insert(value.into_bytes());
     }
 
-    /// Returns the name of a parameter that nobody has taken.
+    /// Returns the name of a parameter that has not been consumed.
     pub(super) fn first_left(&self) -> Option<&str> {
         self.0.keys().next().map(String::as_str)
     }

@@ -1,4 +1,4 @@
-//! Connects to one of the addresses of a name, so that a silent address cuts nobody off.
+//! Connects to one of the addresses of a name, so that a silent address does not block the rest.
 //!
 //! Attempts overlap as in RFC 8305 ("Happy Eyeballs"). An address may also accept connections and
 //! then say nothing, which only the caller's timeout reveals, so such an address is tried last from
