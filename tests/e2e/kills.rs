@@ -71,7 +71,11 @@ fn killed_between_write_and_sync_and_between_sync_and_answer() {
     ];
     for round in 0..6 {
         let point = format!("{}:{}", points[round % points.len()], chance.u32(5..60));
-        let mut host = home.start_with(QUICK, &[("ONCUE_FAIL_POINT", &point)]);
+        // The backlog of earlier rounds can reach the fail point before the host listens.
+        let mut host = match home.try_start(QUICK, &[("ONCUE_FAIL_POINT", &point)]) {
+            Err(log) if log.contains("SIGABRT") => continue,
+            started => started.unwrap(),
+        };
         ledger.load(&host, || {});
         ledger.load(&host, || until(&point, || host_is_gone(&host)));
         until("the host's end", || !host.is_running());

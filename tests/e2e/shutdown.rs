@@ -15,7 +15,7 @@ const LOAD_MS: std::ops::Range<u64> = 20..300;
 
 #[test]
 fn sigterm_under_load_drains_loses_nothing_and_the_next_host_goes_on() {
-    let mut chance = chance("a82");
+    let mut chance = chance("sigterm");
     let home = Dirs::new();
     Ledger::prepare(&home);
     let ledger = Ledger::default();
@@ -29,7 +29,7 @@ fn sigterm_under_load_drains_loses_nothing_and_the_next_host_goes_on() {
         assert!(log.contains("every task ended by itself"), "{log}");
         assert!(!log.contains("requests were cut off"), "{log}");
     }
-    eprintln!("a82: {:?}", ledger.counts());
+    eprintln!("sigterm: {:?}", ledger.counts());
     for code in ledger.refusals() {
         assert_eq!(code, "draining");
     }
@@ -126,9 +126,18 @@ fn end_in_a_loop(disk: Option<Disk>) {
         let aborts = end == 2 && disk.is_none();
         let environment = [("ONCUE_FAIL_POINT", point.as_str())];
         let environment = if aborts { &environment[..] } else { &[] };
-        let host = home.start_with(&["--plugin-settle", "10ms"], environment);
+        // The backlog of earlier rounds can reach the fail point at any time after the start.
+        let host = match home.try_start(&["--plugin-settle", "10ms"], environment) {
+            Err(log) if aborts && log.contains("SIGABRT") => continue,
+            started => started.unwrap(),
+        };
         if chance.bool() {
-            host.wait_for_plugin("echo", "ready");
+            until("the plugin", || {
+                match host.request("GET", "/v1/plugins/echo", &[], &[]) {
+                    Err(_) if aborts => true,
+                    answer => answer.unwrap().json()["state"] == "ready",
+                }
+            });
         }
         let time = Duration::from_millis(chance.u64(LOAD_MS));
         ledger.load_for(&host, time, || match (end, &disk) {
