@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use oncue_manager::api::Handle;
+use oncue_net::client::Peers;
 use tokio::sync::watch;
 
 use crate::audit::Entry;
 use crate::console::Console;
 use crate::doctor::Doctor;
-use crate::peers::Peers;
 use crate::pool::Pool;
 use crate::routes::transfers::LargeBatches;
 use crate::security::Security;

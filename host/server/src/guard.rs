@@ -19,6 +19,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use oncue_core::code::Code;
+use oncue_net::listener::Activity;
 use tower::{Service, ServiceExt as _};
 
 use crate::app::App;
@@ -28,7 +29,6 @@ use crate::auth::identity::Right;
 use crate::auth::rights::{self, MatchedRule};
 use crate::auth::{Caller, login, not_permitted, sight};
 use crate::bulk;
-use crate::connections::Activity;
 use crate::console::{self, LIVE_PATH, PageError, Viewer};
 use crate::error::Problem;
 use crate::homes;

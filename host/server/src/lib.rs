@@ -15,8 +15,6 @@
 //! | `response_memory` | bounds the memory of responses that are not read yet |
 //! | `guard`, `request_span` | request ids, who asks, bounds, panics |
 //! | `front` | on a shared store: holds requests, and forwards them to its owner |
-//! | [`peer`], `dial` | requests to other hosts |
-//! | `peers` | the way to other queue managers, for channels |
 //! | `homes` | forwards requests for a queue's messages to its home |
 //! | `origin` | the host's own pages told from foreign ones, behind proxies too |
 //! | `pool` | what requests hold, and each token's share of it |
@@ -29,30 +27,23 @@
 //! | `doctor` | what a host finds when it looks at its own machine |
 //! | `error` | codes to statuses |
 //! | `exposition` | metrics in the text formats of monitoring systems |
-//! | `tls` | certificates, read again when they change |
 //! | `openapi` | the document, made from the handlers |
-//! | `listener`, `connections`, `addresses` | connections, how many of whom, and the stop |
-//! | `socket`, `closing` | a socket with or without TLS; closing one without losing a response |
+//! | `listener` | HTTP on a listener of `oncue-net`, and its shutdown |
 
 #![forbid(unsafe_code)]
 
-mod addresses;
 mod app;
 mod asked;
 mod audit;
 pub mod auth;
 mod bulk;
-mod closing;
-mod connections;
 mod console;
 mod content;
-mod dial;
 mod doctor;
 mod error;
 mod exposition;
 mod extract;
 mod failures;
-mod files;
 mod front;
 mod guard;
 mod homes;
@@ -63,17 +54,13 @@ mod openapi;
 mod origin;
 mod owner;
 mod parsing;
-pub mod peer;
-mod peers;
 mod pool;
 mod request_span;
 mod response_memory;
 mod routes;
 mod security;
-mod socket;
 mod stream;
 mod throttle;
-mod tls;
 mod wire;
 mod workers;
 
@@ -84,8 +71,6 @@ pub use front::{Front, Turn};
 pub use guard::Api;
 pub use listener::{AddressRefused, Stopped, check_address, serve};
 pub use owner::Owner;
-pub use peers::{Peers, Reach};
 pub use routes::{api, openapi};
 pub use security::{Reload, Security};
-pub use tls::{Tls, TlsError};
 pub use workers::{OwnerClient, Supplies};

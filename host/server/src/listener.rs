@@ -1,42 +1,31 @@
-//! The listener: loopback only unless it is guarded, bounded connections, slow clients cut off, a
-//! stop that ends.
+//! Serves HTTP on a listener of `oncue-net`: on loopback only unless tokens and TLS protect it, and
+//! with a time limit on its shutdown.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready as at_once};
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::task::{Context, Poll};
 
+use axum::body::to_bytes;
 use axum::extract::Request;
 use axum::response::Response;
-use axum::serve::{IncomingStream, Listener};
+use axum::serve::IncomingStream;
+use bytes::Bytes;
+use oncue_core::code::Code;
 use oncue_manager::api::Handle;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::sync::futures::OwnedNotified;
+use oncue_net::listener::{Activity, Connection, Limits, Listener, Protocol};
 use tokio::sync::watch;
-use tokio::time::{Instant, Sleep};
 use tower::Service;
 
-use crate::addresses::Addresses;
 use crate::app::{App, ServerOptions};
-use crate::closing::{Closing, Limit};
-use crate::connections::{Activity, ConnectionSlot, Connections};
+use crate::error::Problem;
 use crate::security::{Peer, Security};
-use crate::socket::Stream;
-use crate::throttle::Throttle;
-use crate::tls::Tls;
+use crate::wire::header::REQUEST_ID;
 
-/// How long to wait after a failed accept: it fails for want of file descriptors, and more tries at
-/// once would burn a core without gaining one.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-/// Connections that may wait to be accepted. Linux caps this at `net.core.somaxconn`.
-const BACKLOG: u32 = 4_096;
+/// The request id of a 503 from here. The request is never parsed, so its own id is unknown.
+const REFUSED_ID: &str = "connection-refused";
 
 /// How a connection begins that speaks HTTP/2 without asking. Other crates may bring it into the
 /// server below us, and its streams are not counted as our connections are.
@@ -122,17 +111,27 @@ where
 {
     let refused = |error| io::Error::new(io::ErrorKind::AddrNotAvailable, error);
     check_address(listener.local_addr()?, &options.security).map_err(refused)?;
-    listener.set_nonblocking(true)?;
-    let connections = Connections::new(options, Closing::new(options).await);
-    let listener = BoundedListener {
-        inner: with_long_backlog(listener)?,
-        connections: Arc::clone(&connections),
-        addresses: Addresses::new(options.max_connections_per_address, options.max_connections),
+    let limits = Limits {
+        max_connections: options.max_connections,
+        max_connections_per_address: options.max_connections_per_address,
+        max_closing: options.max_closing,
         idle_time: options.idle_time,
-        handshake_time: options.handshake_time.min(options.idle_time),
-        tls: options.security.tls.clone(),
-        warnings: Throttle::default(),
+        crowded_idle_time: options.crowded_idle_time,
+        handshake_time: options.handshake_time,
     };
+    let protocol = Protocol {
+        alpn: b"http/1.1",
+        rejected_preface: OTHER_PROTOCOL,
+        refusal_when_full: response("the host has no free connection", "max-connections").await,
+        refusal_per_address: response(
+            "this address has too many connections",
+            "connections-per-address",
+        )
+        .await,
+    };
+    let listener = Listener::new(listener, limits, protocol, options.security.tls.clone())?;
+    let connections = listener.connections();
+    let listener = HttpListener(listener);
     let stop_time = options.stop_time;
     let (stopping, mut stopped) = watch::channel(false);
     let served = axum::serve(listener, Services(service)).with_graceful_shutdown(async move {
@@ -155,19 +154,33 @@ where
     }
 }
 
-/// Raises the standard library's backlog of 128. When a burst overflows the backlog, the kernel
-/// may reset connections that their clients already consider open.
-fn with_long_backlog(listener: std::net::TcpListener) -> io::Result<TcpListener> {
-    let socket = std::net::TcpStream::from(OwnedFd::from(listener));
-    TcpSocket::from_std_stream(socket).listen(BACKLOG)
+/// Returns a whole HTTP response with status 503.
+async fn response(fact: &str, setting: &str) -> Bytes {
+    let detail =
+        format!("{fact}, and the request was not processed; try again, or raise {setting}");
+    let problem = Problem::new(Code::TooManyRequests, detail);
+    let (parts, body) = problem.write(REFUSED_ID).into_parts();
+    let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
+    let mut head = format!(
+        "HTTP/1.1 {}\r\nconnection: close\r\ncontent-length: {}\r\n{REQUEST_ID}: {REFUSED_ID}\r\n",
+        parts.status,
+        body.len()
+    );
+    for (name, value) in &parts.headers {
+        head.extend([
+            name.as_str(),
+            ": ",
+            value.to_str().unwrap_or_default(),
+            "\r\n",
+        ]);
+    }
+    [head.as_bytes(), b"\r\n", &body].concat().into()
 }
 
 /// Gives each connection its service.
 struct Services<F>(F);
 
-impl<S, F: Fn(Arc<Activity>, Peer) -> S> Service<IncomingStream<'_, BoundedListener>>
-    for Services<F>
-{
+impl<S, F: Fn(Arc<Activity>, Peer) -> S> Service<IncomingStream<'_, HttpListener>> for Services<F> {
     type Response = S;
     type Error = Infallible;
     type Future = Ready<Result<S, Infallible>>;
@@ -176,239 +189,25 @@ impl<S, F: Fn(Arc<Activity>, Peer) -> S> Service<IncomingStream<'_, BoundedListe
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, stream: IncomingStream<'_, BoundedListener>) -> Self::Future {
+    fn call(&mut self, stream: IncomingStream<'_, HttpListener>) -> Self::Future {
         let peer = Peer(*stream.remote_addr());
-        at_once(Ok((self.0)(Arc::clone(&stream.io().place.activity), peer)))
+        at_once(Ok((self.0)(Arc::clone(stream.io().activity()), peer)))
     }
 }
 
-/// Accepts no more connections than there are places.
-struct BoundedListener {
-    inner: TcpListener,
-    connections: Arc<Connections>,
-    addresses: Addresses,
-    idle_time: Duration,
-    handshake_time: Duration,
-    tls: Option<Tls>,
-    warnings: Throttle,
-}
+/// Adapts the listener to axum.
+struct HttpListener(Listener);
 
-impl Listener for BoundedListener {
+impl axum::serve::Listener for HttpListener {
     type Io = Connection;
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Connection, SocketAddr) {
-        loop {
-            match self.inner.accept().await {
-                Ok((stream, address)) => {
-                    let Some(its) = self.addresses.take(address.ip()) else {
-                        if self.warnings.is_due() {
-                            tracing::warn!(
-                                "connections of {} are refused: it has all that one address may \
-                                 have; raise connections-per-address if it is a proxy",
-                                address.ip()
-                            );
-                        }
-                        let stream = Stream::new(stream, self.tls.as_ref());
-                        self.connections
-                            .closing
-                            .refuse(stream, Limit::PerAddress, false);
-                        continue;
-                    };
-                    if let Err(error) = stream.set_nodelay(true) {
-                        tracing::debug!("a connection answers in larger parts: {error}");
-                    }
-                    let place = self.connections.admit().await;
-                    place.activity.count_for_address(its);
-                    return (Connection::new(stream, self, place), address);
-                }
-                Err(error) => {
-                    tracing::warn!("a connection could not be accepted: {error}");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
-            }
-        }
+        self.0.accept().await
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.inner.local_addr()
-    }
-}
-
-/// A connection that is closed when nothing happens on it for too long: no request is worked on,
-/// and no byte of an answer could be sent. Bytes that come in do not count, so a request head that
-/// comes in drops is cut off too, and so is a greeting.
-struct Connection {
-    stream: Stream,
-    /// Bytes of [`OTHER_PROTOCOL`] that it began with; `None` once it has begun otherwise.
-    other: Option<usize>,
-    idle_time: Duration,
-    idle: Pin<Box<Sleep>>,
-    asked_to_close: Pin<Box<OwnedNotified>>,
-    place: ConnectionSlot,
-}
-
-impl Connection {
-    fn new(stream: TcpStream, listener: &BoundedListener, place: ConnectionSlot) -> Self {
-        let first = match listener.tls {
-            Some(_) => listener.handshake_time,
-            None => listener.idle_time,
-        };
-        Self {
-            stream: Stream::new(stream, listener.tls.as_ref()),
-            other: Some(0),
-            idle_time: listener.idle_time,
-            idle: Box::pin(tokio::time::sleep(first)),
-            asked_to_close: Box::pin(place.activity.asked_to_close()),
-            place,
-        }
-    }
-
-    /// Has the connection in a state in which it can be used.
-    fn poll_greeted(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.stream.poll_greeted(context) {
-            Poll::Ready(Ok(true)) => {
-                let now = Instant::now();
-                self.place.activity.greeted(now);
-                self.idle.as_mut().reset(now + self.idle_time);
-            }
-            Poll::Ready(Ok(false)) => {}
-            Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
-            Poll::Pending => return self.poll_too_long(context).map(Err),
-        }
-        Poll::Ready(Ok(()))
-    }
-
-    /// Refuses the protocol that is not spoken here, by the first bytes that came.
-    fn check_protocol(&mut self, bytes: &[u8]) -> io::Result<()> {
-        for byte in bytes {
-            let Some(known) = self.other else {
-                return Ok(());
-            };
-            self.other = (OTHER_PROTOCOL.get(known) == Some(byte)).then_some(known + 1);
-            if self.other == Some(OTHER_PROTOCOL.len()) {
-                return Err(io::ErrorKind::Unsupported.into());
-            }
-        }
-        Ok(())
-    }
-
-    fn moved(&mut self) {
-        let now = Instant::now();
-        self.place.activity.sent(now);
-        self.idle.as_mut().reset(now + self.idle_time);
-    }
-
-    /// Called when nothing can be read or written now: ready when that has lasted too long.
-    fn poll_too_long(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
-        while self.asked_to_close.as_mut().poll(context).is_ready() {
-            let activity = &self.place.activity;
-            if activity.must_close() {
-                if activity.awaits_first_response() {
-                    let (stream, has_begun) = (self.stream.take(), self.other != Some(0));
-                    activity
-                        .closing()
-                        .refuse(stream, Limit::AllConnections, has_begun);
-                }
-                return Poll::Ready(io::ErrorKind::ConnectionAborted.into());
-            }
-            self.asked_to_close
-                .set(self.place.activity.asked_to_close());
-        }
-        // Bounded: a reset timer is not over, so the second turn ends it.
-        loop {
-            ready!(self.idle.as_mut().poll(context));
-            if !self.place.activity.is_working() {
-                return Poll::Ready(io::ErrorKind::TimedOut.into());
-            }
-            self.moved();
-        }
-    }
-
-    fn or_too_long<T>(
-        &mut self,
-        polled: Poll<io::Result<T>>,
-        context: &mut Context<'_>,
-    ) -> Poll<io::Result<T>> {
-        match polled {
-            Poll::Pending => self.poll_too_long(context).map(Err),
-            done => done,
-        }
-    }
-}
-
-impl AsyncRead for Connection {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        let polled = if let Stream::Plain(stream) = &mut self.stream {
-            Pin::new(stream).poll_read(context, buffer)
-        } else {
-            ready!(self.poll_greeted(context))?;
-            self.stream.open().poll_read(context, buffer)
-        };
-        if self.other.is_some() && polled.is_ready() {
-            self.check_protocol(&buffer.filled()[before..])?;
-        }
-        self.or_too_long(polled, context)
-    }
-}
-
-impl AsyncWrite for Connection {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        ready!(self.poll_greeted(context))?;
-        let polled = self.stream.open().poll_write(context, bytes);
-        self.place.activity.set_sending(polled.is_pending());
-        if polled.is_ready() {
-            self.moved();
-        }
-        self.or_too_long(polled, context)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        parts: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        ready!(self.poll_greeted(context))?;
-        let polled = self.stream.open().poll_write_vectored(context, parts);
-        self.place.activity.set_sending(polled.is_pending());
-        if polled.is_ready() {
-            self.moved();
-        }
-        self.or_too_long(polled, context)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        // So does TLS, which is not yet there when this is asked for.
-        true
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.poll_greeted(context))?;
-        // Bytes of an answer may still be in what TLS has written.
-        let polled = self.stream.open().poll_flush(context);
-        self.place.activity.set_sending(polled.is_pending());
-        self.or_too_long(polled, context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if let Stream::Greeting(_) | Stream::Closed = self.stream {
-            return Poll::Ready(Ok(()));
-        }
-        let polled = self.stream.open().poll_shutdown(context);
-        if matches!(polled, Poll::Ready(Ok(()))) && self.place.activity.has_unread_body() {
-            let stream = self.stream.take();
-            self.place.activity.closing().linger(stream);
-        }
-        self.or_too_long(polled, context)
+        self.0.local_addr()
     }
 }
 

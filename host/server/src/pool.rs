@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use axum::http::Extensions;
 use oncue_core::code::Code;
+use oncue_net::Throttle;
+use oncue_net::listener::network_of;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::addresses::network_of;
 use crate::auth::identity::{Identity, LOCAL};
 use crate::error::Problem;
-use crate::throttle::Throttle;
 
 static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 

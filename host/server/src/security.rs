@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use oncue_manager::api::Handle;
 use oncue_manager::contract::status::HostEvent;
+use oncue_net::Tls;
 use tokio::sync::Notify;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::audit::{self, Audit, Entry};
 use crate::auth::Access;
 use crate::auth::identity::PLUGINS_DIRECTORY;
-use crate::tls::Tls;
 
 /// How often files are looked at, whether they have changed.
 const LOOK: Duration = Duration::from_millis(500);

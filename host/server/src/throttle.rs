@@ -1,30 +1,10 @@
-//! Rate limits for log lines and audit entries that clients can cause at will.
+//! Rate limits for audit entries that clients can cause at will.
 
 use std::collections::HashMap;
 use std::num::NonZeroU32;
-use std::time::{Duration, Instant};
 
 use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
 use parking_lot::Mutex;
-
-/// The least time between two warnings of one kind.
-const PAUSE: Duration = Duration::from_secs(10);
-
-/// When a warning was last written.
-#[derive(Debug, Default)]
-pub(crate) struct Throttle(Mutex<Option<Instant>>);
-
-impl Throttle {
-    /// Whether the warning is to be written this time.
-    pub(crate) fn is_due(&self) -> bool {
-        let mut last = self.0.lock();
-        let is_due = last.is_none_or(|last| last.elapsed() >= PAUSE);
-        if is_due {
-            *last = Some(Instant::now());
-        }
-        is_due
-    }
-}
 
 /// Events per second that an identity may cause once its burst is used up.
 const SUSTAINED_RATE: NonZeroU32 = NonZeroU32::new(2).expect("above zero");

@@ -75,13 +75,14 @@ fn only_the_runtime_names_wasmtime() {
 }
 
 /// What each crate may depend on, of ours.
-const DIRECTION: [(&str, &[&str]); 9] = [
+const DIRECTION: &[(&str, &[&str])] = &[
     ("core", &[]),
     ("store", &["core"]),
     ("postgres", &["core", "store"]),
     ("manager", &["core", "store"]),
     ("runtime", &["core", "manager", "store"]),
-    ("server", &["core", "manager", "store"]),
+    ("net", &["core", "manager"]),
+    ("server", &["core", "manager", "store", "net"]),
     ("terminal", &["core"]),
     (
         "authors",
@@ -90,7 +91,8 @@ const DIRECTION: [(&str, &[&str]); 9] = [
     (
         "cli",
         &[
-            "core", "store", "postgres", "manager", "runtime", "server", "terminal", "authors",
+            "core", "store", "postgres", "manager", "runtime", "net", "server", "terminal",
+            "authors",
         ],
     ),
 ];

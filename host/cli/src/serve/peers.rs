@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use oncue_net::Trust;
+use oncue_net::client::Peers;
 use oncue_runtime::Secrets;
-use oncue_server::Peers;
-use oncue_server::peer::Trust;
 use oncue_terminal::exit::Failure;
 use tokio::runtime;
 use tokio_rustls::rustls::RootCertStore;

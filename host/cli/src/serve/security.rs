@@ -4,8 +4,9 @@ use std::num::NonZeroU32;
 use std::path::Path;
 
 use oncue_core::code::Code;
+use oncue_net::{Tls, TlsError};
 use oncue_server::auth::{Access, Mode};
-use oncue_server::{Audit, Security, Tls, TlsError};
+use oncue_server::{Audit, Security};
 use oncue_terminal::exit::{Exit, Failure};
 
 use crate::config::Config;

@@ -28,6 +28,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, header};
 use governor::DefaultDirectRateLimiter;
 use oncue_core::code::Code;
 use oncue_manager::{Clock as _, SystemClock};
+use oncue_net::Stamp;
 use tokio::sync::watch;
 
 pub(crate) use extract::{Who, not_permitted};
@@ -38,7 +39,6 @@ use tokens::{Tokens, TokensError, hash_of};
 pub(crate) use waiting_caller::{Proof, WaitingCaller};
 
 use crate::error::Problem;
-use crate::files::Stamp;
 
 /// Longest token that is looked at, in bytes.
 const MAX_TOKEN: usize = 256;

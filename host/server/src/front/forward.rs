@@ -108,8 +108,8 @@ impl Front {
             Ok(link) => link,
             Err(why) => return Outcome::NotDone(why),
         };
-        if let Err(why) = self.check_greeting(&owner, link.greeting) {
-            self.links.keep(link);
+        if let Err(why) = self.check_greeting(&owner, link.state.greeting) {
+            self.links.pool.keep(link);
             return Outcome::NotDone(why);
         }
         *self.heard.lock() = Some(link.answered);
@@ -166,7 +166,7 @@ impl Front {
         let Ok(bytes) = axum::body::to_bytes(body, SHORT_ANSWER).await else {
             return Outcome::InDoubt(broken());
         };
-        self.links.keep(link);
+        self.links.pool.keep(link);
         Outcome::Answered(Response::from_parts(parts, bytes.into()))
     }
 
@@ -180,7 +180,7 @@ impl Front {
     ) -> Response {
         let (front, owner) = (Arc::clone(self), Arc::clone(owner));
         if !body::is_event_stream(request, &response) {
-            let at_end = move || front.links.keep(link);
+            let at_end = move || front.links.pool.keep(link);
             return response.map(|body| Watched::finite(body, self.patience(), at_end));
         }
         let end = async move {

@@ -2,7 +2,6 @@
 //!
 //! A request that was written to a dead or closing connection is in doubt. So one is only sent
 //! where the right process has answered a moment ago; on any other connection a hello goes first.
-//! That is why this is not a general client's pool.
 
 use std::io;
 use std::sync::Arc;
@@ -11,15 +10,14 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{Request, Uri, header};
-use hyper::client::conn::http1::SendRequest;
-use parking_lot::Mutex;
+use oncue_net::client::{Connection, Pool};
+use oncue_net::{DialError, Trust};
 use tokio::time::Instant;
 use tokio::time::error::Elapsed;
 use tokio_rustls::rustls::RootCertStore;
 
 use super::proof::{self, Greeting, HELLO, Secret};
 use super::{Front, Process};
-use crate::dial::{Dialer, Driver, Failed, Trust};
 
 /// How long an answer vouches for its connection: less than a crowded host leaves one open.
 pub(super) const FRESH: Duration = Duration::from_millis(250);
@@ -30,21 +28,18 @@ const UNUSED: Duration = Duration::from_secs(10);
 /// For connecting, TLS and the hello together.
 const GREETING_TIME: Duration = Duration::from_secs(3);
 
-/// One connection. Dropping it closes it.
-pub(super) struct Link {
-    pub(super) sender: SendRequest<Body>,
+/// A connection to another host.
+pub(super) type Link = Connection<Remote>;
+
+/// The process at the other end of a [`Link`].
+pub(super) struct Remote {
     pub(super) greeting: Greeting,
-    pub(super) answered: Instant,
     nonce: u64,
-    _driver: Driver,
 }
 
 pub(super) struct Links {
     secret: Secret,
-    dialer: Dialer,
-    /// The one used last stands last.
-    idle: Mutex<Vec<Link>>,
-    max_idle: usize,
+    pub(super) pool: Pool<Remote>,
     has_met_tokens: AtomicBool,
 }
 
@@ -52,7 +47,7 @@ impl Front {
     /// Returns the authorities that vouch for other hosts.
     #[must_use]
     pub fn trust(&self) -> &Trust {
-        &self.links.dialer.trust
+        self.links.pool.trust()
     }
 }
 
@@ -60,9 +55,7 @@ impl Links {
     pub(super) fn new(secret: Secret, roots: RootCertStore, max_idle: usize) -> io::Result<Self> {
         Ok(Self {
             secret,
-            dialer: Dialer::new(Trust::from(Arc::new(roots)))?,
-            idle: Mutex::default(),
-            max_idle,
+            pool: Pool::new(Trust::from(Arc::new(roots)), max_idle, UNUSED)?,
             has_met_tokens: AtomicBool::new(false),
         })
     }
@@ -72,24 +65,11 @@ impl Links {
         self.has_met_tokens.load(Ordering::Relaxed)
     }
 
-    pub(super) fn keep(&self, link: Link) {
-        let mut idle = self.idle.lock();
-        if idle.len() < self.max_idle {
-            idle.push(link);
-        }
-    }
-
-    pub(super) fn close_unused(&self) {
-        self.idle
-            .lock()
-            .retain(|link| link.answered.elapsed() < UNUSED);
-    }
-
     /// Asks a process how it is now.
     pub(super) async fn greet(&self, to: &Process) -> Result<Greeting, String> {
         let link = self.open(to, |_| false).await?;
-        let greeting = link.greeting;
-        self.keep(link);
+        let greeting = link.state.greeting;
+        self.pool.keep(link);
         Ok(greeting)
     }
 
@@ -101,67 +81,58 @@ impl Links {
         will_do: impl Fn(Greeting) -> bool,
     ) -> Result<Link, String> {
         let opened = async {
-            while let Some(mut link) = self.take_idle(to.nonce) {
-                let is_known = link.answered.elapsed() < FRESH && will_do(link.greeting);
-                if link.sender.ready().await.is_ok()
-                    && (is_known || self.hello(&mut link).await.is_ok())
+            while let Some(mut link) = self.pool.take().await {
+                let is_known = link.answered.elapsed() < FRESH && will_do(link.state.greeting);
+                if link.state.nonce == to.nonce && (is_known || self.hello(&mut link).await.is_ok())
                 {
                     return Ok(link);
                 }
             }
-            // Boxed: TLS would enlarge the future of every request.
-            let mut link = Box::pin(self.connect(to)).await?;
-            self.hello(&mut link).await.map(|()| link)
+            self.connect(to).await
         };
         in_words(to, tokio::time::timeout(GREETING_TIME, opened).await)
     }
 
     /// Greets on a new connection: a kept one would hide a certificate that has expired.
     pub(super) async fn probe(&self, to: &Process) -> Result<Greeting, String> {
-        let opened = async {
-            let mut link = Box::pin(self.connect(to)).await?;
-            self.hello(&mut link).await.map(|()| link)
-        };
-        in_words(to, tokio::time::timeout(GREETING_TIME, opened).await).map(|link| link.greeting)
+        let opened = tokio::time::timeout(GREETING_TIME, self.connect(to)).await;
+        in_words(to, opened).map(|link| link.state.greeting)
     }
 
-    fn take_idle(&self, nonce: u64) -> Option<Link> {
-        let mut idle = self.idle.lock();
-        std::iter::from_fn(|| idle.pop()).find(|link| link.nonce == nonce)
-    }
-
-    async fn connect(&self, to: &Process) -> Result<Link, Failed> {
+    /// Opens a new connection and greets the process on it.
+    async fn connect(&self, to: &Process) -> Result<Link, DialError> {
         let url: Uri = to.identity.url.parse()?;
-        let (sender, driver) = self.dialer.dial(&url).await?;
-        Ok(Link {
-            sender,
+        let remote = Remote {
             greeting: Greeting::default(),
-            answered: Instant::now(),
             nonce: to.nonce,
-            _driver: driver,
-        })
+        };
+        let mut link = self.pool.dial(&url, remote).await?;
+        self.hello(&mut link).await.map(|()| link)
     }
 
-    async fn hello(&self, link: &mut Link) -> Result<(), Failed> {
+    async fn hello(&self, link: &mut Link) -> Result<(), DialError> {
         let challenge = proof::unique().to_string();
         let request = Request::get("/livez")
             .header(header::HOST, "localhost")
-            .header(HELLO, self.secret.hello(link.nonce, &challenge))
+            .header(HELLO, self.secret.hello(link.state.nonce, &challenge))
             .body(Body::empty())?;
         link.sender.ready().await?;
         let answer = link.sender.send_request(request).await?;
         let greeting = answer.headers().get(HELLO);
-        link.greeting = greeting
+        link.state.greeting = greeting
             .and_then(|greeting| self.secret.read_greeting(&challenge, greeting))
             .ok_or("another process answers there; if that lasts, correct its setting advertise")?;
         link.answered = Instant::now();
         self.has_met_tokens
-            .fetch_or(link.greeting.has_tokens, Ordering::Relaxed);
+            .fetch_or(link.state.greeting.has_tokens, Ordering::Relaxed);
         Ok(link.sender.ready().await?)
     }
 }
 
-fn in_words(to: &Process, opened: Result<Result<Link, Failed>, Elapsed>) -> Result<Link, String> {
+fn in_words(
+    to: &Process,
+    opened: Result<Result<Link, DialError>, Elapsed>,
+) -> Result<Link, String> {
     let opened = opened.unwrap_or_else(|_late| Err("it does not answer".into()));
     let (name, url) = (&to.identity.name, &to.identity.url);
     opened.map_err(|error| format!("host \"{name}\" cannot be reached at {url}: {error}"))

@@ -36,6 +36,7 @@ use std::time::Duration;
 
 use axum::Router;
 use oncue_manager::api::Handle;
+use oncue_net::Throttle;
 use oncue_store::cluster::{HostReport, Identity, Member, Role};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -51,7 +52,6 @@ use crate::app::{App, RequestIds, ServerOptions};
 use crate::listener::{self, Stopped};
 use crate::pool::Pool;
 use crate::routes::transfers::LargeBatches;
-use crate::throttle::Throttle;
 use crate::workers::ExchangeBodies;
 
 /// A request waits so long for an owner, or two leases if that is longer.
@@ -274,7 +274,7 @@ impl Front {
                 } else {
                     4
                 };
-                self.links.close_unused();
+                self.links.pool.close_unused();
                 tokio::time::sleep(self.member.beat() / looks_a_beat).await;
             };
             tokio::select! {

@@ -9,10 +9,10 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method, Uri, header};
 use oncue_core::quantity::parse_millis;
 use oncue_manager::contract::port::MAX_WAIT;
+use oncue_net::listener::Activity;
 use percent_encoding::percent_decode_str;
 use tokio::time::Instant;
 
-use crate::connections::Activity;
 use crate::extract::Payload;
 use crate::pool::Holder;
 use crate::security::Peer;

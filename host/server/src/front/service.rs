@@ -12,6 +12,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use http_body_util::BodyExt as _;
 use oncue_core::code::Code;
+use oncue_net::listener::Activity;
 use tokio::time::Instant;
 use tower::Service;
 
@@ -19,7 +20,6 @@ use super::Front;
 use super::proof::{FORWARDED, Forwarded, Greeting, HELLO};
 use super::request::{Buffered, Kind};
 use crate::auth::login::{IDENTITY_HEADER, SESSION};
-use crate::connections::Activity;
 use crate::error::Problem;
 use crate::extract::Payload;
 use crate::guard;
@@ -120,7 +120,7 @@ impl FrontService {
             .secret
             .answer_hello(front.member.nonce(), &hello, greeting)?;
         // It speaks for many clients, and has held each of them to the bound itself.
-        self.connection.count_for_address(None);
+        self.connection.exempt_from_address_limit();
         Some(answer)
     }
 

@@ -18,11 +18,11 @@ use oncue_core::time::Millis;
 use oncue_manager::ApiError;
 use oncue_manager::api::SWITCH_WAIT;
 use oncue_manager::contract::link::LinkError;
+use oncue_net::client::Peer;
 use serde::Deserialize;
 
 use crate::app::App;
 use crate::error::Problem;
-use crate::peer::Peer;
 use crate::routes::RouteResult;
 use crate::wire::header::{EVENT_PREFIX, PREFIX};
 

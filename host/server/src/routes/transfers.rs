@@ -25,7 +25,7 @@ use crate::openapi::{Common, Conflict, Unprocessable, WithBody};
 use crate::pool::{Holder, Pool};
 use crate::wire::cloud_event::is_type;
 
-pub(crate) const PATH: &str = "/v1/transfers";
+pub(crate) const PATH: &str = oncue_net::client::TRANSFERS_PATH;
 
 /// Bytes a second at which a large batch must arrive.
 const MIN_PACE: u64 = 256 << 10;

@@ -1,6 +1,5 @@
 //! A worker's way to its owner, by one of several hosts.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use axum::http::Method;
@@ -9,11 +8,11 @@ use oncue_core::code::Code;
 use oncue_manager::contract::exchange::MAX_EXCHANGE_BYTES;
 use oncue_manager::contract::link::{LinkError, Reply};
 use oncue_manager::worker::OwnerLink;
+use oncue_net::client::{Failover, Peer};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::EXCHANGE;
-use crate::peer::Peer;
 
 /// For one piece of a component, or one list.
 const FETCH_TIME: Duration = Duration::from_secs(20);
@@ -45,9 +44,7 @@ impl Mistake {
 
 /// The hosts of one queue manager.
 pub struct OwnerClient {
-    hosts: Vec<Peer>,
-    /// Counts the moves from one host to the next.
-    turn: AtomicUsize,
+    hosts: Failover,
     token: Mutex<Option<String>>,
     /// What each host's last exchange showed.
     mistakes: watch::Sender<Vec<Option<Mistake>>>,
@@ -59,29 +56,13 @@ impl std::fmt::Debug for OwnerClient {
     }
 }
 
-/// Moves on to the next host unless it is answered: one that hangs shows only by being given up.
-struct Attempt<'a> {
-    client: &'a OwnerClient,
-    turn: usize,
-    is_answered: bool,
-}
-
-impl Drop for Attempt<'_> {
-    fn drop(&mut self) {
-        if !self.is_answered {
-            self.client.turn.fetch_max(self.turn + 1, Relaxed);
-        }
-    }
-}
-
 impl OwnerClient {
     /// `None` without a host.
     #[must_use]
     pub fn new(hosts: Vec<Peer>, token: Option<String>) -> Option<Self> {
         (!hosts.is_empty()).then(|| Self {
             mistakes: watch::Sender::new(vec![None; hosts.len()]),
-            hosts,
-            turn: AtomicUsize::new(0),
+            hosts: Failover::new(hosts, 0),
             token: Mutex::new(token),
         })
     }
@@ -95,7 +76,7 @@ impl OwnerClient {
     /// The host that is asked now.
     #[must_use]
     pub fn host(&self) -> &Peer {
-        &self.hosts[self.turn.load(Relaxed) % self.hosts.len()]
+        self.hosts.host(self.hosts.current())
     }
 
     /// Resolves when every host has shown a fault that waiting does not cure.
@@ -154,17 +135,13 @@ impl OwnerClient {
 impl OwnerLink for OwnerClient {
     fn exchange(&self, request: Bytes) -> Reply<'_> {
         Box::pin(async move {
-            let mut attempt = Attempt {
-                client: self,
-                turn: self.turn.load(Relaxed),
-                is_answered: false,
-            };
-            let index = attempt.turn % self.hosts.len();
+            let index = self.hosts.current();
+            let attempt = self.hosts.attempt(index);
             let known = self.mistakes.borrow()[index].clone();
             if let Some(known) = known.as_ref().filter(|it| Instant::now() < it.ask_again) {
                 return Err(known.error());
             }
-            let (host, token) = (&self.hosts[index], self.token.lock().clone());
+            let (host, token) = (self.hosts.host(index), self.token.lock().clone());
             let answer = host
                 .call(
                     Method::POST,
@@ -174,8 +151,7 @@ impl OwnerLink for OwnerClient {
                     MAX_EXCHANGE_BYTES,
                 )
                 .await;
-            attempt.is_answered = answer.is_ok();
-            drop(attempt);
+            let answer = answer.inspect(|_| attempt.succeeded());
             let found = answer
                 .as_ref()
                 .err()

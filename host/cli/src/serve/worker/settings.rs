@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use oncue_core::code::Code;
 use oncue_core::names::WorkerName;
+use oncue_net::client::Peer;
 use oncue_server::OwnerClient;
-use oncue_server::peer::Peer;
 use oncue_terminal::exit::Failure;
 
 use crate::args::worker::WorkerArgs;

@@ -10,10 +10,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use oncue_net::Stamp;
 use serde::{Deserialize, Serialize};
 
 use super::{MAX_TOKENS, Tokens, TokensError, Written, lock, read_token, replace};
-use crate::files::Stamp;
 
 /// Time between two looks of a host at its file and at the database.
 pub const POLL: Duration = Duration::from_millis(200);

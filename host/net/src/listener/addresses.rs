@@ -17,7 +17,7 @@ pub(crate) struct Addresses {
 }
 
 /// Who stands behind an address: whoever has one of IPv6 has a network of them.
-pub(crate) fn network_of(address: IpAddr) -> u128 {
+pub fn network_of(address: IpAddr) -> u128 {
     match address.to_canonical() {
         IpAddr::V4(address) => u128::from(u32::from(address)),
         IpAddr::V6(address) => u128::from(address) >> 64 << 64,

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use axum::http::Method;
@@ -17,8 +17,11 @@ use parking_lot::Mutex;
 use tokio::runtime;
 use tokio_rustls::rustls::RootCertStore;
 
-use crate::peer::Peer;
-use crate::routes::transfers;
+use super::failover::Failover;
+use super::peer::Peer;
+
+/// The route at which a queue manager receives the batches of a channel.
+pub const TRANSFERS_PATH: &str = "/v1/transfers";
 
 /// How long certificates are trusted before their file is read again. A failure ends it at once.
 const TRUST_TIME: Duration = Duration::from_secs(60);
@@ -41,9 +44,7 @@ pub struct Peers {
 /// The hosts of one manager.
 struct Hosts {
     attributes: ChannelAttributes,
-    peers: Vec<Peer>,
-    /// The index of the one that is asked first.
-    preferred: AtomicUsize,
+    peers: Failover,
     made: Instant,
     has_failed: AtomicBool,
 }
@@ -111,15 +112,15 @@ impl Peers {
         let known = self.known.lock().get(&manager).cloned();
         let preferred = match known.filter(|known| known.attributes == attributes) {
             Some(known) if known.is_fresh() => return Ok(known),
-            Some(known) => known.preferred.load(Relaxed),
+            Some(known) => known.peers.current(),
             None => 0,
         };
         let roots = Arc::new((self.roots)(&attributes.ca_file)?);
         let peer = |url: &String| Peer::new(url, Arc::clone(&roots));
+        let peers = attributes.url.iter().map(peer).collect::<Result<_, _>>()?;
         let hosts = Arc::new(Hosts {
-            peers: attributes.url.iter().map(peer).collect::<Result<_, _>>()?,
+            peers: Failover::new(peers, preferred),
             attributes,
-            preferred: preferred.into(),
             made: Instant::now(),
             has_failed: false.into(),
         });
@@ -142,36 +143,15 @@ impl Reach {
     ///
     /// # Errors
     /// That of the host that got the request, or why none did.
-    pub async fn ask<T, F>(&self, mut send: impl FnMut(Peer) -> F) -> Result<T, LinkError>
+    pub async fn ask<T, F>(&self, send: impl FnMut(Peer) -> F) -> Result<T, LinkError>
     where
         F: Future<Output = Result<T, LinkError>>,
     {
-        let Hosts {
-            peers, preferred, ..
-        } = &*self.hosts;
-        let in_turn = peers.iter().enumerate().cycle();
-        let mut reasons = Vec::new();
-        for (index, peer) in in_turn.skip(preferred.load(Relaxed)).take(peers.len()) {
-            let mut next = StoreOnDrop(preferred, (index + 1) % peers.len());
-            match send(peer.clone()).await {
-                Ok(answer) => {
-                    next.1 = index;
-                    return Ok(answer);
-                }
-                Err(LinkError::NotSent(why)) => reasons.push(why),
-                Err(error) => return Err(error),
-            }
+        let result = self.hosts.peers.ask(send).await;
+        if matches!(result, Err(LinkError::NotSent(_))) {
+            self.hosts.has_failed.store(true, Relaxed);
         }
-        self.hosts.has_failed.store(true, Relaxed);
-        Err(LinkError::NotSent(reasons.join("; ")))
-    }
-}
-
-struct StoreOnDrop<'a>(&'a AtomicUsize, usize);
-
-impl Drop for StoreOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(self.1, Relaxed);
+        result
     }
 }
 
@@ -192,7 +172,7 @@ async fn transfer(to: &ManagerName, reach: Reach, batch: Bytes) -> Result<Bytes,
     let post = |peer: Peer| async move {
         let answer = peer.call(
             Method::POST,
-            transfers::PATH,
+            TRANSFERS_PATH,
             token,
             batch.clone(),
             MAX_ANSWER_BYTES,

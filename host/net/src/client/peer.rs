@@ -14,15 +14,13 @@ use axum::body::{Body, to_bytes};
 use axum::http::{HeaderValue, Method, Request, Response, Uri, header};
 use bytes::Bytes;
 use hyper::body::{Body as _, Frame, Incoming, SizeHint};
-use hyper::client::conn::http1::SendRequest;
 use oncue_core::printable::{is_active, mask_url};
 use oncue_manager::contract::link::{LinkError, MEDIA_TYPE};
-use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::time::{Instant, timeout};
 
-pub use crate::dial::Trust;
-use crate::dial::{Dialer, Driver, host_of};
+use super::pool::{Connection, Pool};
+use crate::dial::{Trust, host_of};
 
 /// For connecting and TLS together.
 const CONNECT_TIME: Duration = Duration::from_secs(5);
@@ -47,12 +45,8 @@ pub struct Peer(Arc<Inner>);
 struct Inner {
     url: Uri,
     shown: String,
-    dialer: Dialer,
-    /// With the time of their last answer; the newest stands last.
-    idle: Mutex<Vec<(Instant, Connection)>>,
+    pool: Pool<()>,
 }
-
-type Connection = (SendRequest<Body>, Driver);
 
 #[derive(Deserialize)]
 struct Refusal {
@@ -89,8 +83,8 @@ impl Peer {
         Ok(Self(Arc::new(Inner {
             url,
             shown,
-            dialer: Dialer::new(trust.into()).map_err(|error| error.to_string())?,
-            idle: Mutex::default(),
+            pool: Pool::new(trust.into(), MAX_IDLE, REUSE_TIME)
+                .map_err(|error| error.to_string())?,
         })))
     }
 
@@ -158,7 +152,7 @@ impl Peer {
         self.address(&mut request)
             .map_err(|error| self.not_sent(error))?;
         let mut connection = self.connection().await?;
-        let sent = connection.0.try_send_request(request).await;
+        let sent = connection.sender.try_send_request(request).await;
         let answer = sent.map_err(|mut error| match error.take_message() {
             Some(_unsent) => self.not_sent(error.into_error()),
             None => match error.into_error() {
@@ -190,26 +184,19 @@ impl Peer {
         Ok(())
     }
 
-    async fn connection(&self) -> Result<Connection, LinkError> {
+    async fn connection(&self) -> Result<Connection<()>, LinkError> {
+        let Inner { pool, url, .. } = &*self.0;
+        pool.close_unused();
         let opened = async {
-            while let Some(mut kept) = self.take_idle() {
-                if kept.0.ready().await.is_ok() {
-                    return Ok(kept);
-                }
+            match pool.take().await {
+                Some(kept) => Ok(kept),
+                None => pool.dial(url, ()).await,
             }
-            // Boxed: TLS would enlarge the future of every request.
-            Box::pin(self.0.dialer.dial(&self.0.url)).await
         };
         let opened = timeout(CONNECT_TIME, opened).await;
         opened
             .unwrap_or_else(|_late| Err("it does not answer".into()))
             .map_err(|error| self.not_sent(error))
-    }
-
-    fn take_idle(&self) -> Option<Connection> {
-        let mut idle = self.0.idle.lock();
-        idle.retain(|(answered, _)| answered.elapsed() < REUSE_TIME);
-        idle.pop().map(|(_, connection)| connection)
     }
 
     fn not_sent(&self, why: impl Display) -> LinkError {
@@ -231,7 +218,7 @@ fn fit_to_show(text: &str) -> String {
 struct Answer {
     body: Incoming,
     has_ended: bool,
-    connection: Option<Connection>,
+    connection: Option<Connection<()>>,
     peer: Peer,
 }
 
@@ -259,9 +246,11 @@ impl hyper::body::Body for Answer {
 
 impl Drop for Answer {
     fn drop(&mut self) {
-        let mut idle = self.peer.0.idle.lock();
-        if self.is_end_stream() && idle.len() < MAX_IDLE {
-            idle.extend(self.connection.take().map(|kept| (Instant::now(), kept)));
+        if self.is_end_stream()
+            && let Some(mut connection) = self.connection.take()
+        {
+            connection.answered = Instant::now();
+            self.peer.0.pool.keep(connection);
         }
     }
 }

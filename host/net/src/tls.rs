@@ -15,7 +15,7 @@ use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::files::Stamp;
+use crate::stamp::Stamp;
 
 /// Longest file with certificates or a key, in bytes.
 const MAX_FILE: u64 = 1 << 20;
@@ -91,7 +91,7 @@ impl Tls {
 
     /// Reads the files again if one has changed, or in any case. True when there is a new
     /// certificate.
-    pub(crate) fn reload(&self, always: bool) -> bool {
+    pub fn reload(&self, always: bool) -> bool {
         let shared = &*self.0;
         let now = [Stamp::of(&shared.certificate), Stamp::of(&shared.key)];
         {
@@ -114,9 +114,11 @@ impl Tls {
         }
     }
 
-    /// Greets connections with the certificate of now.
-    pub(crate) fn acceptor(&self) -> TlsAcceptor {
-        TlsAcceptor::from(self.0.config.load_full())
+    /// Returns an acceptor with the current certificate that offers one ALPN protocol.
+    pub(crate) fn acceptor(&self, alpn: &[u8]) -> TlsAcceptor {
+        let mut config = ServerConfig::clone(&self.0.config.load());
+        config.alpn_protocols = vec![alpn.to_vec()];
+        TlsAcceptor::from(Arc::new(config))
     }
 }
 
@@ -156,14 +158,12 @@ fn read(certificate: &Path, key: &Path) -> Result<ServerConfig, TlsError> {
         key: key.to_owned(),
         source,
     };
-    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(refused)?
         .with_no_client_auth()
         .with_single_cert(chain, key_of_pem)
-        .map_err(refused)?;
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok(config)
+        .map_err(refused)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// What tells one state of a file from another, without reading it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stamp {
+pub struct Stamp {
     device: u64,
     inode: u64,
     length: u64,
@@ -15,7 +15,7 @@ pub(crate) struct Stamp {
 
 impl Stamp {
     /// The stamp of the file, or of the one that a link leads to; `None` when there is none.
-    pub(crate) fn of(path: &Path) -> Option<Self> {
+    pub fn of(path: &Path) -> Option<Self> {
         let meta = std::fs::metadata(path).ok()?;
         Some(Self {
             device: meta.dev(),

@@ -26,7 +26,8 @@ pub use self::trust::Trust;
 /// Headers of an answer; a message's properties are among them.
 const MAX_HEADERS: usize = 512;
 
-pub(crate) type Failed = Box<dyn Error + Send + Sync>;
+/// Why a connection could not be opened.
+pub type DialError = Box<dyn Error + Send + Sync>;
 
 /// Moves the bytes of one connection. Dropping it closes that.
 pub(crate) struct Driver(AbortHandle);
@@ -50,7 +51,7 @@ impl Dialer {
         Ok(Self { trust, tls })
     }
 
-    pub(crate) async fn dial(&self, url: &Uri) -> Result<(SendRequest<Body>, Driver), Failed> {
+    pub(crate) async fn dial(&self, url: &Uri) -> Result<(SendRequest<Body>, Driver), DialError> {
         let is_secure = url.scheme_str() == Some("https");
         let host = host_of(url);
         let port = url.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
@@ -66,7 +67,7 @@ impl Dialer {
             async move {
                 let connection = Connection::open(address).await?;
                 tls.connect(name, connection).await.map_err(|error| {
-                    Failed::from(format!(
+                    DialError::from(format!(
                         "{error}; its certificate must be current and name {host}, and ca-file \
                          must vouch for it"
                     ))
@@ -102,7 +103,7 @@ pub(crate) fn host_of(url: &Uri) -> &str {
 
 async fn speak_http(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-) -> Result<(SendRequest<Body>, Driver), Failed> {
+) -> Result<(SendRequest<Body>, Driver), DialError> {
     let mut builder = Builder::new();
     let begun = builder
         .max_headers(MAX_HEADERS)

@@ -5,7 +5,7 @@
 //! a newcomer, or about to be answered, and ends with that answer. A health probe gets in either
 //! way, and no request that is worked on is cut off. An answer that waits for its reader is cut off
 //! only when no idle connection is left. A connection that is closed before its first response
-//! gets a 503 from [`crate::closing`], because its client has no reason to expect a closed socket.
+//! is refused by [`super::closing`], because its client has no reason to expect a closed socket.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -17,10 +17,9 @@ use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 use tokio::time::Instant;
 
-use crate::addresses::AddressPlace;
-use crate::app::ServerOptions;
-use crate::closing::Closing;
-use crate::pool::Share;
+use super::addresses::AddressPlace;
+use super::closing::Closing;
+use super::options::Limits;
 use crate::throttle::Throttle;
 
 /// Most connections beyond `max-connections`; an eighth of it where that is less.
@@ -33,7 +32,7 @@ const RETRY: Duration = Duration::from_millis(20);
 const NEW_CONNECTION_FACTOR: u32 = 10;
 
 /// All open connections of a listener.
-pub(crate) struct Connections {
+pub struct Connections {
     max: usize,
     grace: Duration,
     open: Mutex<HashMap<usize, Arc<Activity>>>,
@@ -55,12 +54,12 @@ struct Silence {
 }
 
 /// What goes on on one connection.
-pub(crate) struct Activity {
+pub struct Activity {
     all: Arc<Connections>,
     /// Requests that are worked on.
     requests: AtomicUsize,
     /// The place of the event stream that it carries to its end.
-    stream: OnceLock<Share>,
+    stream: OnceLock<Box<dyn Send + Sync>>,
     silence: Mutex<Silence>,
     /// The client may still be sending a request that has been answered.
     has_unread_body: AtomicBool,
@@ -77,14 +76,14 @@ pub(crate) struct ConnectionSlot {
 }
 
 /// A request that is worked on, until it is dropped: also when the client has gone.
-pub(crate) struct Working<'a>(&'a Activity);
+pub struct Working<'a>(&'a Activity);
 
 impl Connections {
-    /// None yet, within the bounds of the options.
-    pub(crate) fn new(options: &ServerOptions, closing: Closing) -> Arc<Self> {
+    /// Creates an empty set of connections.
+    pub(crate) fn new(limits: &Limits, closing: Closing) -> Arc<Self> {
         Arc::new(Self {
-            max: options.max_connections,
-            grace: options.crowded_idle_time,
+            max: limits.max_connections,
+            grace: limits.crowded_idle_time,
             open: Mutex::default(),
             next_id: AtomicUsize::new(0),
             closed: Notify::new(),
@@ -152,7 +151,7 @@ impl Connections {
     }
 
     /// Ends every connection, whatever it is doing.
-    pub(crate) fn cut_off(&self) {
+    pub fn cut_off(&self) {
         self.is_cut_off.store(true, Ordering::SeqCst);
         for activity in self.open.lock().values() {
             activity.asked_to_close.notify_one();
@@ -162,7 +161,7 @@ impl Connections {
 
 impl Activity {
     /// Counts a request: waiting for its answer is not silence.
-    pub(crate) fn work(&self) -> Working<'_> {
+    pub fn work(&self) -> Working<'_> {
         self.requests.fetch_add(1, Ordering::SeqCst);
         Working(self)
     }
@@ -173,9 +172,14 @@ impl Activity {
     }
 
     /// Keeps a stream's place for as long as the connection lasts.
-    pub(crate) fn carry_stream(&self, place: Share) {
+    pub fn carry_stream(&self, place: impl Send + Sync + 'static) {
         // The connection ends with its stream, so there is no second one.
-        let _ = self.stream.set(place);
+        let _ = self.stream.set(Box::new(place));
+    }
+
+    /// Stops counting the connection toward the limit of its address.
+    pub fn exempt_from_address_limit(&self) {
+        self.count_for_address(None);
     }
 
     /// Sets or gives back its place among the connections of one address.
@@ -202,7 +206,7 @@ impl Activity {
     }
 
     /// Notes that a response is sent although the request's body was not read to its end.
-    pub(crate) fn leave_body_unread(&self) {
+    pub fn leave_body_unread(&self) {
         self.has_unread_body.store(true, Ordering::Relaxed);
     }
 
@@ -220,7 +224,7 @@ impl Activity {
     }
 
     /// Whether the connection should end with its next answer, to let another in.
-    pub(crate) fn should_give_way(&self) -> bool {
+    pub fn should_give_way(&self) -> bool {
         self.all.is_crowded.load(Ordering::Relaxed)
     }
 

@@ -6,10 +6,8 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio_rustls::Accept;
 use tokio_rustls::server::TlsStream;
-
-use crate::tls::Tls;
+use tokio_rustls::{Accept, TlsAcceptor};
 
 /// The bytes of a connection, in the clear or not.
 pub(crate) enum Stream {
@@ -22,9 +20,9 @@ pub(crate) enum Stream {
 }
 
 impl Stream {
-    pub(crate) fn new(stream: TcpStream, tls: Option<&Tls>) -> Self {
+    pub(crate) fn new(stream: TcpStream, tls: Option<TlsAcceptor>) -> Self {
         match tls {
-            Some(tls) => Self::Greeting(Box::new(tls.acceptor().accept(stream))),
+            Some(tls) => Self::Greeting(Box::new(tls.accept(stream))),
             None => Self::Plain(stream),
         }
     }

@@ -1,6 +1,6 @@
 //! Closes connections so that the client gets a response instead of a reset.
 //!
-//! A connection for which the listener has no room waits here for its request and gets a 503. A
+//! A connection for which the listener has no room waits here for its request and is refused. A
 //! connection with an unread request body is drained first, because closing a socket with unread
 //! data resets it, and the client may then lose the response. Neither counts toward
 //! `max-connections`; both are bounded in number and time.
@@ -10,23 +10,16 @@ use std::io::{self, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::to_bytes;
 use bytes::Bytes;
-use oncue_core::code::Code;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::app::ServerOptions;
-use crate::error::Problem;
-use crate::socket::Stream;
-use crate::wire::header::REQUEST_ID;
+use super::options::{Limits, Protocol};
+use super::socket::Stream;
 
 /// How long the rest of a request is read and discarded after the response.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
-
-/// The request id of a 503 from here. The request is never parsed, so its own id is unknown.
-const REFUSED_ID: &str = "connection-refused";
 
 /// Why a connection is refused.
 #[derive(Clone, Copy)]
@@ -46,17 +39,13 @@ pub(crate) struct Closing {
 }
 
 impl Closing {
-    pub(crate) async fn new(options: &ServerOptions) -> Self {
+    pub(crate) fn new(limits: &Limits, protocol: &Protocol) -> Self {
         Self {
-            capacity: options.max_closing,
-            permits: Arc::new(Semaphore::new(options.max_closing)),
-            request_time: options.handshake_time.min(options.idle_time),
-            all_connections: response("the host has no free connection", "max-connections").await,
-            per_address: response(
-                "this address has too many connections",
-                "connections-per-address",
-            )
-            .await,
+            capacity: limits.max_closing,
+            permits: Arc::new(Semaphore::new(limits.max_closing)),
+            request_time: limits.handshake_time.min(limits.idle_time),
+            all_connections: protocol.refusal_when_full.clone(),
+            per_address: protocol.refusal_per_address.clone(),
         }
     }
 
@@ -65,7 +54,7 @@ impl Closing {
         self.capacity > 0 && self.permits.available_permits() == 0
     }
 
-    /// Responds with 503 to the first request on a connection, and closes it.
+    /// Responds to the first request on a connection with a refusal, and closes it.
     pub(crate) fn refuse(&self, mut stream: Stream, limit: Limit, has_request_begun: bool) {
         let response = match limit {
             Limit::AllConnections => self.all_connections.clone(),
@@ -100,29 +89,6 @@ impl Closing {
             });
         }
     }
-}
-
-/// Returns a whole HTTP response with status 503.
-async fn response(fact: &str, setting: &str) -> Bytes {
-    let detail =
-        format!("{fact}, and the request was not processed; try again, or raise {setting}");
-    let problem = Problem::new(Code::TooManyRequests, detail);
-    let (parts, body) = problem.write(REFUSED_ID).into_parts();
-    let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
-    let mut head = format!(
-        "HTTP/1.1 {}\r\nconnection: close\r\ncontent-length: {}\r\n{REQUEST_ID}: {REFUSED_ID}\r\n",
-        parts.status,
-        body.len()
-    );
-    for (name, value) in &parts.headers {
-        head.extend([
-            name.as_str(),
-            ": ",
-            value.to_str().unwrap_or_default(),
-            "\r\n",
-        ]);
-    }
-    [head.as_bytes(), b"\r\n", &body].concat().into()
 }
 
 async fn respond(stream: &mut Stream, response: &[u8], has_request_begun: bool) -> io::Result<()> {

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use super::Failed;
+use super::DialError;
 
 /// How long an attempt runs alone before the next address is tried beside it.
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -31,15 +31,15 @@ static SILENT: Mutex<Vec<SocketAddr>> = Mutex::new(Vec::new());
 pub(super) async fn first_to_answer<T, F>(
     mut addresses: Vec<SocketAddr>,
     attempt: impl Fn(SocketAddr) -> F,
-) -> Result<T, Failed>
+) -> Result<T, DialError>
 where
     T: Send + 'static,
-    F: Future<Output = Result<T, Failed>> + Send + 'static,
+    F: Future<Output = Result<T, DialError>> + Send + 'static,
 {
     let silent = SILENT.lock().clone();
     addresses.sort_by_key(|address| silent.iter().position(|it| it == address));
     let (mut waiting, mut running) = (addresses.into_iter(), JoinSet::new());
-    let mut failure: Failed = "its name has no address".into();
+    let mut failure: DialError = "its name has no address".into();
     loop {
         if let Some(address) = waiting.next() {
             running.spawn(attempt(address));
@@ -154,7 +154,7 @@ mod tests {
         let attempt = |address: SocketAddr| async move {
             match address.port() {
                 1 => std::future::pending().await,
-                2 => Err(Failed::from("refused")),
+                2 => Err(DialError::from("refused")),
                 port => Ok(port),
             }
         };

@@ -1,0 +1,206 @@
+//! An accepted connection, which enforces its own idle timeout and closes when asked to make room.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::futures::OwnedNotified;
+use tokio::time::{Instant, Sleep};
+
+use super::closing::Limit;
+use super::connections::{Activity, ConnectionSlot};
+use super::options::{Limits, Protocol};
+use super::socket::Stream;
+
+/// A connection that is closed when nothing happens on it for too long: no request is worked on,
+/// and no byte of an answer could be sent. Bytes that come in do not count, so a request head that
+/// comes in drops is cut off too, and so is a greeting.
+pub struct Connection {
+    stream: Stream,
+    rejected_preface: &'static [u8],
+    /// Bytes of `rejected_preface` that it began with; `None` once it has begun otherwise.
+    other: Option<usize>,
+    idle_time: Duration,
+    idle: Pin<Box<Sleep>>,
+    asked_to_close: Pin<Box<OwnedNotified>>,
+    place: ConnectionSlot,
+}
+
+impl Connection {
+    pub(super) fn new(
+        stream: Stream,
+        limits: &Limits,
+        protocol: &Protocol,
+        place: ConnectionSlot,
+    ) -> Self {
+        let first = match stream {
+            Stream::Greeting(_) => limits.handshake_time.min(limits.idle_time),
+            _ => limits.idle_time,
+        };
+        Self {
+            stream,
+            rejected_preface: protocol.rejected_preface,
+            other: Some(0),
+            idle_time: limits.idle_time,
+            idle: Box::pin(tokio::time::sleep(first)),
+            asked_to_close: Box::pin(place.activity.asked_to_close()),
+            place,
+        }
+    }
+
+    /// Returns the handle through which the protocol reports requests in progress.
+    #[must_use]
+    pub fn activity(&self) -> &Arc<Activity> {
+        &self.place.activity
+    }
+
+    /// Has the connection in a state in which it can be used.
+    fn poll_greeted(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.stream.poll_greeted(context) {
+            Poll::Ready(Ok(true)) => {
+                let now = Instant::now();
+                self.place.activity.greeted(now);
+                self.idle.as_mut().reset(now + self.idle_time);
+            }
+            Poll::Ready(Ok(false)) => {}
+            Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
+            Poll::Pending => return self.poll_too_long(context).map(Err),
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Refuses the protocol that is not spoken here, by the first bytes that came.
+    fn check_protocol(&mut self, bytes: &[u8]) -> io::Result<()> {
+        for byte in bytes {
+            let Some(known) = self.other else {
+                return Ok(());
+            };
+            self.other = (self.rejected_preface.get(known) == Some(byte)).then_some(known + 1);
+            if self.other == Some(self.rejected_preface.len()) {
+                return Err(io::ErrorKind::Unsupported.into());
+            }
+        }
+        Ok(())
+    }
+
+    fn moved(&mut self) {
+        let now = Instant::now();
+        self.place.activity.sent(now);
+        self.idle.as_mut().reset(now + self.idle_time);
+    }
+
+    /// Called when nothing can be read or written now: ready when that has lasted too long.
+    fn poll_too_long(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
+        while self.asked_to_close.as_mut().poll(context).is_ready() {
+            let activity = &self.place.activity;
+            if activity.must_close() {
+                if activity.awaits_first_response() {
+                    let (stream, has_begun) = (self.stream.take(), self.other != Some(0));
+                    activity
+                        .closing()
+                        .refuse(stream, Limit::AllConnections, has_begun);
+                }
+                return Poll::Ready(io::ErrorKind::ConnectionAborted.into());
+            }
+            self.asked_to_close
+                .set(self.place.activity.asked_to_close());
+        }
+        // Bounded: a reset timer is not over, so the second turn ends it.
+        loop {
+            ready!(self.idle.as_mut().poll(context));
+            if !self.place.activity.is_working() {
+                return Poll::Ready(io::ErrorKind::TimedOut.into());
+            }
+            self.moved();
+        }
+    }
+
+    fn or_too_long<T>(
+        &mut self,
+        polled: Poll<io::Result<T>>,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<T>> {
+        match polled {
+            Poll::Pending => self.poll_too_long(context).map(Err),
+            done => done,
+        }
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let polled = if let Stream::Plain(stream) = &mut self.stream {
+            Pin::new(stream).poll_read(context, buffer)
+        } else {
+            ready!(self.poll_greeted(context))?;
+            self.stream.open().poll_read(context, buffer)
+        };
+        if self.other.is_some() && polled.is_ready() {
+            self.check_protocol(&buffer.filled()[before..])?;
+        }
+        self.or_too_long(polled, context)
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        ready!(self.poll_greeted(context))?;
+        let polled = self.stream.open().poll_write(context, bytes);
+        self.place.activity.set_sending(polled.is_pending());
+        if polled.is_ready() {
+            self.moved();
+        }
+        self.or_too_long(polled, context)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        ready!(self.poll_greeted(context))?;
+        let polled = self.stream.open().poll_write_vectored(context, parts);
+        self.place.activity.set_sending(polled.is_pending());
+        if polled.is_ready() {
+            self.moved();
+        }
+        self.or_too_long(polled, context)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        // So does TLS, which is not yet there when this is asked for.
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_greeted(context))?;
+        // Bytes of an answer may still be in what TLS has written.
+        let polled = self.stream.open().poll_flush(context);
+        self.place.activity.set_sending(polled.is_pending());
+        self.or_too_long(polled, context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if let Stream::Greeting(_) | Stream::Closed = self.stream {
+            return Poll::Ready(Ok(()));
+        }
+        let polled = self.stream.open().poll_shutdown(context);
+        if matches!(polled, Poll::Ready(Ok(()))) && self.place.activity.has_unread_body() {
+            let stream = self.stream.take();
+            self.place.activity.closing().linger(stream);
+        }
+        self.or_too_long(polled, context)
+    }
+}

@@ -1,0 +1,130 @@
+//! A TCP listener for any protocol, with optional TLS, connection limits and idle timeouts.
+//!
+//! A front end calls [`Listener::accept`] in a loop and reads and writes each [`Connection`]. It
+//! holds [`Activity::work`] for as long as a connection must not be closed for being idle.
+
+mod addresses;
+mod closing;
+mod connection;
+mod connections;
+mod options;
+mod socket;
+
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::{TcpListener, TcpSocket};
+
+use self::addresses::Addresses;
+pub use self::addresses::network_of;
+use self::closing::{Closing, Limit};
+pub use self::connection::Connection;
+pub use self::connections::{Activity, Connections, Working};
+pub use self::options::{Limits, Protocol};
+use self::socket::Stream;
+use crate::throttle::Throttle;
+use crate::tls::Tls;
+
+/// How long to wait after a failed accept: it fails for want of file descriptors, and more tries at
+/// once would burn a core without gaining one.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Connections that may wait to be accepted. Linux caps this at `net.core.somaxconn`.
+const BACKLOG: u32 = 4_096;
+
+/// Accepts connections within its [`Limits`].
+pub struct Listener {
+    inner: TcpListener,
+    connections: Arc<Connections>,
+    addresses: Addresses,
+    limits: Limits,
+    protocol: Protocol,
+    tls: Option<Tls>,
+    warnings: Throttle,
+}
+
+impl Listener {
+    /// Takes over a bound socket. Must be called within a Tokio runtime.
+    ///
+    /// # Errors
+    /// The socket cannot be used.
+    pub fn new(
+        socket: std::net::TcpListener,
+        limits: Limits,
+        protocol: Protocol,
+        tls: Option<Tls>,
+    ) -> io::Result<Self> {
+        socket.set_nonblocking(true)?;
+        Ok(Self {
+            inner: with_long_backlog(socket)?,
+            connections: Connections::new(&limits, Closing::new(&limits, &protocol)),
+            addresses: Addresses::new(limits.max_connections_per_address, limits.max_connections),
+            limits,
+            protocol,
+            tls,
+            warnings: Throttle::default(),
+        })
+    }
+
+    /// Returns the open connections, so that they can be cut off when the server stops.
+    #[must_use]
+    pub fn connections(&self) -> Arc<Connections> {
+        Arc::clone(&self.connections)
+    }
+
+    /// Waits for a connection that is within the limits. Its TLS handshake runs on first use.
+    pub async fn accept(&mut self) -> (Connection, SocketAddr) {
+        loop {
+            let (socket, address) = match self.inner.accept().await {
+                Ok(accepted) => accepted,
+                Err(error) => {
+                    tracing::warn!("a connection could not be accepted: {error}");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    continue;
+                }
+            };
+            if let Err(error) = socket.set_nodelay(true) {
+                tracing::debug!("a connection answers in larger parts: {error}");
+            }
+            let tls = self
+                .tls
+                .as_ref()
+                .map(|tls| tls.acceptor(self.protocol.alpn));
+            let stream = Stream::new(socket, tls);
+            if let Some(of_address) = self.addresses.take(address.ip()) {
+                let place = self.connections.admit().await;
+                place.activity.count_for_address(of_address);
+                let connection = Connection::new(stream, &self.limits, &self.protocol, place);
+                return (connection, address);
+            }
+            if self.warnings.is_due() {
+                tracing::warn!(
+                    "connections of {} are refused: it has all that one address may have; raise \
+                     connections-per-address if it is a proxy",
+                    address.ip()
+                );
+            }
+            self.connections
+                .closing
+                .refuse(stream, Limit::PerAddress, false);
+        }
+    }
+
+    /// Returns the address that the listener is bound to.
+    ///
+    /// # Errors
+    /// The system cannot report it.
+    pub fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.inner.local_addr()
+    }
+}
+
+/// Raises the standard library's backlog of 128. When a burst overflows the backlog, the kernel
+/// may reset connections that their clients already consider open.
+fn with_long_backlog(listener: std::net::TcpListener) -> io::Result<TcpListener> {
+    let socket = std::net::TcpStream::from(OwnedFd::from(listener));
+    TcpSocket::from_std_stream(socket).listen(BACKLOG)
+}

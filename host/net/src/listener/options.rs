@@ -1,0 +1,35 @@
+//! The configuration of a listener: its limits, and the few facts it needs about its protocol.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+/// The limits of one listener.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// Connections that long requests may occupy. A few more are accepted for short ones.
+    pub max_connections: usize,
+    /// Connections per address. `None` is a quarter of all, and no limit for loopback addresses.
+    pub max_connections_per_address: Option<usize>,
+    /// Further connections that only wait to be refused, or to be closed without a reset.
+    pub max_closing: usize,
+    /// How long a connection may go without a request in progress and without sending a byte.
+    pub idle_time: Duration,
+    /// How long a connection may be idle while a new one waits for its slot.
+    pub crowded_idle_time: Duration,
+    /// How long the TLS handshake may take.
+    pub handshake_time: Duration,
+}
+
+/// What a listener needs to know about the protocol that is spoken on its connections.
+#[derive(Clone, Debug)]
+pub struct Protocol {
+    /// The protocol's ALPN identifier.
+    pub alpn: &'static [u8],
+    /// A connection that begins with these bytes is closed. If empty, none is.
+    pub rejected_preface: &'static [u8],
+    /// Sent to a new connection that is closed because all slots are taken.
+    pub refusal_when_full: Bytes,
+    /// Sent to a new connection whose address has reached its limit.
+    pub refusal_per_address: Bytes,
+}
