@@ -141,33 +141,14 @@ pub fn nearest<'a>(text: &str, candidates: impl IntoIterator<Item = &'a str>) ->
     if text.len() > MAX_COMPARED {
         return None;
     }
+    // Case and `_` for `-` are the usual slips, so they do not count.
+    let normalise = |text: &str| text.to_lowercase().replace('_', "-");
+    let text = normalise(text);
     let distances = candidates
         .into_iter()
-        .map(|name| (distance(text, name), name));
+        .map(|name| (strsim::levenshtein(&text, &normalise(name)), name));
     let (distance, name) = distances.min_by_key(|(distance, _)| *distance)?;
     (distance <= (name.len() / 3).max(1)).then_some(name)
-}
-
-/// How many letters to insert, remove or replace (Levenshtein), row by row.
-fn distance(left: &str, right: &str) -> usize {
-    let right: Vec<char> = right.chars().flat_map(char::to_lowercase).collect();
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (index, letter) in left.chars().flat_map(char::to_lowercase).enumerate() {
-        let mut next = Vec::with_capacity(row.len());
-        next.push(index + 1);
-        let mut before = index + 1;
-        let pairs = row.iter().zip(row.iter().skip(1));
-        for (other, (diagonal, above)) in right.iter().zip(pairs) {
-            // `_` for `-` is the usual slip and costs nothing.
-            let same = letter == *other || (letter == '_' && *other == '-');
-            before = (above + 1)
-                .min(before + 1)
-                .min(diagonal + usize::from(!same));
-            next.push(before);
-        }
-        row = next;
-    }
-    row.last().copied().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -98,7 +98,7 @@ impl Form {
     fn with_files(bytes: &Bytes, content_type: &str) -> Result<Self, PageError> {
         let parts = multipart::boundary_of(content_type)
             .ok_or("it names no boundary")
-            .and_then(|boundary| multipart::parse(bytes, boundary));
+            .and_then(|boundary| multipart::parse(bytes, &boundary));
         let parts = parts.map_err(|fault| {
             let detail = format!("the form cannot be read: {fault}; send the form of the page");
             Problem::new(Code::InvalidParameter, detail)

@@ -1,8 +1,11 @@
-//! Forms with files, as browsers send them: parts between lines that bear a boundary.
+//! Reads forms with files (`multipart/form-data`) through `multer`, within this module's limits.
 //!
-//! Only what browsers write is read; anything else is refused, never guessed.
+//! Only what browsers send is accepted, so that a malformed part is never taken for another field.
 
+use axum::body::Body;
+use axum::http::{HeaderMap, header};
 use bytes::Bytes;
+use multer::Multipart;
 
 /// Most parts that are read.
 const MAX_PARTS: usize = 100;
@@ -26,109 +29,51 @@ pub(super) struct Part {
     pub(super) bytes: Bytes,
 }
 
-/// The boundary that a content type names.
-pub(super) fn boundary_of(content_type: &str) -> Option<&str> {
-    let parameters = content_type.split(';').skip(1);
-    let mut named = parameters.filter_map(|it| it.trim().strip_prefix("boundary="));
-    let boundary = named.next()?.trim_matches('"');
-    (!boundary.is_empty() && boundary.len() <= MAX_BOUNDARY).then_some(boundary)
+/// Returns the boundary that a content type names.
+pub(super) fn boundary_of(content_type: &str) -> Option<String> {
+    let boundary = multer::parse_boundary(content_type).ok();
+    boundary.filter(|boundary| (1..=MAX_BOUNDARY).contains(&boundary.len()))
 }
 
-/// Takes a form apart.
+/// Splits a form into its fields.
 ///
 /// # Errors
-/// What is wrong with it.
+/// What is wrong with the form. The text never quotes the form.
 pub(super) fn parse(form: &Bytes, boundary: &str) -> Result<Vec<Part>, &'static str> {
-    let line = format!("--{boundary}");
-    let next = format!("\r\n{line}");
+    let malformed = |_| "it is malformed or incomplete";
+    let mut form = Multipart::new(Body::from(form.clone()).into_data_stream(), boundary);
     let mut parts = Vec::new();
-    let mut at = if form.starts_with(line.as_bytes()) {
-        line.len()
-    } else {
-        return Err("it does not begin with its boundary");
-    };
-    loop {
-        let rest = &form[at..];
-        if rest.starts_with(b"--") {
-            return Ok(parts);
-        }
-        if !rest.starts_with(b"\r\n") {
-            return Err("a boundary is not the end of its line");
-        }
+    // The whole form is in memory, so nothing here waits.
+    while let Some(field) = pollster::block_on(form.next_field()).map_err(malformed)? {
         if parts.len() >= MAX_PARTS {
             return Err("it has too many parts");
         }
-        let head = at + 2;
-        let within = &form[head..form.len().min(head + MAX_HEAD)];
-        let length = find(within, b"\r\n\r\n").ok_or("the head of a part does not end")?;
-        let first = head + length + 4;
-        let size = find(&form[first..], next.as_bytes()).ok_or("a part does not end")?;
-        let bytes = form.slice(first..first + size);
-        parts.push(read_head(&form[head..head + length], bytes)?);
-        at = first + size + next.len();
+        let (name, file) = names(field.headers()).ok_or("the headers of a part are invalid")?;
+        parts.push(Part {
+            name,
+            file,
+            content_type: field.content_type().map(ToString::to_string),
+            bytes: pollster::block_on(field.bytes()).map_err(malformed)?,
+        });
     }
+    Ok(parts)
 }
 
-/// Where a text begins in another.
-fn find(within: &[u8], text: &[u8]) -> Option<usize> {
-    let first = *text.first()?;
-    let mut from = 0;
-    loop {
-        let at = from + within[from..].iter().position(|byte| *byte == first)?;
-        if within[at..].starts_with(text) {
-            return Some(at);
-        }
-        from = at + 1;
+/// Returns the names in `form-data; name="a"; filename="b"`. `multer` reads a backslash in them as
+/// an escape, which browsers do not send, and would then report a file as a text field.
+fn names(headers: &HeaderMap) -> Option<(String, Option<String>)> {
+    let sizes = headers
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len());
+    if sizes.sum::<usize>() > MAX_HEAD {
+        return None;
     }
-}
-
-fn read_head(head: &[u8], bytes: Bytes) -> Result<Part, &'static str> {
-    let head = std::str::from_utf8(head).map_err(|_| "the head of a part is not UTF-8")?;
-    let (mut names, mut content_type) = (None, None);
-    for line in head.split("\r\n") {
-        let (name, text) = line
-            .split_once(':')
-            .ok_or("a part has a line of no header")?;
-        if name.eq_ignore_ascii_case("content-disposition") {
-            names = Some(disposition(text.trim())?);
-        } else if name.eq_ignore_ascii_case("content-type") {
-            content_type = Some(text.trim().to_owned());
-        }
-    }
-    let (name, file) = names.ok_or("a part has no name")?;
-    Ok(Part {
-        name,
-        file,
-        content_type,
-        bytes,
-    })
-}
-
-/// The names in `form-data; name="a"; filename="b"`.
-fn disposition(text: &str) -> Result<(String, Option<String>), &'static str> {
-    let mut rest = text
-        .strip_prefix("form-data")
-        .ok_or("a part is no field of a form")?;
-    let (mut name, mut file) = (None, None);
-    while let Some(parameter) = rest.strip_prefix(';') {
-        let (key, value) = parameter.split_once("=\"").ok_or("a name is not quoted")?;
-        let (value, after) = value.split_once('"').ok_or("a name does not end")?;
-        // Browsers write these three so, and nothing else.
-        let value = value
-            .replace("%22", "\"")
-            .replace("%0D", "\r")
-            .replace("%0A", "\n");
-        match key.trim() {
-            "name" => name = Some(value),
-            "filename" => file = Some(value),
-            _ => {}
-        }
-        rest = after;
-    }
-    let name = name.ok_or("a part has no name")?;
-    rest.is_empty()
-        .then_some((name, file))
-        .ok_or("a part has more than names")
+    let text = std::str::from_utf8(headers.get(header::CONTENT_DISPOSITION)?.as_bytes()).ok()?;
+    let names = text.strip_prefix("form-data; name=\"")?.strip_suffix('"')?;
+    let mut names = names
+        .split("\"; filename=\"")
+        .map(|name| name.replace("%22", "\""));
+    Some((names.next()?, names.next()))
 }
 
 #[cfg(test)]
@@ -187,11 +132,11 @@ mod tests {
         let named = |text| boundary_of(text);
         assert_eq!(
             named("multipart/form-data; boundary=----x1"),
-            Some("----x1")
+            Some("----x1".to_owned())
         );
         assert_eq!(
             named("multipart/form-data; charset=x; boundary=\"a b\""),
-            Some("a b")
+            Some("a b".to_owned())
         );
         assert_eq!(named("multipart/form-data"), None);
         assert_eq!(named("multipart/form-data; boundary="), None);
