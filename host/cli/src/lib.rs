@@ -4,32 +4,26 @@
 //! `serve`, `worker`, `run` and `test` run plugins, and only the commands for authors
 //! (`plugin inspect`, `check`, `componentize`, `pack`) look at components by themselves. This crate
 //! decides nothing about messages or triggers. Output and exit codes are `oncue-terminal`'s; what
-//! authors do without a host is `oncue-authors`'.
+//! authors do without a host is `oncue-authors`'; hosts and workers are `oncue-daemon`'s.
 //!
 //! | Module | What |
 //! |---|---|
 //! | `args` | every command and argument with its help |
-//! | `build` | what the program was built from |
 //! | `commands` | what each command asks and shows, a file for each group |
 //! | `client` | one request, one answer, refusals as failures |
 //! | `complete` | names for the shell's completion |
-//! | `config` | settings and their origins |
 //! | `offline` | `plugin inspect` and `plugin check` |
-//! | `serve` | host and worker, from their parts |
 //! | `dev` | a project, built and served as it is written |
 //! | `demo` | the samples on a host of their own (feature `demo`) |
 
 mod args;
-mod build;
 mod client;
 mod commands;
 mod complete;
-mod config;
 #[cfg(feature = "demo")]
 mod demo;
 mod dev;
 mod offline;
-mod serve;
 
 use std::ffi::OsString;
 use std::io::{self, Write as _};
@@ -37,6 +31,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::error::ContextKind;
+use oncue_daemon::{serve, worker};
 use oncue_runtime::plugin::{SUBCOMMAND, compile_child};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::text::escape_line;
@@ -48,7 +43,7 @@ use args::{Cli, Command};
 pub mod fuzzing {
     pub use crate::commands::definitions::fuzzing::rewrite_definitions;
     pub use crate::commands::mqsc::fuzzing::rewrite_mqsc;
-    pub use crate::config::fuzzing::read_settings;
+    pub use oncue_daemon::config::fuzzing::read_settings;
 }
 
 /// A sample plugin that the demo runs.
@@ -143,9 +138,13 @@ fn parsed_to_end(mut answer: clap::Error, arguments: &[String]) -> ExitCode {
 }
 
 fn dispatch(cli: &Cli, samples: Option<Samples>) -> Result<(), Failure> {
+    let file = cli.globals.config.as_deref();
     match &cli.command {
-        Command::Serve(args) => serve::run(&cli.globals, args),
-        Command::Worker(args) => serve::worker::run(&cli.globals, args),
+        Command::Serve(args) => serve::run(&[cli.globals.flags(), args.flags()].concat(), file),
+        Command::Worker(args) => {
+            let flags = [args.flags(), cli.globals.flags()].concat();
+            worker::run(&flags, file, &args.options())
+        }
         Command::Dev(args) => dev::run(&cli.globals, args),
         #[cfg(feature = "demo")]
         Command::Demo(args) => demo::run(&cli.globals, args, samples),

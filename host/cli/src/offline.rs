@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use oncue_authors::handler_tests;
 use oncue_core::admission::Demand;
+use oncue_daemon::capacity::{fuel_capacity, memory_capacity};
+use oncue_daemon::config::Config;
+use oncue_daemon::host::plugin_keys;
 use oncue_runtime::plugin::{
     self, Capacity, CheckReport, CompileCommand, Compiler, InspectFault, Inspection,
 };
@@ -16,9 +19,6 @@ use oncue_terminal::render::table::{Cell, Table};
 use oncue_terminal::render::text::NEXT_FAULT;
 use oncue_terminal::render::time::{format_bytes, format_duration, format_number};
 use serde_json::json;
-
-use crate::config::Config;
-use crate::serve;
 
 /// Instances of the sandbox: one component is tried at a time.
 const SLOTS: u32 = 16;
@@ -180,14 +180,14 @@ fn rows<'a>(fact: &mut impl FnMut(&str, String), name: &str, lines: impl Iterato
 pub(crate) fn check(screen: &Screen, config: &Config, files: &[PathBuf]) -> Result<(), Failure> {
     let sandbox = sandbox()?;
     let total = Demand {
-        memory: serve::memory_capacity(config),
-        fuel: serve::fuel_capacity(config, || sandbox.measure_fuel_rate()),
+        memory: memory_capacity(config),
+        fuel: fuel_capacity(config, || sandbox.measure_fuel_rate()),
     };
     let capacity = Capacity {
         total,
         table_elements: sandbox.limits().max_table_elements,
     };
-    let keys = serve::plugin_keys(config)?;
+    let keys = plugin_keys(config)?;
     let cache = handler_tests::cache_folder();
     let compiling = |file: &str| screen.say(&format!("compiling \"{file}\" ..."));
     let reports = plugin::check(

@@ -89,10 +89,16 @@ const DIRECTION: &[(&str, &[&str])] = &[
         &["core", "store", "manager", "runtime", "terminal"],
     ),
     (
-        "cli",
+        "daemon",
         &[
             "core", "store", "postgres", "manager", "runtime", "net", "server", "terminal",
-            "authors",
+        ],
+    ),
+    (
+        "cli",
+        &[
+            "core", "store", "postgres", "manager", "runtime", "server", "terminal", "authors",
+            "daemon",
         ],
     ),
 ];

@@ -3,8 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-
-use crate::config::Flags;
+use oncue_daemon::config::Flags;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:

@@ -1,7 +1,8 @@
 //! The command line: every command and argument, with its help.
 //!
 //! Arguments are checked for form only (a name is a name, a time is a time); what they mean is up
-//! to `commands` and to the host. Settings have flags here and everything else in `config`. The
+//! to `commands` and to the host. Settings have flags here and everything else in
+//! `oncue_daemon::config`. The
 //! list of commands is [`Command`]; each group has a file.
 
 pub(crate) mod attributes;
@@ -37,9 +38,8 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use oncue_core::message::MessageId;
 use oncue_core::names::ProcessName;
 use oncue_core::quantity::parse_millis;
+use oncue_daemon::config::Flags;
 use oncue_terminal::render::Format;
-
-use crate::config::Flags;
 
 const ABOUT: &str = "A durable message-queue manager that runs sandboxed WASM handlers on cue";
 
@@ -68,7 +68,7 @@ Exit codes: 0 done, 1 failed, 2 usage, 3 not found, 4 refused, 5 unreachable.";
 #[command(
     name = "oncue",
     version,
-    long_version = crate::build::LONG_VERSION.as_str(),
+    long_version = oncue_daemon::build::LONG_VERSION.as_str(),
     about = ABOUT,
     long_about = LONG_ABOUT,
     after_long_help = EXAMPLES,

@@ -1,8 +1,7 @@
 //! Arguments of `serve` and of `config`.
 
 use clap::{Args, Subcommand};
-
-use crate::config::Flags;
+use oncue_daemon::config::Flags;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:

@@ -34,7 +34,7 @@ fn every_setting_has_a_flag_and_every_flag_is_a_setting() {
     let mut command = Cli::command();
     command.build();
     let serve = command.find_subcommand("serve").expect("serve");
-    for setting in crate::config::SETTINGS {
+    for setting in oncue_daemon::config::SETTINGS {
         let name = setting.name;
         let has = |argument: &clap::Arg| argument.get_long() == Some(name);
         let flag = serve.get_arguments().find(|argument| has(argument));

@@ -3,10 +3,10 @@
 use clap::{Args, Subcommand};
 use oncue_core::definition::Pattern;
 use oncue_core::names::ManagerName;
+use oncue_daemon::config::Flags;
 use oncue_server::auth::identity::Role;
 
 use super::millis;
-use crate::config::Flags;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use oncue_core::names::{Label, WorkerName};
-
-use crate::config::Flags;
+use oncue_daemon::config::Flags;
+use oncue_daemon::worker::WorkerOptions;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
@@ -26,16 +26,16 @@ pub(crate) struct WorkerArgs {
     of: Vec<String>,
     /// Its token. Other users of this machine can read arguments: prefer --token-file
     #[arg(long, value_name = "TOKEN")]
-    pub(crate) token: Option<String>,
+    token: Option<String>,
     /// Its name, which no other worker may have [default: the machine's]
     #[arg(long, value_name = "NAME")]
-    pub(crate) name: Option<WorkerName>,
+    name: Option<WorkerName>,
     /// What a process can ask for with runs-on; may be repeated [default: the setting labels]
     #[arg(long, alias = "labels", value_name = "LABEL", value_delimiter = ',')]
     label: Vec<Label>,
     /// Where up to 2 GiB of compiled plugins are kept [default: ~/.cache/oncue]
     #[arg(long, value_name = "DIR")]
-    pub(crate) cache: Option<PathBuf>,
+    cache: Option<PathBuf>,
     /// Memory for tasks, such as "2 GiB" [default: half of the machine's or the cgroup's]
     #[arg(long, value_name = "SIZE")]
     memory: Option<String>,
@@ -67,6 +67,16 @@ pub(crate) struct WorkerArgs {
 }
 
 impl WorkerArgs {
+    /// Returns the arguments that are not settings.
+    pub(crate) fn options(&self) -> WorkerOptions {
+        let cache = self.cache.as_ref().map(|folder| folder.join("compiled"));
+        WorkerOptions {
+            token: self.token.clone(),
+            name: self.name.clone(),
+            cache: cache.or_else(oncue_authors::handler_tests::cache_folder),
+        }
+    }
+
     /// The settings that were given.
     pub(crate) fn flags(&self) -> Flags {
         let labels: Vec<_> = self.label.iter().map(Label::as_str).collect();

@@ -9,25 +9,22 @@ mod pages;
 mod probe;
 mod problem;
 mod request;
-pub(crate) mod tls;
-pub(crate) mod token;
 mod unanswered;
 
 use std::time::Duration;
 
 use oncue_core::code::Code;
 use oncue_core::printable::mask_url;
+use oncue_daemon::config::token::{self, Token};
+use oncue_daemon::config::{Config, tls};
 use oncue_terminal::exit::{Exit, Failure};
 use serde_json::Value;
 use ureq::http;
 
-use crate::config::Config;
 use problem::problem;
-use token::Token;
 use unanswered::RequestTarget;
 
 pub(crate) use request::{Request, decode_header, property_header};
-pub(crate) use unanswered::unfit_certificate;
 
 /// How long a connection may take to come about.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -8,12 +8,12 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
+use oncue_daemon::config::{Config, Origin};
 use oncue_terminal::exit::{Exit, Failure};
 use tokio_rustls::rustls::crypto::ring;
 use ureq::tls::TlsConfig;
 
 use super::{CONNECT_TIMEOUT, Client, Request};
-use crate::config::{Config, Origin};
 
 impl Client {
     /// Asks a health route, `livez` or `readyz`; answers with the client that got through.

@@ -2,14 +2,13 @@
 //! is not believed, or the connection ended while the answer was awaited.
 
 use std::io;
-use std::net::IpAddr;
 
 use oncue_core::code::Code;
 use oncue_core::quantity::format_bytes;
+use oncue_daemon::config::tls::{distrusted, tls_error, unfit_certificate};
 use oncue_terminal::exit::{Exit, Failure};
-use tokio_rustls::rustls::{self, CertificateError};
+use tokio_rustls::rustls::CertificateError;
 use ureq::Timeout;
-use ureq::http::Uri;
 
 /// Whom a request was for.
 pub(super) struct RequestTarget<'a> {
@@ -90,54 +89,6 @@ impl RequestTarget<'_> {
     }
 }
 
-/// Cause and cure, if the server at `url` has a certificate that no file can vouch for. The
-/// defaults of `openssl req` and `openssl x509` make such ones.
-pub(crate) fn unfit_certificate(error: &ureq::Error, url: &str) -> Option<String> {
-    let fact = match distrusted(error)? {
-        CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
-            "has no subjectAltName (its CN does not count)"
-        }
-        CertificateError::Other(other) => match other.0.downcast_ref::<webpki::Error>()? {
-            webpki::Error::CaUsedAsEndEntity => "is an authority's (CA:TRUE), not a server's",
-            webpki::Error::UnsupportedCertVersion => "is of version 1, without subjectAltName",
-            _ => return None,
-        },
-        _ => return None,
-    };
-    let url: Uri = url.parse().ok()?;
-    let name = url.host()?.trim_matches(['[', ']']);
-    let kind = if name.parse::<IpAddr>().is_ok() {
-        "IP"
-    } else {
-        "DNS"
-    };
-    Some(format!(
-        "has a certificate that {fact}; make another for its key, and give it to both sides: \
-         openssl req -x509 -new -key KEY.pem -out CERT.pem -days 365 -subj /CN={name} \
-         -addext subjectAltName={kind}:{name} -addext basicConstraints=critical,CA:FALSE"
-    ))
-}
-
-/// Why the host's certificate was not believed, if that is what happened.
-fn distrusted(error: &ureq::Error) -> Option<&CertificateError> {
-    let inner = match error {
-        ureq::Error::Rustls(inner) => inner,
-        ureq::Error::Io(error) => tls_error(error)?,
-        _ => return None,
-    };
-    match inner {
-        rustls::Error::InvalidCertificate(why) => Some(why),
-        _ => None,
-    }
-}
-
-fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
-    let inner = error.get_ref()?;
-    inner
-        .downcast_ref()
-        .or_else(|| inner.source()?.downcast_ref())
-}
-
 /// Whether the host may have read the request: the connection had come about.
 fn may_have_arrived(error: &ureq::Error) -> bool {
     use io::ErrorKind as Kind;
@@ -165,6 +116,7 @@ mod tests {
     use std::time::Duration;
 
     use super::super::{Client, Request};
+    use oncue_daemon::config::tls::{distrusted, tls_error, unfit_certificate};
     use oncue_terminal::exit::Exit;
 
     /// Somebody who reads a request, writes these bytes and hangs up.

@@ -1,6 +1,7 @@
 //! `config show`: every setting with its value and where it comes from.
 
 use oncue_core::printable::mask_url;
+use oncue_daemon::config::{Config, Resolved};
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::table::{Cell, Table};
 use serde_json::{Map, Value, json};
@@ -8,7 +9,6 @@ use serde_json::{Map, Value, json};
 use super::Context;
 use crate::args::Cli;
 use crate::args::serve::ConfigCommand;
-use crate::config::{Config, Resolved};
 
 /// Prints the settings that hold.
 pub(super) fn run(context: &Context, cli: &Cli, command: &ConfigCommand) -> Result<(), Failure> {

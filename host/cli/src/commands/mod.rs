@@ -50,6 +50,7 @@ mod verify;
 mod workers;
 
 use oncue_authors::handler_tests;
+use oncue_daemon::config::Config;
 use oncue_terminal::exit::Failure;
 use oncue_terminal::render::Screen;
 use oncue_terminal::render::table::{Cell, Table};
@@ -59,7 +60,6 @@ use serde_json::Value;
 
 use crate::args::{Cli, Command};
 use crate::client::Client;
-use crate::config::Config;
 
 /// What a command has at hand.
 pub(crate) struct Context {

@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use oncue_core::code::Code;
+use oncue_daemon::config::{Config, TOKEN_VARIABLE};
+use oncue_daemon::home::make_data;
 use oncue_manager::{Clock as _, SystemClock};
 use oncue_server::Owner;
 use oncue_server::auth::identity::{Grants, Identity, Role};
@@ -15,8 +17,6 @@ use serde_json::{Value, json};
 use super::Context;
 use crate::args::Cli;
 use crate::args::token::{CreateArgs, DataArgs, TokenCommand};
-use crate::config::{Config, TOKEN_VARIABLE};
-use crate::serve::home::make_data;
 
 /// Runs one of the commands.
 pub(super) fn run(context: &Context, cli: &Cli, command: &TokenCommand) -> Result<(), Failure> {

@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use oncue_core::code::Code;
+use oncue_daemon::config::Config;
+use oncue_daemon::home::{check_user, refuse_copy, store_path};
 use oncue_store::Store;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError, Verdict};
 use oncue_terminal::exit::{Exit, Failure};
@@ -13,8 +15,6 @@ use super::Context;
 use crate::args::Cli;
 use crate::args::token::DataArgs;
 use crate::args::verify::{RepairArgs, VerifyArgs};
-use crate::config::Config;
-use crate::serve::home::{check_user, refuse_copy, store_path};
 
 const REPAIR: &str = "restore a backup, or keep what can be read: oncue repair --accept-loss";
 

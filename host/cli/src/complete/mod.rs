@@ -8,11 +8,11 @@ use std::time::Duration;
 use clap::{ArgMatches, Command, CommandFactory as _, FromArgMatches as _, ValueHint};
 use clap_complete::Shell;
 use oncue_core::names::QueueName;
+use oncue_daemon::config::Config;
 use oncue_terminal::render::values::{at, items, plain};
 
 use crate::args::{Cli, Globals};
 use crate::client::Client;
-use crate::config::Config;
 
 /// The first argument by which the scripts ask.
 pub(crate) const REQUEST: &str = "__names";

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use oncue_daemon::signals::Signals;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::time::{format_duration, format_number};
 use oncue_terminal::render::values::{at, items, plain};
@@ -24,7 +25,6 @@ use serde_json::{Value, json};
 use crate::args::Globals;
 use crate::args::demo::DemoArgs;
 use crate::client::{Client, Request};
-use crate::serve::signals::Signals;
 use crate::{Sample, Samples};
 use counts::Sums;
 use host::HostProcess;

@@ -19,6 +19,11 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use oncue_authors::project::Project;
+use oncue_daemon::config::Config;
+use oncue_daemon::home::Home;
+use oncue_daemon::host::{Host, end_host, start_host};
+use oncue_daemon::listener::{address_of, listen, server_options, server_result};
+use oncue_daemon::signals::Signals;
 use oncue_manager::contract::status::HostEvent;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::Screen;
@@ -29,9 +34,6 @@ use tokio::sync::{broadcast, mpsc, oneshot};
 
 use crate::args::Globals;
 use crate::args::dev::DevArgs;
-use crate::config::Config;
-use crate::serve::signals::Signals;
-use crate::serve::{self, Home, Host};
 use child::{Ended, RunningCommand};
 use news::News;
 use place::{DevDir, Dropped};
@@ -74,8 +76,8 @@ pub(crate) fn run(globals: &Globals, args: &DevArgs) -> Result<(), Failure> {
     let project = Project::read(&args.directory)?;
     let place = DevDir::take(&project.folder, args.fresh)?;
     let config = settings(globals, args, &place)?;
-    serve::log::start(&config)?;
-    let listener = serve::listen(config.text("listen"), &oncue_server::Security::default())?;
+    oncue_daemon::log::start(&config)?;
+    let listener = listen(config.text("listen"), &oncue_server::Security::default())?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("oncue-io")
@@ -87,7 +89,7 @@ pub(crate) fn run(globals: &Globals, args: &DevArgs) -> Result<(), Failure> {
     };
     let mut home = Home::make(&config)?;
     home.is_dev = true;
-    let host = serve::start_host(&config, &home, &runtime, None)?;
+    let host = start_host(&config, &home, &runtime, None)?;
     let screen = Screen::standard(globals.format, globals.quiet);
     let (events, inbox) = mpsc::channel(WAITING_EVENTS);
     let desk = Desk {
@@ -117,11 +119,11 @@ async fn serve_project(
     mut desk: Desk<'_>,
     inbox: mpsc::Receiver<Event>,
 ) -> Result<(), Failure> {
-    let url = format!("http://{}", serve::address_of(&listener)?);
+    let url = format!("http://{}", address_of(&listener)?);
     let deadline = config.duration("shutdown-deadline");
     let options = oncue_server::ServerOptions {
         doctor: Some(host.doctor(config)),
-        ..serve::server_options(config, deadline, oncue_server::Security::default())
+        ..server_options(config, deadline, oncue_server::Security::default())
     };
     let (stop, stopping) = oneshot::channel::<()>();
     let handle = host.handle();
@@ -133,7 +135,7 @@ async fn serve_project(
     let done = tokio::select! {
         ended = &mut server => {
             has_ended = true;
-            serve::server_result(ended)
+            server_result(ended)
         }
         done = desk.work(inbox, &url) => done,
         _ = signals.next(|| {}) => Ok(()),
@@ -143,9 +145,9 @@ async fn serve_project(
         drop(desk);
         drop(stop);
         if !has_ended {
-            serve::server_result(server.await)?;
+            server_result(server.await)?;
         }
-        serve::end_host(host, deadline).await;
+        end_host(host, deadline).await;
         done
     };
     tokio::select! {

@@ -8,6 +8,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use oncue_core::code::Code;
+use oncue_daemon::config::Config;
+use oncue_daemon::home::{RESTORING, STORE, check_user, make_data, record_store, refuse_copy};
+use oncue_daemon::host_lock::HostLock;
 use oncue_manager::queue_manager::trial_start;
 use oncue_store::backup::{Reader, RestoreError};
 use oncue_store::embedded::EmbeddedStore;
@@ -19,9 +22,6 @@ use super::{
 };
 use crate::args::Cli;
 use crate::args::backup::RestoreArgs;
-use crate::config::Config;
-use crate::serve::home::{RESTORING, STORE, check_user, make_data, record_store, refuse_copy};
-use crate::serve::host_lock::HostLock;
 
 /// The new store within the staging folder, under a name that no host opens.
 const PARTIAL: &str = "partial";

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use oncue_core::code::Code;
+use oncue_daemon::home::{COPY, STORE, check_user, store_path};
 use oncue_manager::{Clock as _, SystemClock};
 use oncue_store::Store as _;
 use oncue_store::backup::Backup;
@@ -15,7 +16,6 @@ use oncue_terminal::render::values::{at, plain};
 
 use super::store_options;
 use crate::client::{Client, Request};
-use crate::serve::home::{COPY, STORE, check_user, store_path};
 
 /// Seconds between the tries for one piece.
 const PAUSES: [u64; 3] = [1, 2, 4];

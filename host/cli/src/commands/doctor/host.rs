@@ -3,15 +3,15 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
+use oncue_daemon::config::Config;
+use oncue_daemon::doctor::{Line, Of};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::time::{format_duration, format_number};
 use oncue_terminal::render::values::{at, items, plain};
 use serde_json::Value;
 
-use super::{Line, Of};
 use crate::client::Request;
 use crate::commands::{Context, workers};
-use crate::config::Config;
 
 /// How long an answer is waited for: whether a host runs is one question of many.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -215,7 +215,8 @@ fn some(names: &[String]) -> String {
 mod tests {
     use serde_json::json;
 
-    use super::super::FindingState;
+    use oncue_daemon::doctor::FindingState;
+
     use super::*;
 
     #[test]

@@ -1,26 +1,12 @@
 //! `doctor`: what of a host, its machine and its directories would make trouble, and what to do
 //! about it. A host that runs is asked and looks at itself, for its limits are not those of this
 //! shell. If none runs, this process looks at what a start here would meet.
-//!
-//! Nothing is changed: what a check writes to a directory it takes away again. Each check is a
-//! function from what it finds to a [`Line`], so that what is found and what it means are apart.
+//! The checks of a machine are in [`oncue_daemon::doctor`].
 
-mod channels;
-mod clock;
-mod disk;
 mod host;
-mod machine;
-mod shared;
 
-use std::borrow::Cow;
-use std::path::Path;
-use std::sync::Arc;
-
-use oncue_manager::Handle;
-use oncue_manager::contract::cluster::Member;
-use oncue_manager::contract::hosts::HostsView;
-use oncue_runtime::SandboxLimits;
-use oncue_server::{Doctor, Finding, Standing};
+use oncue_daemon::config::Config;
+use oncue_daemon::doctor::{FindingState, Line, Of, own};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::table::{Cell, Table, Tone};
 use serde_json::{Value, json};
@@ -29,110 +15,27 @@ use super::Context;
 use crate::args::Cli;
 use crate::args::serve::DoctorArgs;
 use crate::client::Request;
-use crate::config::Config;
 
-/// How it stands with one thing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum FindingState {
-    /// As it should be.
-    Ok,
-    /// It works, and may not for long or not well.
-    Warn,
-    /// It does not work.
-    Fail,
-}
-
-impl FindingState {
-    const ALL: [Self; 3] = [Self::Ok, Self::Warn, Self::Fail];
-
-    fn word(self) -> &'static str {
-        match self {
-            Self::Ok => "ok",
-            Self::Warn => "warn",
-            Self::Fail => "fail",
-        }
-    }
-
-    fn tone(self) -> Tone {
-        match self {
-            Self::Ok => Tone::Good,
-            Self::Warn => Tone::Warn,
-            Self::Fail => Tone::Bad,
-        }
+fn tone(state: FindingState) -> Tone {
+    match state {
+        FindingState::Ok => Tone::Good,
+        FindingState::Warn => Tone::Warn,
+        FindingState::Fail => Tone::Bad,
     }
 }
 
-/// Who has looked, and so what it is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Of {
-    /// The host, at its own process and machine.
-    Host,
-    /// This process, as a host that is started here would.
-    Here,
-}
-
-impl Of {
-    fn word(self) -> &'static str {
-        match self {
-            Self::Host => "host",
-            Self::Here => "here",
-        }
-    }
-}
-
-/// One thing that was looked at.
-#[derive(Clone, Debug)]
-struct Line {
-    of: Of,
-    name: Cow<'static, str>,
-    state: FindingState,
-    /// What was found.
-    fact: String,
-    /// What to do; empty when all is well.
-    cure: String,
-}
-
-impl Line {
-    fn new(
-        name: impl Into<Cow<'static, str>>,
-        state: FindingState,
-        fact: impl Into<String>,
-        cure: impl Into<String>,
-    ) -> Self {
-        Self {
-            of: Of::Here,
-            name: name.into(),
-            state,
-            fact: fact.into(),
-            cure: cure.into(),
-        }
-    }
-
-    fn ok(name: &'static str, fact: impl Into<String>) -> Self {
-        Self::new(name, FindingState::Ok, fact, "")
-    }
-
-    fn warn(name: &'static str, fact: impl Into<String>, cure: impl Into<String>) -> Self {
-        Self::new(name, FindingState::Warn, fact, cure)
-    }
-
-    fn fail(name: &'static str, fact: impl Into<String>, cure: impl Into<String>) -> Self {
-        Self::new(name, FindingState::Fail, fact, cure)
-    }
-
-    /// What a host has found.
-    fn told(finding: &Value) -> Option<Self> {
-        let text = |name: &str| finding.get(name).and_then(Value::as_str);
-        let state = FindingState::ALL
-            .into_iter()
-            .find(|it| Some(it.word()) == text("state"))?;
-        let cure = text("cure").unwrap_or_default();
-        let line = Self::new(text("name")?.to_owned(), state, text("fact")?, cure);
-        Some(Self {
-            of: Of::Host,
-            ..line
-        })
-    }
+/// Reads a finding that a host has reported.
+fn told(finding: &Value) -> Option<Line> {
+    let text = |name: &str| finding.get(name).and_then(Value::as_str);
+    let state = FindingState::ALL
+        .into_iter()
+        .find(|it| Some(it.word()) == text("state"))?;
+    let cure = text("cure").unwrap_or_default();
+    let line = Line::new(text("name")?.to_owned(), state, text("fact")?, cure);
+    Some(Line {
+        of: Of::Host,
+        ..line
+    })
 }
 
 /// Looks at everything.
@@ -188,7 +91,7 @@ fn look(context: &Context, config: &Config) -> Vec<Line> {
     match context.client.ask(Request::get(&["doctor"])) {
         Ok(found) => {
             let checks = found.get("checks").and_then(Value::as_array);
-            lines.extend(checks.into_iter().flatten().filter_map(Line::told));
+            lines.extend(checks.into_iter().flatten().filter_map(told));
         }
         Err(failure) => {
             let fact = format!("the host does not tell: {}", failure.message);
@@ -200,69 +103,6 @@ fn look(context: &Context, config: &Config) -> Vec<Line> {
         }
     }
     lines
-}
-
-/// What a start here would meet.
-fn own(config: &Config) -> Vec<Line> {
-    let mut lines = process(config, machine::pool(config.number("slots")), None);
-    lines.extend(shared::start(config));
-    lines
-}
-
-/// Looks at this process, its machine and its directories.
-fn process(config: &Config, pool: Line, host: Option<&Handle>) -> Vec<Line> {
-    let syncs = host.map(|host| host.store_status().sync_times);
-    let clock = clock::begin();
-    let mut lines = vec![
-        machine::open_files(),
-        machine::mappings(config.number("slots")),
-        pool,
-        machine::memory(config),
-        machine::processors(config.number("workers")),
-    ];
-    lines.extend(disk::data(
-        Path::new(config.text("data-dir")),
-        config,
-        syncs.as_ref(),
-    ));
-    lines.extend(disk::plugins(Path::new(config.text("plugins-dir")), config));
-    lines.push(clock.end(host.and_then(Handle::last_clock_step)));
-    lines.push(clock::synchronised());
-    lines.extend(shared::database(config));
-    lines
-}
-
-/// What looks at a host from within.
-pub(crate) fn within(
-    config: Config,
-    limits: SandboxLimits,
-    handle: Option<Handle>,
-    member: Option<Arc<Member>>,
-) -> Doctor {
-    Doctor::new(move || {
-        let pool = machine::pool_of(config.number("slots"), limits);
-        let mut lines = process(&config, pool, handle.as_ref());
-        lines.extend(handle.iter().flat_map(|it| channels::check(&config, it)));
-        if let Some(member) = &member {
-            lines.extend(shared::hosts(&HostsView::of(member)));
-        }
-        lines.into_iter().map(Finding::from).collect()
-    })
-}
-
-impl From<Line> for Finding {
-    fn from(line: Line) -> Self {
-        Self {
-            name: line.name.into_owned(),
-            state: match line.state {
-                FindingState::Ok => Standing::Ok,
-                FindingState::Warn => Standing::Warn,
-                FindingState::Fail => Standing::Fail,
-            },
-            fact: line.fact,
-            cure: (!line.cure.is_empty()).then_some(line.cure),
-        }
-    }
 }
 
 fn as_json(line: &Line) -> Value {
@@ -279,7 +119,7 @@ fn table(lines: &[Line]) -> Table {
     let mut table = Table::new(&["", "OF", "CHECK", "FOUND"]);
     for line in lines {
         table.row(vec![
-            Cell::new(line.state.word()).tone(line.state.tone()),
+            Cell::new(line.state.word()).tone(tone(line.state)),
             Cell::new(line.of.word()),
             Cell::new(line.name.as_ref()),
             Cell::new(&line.fact),
@@ -315,14 +155,14 @@ mod tests {
     #[test]
     fn what_a_host_found_is_read_as_it_was_told() {
         let line = Line::fail("sync", "21ms", "a quicker disk");
-        let told = serde_json::to_value(Finding::from(line)).expect("JSON");
-        let read = Line::told(&told).expect("a line");
+        let told = serde_json::to_value(oncue_server::Finding::from(line)).expect("JSON");
+        let read = told(&told).expect("a line");
         assert_eq!(
             as_json(&read),
             json!({ "of": "host", "name": "sync", "state": "fail", "fact": "21ms",
                     "cure": "a quicker disk" })
         );
-        assert!(Line::told(&json!({ "name": "x", "state": "odd", "fact": "" })).is_none());
+        assert!(told(&json!({ "name": "x", "state": "odd", "fact": "" })).is_none());
     }
 
     #[test]

@@ -1,0 +1,117 @@
+//! What tasks run in, and how much there is of it.
+
+use std::num::NonZeroUsize;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use oncue_core::admission::Resources;
+use oncue_core::quantity::format_bytes;
+use oncue_manager::ManagerConfig;
+use oncue_runtime::engine::pools;
+use oncue_runtime::plugin::SharedPlugins;
+use oncue_runtime::{PluginError, Sandbox, SandboxConfig};
+use oncue_terminal::exit::Failure;
+
+use super::home::Home;
+use super::machine;
+use crate::config::Config;
+
+/// How many seconds of all cores' work may be promised to tasks at a time.
+const FUEL_SECONDS: u64 = 30;
+
+type NewSandbox = fn(SandboxConfig) -> Result<Sandbox, PluginError>;
+
+/// Slow to make, so a process makes it once, however often it owns a store.
+pub(super) struct TaskRuntime {
+    pub(super) sandbox: Sandbox,
+    pub(super) capacity: Resources,
+    /// On a shared store.
+    pub(super) plugins: Option<Arc<SharedPlugins>>,
+}
+
+impl TaskRuntime {
+    pub(super) fn make(config: &Config, home: &Home) -> Result<Self, Failure> {
+        Self::with(config, &home.data, Sandbox::new)
+    }
+
+    pub(super) fn for_worker(config: &Config, cache: &Path) -> Result<Self, Failure> {
+        Self::with(config, cache, Sandbox::for_worker)
+    }
+
+    /// The measured fuel rate and the records of crashes are kept in `folder`.
+    fn with(config: &Config, folder: &Path, new: NewSandbox) -> Result<Self, Failure> {
+        oncue_runtime::crashes::record_in(folder);
+        let sandbox = make_sandbox(config, new)?;
+        let capacity = capacity(config, folder, &sandbox);
+        tracing::info!(
+            slots = capacity.slots,
+            memory = capacity.memory,
+            fuel = capacity.fuel,
+            "capacity for tasks"
+        );
+        Ok(Self {
+            sandbox,
+            capacity,
+            plugins: None,
+        })
+    }
+}
+
+/// Threads for guests, if the configuration says how many.
+pub(super) fn workers(config: &Config) -> Option<NonZeroUsize> {
+    let workers = config.number("workers");
+    workers.and_then(|count| NonZeroUsize::new(usize::try_from(count).ok()?))
+}
+
+fn make_sandbox(config: &Config, new: NewSandbox) -> Result<Sandbox, Failure> {
+    let slots = config
+        .number("slots")
+        .map(|slots| u32::try_from(slots).unwrap_or(u32::MAX));
+    let sandbox = new(SandboxConfig {
+        slots,
+        pools: pools(workers(config)),
+    })
+    .context("the sandbox cannot be made")?;
+    if !sandbox.limits().pooled {
+        tracing::warn!("the system refused the pool of instances: tasks start more slowly");
+    }
+    Ok(sandbox)
+}
+
+/// Memory for all tasks together, in bytes: as set, or half of the machine's.
+pub fn memory_capacity(config: &Config) -> u64 {
+    config
+        .number("memory")
+        .unwrap_or_else(machine::memory_capacity)
+}
+
+/// Fuel outstanding at a time: as set, or what all cores burn in [`FUEL_SECONDS`].
+pub fn fuel_capacity(config: &Config, rate: impl FnOnce() -> u64) -> u64 {
+    config.number("fuel").unwrap_or_else(|| {
+        FUEL_SECONDS
+            .saturating_mul(machine::cores())
+            .saturating_mul(rate())
+    })
+}
+
+/// All there is to run tasks with. Never below one task of the usual demand.
+fn capacity(config: &Config, folder: &Path, sandbox: &Sandbox) -> Resources {
+    let fuel = fuel_capacity(config, || {
+        let file = folder.join("fuel-rate");
+        machine::fuel_rate(&file, sandbox.compatibility(), || {
+            sandbox.measure_fuel_rate()
+        })
+    });
+    let wanted = Resources {
+        slots: sandbox.limits().slots,
+        memory: memory_capacity(config),
+        fuel,
+    };
+    let raised = wanted.at_least(ManagerConfig::default().default_demand);
+    if raised.memory > wanted.memory {
+        let memory = format_bytes(raised.memory);
+        tracing::warn!("memory for tasks is raised to {memory}, so that one usual task fits");
+    }
+    raised
+}

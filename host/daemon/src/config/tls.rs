@@ -1,0 +1,135 @@
+//! Whom a client believes over TLS: the system's certificates, or those of a file.
+
+use std::io;
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use oncue_core::code::Code;
+use oncue_core::text::read_pem;
+use oncue_terminal::exit::Failure;
+use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::{self, CertificateError};
+use ureq::http::Uri;
+use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, TlsProvider, parse_pem};
+
+/// Longest file with certificates, in bytes.
+const MAX_FILE: u64 = 4 << 20;
+
+/// The settings of TLS: with `ca_file` only its certificates vouch for a server.
+///
+/// # Errors
+/// Usage, when the file cannot be read or has no certificate.
+pub fn config(ca_file: Option<&str>) -> Result<TlsConfig, Failure> {
+    let roots = roots(ca_file)?;
+    Ok(TlsConfig::builder()
+        .provider(TlsProvider::Rustls)
+        .root_certs(RootCerts::new_with_certs(&roots))
+        .unversioned_rustls_crypto_provider(Arc::new(ring::default_provider()))
+        .build())
+}
+
+/// The certificates that vouch for a server.
+///
+/// # Errors
+/// As [`config`].
+pub fn roots(ca_file: Option<&str>) -> Result<Vec<Certificate<'static>>, Failure> {
+    ca_file.map_or_else(|| Ok(of_system()), |file| of_file(Path::new(file)))
+}
+
+/// The system's. One that cannot be read is passed over: the others may do.
+fn of_system() -> Vec<Certificate<'static>> {
+    let found = rustls_native_certs::load_native_certs();
+    let ders = found.certs.iter();
+    ders.map(|der| Certificate::from_der(der).to_owned())
+        .collect()
+}
+
+fn of_file(path: &Path) -> Result<Vec<Certificate<'static>>, Failure> {
+    let wrong = |fact: String| {
+        let message = format!("certificates file \"{}\" {fact}", path.display());
+        Failure::coded(Code::InvalidConfiguration, message)
+    };
+    let read = std::fs::File::open(path).and_then(|file| read_pem(file, MAX_FILE));
+    let bytes = read.map_err(|error| wrong(format!("cannot be read: {error}")))?;
+    let mut found = Vec::new();
+    for item in parse_pem(&bytes) {
+        match item {
+            Ok(PemItem::Certificate(certificate)) => found.push(certificate),
+            Ok(_) => {}
+            Err(error) => return Err(wrong(format!("is no PEM: {error}"))),
+        }
+    }
+    if found.is_empty() {
+        return Err(wrong("has no certificate in PEM".to_owned()));
+    }
+    Ok(found)
+}
+
+/// Cause and cure, if the server at `url` has a certificate that no file can vouch for. The
+/// defaults of `openssl req` and `openssl x509` make such ones.
+pub fn unfit_certificate(error: &ureq::Error, url: &str) -> Option<String> {
+    let fact = match distrusted(error)? {
+        CertificateError::NotValidForNameContext { presented, .. } if presented.is_empty() => {
+            "has no subjectAltName (its CN does not count)"
+        }
+        CertificateError::Other(other) => match other.0.downcast_ref::<webpki::Error>()? {
+            webpki::Error::CaUsedAsEndEntity => "is an authority's (CA:TRUE), not a server's",
+            webpki::Error::UnsupportedCertVersion => "is of version 1, without subjectAltName",
+            _ => return None,
+        },
+        _ => return None,
+    };
+    let url: Uri = url.parse().ok()?;
+    let name = url.host()?.trim_matches(['[', ']']);
+    let kind = if name.parse::<IpAddr>().is_ok() {
+        "IP"
+    } else {
+        "DNS"
+    };
+    Some(format!(
+        "has a certificate that {fact}; make another for its key, and give it to both sides: \
+         openssl req -x509 -new -key KEY.pem -out CERT.pem -days 365 -subj /CN={name} \
+         -addext subjectAltName={kind}:{name} -addext basicConstraints=critical,CA:FALSE"
+    ))
+}
+
+/// Why the host's certificate was not believed, if that is what happened.
+pub fn distrusted(error: &ureq::Error) -> Option<&CertificateError> {
+    let inner = match error {
+        ureq::Error::Rustls(inner) => inner,
+        ureq::Error::Io(error) => tls_error(error)?,
+        _ => return None,
+    };
+    match inner {
+        rustls::Error::InvalidCertificate(why) => Some(why),
+        _ => None,
+    }
+}
+
+/// Returns the TLS error inside an I/O error, if there is one.
+pub fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
+    let inner = error.get_ref()?;
+    inner
+        .downcast_ref()
+        .or_else(|| inner.source()?.downcast_ref())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_without_certificates_is_refused() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let path = folder.path().join("ca.pem");
+        let check = |part: &str| {
+            let failure = config(path.to_str()).map(drop).expect_err("refused");
+            assert!(failure.message.contains(part), "{failure}");
+        };
+        check("cannot be read");
+        std::fs::write(&path, "nothing").expect("written");
+        check("has no certificate in PEM");
+        assert!(config(None).is_ok());
+    }
+}

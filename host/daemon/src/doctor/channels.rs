@@ -1,0 +1,66 @@
+//! Channels, as their host sees them. No other manager is asked.
+
+use oncue_manager::Handle;
+use oncue_manager::contract::channel::{ChannelView, DEFAULT_NAME, StopCause};
+
+use super::line::{FindingState, Line};
+use crate::config::Config;
+use crate::peers;
+
+/// Lines for homes that cannot be reached.
+const MAX_HOMES: usize = 20;
+
+/// A line for each channel that needs a person, else one for all.
+pub(super) fn check(config: &Config, handle: &Handle) -> Vec<Line> {
+    let view = handle.channels();
+    let (mut all, senders) = view.map(|it| (it.channels, it.senders)).unwrap_or_default();
+    // One file for all managers gives each a channel to itself, which is never used.
+    all.retain(|channel| channel.name.as_str() != handle.manager_name());
+    let mut lines: Vec<_> = all.iter().filter_map(|it| judge(config, it)).collect();
+    if lines.is_empty() && !all.is_empty() {
+        lines.push(Line::ok("channels", all.len().to_string()));
+    }
+    if !all.is_empty() || !senders.is_empty() {
+        lines.extend(name(config.text("name"), handle.manager_name()));
+    }
+    for (home, queue) in handle.homes_without_a_way().into_iter().take(MAX_HOMES) {
+        let fact = format!("queue \"{queue}\" takes no puts");
+        let cure = handle.no_way_to(&home);
+        lines.push(Line::new(
+            format!("home {home}"),
+            FindingState::Fail,
+            fact,
+            cure,
+        ));
+    }
+    lines
+}
+
+fn name(setting: &str, in_force: &str) -> Option<Line> {
+    if setting != in_force {
+        let fact = format!("the store is \"{in_force}\" to other managers, and stays so");
+        return Some(Line::warn("name", fact, "correct the setting \"name\""));
+    }
+    let cure = "give each manager a setting \"name\" of its own";
+    (setting == DEFAULT_NAME).then(|| Line::warn("name", "it is the default", cure))
+}
+
+fn judge(config: &Config, channel: &ChannelView) -> Option<Line> {
+    let (name, attributes) = (&channel.name, &channel.attributes);
+    let line = |state, fact, cure| Some(Line::new(format!("channel {name}"), state, fact, cure));
+    if !attributes.token_secret.is_empty()
+        && let Err(why) = peers::secret(config, &attributes.token_secret)
+    {
+        return line(FindingState::Fail, "it has no token", why);
+    }
+    if !attributes.ca_file.is_empty()
+        && let Err(why) = peers::roots(config, &attributes.ca_file)
+    {
+        return line(FindingState::Fail, "its ca-file cannot be used", why);
+    }
+    let state = match channel.cause {
+        None | Some(StopCause::Operator) => FindingState::Warn,
+        Some(_) => FindingState::Fail,
+    };
+    line(state, channel.state, channel.detail.clone()?)
+}

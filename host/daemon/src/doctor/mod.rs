@@ -1,0 +1,71 @@
+//! Checks of a host's process, machine and directories, for `oncue doctor` and `/v1/doctor`.
+//!
+//! A check changes nothing, and removes what it writes to a directory. Each check is a function
+//! from a measurement to a [`Line`], so that the judgement can be tested apart from the measuring.
+
+mod channels;
+mod clock;
+mod disk;
+mod line;
+mod machine;
+mod shared;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use oncue_manager::Handle;
+use oncue_manager::contract::cluster::Member;
+use oncue_manager::contract::hosts::HostsView;
+use oncue_runtime::SandboxLimits;
+use oncue_server::{Doctor, Finding};
+
+pub use self::line::{FindingState, Line, Of};
+use crate::config::Config;
+
+/// What a start here would meet.
+pub fn own(config: &Config) -> Vec<Line> {
+    let mut lines = process(config, machine::pool(config.number("slots")), None);
+    lines.extend(shared::start(config));
+    lines
+}
+
+/// Looks at this process, its machine and its directories.
+fn process(config: &Config, pool: Line, host: Option<&Handle>) -> Vec<Line> {
+    let syncs = host.map(|host| host.store_status().sync_times);
+    let clock = clock::begin();
+    let mut lines = vec![
+        machine::open_files(),
+        machine::mappings(config.number("slots")),
+        pool,
+        machine::memory(config),
+        machine::processors(config.number("workers")),
+    ];
+    lines.extend(disk::data(
+        Path::new(config.text("data-dir")),
+        config,
+        syncs.as_ref(),
+    ));
+    lines.extend(disk::plugins(Path::new(config.text("plugins-dir")), config));
+    lines.push(clock.end(host.and_then(Handle::last_clock_step)));
+    lines.push(clock::synchronised());
+    lines.extend(shared::database(config));
+    lines
+}
+
+/// What looks at a host from within.
+pub(crate) fn within(
+    config: Config,
+    limits: SandboxLimits,
+    handle: Option<Handle>,
+    member: Option<Arc<Member>>,
+) -> Doctor {
+    Doctor::new(move || {
+        let pool = machine::pool_of(config.number("slots"), limits);
+        let mut lines = process(&config, pool, handle.as_ref());
+        lines.extend(handle.iter().flat_map(|it| channels::check(&config, it)));
+        if let Some(member) = &member {
+            lines.extend(shared::hosts(&HostsView::of(member)));
+        }
+        lines.into_iter().map(Finding::from).collect()
+    })
+}

@@ -1,0 +1,128 @@
+//! A shared store: the settings of its database, and its hosts.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+
+use oncue_core::alarm::Alarm;
+use oncue_manager::contract::hosts::HostsView;
+use oncue_postgres::{Check, Postgres};
+use oncue_store::cluster::Condition;
+
+use super::line::Line;
+use crate::config::Config;
+use crate::{home, store_settings};
+
+/// Why the settings of the store do not fit each other or the data directory.
+pub(super) fn start(config: &Config) -> Option<Line> {
+    let failure = match config.optional("store") {
+        Some(_) => store_settings::check(config)
+            .and_then(|_| home::copy_path(Path::new(config.text("data-dir"))))
+            .err(),
+        None if config.is_on("volatile") => None,
+        None => home::check_local_store(config).err(),
+    }?;
+    let cure = "No host starts with these settings until that is put right.";
+    Some(Line::fail("store", failure.message, cure))
+}
+
+/// Nothing where no database is set.
+pub(super) fn database(config: &Config) -> Vec<Line> {
+    let Some(url) = config.optional("store") else {
+        return Vec::new();
+    };
+    let line = |check: Check| match check.cure {
+        Some(cure) => Line::warn(check.name, check.fact, cure),
+        None => Line::ok(check.name, check.fact),
+    };
+    match Postgres::new(url, config.duration("store-lease")).and_then(|it| it.checks()) {
+        Ok(checks) => checks.into_iter().map(line).collect(),
+        Err(error) => {
+            let cure = match error.kind() {
+                io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported => {
+                    "No host can use the store until that is put right."
+                }
+                _ => {
+                    "Check the database, the network and the setting \"store\". Hosts wait for it."
+                }
+            };
+            vec![Line::fail("database", error.to_string(), cure)]
+        }
+    }
+}
+
+/// Nothing while the roster is stale.
+pub(super) fn hosts(view: &HostsView) -> Vec<Line> {
+    const NAME: &str = "hosts";
+    if view.database_error.is_some() {
+        return Vec::new();
+    }
+    let mut lines = vec![if view.shared && view.candidates() == 0 {
+        let cure = "Start another host on this store, or see what holds them: \"oncue hosts\".";
+        Line::warn(NAME, &view.summary, cure)
+    } else {
+        Line::ok(NAME, &view.summary)
+    }];
+    if !view.unreached.is_empty() {
+        let (fact, cure) = (view.unreached.join("; "), Alarm::HostUnreachable.cure(""));
+        lines.push(Line::warn("host connections", fact, cure));
+    }
+    for (condition, cause) in &view.causes {
+        lines.push(match condition {
+            Condition::HostUnfit => Line::warn("host fitness", cause, Alarm::HostUnfit.cure("")),
+            Condition::DatabaseRefusing => {
+                Line::fail("database writes", cause, Alarm::DatabaseRefusing.cure(""))
+            }
+            // The checks of the database find these by themselves.
+            Condition::DatabaseSplit | Condition::DatabaseBloat => continue,
+        });
+    }
+    let off = view.hosts.iter().filter(|host| host.is_clock_off());
+    let off: Vec<_> = off.map(|host| host.name.as_str()).collect();
+    if !off.is_empty() {
+        let fact = format!("not in step with the database: {}", off.join(", "));
+        let cure = "Run a time service on every machine. Messages and schedules go by the \
+                    database's clock; tokens, logs and handlers by the host's.";
+        lines.push(Line::warn("host clocks", fact, cure));
+    }
+    let versions: BTreeSet<_> = view
+        .hosts
+        .iter()
+        .map(|host| host.version.as_str())
+        .collect();
+    if versions.len() > 1 {
+        let cure = "Finish the upgrade: any of these may become the owner.";
+        lines.push(Line::warn(
+            "host versions",
+            Vec::from_iter(versions).join(", "),
+            cure,
+        ));
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use oncue_manager::contract::hosts::HostView;
+
+    use super::*;
+
+    #[test]
+    fn a_missing_follower_a_wrong_clock_and_mixed_versions_are_warnings() {
+        let warned = |view: &HostsView| -> Vec<_> {
+            hosts(view)
+                .into_iter()
+                .filter(|it| !it.cure.is_empty())
+                .map(|it| it.name)
+                .collect()
+        };
+        let mut view = HostsView::alone("a");
+        assert!(warned(&view).is_empty());
+        view.shared = true;
+        view.hosts.push(HostView {
+            clock_offset: -60_000,
+            ..HostView::default()
+        });
+        assert_eq!(warned(&view), ["hosts", "host clocks", "host versions"]);
+    }
+}

@@ -1,0 +1,270 @@
+//! The directories of a host.
+
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use anyhow::Context as _;
+use oncue_core::code::Code;
+use oncue_server::Owner;
+use oncue_server::auth::tokens::Tokens;
+use oncue_terminal::exit::{Exit, Failure};
+
+use super::host_lock::HostLock;
+use crate::config::Config;
+
+/// The store's folder in a data directory.
+pub const STORE: &str = "store";
+
+/// The folder of a host's copy of a shared store.
+pub const COPY: &str = "copy";
+
+/// The folder in which a restore builds a store.
+pub const RESTORING: &str = "restoring";
+
+/// The file in the data directory that records the messages in flight.
+pub(super) const IN_FLIGHT_FILE: &str = "in-hand";
+
+/// An empty file that records that the data directory has had a local store.
+const HAD_STORE: &str = "store-created";
+
+/// Entries that a store's folder may have without holding a store.
+const NO_DATA: [&str; 3] = ["lost+found", "lock", "ballast"];
+
+/// Where the store of a data directory is, or will be made.
+///
+/// # Errors
+/// A restore has not ended, or the store is a shared one: a host would begin with empty queues as
+/// if all were well.
+pub fn store_path(data: &Path) -> Result<PathBuf, Failure> {
+    let (store, restoring) = (data.join(STORE), data.join(RESTORING));
+    if restoring.exists() && !store.exists() {
+        let message = format!(
+            "a restore into \"{}\" has not finished; wait for it, run `oncue restore` again, or \
+             remove \"{}\" to begin with empty queues",
+            data.display(),
+            restoring.display()
+        );
+        return Err(Failure::coded(Code::RestoreUnfinished, message));
+    }
+    if data.join(COPY).exists() && !store.exists() {
+        let message = format!(
+            "data directory \"{}\" holds a copy of a shared store; start its host with --store, \
+             or name another --data-dir",
+            data.display()
+        );
+        return Err(Failure::coded(Code::InvalidConfiguration, message));
+    }
+    Ok(store)
+}
+
+/// Checks that a host with these settings would find its local store, or make its first one.
+///
+/// # Errors
+/// As [`store_path`], or the store is gone and `accept-loss` is off.
+pub(crate) fn check_local_store(config: &Config) -> Result<(), Failure> {
+    let data = Path::new(config.text("data-dir"));
+    let store = store_path(data)?;
+    let is_gone = match store.read_dir() {
+        Ok(mut entries) => entries.all(|entry| {
+            entry.is_ok_and(|entry| NO_DATA.iter().any(|name| entry.file_name() == *name))
+        }),
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    };
+    // Earlier versions wrote no marker, but every durable host leaves its in-flight file.
+    let has_existed = [HAD_STORE, IN_FLIGHT_FILE].map(|name| data.join(name).exists());
+    if !is_gone || !has_existed.contains(&true) {
+        return Ok(());
+    }
+    let fact = format!(
+        "data directory \"{}\" has had a store, but \"{}\" is missing or empty",
+        data.display(),
+        store.display()
+    );
+    if config.is_on("accept-loss") {
+        tracing::warn!("{fact}; starting with empty queues, because accept-loss is on");
+        return Ok(());
+    }
+    let message = format!(
+        "{fact}; mount it or move it back, restore a backup, or start once with --accept-loss to \
+         begin with empty queues"
+    );
+    Err(Failure::coded(Code::StoreCorrupt, message))
+}
+
+/// Records that the data directory has a local store, so that a later start notices its loss.
+pub fn record_store(data: &Path) {
+    let marker = data.join(HAD_STORE);
+    if marker.exists() {
+        return;
+    }
+    // A host must be able to start on a full disk, and the next start tries again.
+    if let Err(error) = File::create(&marker).and_then(|_| File::open(data)?.sync_all()) {
+        tracing::warn!(%error, "\"{}\" cannot be written", marker.display());
+    }
+}
+
+/// Where a host keeps its copy of a shared store.
+///
+/// # Errors
+/// The directory has a store of its own, whose messages would seem to be gone.
+pub(super) fn copy_path(data: &Path) -> Result<PathBuf, Failure> {
+    if data.join(STORE).exists() {
+        let message = format!(
+            "data directory \"{}\" holds a store of its own; name another --data-dir, and move \
+             the messages with `oncue backup` and `oncue restore`",
+            data.display()
+        );
+        return Err(Failure::coded(Code::InvalidConfiguration, message));
+    }
+    Ok(data.join(COPY))
+}
+
+/// Refuses offline work on a directory that has only a copy of a shared store: it may lag behind.
+pub fn refuse_copy(data: &Path, cure: &str) -> Result<(), Failure> {
+    let copy = data.join(COPY);
+    if copy.exists() && !data.join(STORE).exists() {
+        let message = format!(
+            "\"{}\" is only a copy of a shared store; {cure}",
+            copy.display()
+        );
+        return Err(Failure::new(Exit::Refused, message));
+    }
+    Ok(())
+}
+
+/// Where the host keeps what is its own.
+pub struct Home {
+    pub(super) data: PathBuf,
+    pub(super) plugins: PathBuf,
+    /// An author's builds go there, and each is to serve at once.
+    pub is_dev: bool,
+    lock: OnceLock<HostLock>,
+}
+
+impl Home {
+    /// Makes its directories. If there is a store, call [`Self::lock`] once it is open.
+    ///
+    /// # Errors
+    /// One of them cannot be made, the data directory is another user's, or a restore has it.
+    pub fn make(config: &Config) -> Result<Self, Failure> {
+        let data = PathBuf::from(config.text("data-dir"));
+        let plugins = PathBuf::from(config.text("plugins-dir"));
+        check_user(&data)?;
+        let made_plugins = DirBuilder::new().recursive(true).create(&plugins);
+        for (what, path, made) in [
+            ("data", &data, make_data(&data)),
+            ("plugins", &plugins, made_plugins),
+        ] {
+            made.with_context(|| {
+                format!("{what} directory \"{}\" cannot be made", path.display())
+            })?;
+        }
+        if let Err(error) = undo_group_write(&data) {
+            // Reading the tokens reports what is wrong with their file.
+            tracing::debug!(%error, "the mode of the tokens file is left as it is");
+        }
+        let home = Self {
+            data,
+            plugins,
+            is_dev: false,
+            lock: OnceLock::new(),
+        };
+        // A directory whose store is refused must stay untouched, and a restore refuses it anyway.
+        if !home.data.join(STORE).exists() {
+            home.lock()?;
+        }
+        Ok(home)
+    }
+
+    /// Keeps restores out of the data directory, even if its store is moved away later.
+    ///
+    /// # Errors
+    /// A restore has it.
+    pub(super) fn lock(&self) -> Result<(), Failure> {
+        if self.lock.get().is_none() {
+            let lock = HostLock::for_host(&self.data)?;
+            self.lock.get_or_init(|| lock);
+        }
+        Ok(())
+    }
+}
+
+/// Removes its group's write access from the tokens file, which a host would refuse. Kubernetes'
+/// `fsGroup` adds that to a whole volume. The file is left alone if that access may have let
+/// somebody change it who could not have replaced it through the directory anyway.
+fn undo_group_write(data: &Path) -> io::Result<()> {
+    const GROUP_WRITE: u32 = 0o020;
+    const STICKY: u32 = 0o1000;
+    const OTHERS_ENTER: u32 = 0o011;
+    let path = Tokens::path(data);
+    let (file, directory) = (path.symlink_metadata()?, data.metadata()?);
+    let can_replace =
+        directory.gid() == file.gid() && directory.mode() & (GROUP_WRITE | STICKY) == GROUP_WRITE;
+    let was_harmless = can_replace || directory.mode() & OTHERS_ENTER == 0;
+    if file.is_file() && file.mode() & GROUP_WRITE != 0 && was_harmless {
+        let mode = file.mode() & 0o777 & !GROUP_WRITE;
+        fs::set_permissions(&path, Permissions::from_mode(mode))?;
+        tracing::info!("removed the group's write access to \"{}\"", path.display());
+    }
+    Ok(())
+}
+
+/// Refuses a start as root on another user's directory: that user's next start would meet journals
+/// and caches that it cannot open. Other users are held back by the files' permissions.
+pub fn check_user(data: &Path) -> Result<(), Failure> {
+    let me = rustix::process::geteuid();
+    match Owner::of(data) {
+        Ok(owner) if me.is_root() && owner.is_shut_out_by(me.as_raw()) => {
+            let (data, user) = (data.display(), owner.user);
+            let message = format!(
+                "data directory \"{data}\" belongs to user {user}, who could not open the files \
+                 that root would leave there; run this as that user (sudo -u '#{user}'), or take \
+                 the directory over (chown -R root)"
+            );
+            Err(Failure::coded(Code::InvalidConfiguration, message))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Makes a data directory. Messages and the hashes of tokens are for nobody else on the machine; a
+/// directory that is there stays as it is.
+///
+/// # Errors
+/// It cannot be made.
+pub fn make_data(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_data_directory_is_for_its_user_only_and_one_that_is_there_stays_as_it_is() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let mode = |path: &Path| {
+            let meta = fs::metadata(path).expect("it is there");
+            meta.permissions().mode() & 0o777
+        };
+        let data = folder.path().join("deep/data");
+        let flags = |data: &Path| {
+            let text = |path: PathBuf| path.display().to_string();
+            let plugins = folder.path().join("plugins");
+            vec![
+                ("data-dir", text(data.to_owned())),
+                ("plugins-dir", text(plugins)),
+            ]
+        };
+        let config = Config::load(flags(&data), None).expect("settings");
+        Home::make(&config).expect("made");
+        assert_eq!(mode(&data), 0o700);
+        assert!(folder.path().join("plugins").is_dir());
+        fs::set_permissions(&data, Permissions::from_mode(0o750)).expect("set");
+        Home::make(&config).expect("there");
+        assert_eq!(mode(&data), 0o750);
+    }
+}

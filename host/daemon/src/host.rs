@@ -1,0 +1,224 @@
+//! A host's parts over a store: workers, queue manager, plugins directory.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use oncue_core::admission::Demand;
+use oncue_core::code::Code;
+use oncue_manager::observe::traces::TraceConfig;
+use oncue_manager::scheduler::retention::Retention;
+use oncue_manager::{Handle, ManagerConfig, QueueManager, SystemClock};
+use oncue_runtime::plugin::{
+    Capacity, CompileCommand, Compiler, PluginDirectory, PluginDirectoryConfig, PluginKeys,
+};
+use oncue_runtime::{Components, SandboxLimits, Secrets, WasmTaskHost};
+use oncue_server::Doctor;
+use oncue_store::Store;
+use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
+use oncue_store::memory::MemoryStore;
+use oncue_terminal::exit::{Exit, Failure};
+use tokio::runtime::Runtime;
+
+use super::capacity::{TaskRuntime, workers};
+use super::home::{self, Home, IN_FLIGHT_FILE};
+use super::{for_workers, machine, peers};
+use crate::config::Config;
+use crate::doctor;
+
+/// Opens the store. A second host over the same directory is refused here.
+fn open_store(config: &Config, home: &Home) -> Result<Arc<dyn Store>, Failure> {
+    if config.is_on("volatile") {
+        let memory = machine::memory_capacity();
+        return Ok(Arc::new(MemoryStore::new(fastrand::u32(..), memory)));
+    }
+    let opened = EmbeddedStore::open(&home::store_path(&home.data)?, store_options(config));
+    Ok(Arc::new(opened.map_err(unopened)?))
+}
+
+pub(super) fn store_options(config: &Config) -> EmbeddedOptions {
+    let defaults = EmbeddedOptions::default();
+    EmbeddedOptions {
+        accept_loss: config.is_on("accept-loss"),
+        reserve_bytes: config
+            .number("store-reserve")
+            .unwrap_or(defaults.reserve_bytes),
+        ballast_bytes: config
+            .number("store-ballast")
+            .unwrap_or(defaults.ballast_bytes),
+        layer_bytes: config
+            .number("store-log")
+            .map_or(defaults.layer_bytes, EmbeddedOptions::layer_of),
+        ..defaults
+    }
+}
+
+pub(super) fn unopened(error: OpenError) -> Failure {
+    let exit = match &error {
+        OpenError::InUse { .. } => Exit::of_code(Code::StoreInUse),
+        _ => Exit::Failed,
+    };
+    Failure::new(exit, error.to_string())
+}
+
+/// The parts of a host that runs.
+pub struct Host {
+    manager: QueueManager,
+    limits: SandboxLimits,
+    plugins: PluginDirectory,
+}
+
+impl Host {
+    /// The queue manager to talk to.
+    pub fn handle(&self) -> Handle {
+        self.manager.handle()
+    }
+
+    /// What looks at the process and the machine of this host.
+    pub(crate) fn doctor(&self, config: &Config) -> Doctor {
+        let member = self.handle().member().cloned();
+        doctor::within(config.clone(), self.limits, Some(self.handle()), member)
+    }
+}
+
+/// Starts all parts but the listener.
+///
+/// # Errors
+/// What cannot be opened.
+pub fn start_host(
+    config: &Config,
+    home: &Home,
+    io: &Runtime,
+    traces: Option<TraceConfig>,
+) -> Result<Host, Failure> {
+    let store = open_store(config, home)?;
+    let runtime = TaskRuntime::make(config, home)?;
+    let given = ManagerConfig {
+        traces,
+        channel_link: Some(Arc::new(peers::of(config, io.handle().clone()))),
+        ..ManagerConfig::default()
+    };
+    start_on(config, home, &runtime, store, given)
+}
+
+/// The same over a store that is open. `given` has what does not follow from the settings.
+pub(super) fn start_on(
+    config: &Config,
+    home: &Home,
+    runtime: &TaskRuntime,
+    store: Arc<dyn Store>,
+    given: ManagerConfig,
+) -> Result<Host, Failure> {
+    let (sandbox, capacity) = (&runtime.sandbox, runtime.capacity);
+    let components = Components::default();
+    let tasks = WasmTaskHost::new(sandbox.clone(), components.clone(), workers(config))
+        .context("the workers cannot be started")?
+        .with_secrets(Secrets::new(
+            config.optional("secrets-dir").map(PathBuf::from),
+        ));
+    let is_volatile = config.is_on("volatile");
+    let manager_config = ManagerConfig {
+        name: config.text("name").to_owned(),
+        build: crate::build::view(),
+        capacity,
+        in_flight: (!is_volatile).then(|| home.data.join(IN_FLIGHT_FILE)),
+        headroom: Some(Box::new(machine::headroom())),
+        worker_timeout: for_workers::timeout(config)?,
+        retention: retention(config),
+        keeps_expired_dead_letters: config.text("expired-dead-letters") == "keep",
+        awaits_plugins: true,
+        labels: config.labels(),
+        ignores_runs_on: home.is_dev,
+        ..given
+    };
+    let mut manager = QueueManager::start(
+        manager_config,
+        store,
+        Arc::new(SystemClock),
+        Arc::new(tasks),
+    )
+    .map_err(|error| Failure::new(Exit::of_code(error.code), error.message))?;
+    let directory = plugin_directory(config, home, runtime)?;
+    let commands = manager
+        .take_plugin_commands()
+        .expect("they are taken once, here");
+    let plugins =
+        PluginDirectory::start(directory, sandbox, &components, manager.handle(), commands)
+            .map_err(|error| Failure::new(Exit::of_code(error.code()), error.to_string()))?;
+    Ok(Host {
+        manager,
+        limits: sandbox.limits(),
+        plugins,
+    })
+}
+
+/// How much is kept of task records: as set.
+fn retention(config: &Config) -> Retention {
+    let defaults = Retention::default();
+    let age = config.duration("task-records-age").as_millis();
+    Retention {
+        bytes: config.number("task-records").unwrap_or(defaults.bytes),
+        age: u64::try_from(age).unwrap_or(u64::MAX),
+    }
+}
+
+/// The keys that plugins must be signed with.
+///
+/// # Errors
+/// Usage, when the setting names none.
+pub fn plugin_keys(config: &Config) -> Result<PluginKeys, Failure> {
+    let Some(setting) = config.optional("plugin-keys") else {
+        return Ok(PluginKeys::default());
+    };
+    PluginKeys::parse(setting).map_err(|fact| {
+        let message = format!("setting \"plugin-keys\": {fact}");
+        Failure::coded(Code::InvalidConfiguration, message)
+    })
+}
+
+pub(super) fn plugin_directory(
+    config: &Config,
+    home: &Home,
+    runtime: &TaskRuntime,
+) -> Result<PluginDirectoryConfig, Failure> {
+    let command = CompileCommand::this_binary().context("find this program, to compile with")?;
+    let limits = Capacity {
+        total: Demand {
+            memory: runtime.capacity.memory,
+            fuel: runtime.capacity.fuel,
+        },
+        table_elements: runtime.sandbox.limits().max_table_elements,
+    };
+    let usual = PluginDirectoryConfig::new(
+        home.plugins.clone(),
+        home.data.clone(),
+        Compiler::Child(command),
+        limits,
+    );
+    Ok(PluginDirectoryConfig {
+        settle: config.duration("plugin-settle"),
+        rescan: config.duration("plugin-rescan"),
+        keys: plugin_keys(config)?,
+        rollouts: !home.is_dev,
+        shared: runtime.plugins.clone(),
+        ..usual
+    })
+}
+
+/// Ends plugins, tasks and store, in this order.
+pub async fn end_host(host: Host, deadline: Duration) {
+    let plugins = host.plugins;
+    // It waits for its threads, which may wait for a compilation to notice.
+    if tokio::task::spawn_blocking(move || plugins.shutdown())
+        .await
+        .is_err()
+    {
+        tracing::error!("the plugins directory could not be stopped");
+    }
+    if host.manager.shutdown(deadline).await {
+        tracing::info!("stopped; every task ended by itself");
+    } else {
+        tracing::warn!("stopped; tasks were cut off at the deadline, their messages are back");
+    }
+}

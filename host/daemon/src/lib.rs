@@ -1,0 +1,38 @@
+//! Assembles a host or a worker from its parts, runs it, and shuts it down in order.
+//!
+//! This crate parses no command line and is not a client of `/v1`. It receives settings as
+//! [`config::Flags`].
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | [`serve`], [`worker`] | the entry points of `oncue serve` and `oncue worker` |
+//! | `shared` | a host of a shared store, and its failover loop |
+//! | [`host`], [`listener`], [`capacity`] | the parts of a host, built from the settings |
+//! | [`config`] | settings and their origins; the token and certificates that they name |
+//! | [`home`], [`host_lock`] | the data directory |
+//! | [`doctor`] | checks of the machine and the directories |
+//! | [`log`], `otlp`, `notify`, [`signals`] | the log, traces, systemd and signals |
+
+pub mod build;
+pub mod capacity;
+pub mod config;
+mod connections;
+pub mod doctor;
+mod exit;
+mod for_workers;
+pub mod home;
+pub mod host;
+pub mod host_lock;
+pub mod listener;
+pub mod log;
+mod machine;
+mod notify;
+mod otlp;
+mod panic_hook;
+mod peers;
+mod security;
+pub mod serve;
+mod shared;
+pub mod signals;
+mod store_settings;
+pub mod worker;

@@ -1,0 +1,117 @@
+//! The listener from the settings: its address, its bounds, the ready line.
+
+use std::io::{self, Write};
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use oncue_core::code::Code;
+use oncue_server::{Security, ServerOptions, Stopped};
+use oncue_terminal::exit::{Exit, Failure};
+use serde_json::json;
+
+use super::home::Home;
+use super::{connections, for_workers, log, peers};
+use crate::config::Config;
+
+/// Longest that requests in flight may hold up the end.
+const MAX_STOP_TIME: Duration = Duration::from_secs(10);
+
+/// Memory for all requests' bodies, as a multiple of the longest one.
+const BODIES_AT_ONCE: u64 = 16;
+
+/// Binds the address, and refuses one that others could reach.
+pub fn listen(address: &str, security: &Security) -> Result<TcpListener, Failure> {
+    let listener = TcpListener::bind(address).map_err(|error| {
+        let text = format!("address \"{address}\" cannot be listened on: {error}");
+        match error.kind() {
+            io::ErrorKind::AddrInUse => {
+                let cure = "end the host that has it, or name another with --listen";
+                Failure::coded(Code::AddressInUse, format!("{text}; {cure}"))
+            }
+            io::ErrorKind::InvalidInput => Failure::coded(Code::InvalidConfiguration, text),
+            // An address or a name may come later in a boot, so a supervisor should try again.
+            _ => Failure {
+                exit: Exit::Failed,
+                ..Failure::coded(Code::InvalidConfiguration, text)
+            },
+        }
+    })?;
+    let bound = address_of(&listener)?;
+    oncue_server::check_address(bound, security)
+        .map_err(|refused| Failure::new(Exit::Usage, format!("the host {refused}")))?;
+    Ok(listener)
+}
+
+pub fn address_of(listener: &TcpListener) -> Result<SocketAddr, Failure> {
+    Ok(listener
+        .local_addr()
+        .context("read the address that is listened on")?)
+}
+
+/// The listener's bounds.
+pub fn server_options(config: &Config, deadline: Duration, security: Security) -> ServerOptions {
+    let defaults = connections::options(config);
+    let limit = config
+        .number("body-limit")
+        .unwrap_or(defaults.body_limit as u64);
+    let bytes = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
+    ServerOptions {
+        body_limit: bytes(limit),
+        body_memory: bytes(limit.saturating_mul(BODIES_AT_ONCE)),
+        supplies: Some(for_workers::supplies(config)),
+        // Half of the time is for the tasks, whatever the requests do.
+        stop_time: MAX_STOP_TIME.min(deadline / 2),
+        idle_time: config.duration("idle-timeout"),
+        max_connections_per_address: config.number("connections-per-address").map(bytes),
+        security,
+        peers: Some(peers::of(config, tokio::runtime::Handle::current())),
+        ..defaults
+    }
+}
+
+pub(super) fn scheme(config: &Config) -> &'static str {
+    config.optional("tls-cert").map_or("http", |_| "https")
+}
+
+/// The ready line: scripts wait for it, and learn the port from it.
+pub(super) fn announce(config: &Config, address: SocketAddr, home: &Home) {
+    let shown = |path: &Path| path.display().to_string();
+    let (data, plugins) = (shown(&home.data), shown(&home.plugins));
+    tracing::info!(%address, data, plugins, "ready");
+    let url = format!("{}://{address}", scheme(config));
+    let mut line = format!("oncue: ready on {url} (data {data}, plugins {plugins})");
+    if log::is_json(config) {
+        line = log::json_line("INFO", &json!({ "message": line, "url": url }));
+    }
+    let mut out = io::stdout().lock();
+    let written = writeln!(out, "{line}").and_then(|()| out.flush());
+    // The parent process may not read stdout, and a full disk needs a running host to drain it.
+    if let Err(error) = written
+        && error.kind() != io::ErrorKind::BrokenPipe
+    {
+        tracing::warn!(%error, "the ready line cannot be printed");
+    }
+}
+
+/// How the listener ended.
+pub fn server_result(
+    ended: Result<io::Result<Stopped>, tokio::task::JoinError>,
+) -> Result<(), Failure> {
+    match ended {
+        Ok(Ok(Stopped::Clean)) => Ok(()),
+        Ok(Ok(Stopped::CutOff)) => {
+            tracing::warn!("requests were cut off: they took too long to finish");
+            Ok(())
+        }
+        Ok(Err(error)) => Err(Failure::new(
+            Exit::Failed,
+            format!("the listener failed: {error}"),
+        )),
+        Err(error) => Err(Failure::new(
+            Exit::Failed,
+            format!("the listener died: {error}"),
+        )),
+    }
+}

@@ -1,0 +1,69 @@
+//! What connections to other hosts need of the settings: secrets, and whom to trust.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use oncue_net::Trust;
+use oncue_net::client::Peers;
+use oncue_runtime::Secrets;
+use oncue_terminal::exit::Failure;
+use tokio::runtime;
+use tokio_rustls::rustls::RootCertStore;
+
+use crate::config::{Config, tls};
+
+/// Clients that work on the threads of `io`.
+pub(super) fn of(config: &Config, io: runtime::Handle) -> Peers {
+    let (for_secrets, for_roots) = (config.clone(), config.clone());
+    Peers::new(
+        io,
+        move |name| secret(&for_secrets, name),
+        move |file| roots(&for_roots, file),
+    )
+}
+
+/// The present value of a secret.
+pub(crate) fn secret(config: &Config, name: &str) -> Result<String, String> {
+    let secrets = Secrets::new(config.optional("secrets-dir").map(PathBuf::from));
+    let whose = config
+        .optional("store")
+        .map(|_| " (at the store's owner; each host needs it)");
+    secrets
+        .find(name)
+        .map_err(|why| without_code(&why) + whose.unwrap_or_default())
+}
+
+/// The authorities of a channel's `ca-file`; if that is empty, the host's.
+pub(crate) fn roots(config: &Config, file: &str) -> Result<RootCertStore, String> {
+    let file = Some(file).filter(|file| !file.is_empty());
+    let found = read_roots(file.or(config.optional("ca-file")));
+    found.map_err(|failure| without_code(&failure.message))
+}
+
+/// Returns the authorities of the setting `ca-file`, which follow changes of that file.
+pub(super) fn trust(config: &Config) -> Result<Trust, Failure> {
+    let trust = Trust::from(Arc::new(read_roots(config.optional("ca-file"))?));
+    follow_ca_file(config, &trust);
+    Ok(trust)
+}
+
+/// Has `trust` follow changes of the file that the setting `ca-file` names, if any.
+pub(super) fn follow_ca_file(config: &Config, trust: &Trust) {
+    if let Some(file) = config.optional("ca-file").map(str::to_owned) {
+        trust.reread_with(move || read_roots(Some(&file)).map_err(|it| it.message));
+    }
+}
+
+/// Returns the authorities in a file, or else the system's.
+pub(super) fn read_roots(file: Option<&str>) -> Result<RootCertStore, Failure> {
+    let found = tls::roots(file)?;
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(found.iter().map(|it| it.der().into()));
+    Ok(roots)
+}
+
+/// The sentence goes into one with a code of its own.
+fn without_code(sentence: &str) -> String {
+    let parts = sentence.rsplit_once(" [");
+    parts.map_or(sentence, |(words, _code)| words).to_owned()
+}

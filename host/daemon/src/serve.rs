@@ -1,0 +1,147 @@
+//! `serve`: a host from its parts, and its orderly end.
+//!
+//! Start: settings, log, who may ask, listener, store (one process at a time has it), sandbox,
+//! capacity, queue manager, plugins directory, HTTP. Only then the ready line. End, at the first
+//! signal: HTTP takes nothing new and finishes what is in flight, tasks drain within the deadline,
+//! the store is closed. A second signal ends the process at once; nothing acknowledged is lost by
+//! that. A host of a shared store has a life of its own: see the module `shared`.
+
+use std::net::TcpListener;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use oncue_core::code::Code;
+use oncue_server::{Security, ServerOptions};
+use oncue_terminal::exit::Failure;
+use tokio::sync::oneshot;
+
+use crate::config::{Config, Flags};
+use crate::home::{self, Home};
+use crate::host::{Host, end_host, start_host};
+use crate::listener::{address_of, announce, listen, server_options, server_result};
+use crate::otlp::Otlp;
+use crate::signals::{Signals, ended_at_once, start_runtime};
+use crate::{exit, for_workers, log, notify, security, shared};
+
+/// Runs a host until it is told to end.
+///
+/// # Errors
+/// A setting is wrong, something cannot be opened, or the host was ended at once.
+pub fn run(flags: &Flags, file: Option<&Path>) -> Result<(), Failure> {
+    // Most often a script's variable is not set, and this host would serve queues of its own.
+    if flags.contains(&("store", String::new())) {
+        let message = "--store is empty; give it a postgres:// URL, or leave it out";
+        return Err(Failure::coded(Code::InvalidConfiguration, message));
+    }
+    let config = Config::load(flags.clone(), file)?;
+    // A follower would find it out only at its take-over.
+    for_workers::timeout(&config)?;
+    let log = log::start(&config)?;
+    let settings = || Config::load(flags.clone(), file);
+    let ended = match config.optional("store") {
+        Some(_) => shared::run(&config, &log, &settings),
+        None => run_host(&config, &log, &settings),
+    };
+    ended.map_err(|failure| log::last_words(&config, failure))
+}
+
+/// `settings` reads them anew, for a reload.
+fn run_host(
+    config: &Config,
+    log: &log::Log,
+    settings: &impl Fn() -> Result<Config, Failure>,
+) -> Result<(), Failure> {
+    let home = Home::make(config)?;
+    let security = security::of(config, &home.data)?;
+    let listener = listen(config.text("listen"), &security)?;
+    let (runtime, signals) = start_runtime()?;
+    // Not from within the runtime: opening a host waits for the disk.
+    let otlp = Otlp::make(config)?;
+    let is_durable = !config.is_on("volatile");
+    if is_durable {
+        home::check_local_store(config)?;
+    }
+    let host = start_host(config, &home, &runtime, otlp.as_ref().map(Otlp::config))?;
+    if is_durable {
+        home::record_store(&home.data);
+    }
+    let done = runtime.block_on(async {
+        let locked = home.lock();
+        let security = match locked.and_then(|()| security::audited(security, &home.data)) {
+            Ok(security) => security,
+            Err(failure) => {
+                end_host(host, Duration::ZERO).await;
+                return Err(failure);
+            }
+        };
+        let sending = otlp.map(Otlp::start);
+        let known = security.clone();
+        let reload = || {
+            known.reload();
+            log.follow(settings(), known.audit.as_ref());
+        };
+        let done = serve(config, &home, host, listener, security, signals, &reload).await;
+        // What tasks did until their end is sent, too. After an end at once nobody waits.
+        if let (Some(sending), Ok(())) = (sending, &done) {
+            sending.finish().await;
+        }
+        done
+    });
+    // After an end at once, threads may still wait for a disk; the process does not wait for them.
+    runtime.shutdown_background();
+    done
+}
+
+/// Serves until a signal, then ends all parts.
+async fn serve(
+    config: &Config,
+    home: &Home,
+    host: Host,
+    listener: TcpListener,
+    security: Security,
+    mut signals: Signals,
+    reload: &impl Fn(),
+) -> Result<(), Failure> {
+    let address = address_of(&listener)?;
+    let deadline = config.duration("shutdown-deadline");
+    let options = ServerOptions {
+        doctor: Some(host.doctor(config)),
+        ..server_options(config, deadline, security)
+    };
+    let (stop, stopping) = oneshot::channel::<()>();
+    let handle = host.handle();
+    let mut server = tokio::spawn(oncue_server::serve(listener, handle, options, async {
+        // A dropped sender means the end too.
+        let _ = stopping.await;
+    }));
+    announce(config, address, home);
+    notify::ready(address);
+    let handle = host.handle();
+    let alive = tokio::spawn(notify::alive(move || Some(handle.clone())));
+    let ended = tokio::select! {
+        signal = signals.next(reload) => {
+            host.handle().stop_was_asked();
+            tracing::info!(signal, ?deadline, "stopping");
+            notify::stopping();
+            None
+        }
+        ended = &mut server => Some(ended),
+    };
+    let (begun, handle) = (Instant::now(), host.handle());
+    let stop_all = async {
+        // While it drains, the deadline bounds it, not the service manager's patience.
+        alive.abort();
+        for_workers::await_results(&handle, deadline).await;
+        drop(stop);
+        let ended = match ended {
+            Some(ended) => ended,
+            None => server.await,
+        };
+        end_host(host, deadline.saturating_sub(begun.elapsed())).await;
+        ended
+    };
+    tokio::select! {
+        ended = stop_all => exit::store_result(&handle).and(server_result(ended)),
+        signal = signals.next(reload) => Err(ended_at_once(signal)),
+    }
+}

@@ -1,0 +1,135 @@
+//! A host's way onto the roster: it waits for the database, and refuses to join where it would
+//! confuse the others.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use oncue_postgres::Postgres;
+use oncue_server::Front;
+use oncue_store::cluster::{Database as _, Member, origin_of_copy};
+use oncue_terminal::exit::Failure;
+
+use crate::notify;
+use crate::store_settings::{self, invalid};
+
+const RETRY: Duration = Duration::from_millis(500);
+
+/// How often the log says that the host still waits.
+const REMINDER: Duration = Duration::from_secs(30);
+
+/// The note in which a host with a loopback address names its machine.
+const MACHINE: &str = "loopback-of";
+
+/// Asks the database until it answers, or says what only an operator can mend.
+pub(super) async fn patiently<T: Send + 'static>(
+    database: &Postgres,
+    ask: impl FnOnce(Postgres) -> io::Result<T> + Clone + Send + 'static,
+) -> Result<T, Failure> {
+    use io::ErrorKind::{InvalidInput, Unsupported};
+    let mut told: Option<Instant> = None;
+    loop {
+        let (ask, asked) = (ask.clone(), database.clone());
+        let answer = tokio::task::spawn_blocking(move || ask(asked)).await;
+        match answer.context("ask the database")? {
+            Ok(answer) => return Ok(answer),
+            Err(error) if matches!(error.kind(), InvalidInput | Unsupported) => {
+                return Err(invalid(error));
+            }
+            Err(error) if told.is_none_or(|told| told.elapsed() >= REMINDER) => {
+                tracing::warn!(%database, "waiting for the database: {error}");
+                told = Some(Instant::now());
+            }
+            Err(_) => {}
+        }
+        notify::waiting("waiting for the database");
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+/// Makes the schema, and warns of the database's settings. Answers the store's secret.
+pub(super) async fn prepare(database: &Postgres) -> Result<[u8; 32], Failure> {
+    let (secret, checks) = patiently(database, |it| Ok((it.prepare()?, it.checks()?))).await?;
+    for check in checks {
+        if let Some(cure) = check.cure {
+            tracing::warn!(check = check.name, "{}; {cure}", check.fact);
+        }
+    }
+    Ok(secret)
+}
+
+/// Refuses a host of another store, before it exchanges tokens and plugins with this one.
+pub(super) async fn check_origin(database: &Postgres, copy: &Path) -> Result<(), Failure> {
+    let Some(origin) = origin_of_copy(copy) else {
+        return Ok(());
+    };
+    if patiently(database, |it| it.connect().look()).await?.origin == origin {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "\"{}\" is a copy of another store than {database}; check --store and --data-dir. If this \
+         host is to move there with its tokens and plugins, as after a restore, start it once \
+         with --accept-loss",
+        copy.display()
+    )))
+}
+
+/// Has the host ask every listed server and the last owner before it claims the store.
+fn guard_claims(database: &Postgres, member: &Member, front: &Arc<Front>) {
+    let (database, front) = (database.clone(), Arc::downgrade(front));
+    let runtime = tokio::runtime::Handle::current();
+    member.check_claims_with(move |lease| {
+        // If the follower is connected to a superseded server, this makes its claim fail.
+        let mut leases = database.move_to_newest().leases;
+        leases.push(lease.clone());
+        let front = front.upgrade();
+        match front.and_then(|front| runtime.block_on(front.find_rival(&leases))) {
+            None => Ok(()),
+            Some(rival) => Err(format!(
+                "host \"{}\" at {} still serves the store, probably on another database server; \
+                 stop the old primary, and list the same servers in --store on all hosts",
+                rival.name, rival.url
+            )),
+        }
+    });
+}
+
+/// Puts the host on the roster.
+pub(super) async fn enrol(
+    database: &Postgres,
+    member: &Arc<Member>,
+    front: &Arc<Front>,
+) -> Result<(), Failure> {
+    guard_claims(database, member, front);
+    let roster = patiently(database, |it| it.connect().roster()).await?;
+    let (me, machine) = (member.identity(), store_settings::machine());
+    let is_loopback = store_settings::is_loopback(&me.url);
+    member.note(MACHINE, is_loopback.then(|| machine.clone()));
+    for row in roster.hosts.iter().filter(|row| roster.is_alive(row)) {
+        let (name, url) = (&row.report.identity.name, &row.report.identity.url);
+        if *name == me.name {
+            // Most often it is this host's last process, which was killed.
+            if *url != me.url && front.reaches(&row.report).await {
+                return Err(invalid(format!(
+                    "a host named \"{name}\" runs at {url}; give this one another --host-name"
+                )));
+            }
+            continue;
+        }
+        let may_be_apart = match row.report.notes.get(MACHINE) {
+            Some(other) => *other != machine && !front.reaches(&row.report).await,
+            None => is_loopback && !store_settings::is_loopback(url),
+        };
+        if may_be_apart {
+            return Err(invalid(format!(
+                "this host is at {} and host \"{name}\" at {url}, but a loopback address serves \
+                 one machine only; give each host a --listen or --advertise that all can reach",
+                me.url
+            )));
+        }
+    }
+    let member = Arc::clone(member);
+    patiently(database, move |_| member.refresh().map(drop)).await
+}

@@ -1,0 +1,214 @@
+//! `serve --store`: one of the hosts of a shared store.
+//!
+//! Start: settings, database, who may ask, listener, the copy (one process at a time has it),
+//! sandbox, roster, the ready line. From then on it follows and owns in [`turns`], behind one
+//! listener. At the first signal an owner hands over, and only then the listener ends.
+
+mod database_watch;
+mod files;
+mod fitness;
+mod joining;
+mod store_name;
+mod turns;
+
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use oncue_manager::SystemClock;
+use oncue_manager::contract::random::Random;
+use oncue_manager::observe::traces::TraceConfig;
+use oncue_manager::queues::in_flight::InFlight;
+use oncue_manager::scheduler::inheritance;
+use oncue_postgres::Postgres;
+use oncue_server::{Front, Security, ServerOptions};
+use oncue_store::cluster::Member;
+use oncue_store::embedded::Follower;
+use oncue_terminal::exit::Failure;
+use tokio::sync::{oneshot, watch};
+use tokio::task::{block_in_place, spawn_blocking};
+
+use self::files::{SharedFiles, SharedTokens};
+use super::capacity::TaskRuntime;
+use super::home::{self, Home, IN_FLIGHT_FILE};
+use super::host::plugin_directory;
+use super::listener::{address_of, announce, listen, server_options, server_result};
+use super::log::Log;
+use super::otlp::Otlp;
+use super::signals::{Signals, ended_at_once, start_runtime};
+use super::{notify, peers, security, store_settings};
+use crate::config::Config;
+use crate::doctor;
+
+/// How long the end waits for the database to take this host off the roster.
+const LEAVING_TIME: Duration = Duration::from_secs(2);
+
+/// What lasts through all turns.
+struct SharedHost<'a> {
+    config: &'a Config,
+    home: &'a Home,
+    member: Arc<Member>,
+    front: Arc<Front>,
+    security: Security,
+    runtime: TaskRuntime,
+    files: SharedFiles,
+    traces: Option<TraceConfig>,
+    is_stopping: watch::Sender<bool>,
+}
+
+/// `read_settings` reads them anew, for a reload.
+pub(super) fn run(
+    config: &Config,
+    log: &Log,
+    read_settings: &impl Fn() -> Result<Config, Failure>,
+) -> Result<(), Failure> {
+    let database = store_settings::check(config)?;
+    let home = Home::make(config)?;
+    home::copy_path(&home.data)?;
+    let (runtime, mut signals) = start_runtime()?;
+    let otlp = Otlp::make(config)?;
+    let done = runtime.block_on(async {
+        let traces = otlp.as_ref().map(Otlp::config);
+        let (host, follower, listener) = tokio::select! {
+            started = SharedHost::start(config, &home, &database, traces) => started?,
+            signal = signals.next(|| log.follow(read_settings(), None)) => {
+                tracing::info!(signal, "stopped before the start was done");
+                return Ok(());
+            }
+        };
+        let sending = otlp.map(Otlp::start);
+        let reload = || {
+            host.security.reload();
+            log.follow(read_settings(), host.security.audit.as_ref());
+        };
+        tokio::select! {
+            served = host.serve(follower, listener) => served?,
+            failure = host.obey(signals, &reload) => return Err(failure),
+        }
+        if let Some(sending) = sending {
+            sending.finish().await;
+        }
+        Ok(())
+    });
+    // Threads may still wait for the database; the process does not wait for them.
+    runtime.shutdown_background();
+    done
+}
+
+impl<'a> SharedHost<'a> {
+    async fn start(
+        config: &'a Config,
+        home: &'a Home,
+        database: &Postgres,
+        traces: Option<TraceConfig>,
+    ) -> Result<(Self, Follower, TcpListener), Failure> {
+        let roots = peers::read_roots(config.optional("ca-file"))?;
+        let secret = joining::prepare(database).await?;
+        if !config.is_on("accept-loss") {
+            joining::check_origin(database, &home.data.join(home::COPY)).await?;
+        }
+        store_name::check(database, config, &home.data.join(home::COPY)).await?;
+        let tokens = SharedTokens::fetch(database, &home.data).await?;
+        let security = security::of(config, &home.data)?;
+        let listener = listen(config.text("listen"), &security)?;
+        let member = Member::new(
+            Arc::new(database.clone()),
+            store_settings::identity(config, address_of(&listener)?)?,
+            config.duration("store-lease"),
+            Arc::new(SystemClock),
+            &Random::new(None),
+        );
+        let follower = turns::open_copy(config, home, &member)?;
+        inheritance::publish(&member, InFlight::peek(&home.data.join(IN_FLIGHT_FILE)));
+        let security = security::audited(security, &home.data)?;
+        let mut runtime = block_in_place(|| TaskRuntime::make(config, home))?;
+        let options = ServerOptions {
+            doctor: Some(doctor::within(
+                config.clone(),
+                runtime.sandbox.limits(),
+                None,
+                Some(Arc::clone(&member)),
+            )),
+            ..server_options(
+                config,
+                config.duration("shutdown-deadline"),
+                security.clone(),
+            )
+        };
+        let front = Front::new(Arc::clone(&member), secret, roots, options);
+        let front = front.context("set up TLS to other hosts")?;
+        peers::follow_ca_file(config, front.trust());
+        joining::enrol(database, &member, &front).await?;
+        database_watch::start(database, &member).context("start the thread that vacuums")?;
+        let directory = plugin_directory(config, home, &runtime)?;
+        let tokens = (tokens, &security.access);
+        let share = || SharedFiles::start(database, &member, tokens, &directory, &runtime.sandbox);
+        let files = block_in_place(share)?;
+        let plugins = runtime.plugins.insert(files.plugins()).clone();
+        front.await_files_with(move |plugin| plugins.check_sent(plugin));
+        let host = Self {
+            config,
+            home,
+            member,
+            front,
+            security,
+            runtime,
+            files,
+            traces,
+            is_stopping: watch::Sender::new(false),
+        };
+        Ok((host, follower, listener))
+    }
+
+    async fn serve(&self, follower: Follower, listener: TcpListener) -> Result<(), Failure> {
+        let address = address_of(&listener)?;
+        let presence = self.member.attend().context("start the roster's thread")?;
+        let (leave, leaving) = oneshot::channel::<()>();
+        // Dropping it waits for the database, which an end at once must not.
+        let left = spawn_blocking(move || {
+            let _ = leaving.blocking_recv();
+            drop(presence);
+        });
+        let (stop, stopping) = oneshot::channel::<()>();
+        let server = tokio::spawn(Arc::clone(&self.front).serve(listener, async {
+            let _ = stopping.await;
+        }));
+        announce(self.config, address, self.home);
+        notify::ready(address);
+        let front = Arc::clone(&self.front);
+        tokio::spawn(notify::alive(move || front.handle()));
+        let turns = async {
+            let ended = self.take_turns(follower).await;
+            drop((stop, leave));
+            let _ = tokio::time::timeout(LEAVING_TIME, left).await;
+            ended
+        };
+        let server = async {
+            let ended = server.await;
+            // A host that nobody can reach must not keep the store.
+            self.is_stopping.send_replace(true);
+            server_result(ended)
+        };
+        let (turns, server) = tokio::join!(turns, server);
+        turns.and(server)
+    }
+
+    /// Begins the end at the first signal, and resolves at the second.
+    async fn obey(&self, mut signals: Signals, reload: &impl Fn()) -> Failure {
+        let signal = signals.next(reload).await;
+        if let Some(handle) = self.front.handle() {
+            handle.stop_was_asked();
+        }
+        tracing::info!(signal, "stopping");
+        notify::stopping();
+        self.front.announce_leaving();
+        self.is_stopping.send_replace(true);
+        ended_at_once(signals.next(reload).await)
+    }
+
+    async fn stop_asked(&self) {
+        // The sender lives in `self`, so the wait cannot fail.
+        let _ = self.is_stopping.subscribe().wait_for(|is| *is).await;
+    }
+}

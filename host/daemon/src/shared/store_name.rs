@@ -1,0 +1,68 @@
+//! Keeps a host of one queue manager out of the store of another, by the setting `name`.
+//!
+//! The database records the name under which the store was last served. The default name is not a
+//! choice, so it is neither recorded nor compared.
+
+use std::path::Path;
+
+use oncue_manager::contract::channel::DEFAULT_NAME;
+use oncue_postgres::{Files, Postgres};
+use oncue_store::cluster::{Database as _, origin_of_copy};
+use oncue_terminal::exit::Failure;
+
+use super::joining::patiently;
+use crate::config::Config;
+use crate::store_settings::invalid;
+
+const FACT: &str = "name";
+
+/// Refuses a new host whose name differs from the store's, and warns a host that is a member
+/// already. This must come before the host shares its tokens and plugins.
+pub(super) async fn check(
+    database: &Postgres,
+    config: &Config,
+    copy: &Path,
+) -> Result<(), Failure> {
+    let name = config.text("name");
+    if name == DEFAULT_NAME {
+        return Ok(());
+    }
+    let state = patiently(database, |it| it.connect().look()).await?;
+    let is_member = origin_of_copy(copy) == Some(state.origin);
+    // A stranger must not name a store that others have used without recording a name.
+    let proposal = (is_member || state.lease.epoch == 0).then(|| name.to_owned());
+    let recorded = patiently(database, move |it| {
+        let mut files = Files::new(&it);
+        if let Some(name) = proposal {
+            files.record_fact(FACT, &name, false)?;
+        }
+        files.fact(FACT)
+    });
+    match recorded.await? {
+        Some(recorded) if recorded == name => {}
+        Some(recorded) if is_member => tracing::warn!(
+            "setting \"name\" is {name:?}, but the store belongs to queue manager {recorded:?}; \
+             give all its hosts the same name"
+        ),
+        Some(recorded) => {
+            return Err(invalid(format!(
+                "setting \"name\" is {name:?}, but the store at {database} belongs to queue \
+                 manager {recorded:?}; check --store, or join it with --name {recorded}"
+            )));
+        }
+        None => tracing::warn!(
+            "setting \"name\" is {name:?}, and the store at {database} is in use without a \
+             recorded name; check that --store is the right one"
+        ),
+    }
+    Ok(())
+}
+
+/// Records the name under which this host serves, which is how a store is renamed. It blocks.
+pub(super) fn record(files: &mut Files, name: &str) {
+    if name != DEFAULT_NAME
+        && let Err(error) = files.record_fact(FACT, name, true)
+    {
+        tracing::warn!(%error, "the queue manager's name cannot be recorded in the database");
+    }
+}

@@ -1,0 +1,140 @@
+//! The loop of a host of a shared store: follow, own, follow again.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use oncue_manager::ManagerConfig;
+use oncue_server::Turn;
+use oncue_store::Store;
+use oncue_store::cluster::{Member, Role};
+use oncue_store::embedded::{EmbeddedStore, Follower};
+use oncue_terminal::exit::{Exit, Failure};
+use tokio::runtime;
+use tokio::task::{block_in_place, spawn_blocking};
+
+use super::SharedHost;
+use super::fitness::Fitness;
+use crate::config::Config;
+use crate::home::{self, Home};
+use crate::host::{Host, end_host, start_on, store_options, unopened};
+use crate::peers;
+
+/// What tasks get once clients are waiting for the next owner.
+const LAST_TASKS: Duration = Duration::from_millis(100);
+
+/// Milliseconds for held requests to reach an owner, and for clients to obey a `Retry-After`.
+const LEASE_GRACE: u64 = 3000;
+
+pub(super) fn open_copy(
+    config: &Config,
+    home: &Home,
+    member: &Arc<Member>,
+) -> Result<Follower, Failure> {
+    let (path, options) = (home::copy_path(&home.data)?, store_options(config));
+    block_in_place(|| Follower::open(&path, Arc::clone(member), options)).map_err(unopened)
+}
+
+impl SharedHost<'_> {
+    /// Until the host is asked to stop.
+    pub(super) async fn take_turns(&self, mut follower: Follower) -> Result<(), Failure> {
+        let fitness = Fitness::new(self.config, Arc::clone(&self.member));
+        tokio::spawn(fitness.watch(Arc::downgrade(&self.front)));
+        while let Some(store) = self.follow(follower).await? {
+            if let Some(host) = block_in_place(|| self.start_host(Arc::new(store)))? {
+                self.own(host).await;
+            }
+            if *self.is_stopping.borrow() {
+                self.front.await_successor().await;
+                break;
+            }
+            follower = open_copy(self.config, self.home, &self.member)?;
+        }
+        Ok(())
+    }
+
+    /// The store, once this host owns it; `None` at a stop.
+    async fn follow(&self, follower: Follower) -> Result<Option<EmbeddedStore>, Failure> {
+        let stop = Arc::new(AtomicBool::new(false));
+        let stopped = Arc::clone(&stop);
+        let mut following = spawn_blocking(move || follower.run(&stopped));
+        let ended = tokio::select! {
+            ended = &mut following => ended,
+            () = self.stop_asked() => {
+                stop.store(true, Ordering::Release);
+                following.await
+            }
+        };
+        ended.context("follow the store")?.map_err(unopened)
+    }
+
+    /// `None` when the store was lost meanwhile.
+    fn start_host(&self, store: Arc<dyn Store>) -> Result<Option<Host>, Failure> {
+        let given = ManagerConfig {
+            lease_grace: LEASE_GRACE,
+            traces: self.traces.clone(),
+            channel_link: Some(Arc::new(peers::of(self.config, runtime::Handle::current()))),
+            member: Some(Arc::clone(&self.member)),
+            ..ManagerConfig::default()
+        };
+        let start = |()| start_on(self.config, self.home, &self.runtime, store.clone(), given);
+        let failure = match self.files.begin_turn(&self.security.access).and_then(start) {
+            Ok(host) => {
+                self.files.record_name(host.handle().manager_name());
+                return Ok(Some(host));
+            }
+            Err(failure) => failure,
+        };
+        // A database that refuses the first commit would end one host after the other.
+        let is_own_fault = self.member.is_confirmed() && failure.exit != Exit::Refused;
+        store.close();
+        if is_own_fault {
+            return Err(failure);
+        }
+        tracing::warn!("the store was lost while the queue manager started: {failure}");
+        std::thread::sleep(self.member.beat());
+        Ok(None)
+    }
+
+    async fn own(&self, host: Host) {
+        let turn = self
+            .front
+            .begin_turn(host.handle(), host.doctor(self.config));
+        tracing::info!("serving as the owner");
+        let mut role = self.member.role();
+        tokio::select! {
+            _ = role.wait_for(|role| *role != Role::Owning) => {}
+            () = self.prepare_handover(&turn) => {}
+        }
+        self.front.end_turn(turn).await;
+        block_in_place(|| self.files.end_turn(&self.security.access));
+        end_host(host, LAST_TASKS).await;
+    }
+
+    /// Waits for a handover, a stop, a drain or a fitter host, and does all for it that needs no
+    /// client to wait.
+    async fn prepare_handover(&self, turn: &Turn) {
+        let named = tokio::select! {
+            biased;
+            name = turn.handover_asked() => Some(name),
+            () = self.stop_asked() => None,
+            name = self.front.handover_due(turn) => Some(name),
+        };
+        let deadline = self.config.duration("shutdown-deadline");
+        tracing::info!(?deadline, "giving the store up once its tasks have ended");
+        // What still runs then is cut off with the host, uncharged.
+        let _ = tokio::time::timeout(deadline, turn.finish_work()).await;
+        let successor = match named {
+            Some(name) => Ok(name),
+            None => self.front.choose_successor(turn).await,
+        };
+        match successor {
+            Ok(to) => {
+                tracing::info!(to, "handing the store over");
+                self.member.name_successor(&to);
+            }
+            Err(why) => tracing::warn!("the store is left without an owner: {why}"),
+        }
+    }
+}

@@ -1,0 +1,227 @@
+//! `worker`: a sandbox without a store, which runs the tasks of a host on another machine.
+//!
+//! Exchanges run on the threads for input and output, guests on their own and the compiler in a
+//! child process, so no amount of computing makes a worker fall silent.
+
+mod plugins;
+mod settings;
+
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use oncue_core::names::WorkerName;
+use oncue_manager::SystemClock;
+use oncue_manager::contract::random::Random;
+use oncue_manager::contract::worker::Offer;
+use oncue_manager::panics::essential;
+use oncue_manager::tasks::TaskHost as _;
+use oncue_manager::worker::{Standing, Worker};
+use oncue_runtime::plugin::{CompileCommand, Compiler, ReceivedPlugins};
+use oncue_runtime::{Components, WasmTaskHost};
+use oncue_server::OwnerClient;
+use oncue_terminal::exit::Failure;
+use serde_json::json;
+use tokio::time::timeout;
+
+pub use self::settings::WorkerOptions;
+use self::settings::invalid;
+use super::capacity::{self, TaskRuntime};
+use super::home::make_data;
+use super::host::plugin_keys;
+use super::signals::{Signals, ended_at_once, start_runtime};
+use super::{log, notify};
+use crate::config::{Config, Flags};
+
+/// For each step after the deadline: telling the owner, and ending the compiler.
+const LAST_STEP: Duration = Duration::from_secs(1);
+
+/// Reasons that are remembered as logged; each host may give its own.
+const MAX_REASONS: usize = 16;
+
+/// Runs a worker until it is told to end.
+///
+/// # Errors
+/// A setting is wrong, its first join is refused, or it was ended at once.
+pub fn run(flags: &Flags, file: Option<&Path>, options: &WorkerOptions) -> Result<(), Failure> {
+    let read = || Config::load(flags.clone(), file);
+    let config = read()?;
+    let log = log::start(&config)?;
+    run_worker(&config, options, &|| log.follow(read(), None))
+        .map_err(|failure| log::last_words(&config, failure))
+}
+
+fn run_worker(config: &Config, options: &WorkerOptions, reload: &impl Fn()) -> Result<(), Failure> {
+    let (runtime, signals) = start_runtime()?;
+    let parts = Parts::make(config, options)?;
+    if let (None, Some(file)) = (&options.token, config.optional("token-file")) {
+        let following = settings::follow_token(Arc::clone(&parts.owner), file.to_owned());
+        runtime.spawn(essential(following));
+    }
+    runtime.spawn(log_joins(parts.worker.clone()));
+    runtime.spawn(log_drains(parts.worker.clone(), parts.name.clone()));
+    runtime.spawn(notify::alive(|| None));
+    let done = runtime.block_on(parts.work(config, signals, reload));
+    parts.plugins.cancel();
+    runtime.shutdown_timeout(LAST_STEP);
+    done
+}
+
+/// Logs each join, and each reason for a failed one once.
+async fn log_joins(worker: Worker) {
+    let (mut standing, mut said) = (worker.standing(), Vec::new());
+    standing.mark_changed();
+    while standing.changed().await.is_ok() {
+        let now = standing.borrow_and_update().clone();
+        match now {
+            Standing::Joined { manager } => {
+                tracing::info!(manager, "joined");
+                said.clear();
+            }
+            Standing::Failed(why) if !said.contains(&why) => {
+                tracing::warn!("not joined: {why}");
+                said.insert(0, why);
+                said.truncate(MAX_REASONS);
+            }
+            _ => {}
+        }
+    }
+}
+
+async fn log_drains(worker: Worker, name: WorkerName) {
+    let mut orders = worker.orders();
+    while orders.wait_for(|it| it.is_draining).await.is_ok() {
+        tracing::warn!("drained: it gets no tasks until \"oncue drain {name} --undo\"");
+        if orders.wait_for(|it| !it.is_draining).await.is_ok() {
+            tracing::info!("taken back in");
+        }
+    }
+}
+
+struct Parts {
+    name: WorkerName,
+    worker: Worker,
+    owner: Arc<OwnerClient>,
+    plugins: Arc<ReceivedPlugins>,
+}
+
+impl Parts {
+    fn make(config: &Config, options: &WorkerOptions) -> Result<Self, Failure> {
+        let owner = Arc::new(settings::owner(config, options)?);
+        let (name, keys) = (settings::name(options)?, plugin_keys(config)?);
+        let cache = options.cache.clone();
+        let cache = cache.ok_or_else(|| invalid("this user has no home; name a --cache"))?;
+        let unusable = |error: io::Error| {
+            let cache = cache.display();
+            invalid(format!(
+                "cache \"{cache}\" cannot be used: {error}; name another with --cache"
+            ))
+        };
+        make_data(&cache).map_err(unusable)?;
+        let TaskRuntime {
+            sandbox, capacity, ..
+        } = TaskRuntime::for_worker(config, &cache)?;
+        let components = Components::default();
+        let tasks = WasmTaskHost::new(
+            sandbox.clone(),
+            components.clone(),
+            capacity::workers(config),
+        )
+        .context("the threads for tasks cannot be started")?;
+        let compiler =
+            CompileCommand::this_binary().context("find this program, to compile with")?;
+        let plugins =
+            ReceivedPlugins::open(sandbox, components, Compiler::Child(compiler), &cache, keys);
+        let threads = u32::try_from(tasks.workers()).unwrap_or(u32::MAX);
+        let offer = Offer {
+            labels: config.labels(),
+            ..Offer::new(name.clone(), capacity, threads)
+        };
+        let worker = Worker::new(
+            offer.checked().map_err(invalid)?,
+            Arc::new(tasks),
+            Arc::<OwnerClient>::clone(&owner),
+            Arc::new(SystemClock),
+            Random::new(None),
+        );
+        Ok(Self {
+            name,
+            worker,
+            owner,
+            plugins: Arc::new(plugins.map_err(unusable)?),
+        })
+    }
+
+    async fn work(
+        &self,
+        config: &Config,
+        mut signals: Signals,
+        reload: &impl Fn(),
+    ) -> Result<(), Failure> {
+        let mut running = pin!(self.worker.run());
+        let serving = async {
+            self.first_join().await?;
+            self.announce(config);
+            plugins::keep(
+                self.worker.clone(),
+                Arc::clone(&self.owner),
+                Arc::clone(&self.plugins),
+            )
+            .await;
+            Ok(())
+        };
+        let signal = tokio::select! {
+            () = &mut running => return Ok(()),
+            failed = serving => return failed,
+            signal = signals.next(reload) => signal,
+        };
+        let deadline = config.duration("shutdown-deadline");
+        tracing::info!(signal, ?deadline, "stopping");
+        notify::stopping();
+        self.plugins.cancel();
+        self.worker.leave();
+        let left = tokio::select! {
+            left = timeout(deadline, &mut running) => left,
+            signal = signals.next(reload) => return Err(ended_at_once(signal)),
+        };
+        if left.is_err() {
+            tracing::warn!("calls are cut off at the deadline; their messages go elsewhere");
+            self.worker.cut_off();
+            // An owner that does not hear of it waits for its worker-timeout.
+            let _ = timeout(LAST_STEP, running).await;
+        }
+        tracing::info!("stopped");
+        Ok(())
+    }
+
+    async fn first_join(&self) -> Result<(), Failure> {
+        let mut standing = self.worker.standing();
+        loop {
+            let status = match &*standing.borrow_and_update() {
+                Standing::Joined { .. } => return Ok(()),
+                Standing::Failed(why) => format!("waiting: {why}"),
+                _ => "joining".to_owned(),
+            };
+            notify::waiting(&status);
+            // Each join that fails is a change, and none takes long.
+            tokio::select! {
+                (code, why) = self.owner.shut_out() => return Err(Failure::coded(code, why)),
+                _ = standing.changed() => {}
+            }
+        }
+    }
+
+    fn announce(&self, config: &Config) {
+        let status = format!("\"{}\" works for {}", self.name, self.owner.host().url());
+        let mut line = format!("oncue worker ready: {status}");
+        if log::is_json(config) {
+            line = log::json_line("INFO", &json!({ "message": line }));
+        }
+        // Whoever started the worker may not want to read.
+        let _ = writeln!(io::stdout(), "{line}");
+        notify::ready_as(&status);
+    }
+}

@@ -1,0 +1,74 @@
+//! Whom a worker works for, and under which name.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use oncue_core::code::Code;
+use oncue_core::names::WorkerName;
+use oncue_net::client::Peer;
+use oncue_server::OwnerClient;
+use oncue_terminal::exit::Failure;
+
+use crate::config::Config;
+use crate::config::token::Token;
+use crate::peers;
+
+/// Between two reads of the token file.
+const TOKEN_AGE: Duration = Duration::from_secs(1);
+
+/// The options of a worker that are not settings. It has no `Debug`, because it holds a token.
+pub struct WorkerOptions {
+    /// The token, if it was given on the command line.
+    pub token: Option<String>,
+    /// The default is the machine's name.
+    pub name: Option<WorkerName>,
+    /// The directory for compiled plugins.
+    pub cache: Option<PathBuf>,
+}
+
+pub(super) fn invalid(message: impl std::fmt::Display) -> Failure {
+    Failure::coded(Code::InvalidConfiguration, message)
+}
+
+pub(super) fn name(options: &WorkerOptions) -> Result<WorkerName, Failure> {
+    let of_machine = || WorkerName::new(&rustix::system::uname().nodename().to_string_lossy());
+    let name = options.name.clone().map_or_else(of_machine, Ok);
+    name.map_err(|_| invalid("this machine's name will not do for a worker; give it a --name"))
+}
+
+pub(super) fn owner(config: &Config, options: &WorkerOptions) -> Result<OwnerClient, Failure> {
+    let (trust, mut hosts) = (peers::trust(config)?, Vec::new());
+    let urls = config.is_set("url").then(|| config.text("url").split(','));
+    for url in urls.into_iter().flatten() {
+        let host = Peer::new(url, trust.clone()).map_err(invalid)?;
+        if !host.is_private() && !config.is_on("insecure-http") {
+            return Err(invalid(format!(
+                "\"{}\" is plain HTTP to another machine, where others can read the token, \
+                 messages and secrets; use https, or set insecure-http",
+                host.url()
+            )));
+        }
+        hosts.push(host);
+    }
+    let token = match &options.token {
+        Some(text) => Some(Token::new(text, "--token")?),
+        None => Token::find(config.optional("token-file"))?,
+    };
+    let route = ["url", "ca-file", "insecure-http"];
+    if let Some(why) = token.as_ref().and_then(|it| it.withheld(config, &route)) {
+        return Err(invalid(format!("a worker needs its token, and {why}")));
+    }
+    OwnerClient::new(hosts, token.map(|token| token.text()))
+        .ok_or_else(|| invalid("no host is named; add --of https://NAME:PORT"))
+}
+
+/// Takes a new token from the file. While the file is unusable, the last token holds.
+pub(super) async fn follow_token(owner: Arc<OwnerClient>, file: String) {
+    loop {
+        tokio::time::sleep(TOKEN_AGE).await;
+        if let Ok(Some(token)) = tokio::task::block_in_place(|| Token::find(Some(&file))) {
+            owner.set_token(token.text());
+        }
+    }
+}
