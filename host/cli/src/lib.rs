@@ -150,7 +150,7 @@ fn dispatch(cli: &Cli, samples: Option<Samples>) -> Result<(), Failure> {
         Command::Demo(args) => demo::run(&cli.globals, args, samples),
         _ => {
             drop(samples);
-            commands::run(cli)
+            commands::dispatch::run(cli)
         }
     }
 }

@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use oncue_core::names::QueueName;
 use oncue_terminal::fields::queue_name;
 
-use super::millis;
+use super::values::millis;
 
 pub(crate) const CHECK: &str = "\
 Examples:

@@ -7,7 +7,7 @@ use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_terminal::fields::queue_name;
 
-use super::message_id;
+use super::values::message_id;
 
 const LIST: &str = "\
 Examples:

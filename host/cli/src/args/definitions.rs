@@ -6,7 +6,7 @@ use oncue_terminal::fields::queue_name;
 
 use super::attributes::{Attributes, OfProcess, OfQueue};
 use super::home::{MOVE_QUEUE, MoveQueueArgs};
-use super::process_name;
+use super::values::process_name;
 
 const LIST_QUEUES: &str = "\
 Examples:

@@ -3,7 +3,7 @@
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 
-use super::millis;
+use super::values::millis;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:

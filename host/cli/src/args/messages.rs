@@ -10,7 +10,7 @@ use oncue_core::quantity::parse_size;
 use oncue_terminal::fields::{FieldArgs, queue_name};
 
 use super::dead_letters::FilterArgs;
-use super::{message_id, millis};
+use super::values::{message_id, millis};
 
 /// The default of `--max-size`: four times the default `body-limit` of a host.
 pub(super) const MAX_INPUT: &str = "64MiB";

@@ -28,6 +28,7 @@ pub(crate) mod target;
 pub(crate) mod tips;
 pub(crate) mod token;
 pub(crate) mod top;
+mod values;
 pub(crate) mod verify;
 pub(crate) mod worker;
 
@@ -35,9 +36,6 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use oncue_core::message::MessageId;
-use oncue_core::names::ProcessName;
-use oncue_core::quantity::parse_millis;
 use oncue_daemon::config::Flags;
 use oncue_terminal::render::Format;
 
@@ -305,21 +303,6 @@ pub(crate) enum Command {
     /// Run the samples on a host of their own and show the triggers firing
     #[cfg(feature = "demo")]
     Demo(demo::DemoArgs),
-}
-
-/// Reads a process's name.
-pub(crate) fn process_name(text: &str) -> Result<ProcessName, String> {
-    ProcessName::new(text).map_err(|error| error.to_string())
-}
-
-/// Reads a message's id.
-pub(crate) fn message_id(text: &str) -> Result<MessageId, String> {
-    text.parse::<MessageId>().map_err(|error| error.to_string())
-}
-
-/// Reads a time in milliseconds.
-pub(crate) fn millis(text: &str) -> Result<u64, String> {
-    parse_millis(text).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

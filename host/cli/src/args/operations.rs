@@ -8,7 +8,7 @@ use oncue_core::message::MessageId;
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_terminal::fields::queue_name;
 
-use super::{message_id, process_name};
+use super::values::{message_id, process_name};
 
 const EXPLAIN: &str = "\
 Example:

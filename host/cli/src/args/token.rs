@@ -6,7 +6,7 @@ use oncue_core::names::ManagerName;
 use oncue_daemon::config::Flags;
 use oncue_server::auth::identity::Role;
 
-use super::millis;
+use super::values::millis;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:

@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 
-use super::millis;
+use super::values::millis;
 
 const TOP: &str = "\
 Examples:

@@ -1,0 +1,20 @@
+//! Parsers for argument values that several commands share.
+
+use oncue_core::message::MessageId;
+use oncue_core::names::ProcessName;
+use oncue_core::quantity::parse_millis;
+
+/// Reads a process's name.
+pub(crate) fn process_name(text: &str) -> Result<ProcessName, String> {
+    ProcessName::new(text).map_err(|error| error.to_string())
+}
+
+/// Reads a message's id.
+pub(crate) fn message_id(text: &str) -> Result<MessageId, String> {
+    text.parse::<MessageId>().map_err(|error| error.to_string())
+}
+
+/// Reads a time in milliseconds.
+pub(crate) fn millis(text: &str) -> Result<u64, String> {
+    parse_millis(text).map_err(|error| error.to_string())
+}

@@ -1,0 +1,89 @@
+//! Calls the function that implements a parsed command.
+
+use oncue_authors::handler_tests;
+use oncue_daemon::config::Config;
+use oncue_terminal::exit::Failure;
+use oncue_terminal::render::Screen;
+
+use super::{
+    Context, alarms, audit, backup, browse, channel, check, config, dead_letters, definitions,
+    doctor, drain, explain, get, handover, hosts, lease, logs, message, mqsc, plugin, process, put,
+    queue, replay, schedule, shell, status, target, task, token, top, trigger, verify, workers,
+};
+use crate::args::{Cli, Command};
+use crate::client::Client;
+
+/// Runs a command that talks to a host, or none of the process's own.
+///
+/// # Errors
+/// Whatever keeps the command from being done; the caller prints it.
+pub(crate) fn run(cli: &Cli) -> Result<(), Failure> {
+    let config = Config::load(cli.globals.flags(), cli.globals.config.as_deref())?;
+    let context = Context {
+        client: Client::of(&config)?,
+        screen: Screen::standard(cli.globals.format, cli.globals.quiet),
+        config,
+    };
+    let done = dispatch(&context, cli);
+    context.screen.end_progress();
+    // What was printed before a failure is handed over too; the failure is the greater news.
+    let flushed = context.screen.flush();
+    done.and(flushed)
+}
+
+fn dispatch(context: &Context, cli: &Cli) -> Result<(), Failure> {
+    match &cli.command {
+        Command::Put(args) => put::run(context, args),
+        Command::Get(args) => get::run(context, args),
+        Command::Browse(args) => browse::run(context, args),
+        Command::Message(command) => message::run(context, command),
+        Command::Lease(command) => lease::run(context, command),
+        Command::Redrive(args) => dead_letters::redrive_plainly(context, args),
+        Command::Dlq(command) => dead_letters::run(context, command),
+        Command::Queue(command) => queue::run(context, command),
+        Command::Schedule(command) => schedule::run(context, command),
+        Command::Process(command) => process::run(context, command),
+        Command::Channel(command) => channel::run(context, command),
+        Command::Export(args) => definitions::export(context, args),
+        Command::Apply(args) => definitions::apply(context, args),
+        Command::Mqsc(args) => mqsc::run(context, args),
+        Command::Plugin(command) => plugin::run(context, command),
+        Command::New(args) => oncue_authors::commands::new::run(&context.screen, args),
+        Command::Run(args) => handler_tests::run(&context.screen, args),
+        Command::Test(args) => handler_tests::test(&context.screen, args),
+        Command::Trigger(args) => trigger::run(context, args),
+        Command::Pause(args) => trigger::pause(context, args, "pause"),
+        Command::Resume(args) => trigger::pause(context, args, "resume"),
+        Command::Explain(args) => explain::run(context, args),
+        Command::Tasks(args) => task::list(context, args),
+        Command::Task(command) => task::run(context, command),
+        Command::Replay(args) => replay::run(context, args),
+        Command::Logs(args) => logs::run(context, args),
+        Command::Status => status::run(context),
+        Command::Top(args) => top::run(context, args),
+        Command::Token(command) => token::run(context, cli, command),
+        Command::Audit(args) => audit::run(context, args),
+        Command::Backup(args) => backup::save(context, args),
+        Command::Verify(args) => verify::verify(context, cli, args),
+        Command::Repair(args) => verify::repair(context, cli, args),
+        Command::Restore(args) => backup::restore(context, cli, args),
+        Command::Ledger => status::ledger(context),
+        Command::Target(command) => target::run(context, command),
+        Command::Handover(args) => handover::run(context, args),
+        Command::Check(command) => check::run(context, command),
+        Command::Doctor(args) => doctor::run(context, cli, args),
+        Command::Alarms => alarms::run(context),
+        Command::Hosts => hosts::run(context),
+        Command::Workers => workers::run(context),
+        Command::Drain(args) => drain::run(context, args),
+        Command::Wit(args) => oncue_authors::commands::wit::run(&context.screen, args),
+        Command::Completions(args) => shell::completions(context, args),
+        Command::Man(args) => shell::man(context, args),
+        Command::Config(command) => config::run(context, cli, command),
+        Command::Serve(_) | Command::Worker(_) | Command::Dev(_) => {
+            unreachable!("the caller runs it itself")
+        }
+        #[cfg(feature = "demo")]
+        Command::Demo(_) => unreachable!("the caller runs it itself"),
+    }
+}
