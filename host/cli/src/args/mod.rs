@@ -28,7 +28,7 @@ pub(crate) mod target;
 pub(crate) mod tips;
 pub(crate) mod token;
 pub(crate) mod top;
-mod values;
+pub(crate) mod values;
 pub(crate) mod verify;
 pub(crate) mod worker;
 

@@ -11,8 +11,8 @@ use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
 
 use super::{Context, done, failures, rollout, short_digest, workers};
-use crate::args::millis;
 use crate::args::operations::{PluginArg, PluginCommand, WaitArgs};
+use crate::args::values::millis;
 use crate::client::Request;
 
 /// How long `plugin wait` waits unless told.
