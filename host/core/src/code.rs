@@ -294,6 +294,20 @@ impl FromStr for Code {
     }
 }
 
+impl Code {
+    /// Splits a rendered error into its text and the `[code]` that ends it.
+    ///
+    /// This is for errors that a released protocol carries as one string. Prefer a field.
+    #[must_use]
+    pub fn split(message: &str) -> (&str, Option<Self>) {
+        let parts = message
+            .strip_suffix(']')
+            .and_then(|it| it.rsplit_once(" ["));
+        let parsed = parts.and_then(|(text, code)| Some((text, Some(code.parse().ok()?))));
+        parsed.unwrap_or((message, None))
+    }
+}
+
 impl fmt::Display for Code {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.pad(self.as_str())

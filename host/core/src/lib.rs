@@ -31,6 +31,7 @@ pub mod quantity;
 pub mod queue;
 pub mod queue_table;
 pub mod quick_hash;
+pub mod redact;
 pub mod rollout;
 pub mod schedule;
 pub mod search;

@@ -9,9 +9,12 @@ use axum::response::{IntoResponse, Response};
 use oncue_core::code::{Class, Code};
 use oncue_core::definition::Fault;
 use oncue_core::names::NameError;
-use oncue_manager::contract::error::ApiError;
+use oncue_manager::contract::error::{Advice, ApiError};
 use serde::Serialize;
 use utoipa::ToSchema;
+
+use crate::auth::identity::Identity;
+use crate::auth::sight;
 
 /// The media type of a problem.
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
@@ -28,6 +31,7 @@ pub(crate) struct Problem {
     code: Code,
     detail: String,
     faults: Vec<Fault>,
+    advice: Option<Box<Advice>>,
 }
 
 impl Problem {
@@ -37,6 +41,7 @@ impl Problem {
             code,
             detail: format!("{detail} [{code}]"),
             faults: Vec::new(),
+            advice: None,
         }
     }
 
@@ -95,10 +100,15 @@ impl Problem {
         &self.detail
     }
 
-    /// Its sentence and those of its faults.
-    pub(crate) fn texts_mut(&mut self) -> impl Iterator<Item = &mut String> {
-        let faults = self.faults.iter_mut().map(|fault| &mut fault.message);
-        faults.chain([&mut self.detail])
+    pub(crate) fn faults(&self) -> &[Fault] {
+        &self.faults
+    }
+
+    /// Adds what only some callers may see. Without this call, any caller may read the problem.
+    pub(crate) fn reveal_to(&mut self, identity: Option<&Identity>) {
+        if let Some((identity, advice)) = identity.zip(self.advice.take()) {
+            self.detail = Self::new(self.code, sight::advice(identity, &advice)).detail;
+        }
     }
 
     /// Writes the problem for the request of that id.
@@ -176,17 +186,14 @@ impl From<ApiError> for Problem {
             code: error.code,
             detail: error.message,
             faults: error.faults,
+            advice: error.advice,
         }
     }
 }
 
 impl From<NameError> for Problem {
     fn from(error: NameError) -> Self {
-        Self {
-            code: error.code(),
-            detail: error.to_string(),
-            faults: Vec::new(),
-        }
+        ApiError::verbatim(error.code(), error.to_string()).into()
     }
 }
 

@@ -27,7 +27,7 @@ use crate::asked::{AuditedRequest, note};
 use crate::audit::AuditDetail;
 use crate::auth::identity::Right;
 use crate::auth::rights::{self, MatchedRule};
-use crate::auth::{Caller, login, not_permitted, sight};
+use crate::auth::{Caller, login, not_permitted};
 use crate::bulk;
 use crate::console::{self, LIVE_PATH, PageError, Viewer};
 use crate::error::Problem;
@@ -223,11 +223,7 @@ fn write_problem(
     } else {
         tracing::debug!(parent: span, code = %problem.code(), "{}", problem.detail());
     }
-    if let Some(identity) = &asked.identity {
-        problem
-            .texts_mut()
-            .for_each(|text| sight::error(identity, text));
-    }
+    problem.reveal_to(asked.identity.as_deref());
     let mut written = problem.write(id);
     written.extensions_mut().insert(problem.code());
     // Says which methods the path has, where the method was wrong.

@@ -35,7 +35,7 @@ pub(super) fn run(context: &Context, cli: &Cli, command: &TokenCommand) -> Resul
 
 fn failed(error: &TokensError) -> Failure {
     let code = match error {
-        TokensError::Refused(_, fact) if fact.starts_with("is not there") => Code::NotFound,
+        TokensError::Unknown(_) => Code::NotFound,
         _ => Code::InvalidConfiguration,
     };
     Failure::coded(code, error)

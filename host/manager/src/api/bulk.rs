@@ -124,6 +124,7 @@ pub(super) fn interrupted(mut error: ApiError, queue: &QueueName, done: u64) -> 
             error = ApiError::new(Code::Draining, fact);
         }
         let done = number_of(done, "message");
+        error.advice = None;
         error.message = format!("the work on queue \"{queue}\" ended after {done}: {error}");
         tracing::warn!("{error}");
     }

@@ -1,9 +1,12 @@
 //! The error that applications and operators see: a permanent code, a sentence, and every fault of
 //! the input.
+//!
+//! A message names only objects that the request named, so any caller may read it and it may be
+//! quoted in another message. A name that the manager adds itself travels as a value in [`Advice`].
 
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
-use oncue_core::names::QueueName;
+use oncue_core::names::{ManagerName, QueueName};
 use oncue_store::{CommitError, StoreError};
 
 /// Why a request was not done.
@@ -16,18 +19,63 @@ pub struct ApiError {
     pub message: String,
     /// What is wrong with the input, all of it.
     pub faults: Vec<Fault>,
+    /// The parts of `message`, from which a front end renders it again with a suggestion.
+    pub advice: Option<Box<Advice>>,
+}
+
+/// An existing object whose name is close to one that was not found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Suggestion {
+    Queue(QueueName),
+    Manager(ManagerName),
+}
+
+/// A problem and its fix, with a suggestion that not every caller may see.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Advice {
+    pub problem: String,
+    pub suggestion: Option<Suggestion>,
+    pub fix: String,
+}
+
+impl Advice {
+    /// Renders the message, including the suggestion only if `is_visible` accepts it.
+    #[must_use]
+    pub fn render(&self, is_visible: impl FnOnce(&Suggestion) -> bool) -> String {
+        let Self { problem, fix, .. } = self;
+        let name = match self.suggestion.as_ref().filter(|it| is_visible(it)) {
+            Some(Suggestion::Queue(name)) => name.as_str(),
+            Some(Suggestion::Manager(name)) => name.as_str(),
+            None => return format!("{problem}; {fix}"),
+        };
+        format!("{problem}; did you mean \"{name}\"? else {fix}")
+    }
 }
 
 impl ApiError {
     /// An error whose sentence ends with its code.
     #[must_use]
     pub fn new(code: Code, message: impl std::fmt::Display) -> Self {
-        let message = format!("{message} [{}]", code.as_str());
+        Self::verbatim(code, format!("{message} [{code}]"))
+    }
+
+    /// Wraps a message that already ends with its code.
+    #[must_use]
+    pub fn verbatim(code: Code, message: String) -> Self {
         Self {
             code,
             message,
             faults: Vec::new(),
+            advice: None,
         }
+    }
+
+    /// Creates an error whose message omits the suggestion until a front end has checked it.
+    #[must_use]
+    pub fn with_advice(code: Code, advice: Advice) -> Self {
+        let mut error = Self::new(code, advice.render(|_| false));
+        error.advice = Some(Box::new(advice));
+        error
     }
 
     /// An error that lists faults of the input.
@@ -43,19 +91,18 @@ impl ApiError {
     /// No such queue.
     #[must_use]
     pub fn unknown_queue(queue: &QueueName) -> Self {
-        Self::new(
-            Code::UnknownQueue,
-            format!("queue \"{queue}\" is not defined; define it first"),
-        )
+        Self::misspelled_queue(queue, None)
     }
-}
 
-/// Keeps the sentence of an error that already carries its code.
-fn coded(code: Code, error: &dyn std::fmt::Display) -> ApiError {
-    ApiError {
-        code,
-        message: error.to_string(),
-        faults: Vec::new(),
+    /// No such queue, but `nearest` exists and has a similar name.
+    #[must_use]
+    pub fn misspelled_queue(queue: &QueueName, nearest: Option<QueueName>) -> Self {
+        let advice = Advice {
+            problem: format!("queue \"{queue}\" is not defined"),
+            suggestion: nearest.map(Suggestion::Queue),
+            fix: "define it first".to_owned(),
+        };
+        Self::with_advice(Code::UnknownQueue, advice)
     }
 }
 
@@ -69,7 +116,7 @@ impl From<StoreError> for ApiError {
             StoreError::Corrupt(_) => Code::StoreCorrupt,
             _ => Code::StoreStopped,
         };
-        coded(code, &error)
+        Self::verbatim(code, error.to_string())
     }
 }
 
@@ -88,6 +135,6 @@ impl From<CommitError> for ApiError {
             CommitError::Unknown(_) => Code::CommitUnknown,
             _ => Code::StoreStopped,
         };
-        coded(code, &error)
+        Self::verbatim(code, error.to_string())
     }
 }

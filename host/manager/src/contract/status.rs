@@ -221,6 +221,10 @@ pub struct Explanation {
     pub reason: Option<&'static str>,
     /// The verdict in a sentence.
     pub sentence: String,
+    /// The handler's text about the last failure, and its byte offset in `sentence`. It can reveal
+    /// a message, so it is left out until [`Self::reveal_cause`] inserts it.
+    #[serde(skip)]
+    pub cause: Option<(usize, String)>,
     /// Every condition with its present value, in the order in which they are asked.
     pub conditions: Vec<ConditionView>,
     /// Steps of the last trigger, as numbers.
@@ -235,6 +239,15 @@ pub struct Explanation {
     pub next_scheduled_local: Option<String>,
     /// When this was true.
     pub now: Timestamp,
+}
+
+impl Explanation {
+    /// Inserts the handler's text into the sentence, for a caller who may browse the queue.
+    pub fn reveal_cause(&mut self) {
+        if let Some((offset, cause)) = self.cause.take().filter(|(_, it)| !it.is_empty()) {
+            self.sentence.insert_str(offset, &format!(": {cause}"));
+        }
+    }
 }
 
 /// One condition of the rule.

@@ -296,16 +296,8 @@ impl ManagerState {
             .keys()
             .take(MAX_COMPARED_NAMES)
             .map(QueueName::as_str);
-        match nearest(queue.as_str(), names) {
-            Some(meant) => ApiError::new(
-                Code::UnknownQueue,
-                format!(
-                    "queue \"{queue}\" is not defined; did you mean \"{meant}\"? else \
-                     define it first"
-                ),
-            ),
-            None => ApiError::unknown_queue(queue),
-        }
+        let meant = nearest(queue.as_str(), names).and_then(|it| QueueName::new(it).ok());
+        ApiError::misspelled_queue(queue, meant)
     }
 
     /// Names of all defined queues.

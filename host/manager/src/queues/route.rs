@@ -12,7 +12,7 @@ use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::unit_of_work::{IdempotencyKey, Put};
 
 use super::{ManagerState, QueueState};
-use crate::contract::error::ApiError;
+use crate::contract::error::{Advice, ApiError, Suggestion};
 
 /// The way of a put.
 pub(crate) struct Route {
@@ -131,11 +131,9 @@ impl ManagerState {
         let channel = self.channels.get(&manager);
         let queue = channel.and_then(|channel| self.queue_state(&channel.queue));
         let queue = queue.ok_or_else(|| {
-            let text = format!(
-                "queue \"{name}\" cannot be reached: {}",
-                self.no_channel(&manager)
-            );
-            ApiError::new(Code::UnknownQueue, text)
+            let mut advice = self.missing_channel(&manager);
+            advice.problem = format!("queue \"{name}\" cannot be reached: {}", advice.problem);
+            ApiError::with_advice(Code::UnknownQueue, advice)
         })?;
         Ok(Route {
             to: Some(Box::new(name.clone())),
@@ -145,14 +143,19 @@ impl ManagerState {
 
     /// Fact and cure for a manager that has no channel.
     pub(crate) fn no_channel(&self, to: &ManagerName) -> String {
+        self.missing_channel(to).render(|_| true)
+    }
+
+    fn missing_channel(&self, to: &ManagerName) -> Advice {
         let channels = self.channels.by_name.read();
         let names = channels.keys().map(ManagerName::as_str);
         let meant = nearest(to.as_str(), names.chain([self.name.as_str()]));
-        let meant = meant.map(|meant| format!("did you mean \"{meant}\"? else "));
-        format!(
-            "no channel leads to \"{to}\"; {}define one with \"oncue channel define {to}\"",
-            meant.unwrap_or_default()
-        )
+        let meant = meant.and_then(|it| ManagerName::new(it).ok());
+        Advice {
+            problem: format!("no channel leads to \"{to}\""),
+            suggestion: meant.map(Suggestion::Manager),
+            fix: format!("define one with \"oncue channel define {to}\""),
+        }
     }
 
     /// A name without its manager, if that is this one.

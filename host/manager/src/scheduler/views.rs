@@ -279,11 +279,13 @@ impl Manager {
                 value: condition.value,
                 source: source(entry, condition.source),
             });
+        let (sentence, cause) = self.sentence(name, &explained.verdict, seen, now);
         Ok(Explanation {
             queue: name.clone(),
             verdict: word(&explained.verdict),
             reason: explained.verdict.reason().map(HoldReason::as_str),
-            sentence: self.sentence(name, &explained.verdict, seen, now),
+            sentence,
+            cause,
             conditions: conditions
                 .chain(self.served_condition(entry))
                 .chain(self.machine_condition(entry, now))
@@ -298,17 +300,21 @@ impl Manager {
         })
     }
 
-    /// The verdict as a sentence.
+    /// Returns the verdict as a sentence, and [`Explanation::cause`].
     fn sentence(
         &self,
         name: &QueueName,
         verdict: &Verdict,
         seen: &VisibleQueues,
         now: Timestamp,
-    ) -> String {
+    ) -> (String, Option<(usize, String)>) {
+        let mut cause = None;
         let (reason, until) = match verdict {
             Verdict::Fire(cause) => {
-                return format!("queue \"{name}\" triggers now ({})", cause.as_str());
+                return (
+                    format!("queue \"{name}\" triggers now ({})", cause.as_str()),
+                    None,
+                );
             }
             Verdict::Hold { reason, until } => (reason, until),
         };
@@ -324,32 +330,27 @@ impl Manager {
             reason,
             HoldReason::RetryDelay(_) | HoldReason::BackingOff { .. }
         ) {
-            sentence.extend(self.last_failure(name));
+            cause = self.append_last_failure(name, &mut sentence);
         }
         if let Some(until) = until {
             let wait = oncue_core::quantity::format_millis(until.since(now));
             sentence.push_str(&format!("; looked at again in {wait}"));
         }
-        sentence
+        (sentence, cause)
     }
 
-    /// The end of a sentence that says how a task of the queue failed last, if its record is still
-    /// in memory.
-    fn last_failure(&self, queue: &QueueName) -> Option<String> {
+    /// Appends the queue's last failure if its record is still in memory, and returns its cause.
+    fn append_last_failure(&self, queue: &QueueName, text: &mut String) -> Option<(usize, String)> {
         let records = self.shared.records.newest_first();
         let record = records.iter().find(|record| {
             record.queue == *queue && record.outcome.is_some_and(Outcome::is_failure)
         })?;
         let (task, outcome) = (record.id, record.outcome?.as_str());
         let detail = record.detail.as_deref().unwrap_or_default();
-        let mut shown = oncue_core::cause::summary(detail);
-        if !shown.is_empty() {
-            shown.insert_str(0, ": ");
-        }
-        Some(format!(
-            " (task {task} was the last to fail, {outcome}{shown}; \"oncue task show {task}\" has \
-             the rest)"
-        ))
+        text.push_str(&format!(" (task {task} was the last to fail, {outcome}"));
+        let offset = text.len();
+        text.push_str(&format!("; \"oncue task show {task}\" has the rest)"));
+        Some((offset, oncue_core::cause::summary(detail)))
     }
 
     fn running_tasks(&self) -> RunningTasks {

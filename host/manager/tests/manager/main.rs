@@ -39,6 +39,7 @@ mod placement;
 mod plugins;
 mod properties;
 mod recovery;
+mod redaction;
 mod remote;
 mod repeats;
 mod replay;

@@ -95,8 +95,10 @@ fn who_asks_why_a_message_waits_for_its_retry_hears_how_the_last_task_failed() {
     rig.plugin("echo", &[], &[("echo", &[])]);
     rig.put("echo", "one");
     rig.run(|_| retry());
-    let explained = rig.explain("echo");
+    let mut explained = rig.explain("echo");
     assert_eq!(explained.reason, Some("retry-delay"));
+    assert!(!explained.sentence.contains("not now"), "{explained:?}");
+    explained.reveal_cause();
     let task = rig.records()[0].id;
     let failed = format!("(task {task} was the last to fail, retry: not now;");
     assert!(

@@ -549,14 +549,9 @@ fn reply(answer: Answer<Result<String, ApiError>>, result: Result<super::Digest,
     let result = result.map(|digest| digest.to_string());
     let _ = answer.send(result.map_err(|(code, text)| {
         // Some sentences bring their code along.
-        if text.ends_with(']') {
-            ApiError {
-                code,
-                message: text,
-                faults: Vec::new(),
-            }
-        } else {
-            ApiError::new(code, text)
+        match Code::split(&text) {
+            (_, Some(_)) => ApiError::verbatim(code, text),
+            (_, None) => ApiError::new(code, text),
         }
     }));
 }

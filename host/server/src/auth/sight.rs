@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use oncue_core::definition::{ChannelAttributes, Grants};
 use oncue_core::names::QueueName;
+use oncue_core::redact::{self, HIDDEN};
 use oncue_manager::contract::channel::ChannelView;
+use oncue_manager::contract::error::{Advice, Suggestion};
 use oncue_manager::contract::failures::FailuresView;
 use oncue_manager::contract::status::{DeadLettersView, Explanation, ProcessView};
 use oncue_manager::contract::task_record::TaskRecord;
@@ -13,49 +15,19 @@ use oncue_manager::observe::failed_units::FailedUnit;
 
 use super::identity::{Identity, Right};
 
-/// Stands in a sentence for the name of a queue that the reader does not see.
-const HIDDEN: &str = "(hidden)";
-
-fn is_hidden(identity: &Identity, name: &str) -> bool {
-    QueueName::new(name).is_ok_and(|queue| !identity.sees(&queue))
-}
-
-/// Replaces each `BEFORE NAME AFTER` in a text where the name is that of a queue that is not seen.
-fn replace_hidden(identity: &Identity, text: &mut String, [before, after]: [&str; 2], by: &str) {
-    if identity.may(Right::Observe) {
-        return;
+/// Hides the queues that a handler's text names and the identity may not see.
+fn handler_text(identity: &Identity, text: &mut String) {
+    if !identity.may(Right::Observe) {
+        *text = redact::queues(text, |queue| identity.sees(queue));
     }
-    let mut parts = text.split(before);
-    let mut shown = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        match part.split_once(after) {
-            Some((name, rest)) if is_hidden(identity, name) => shown.extend([by, rest]),
-            _ => shown.extend([before, part]),
-        }
-    }
-    *text = shown;
 }
 
-/// A sentence of the host without the names of queues that are not seen.
-fn sentence(identity: &Identity, text: &mut String) {
-    replace_hidden(
-        identity,
-        text,
-        ["queue \"", "\""],
-        &format!("queue {HIDDEN}"),
-    );
-}
-
-/// An error without the unseen queues that the manager brings up by itself: the one with the
-/// nearest name, and one in a circle of backout queues. Those that the request named stay.
-pub(crate) fn error(identity: &Identity, text: &mut String) {
-    replace_hidden(identity, text, ["did you mean \"", "\"? else "], "");
-    replace_hidden(
-        identity,
-        text,
-        ["by way of \"", "\""],
-        "by way of another queue",
-    );
+/// Renders an error's advice, with its suggestion only if the identity may see that object.
+pub(crate) fn advice(identity: &Identity, advice: &Advice) -> String {
+    advice.render(|suggestion| match suggestion {
+        Suggestion::Queue(queue) => identity.sees(queue),
+        Suggestion::Manager(_) => identity.may(Right::Observe),
+    })
 }
 
 /// A process as it is answered to somebody who has paused or resumed it, which needs no `observe`.
@@ -96,7 +68,7 @@ pub(crate) fn task(identity: &Identity, mut record: TaskRecord) -> Option<TaskRe
     record.puts.retain(|put| identity.sees(&put.queue));
     for refusal in &mut record.cost.refused {
         if let Some((verb @ ("put" | "get" | "browse"), queue)) = refusal.what.split_once(' ')
-            && is_hidden(identity, queue)
+            && QueueName::new(queue).is_ok_and(|queue| !identity.sees(&queue))
         {
             refusal.what = format!("{verb} {HIDDEN}");
         }
@@ -109,7 +81,7 @@ pub(crate) fn task(identity: &Identity, mut record: TaskRecord) -> Option<TaskRe
         .chain(&mut record.detail)
         .chain([&mut record.cost.log_tail])
     {
-        sentence(identity, text);
+        handler_text(identity, text);
     }
     Some(record)
 }
@@ -119,25 +91,37 @@ pub(crate) fn reveal_cause(identity: &Identity, failures: Option<&mut FailuresVi
     if let Some(FailuresView { last, .. }) = failures
         && identity.may_on(Right::Browse, &last.queue)
     {
-        sentence(identity, last.cause.insert(last.words.clone()));
+        handler_text(identity, last.cause.insert(last.words.clone()));
     }
 }
 
 /// An explanation, without the words of the last failure unless the identity may browse the queue.
 pub(crate) fn explanation(identity: &Identity, mut view: Explanation) -> Explanation {
-    last_failure(identity, &view.queue, &mut view.sentence);
+    if identity.may_on(Right::Browse, &view.queue) {
+        view.reveal_cause();
+    }
+    view.cause = None;
+    // The reason for a failed start or a stopped channel can quote another error.
+    handler_text(identity, &mut view.sentence);
     view
 }
 
-pub(crate) fn last_failure(identity: &Identity, queue: &QueueName, text: &mut String) {
-    const BEFORE: &str = " was the last to fail";
-    if !identity.may_on(Right::Browse, queue)
-        && let Some(start) = text.find(BEFORE).map(|at| at + BEFORE.len())
-        && let Some(length) = text[start..].rfind("; \"oncue task show")
+/// Redacts the sentence of an explanation that the queue's home has already rendered.
+///
+/// An older home includes the handler's text whenever the channel's token may browse, and does not
+/// say where. The reasons that can carry such text are therefore reported by their code alone.
+pub(crate) fn remote_explanation(
+    identity: &Identity,
+    queue: &QueueName,
+    reason: Option<&str>,
+    sentence: &mut String,
+) {
+    if let Some(reason @ ("retry-delay" | "backing-off")) = reason
+        && !identity.may_on(Right::Browse, queue)
     {
-        text.replace_range(start..start + length, "");
+        *sentence = format!("queue \"{queue}\" is held: {reason}");
     }
-    sentence(identity, text);
+    handler_text(identity, sentence);
 }
 
 /// Tasks as an identity may see them.
@@ -162,7 +146,7 @@ pub(crate) fn dead_letters(identity: &Identity, view: &mut DeadLettersView) {
 /// Takes out of a failed unit what an identity may not read, and says what that was.
 pub(crate) fn failed_unit(identity: &Identity, unit: &mut FailedUnit) -> Vec<String> {
     let count = |unit: &FailedUnit| unit.messages.len() + unit.replies.len() + unit.puts.len();
-    sentence(identity, &mut unit.detail);
+    handler_text(identity, &mut unit.detail);
     let before = count(unit);
     unit.messages
         .retain(|kept| identity.may_on(Right::Browse, &kept.queue));
@@ -193,19 +177,57 @@ pub(crate) fn failed_unit(identity: &Identity, unit: &mut FailedUnit) -> Vec<Str
 #[cfg(test)]
 mod tests {
     use oncue_core::definition::Pattern;
+    use oncue_core::names::ManagerName;
+    use oncue_core::trigger::HoldReason;
 
     use super::super::identity::Role;
     use super::*;
 
-    #[test]
-    fn the_last_failure_names_no_queue_that_the_reader_does_not_see() {
+    fn name(queue: &str) -> QueueName {
+        QueueName::new(queue).expect("a name")
+    }
+
+    /// Returns an application that may browse `a` and put to `b`.
+    fn reader() -> Identity {
         let mut reader = Identity {
             role: Role::Application,
             ..Identity::local()
         };
         reader.grants.browse = vec![Pattern::new("a").expect("a pattern")];
-        let mut text = "task 1 was the last to fail, retry: queue \"b\" is full".to_owned();
-        last_failure(&reader, &QueueName::new("a").expect("a name"), &mut text);
-        assert!(text.ends_with("retry: queue (hidden) is full"), "{text}");
+        reader.grants.put = vec![Pattern::new("b").expect("a pattern")];
+        reader
+    }
+
+    #[test]
+    fn a_suggestion_needs_a_right_on_its_object_whatever_the_wording() {
+        let shown = |identity: &Identity, suggestion| {
+            let given = Advice {
+                problem: "-".to_owned(),
+                suggestion: Some(suggestion),
+                fix: "-".to_owned(),
+            };
+            advice(identity, &given) != given.render(|_| false)
+        };
+        let manager = || Suggestion::Manager(ManagerName::new("a").expect("a name"));
+        assert!(shown(&reader(), Suggestion::Queue(name("b"))));
+        assert!(!shown(&reader(), Suggestion::Queue(name("c"))));
+        assert!(!shown(&reader(), manager()));
+        assert!(shown(&Identity::local(), manager()));
+    }
+
+    #[test]
+    fn the_last_failure_names_no_queue_that_the_reader_does_not_see() {
+        let mut text = "retry: queue \"c\" is full".to_owned();
+        remote_explanation(&reader(), &name("a"), Some("retry-delay"), &mut text);
+        assert_eq!(text, "retry: queue (hidden) is full");
+    }
+
+    #[test]
+    fn a_homes_account_of_a_failure_needs_browse_whatever_the_wording() {
+        for reason in [HoldReason::RetryDelay(1).as_str(), "backing-off"] {
+            let mut text = "card 4111".to_owned();
+            remote_explanation(&reader(), &name("b"), Some(reason), &mut text);
+            assert!(!text.contains("4111") && text.contains(reason), "{text}");
+        }
     }
 }

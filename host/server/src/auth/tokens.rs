@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use oncue_core::definition::Pattern;
+use oncue_core::definition::{Fault, Pattern};
 use oncue_core::names::{ManagerName, PluginName, RESERVED_PREFIX};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -81,6 +81,9 @@ pub enum TokensError {
     /// It is not what `oncue token` writes.
     #[error("tokens file \"{0}\" has a fault: {1}")]
     Malformed(PathBuf, String),
+    /// No token has that name.
+    #[error("token \"{0}\" is not there; see \"oncue token list\"")]
+    Unknown(String),
     /// The change is not possible.
     #[error("token \"{0}\" {1}")]
     Refused(String, &'static str),
@@ -156,7 +159,7 @@ impl WrittenGrants {
         *self == Self::default()
     }
 
-    fn read(&self) -> Result<Grants, String> {
+    fn read(&self) -> Result<Grants, Fault> {
         Ok(Grants {
             put: patterns("put", &self.put)?,
             get: patterns("get", &self.get)?,
@@ -193,16 +196,14 @@ impl From<&Grants> for WrittenGrants {
     }
 }
 
-pub(crate) fn patterns(right: &str, texts: &[String]) -> Result<Vec<Pattern>, String> {
+pub(crate) fn patterns(right: &str, texts: &[String]) -> Result<Vec<Pattern>, Fault> {
+    let fault = |fact: String| Fault::new(right, fact).under(&["grants"]);
     if texts.len() > MAX_PATTERNS {
         let count = texts.len();
-        return Err(format!(
-            "\"grants.{right}\" has {count} patterns of {MAX_PATTERNS}"
-        ));
+        return Err(fault(format!("has {count} patterns of {MAX_PATTERNS}")));
     }
     let read = texts.iter().map(|text| Pattern::new(text));
-    read.collect::<Result<_, _>>()
-        .map_err(|fact| format!("\"grants.{right}\" {fact}"))
+    read.collect::<Result<_, _>>().map_err(fault)
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -340,7 +341,7 @@ fn read_token(written: Written) -> Result<Token, String> {
     let hash = read_hash(&written.hash)
         .ok_or_else(|| "\"hash\" is not sha256: and 64 hexadecimal digits".to_owned())?;
     let identity = Identity {
-        grants: written.grants.read()?,
+        grants: written.grants.read().map_err(|fault| fault.to_string())?,
         name: written.name,
         role: written.role,
     };
@@ -444,11 +445,10 @@ pub fn revoke(path: &Path, name: &str) -> Result<usize, TokensError> {
         let kept = tokens.all.iter().filter(|it| it.identity.name != name);
         let kept: Vec<Token> = kept.cloned().collect();
         if kept.len() == tokens.all.len() {
-            let cure = match shared::is_revocation_pending(path, name) {
-                true => UNCONFIRMED,
-                false => "is not there; see \"oncue token list\"",
-            };
-            return Err(TokensError::Refused(name.to_owned(), cure));
+            return Err(match shared::is_revocation_pending(path, name) {
+                true => TokensError::Refused(name.to_owned(), UNCONFIRMED),
+                false => TokensError::Unknown(name.to_owned()),
+            });
         }
         shared::note_revoked(path, tokens, name)?;
         *tokens = Tokens::default();

@@ -183,10 +183,9 @@ impl Draft {
         who: &Who,
     ) -> Result<(DefinitionSet, Vec<DefinitionChange>), PageError> {
         let queue = QueueName::new(self.editor.text("name")).map_err(Problem::from)?;
-        let layer = self.layer().map_err(|faults| {
-            let all: Vec<_> = faults.iter().map(ToString::to_string).collect();
-            Problem::new(Code::InvalidDefinition, all.join("; also "))
-        })?;
+        let layer = self
+            .layer()
+            .map_err(|faults| Problem::with_faults(Code::InvalidDefinition, faults))?;
         let mut attributes = QueueAttributes::default();
         layer.apply(&mut attributes);
         let set = DefinitionSet {

@@ -103,6 +103,8 @@ pub(super) struct Editor {
     pub(super) runs: Vec<ScheduledRun>,
     pub(super) changes: Option<Vec<Change>>,
     faults: Vec<String>,
+    /// The dotted paths of the values that were refused.
+    faulty: Vec<String>,
 }
 
 impl Editor {
@@ -117,6 +119,7 @@ impl Editor {
             runs: Vec::new(),
             changes: None,
             faults: Vec::new(),
+            faulty: Vec::new(),
         }
     }
 
@@ -134,12 +137,8 @@ impl Editor {
         self.fields.iter().any(Field::is_folded)
     }
 
-    /// Faults begin with the quoted path of their value.
     fn is_faulty(&self, field: &Field) -> bool {
-        let mut paths = self
-            .faults
-            .iter()
-            .filter_map(|fault| fault.split('"').nth(1));
+        let mut paths = self.faulty.iter();
         paths.any(|path| path == field.name || path.ends_with(&format!(".{}", field.name)))
     }
 
@@ -154,8 +153,12 @@ impl Editor {
 
     /// The form again, with what was typed and why nothing was done.
     pub(super) fn refused(mut self, viewer: &Viewer, error: &PageError) -> PageResult {
-        let text = viewer.error(error.text());
-        self.faults = text.split("; also ").map(str::to_owned).collect();
+        let faults = error.problem().faults();
+        self.faulty = faults.iter().map(|fault| fault.path.join(".")).collect();
+        self.faults = match faults {
+            [] | [_] => vec![viewer.error(error)],
+            _ => faults.iter().map(ToString::to_string).collect(),
+        };
         let mut response = page(&self)?;
         *response.status_mut() = error.status();
         Ok(not_done(response, error))

@@ -9,7 +9,6 @@ use oncue_core::code::Code;
 use super::csrf;
 use super::frame::NOTE;
 use super::multipart;
-use super::notes::Note;
 use super::page::{PageError, not_done};
 use super::params::Params;
 use crate::app::App;
@@ -128,14 +127,8 @@ impl Form {
 
 /// Goes back to a page, with what the action has to say on top of it.
 pub(super) fn back(app: &App, path: &str, done: Result<String, PageError>) -> Response {
-    let (note, fault) = match done {
-        Ok(text) => (Note { done: true, text }, None),
-        Err(error) => {
-            let text = error.text().to_owned();
-            (Note { done: false, text }, Some(error))
-        }
-    };
-    let number = app.console.notes.keep(note).to_string();
+    let fault = done.as_ref().err().cloned();
+    let number = app.console.notes.keep(done).to_string();
     let mark = if path.contains('?') { '&' } else { '?' };
     let response = Redirect::to(&format!("{path}{mark}{NOTE}={number}")).into_response();
     match fault {

@@ -124,8 +124,8 @@ impl Frame {
             host: status.map(Host::of),
             is_live: true,
             note: note.map(|note| Note {
-                text: viewer.error(&note.text),
-                ..note
+                done: note.is_ok(),
+                text: note.unwrap_or_else(|error| viewer.error(&error)),
             }),
             csrf: token.to_owned(),
             ..Self::bare(section, viewer)

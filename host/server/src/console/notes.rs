@@ -4,6 +4,11 @@ use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 
+use super::page::PageError;
+
+/// What an action did, or why it failed. An error is rendered once its reader is known.
+type ActionResult = Result<String, PageError>;
+
 /// Notices that wait for their page; older ones are dropped.
 const MAX_NOTES: usize = 64;
 
@@ -17,11 +22,11 @@ pub(crate) struct Note {
 
 /// Notices that wait.
 #[derive(Debug, Default)]
-pub(crate) struct Notes(Mutex<VecDeque<(u64, Note)>>);
+pub(crate) struct Notes(Mutex<VecDeque<(u64, ActionResult)>>);
 
 impl Notes {
     /// Keeps a notice; answers with the number that the page will ask for.
-    pub(crate) fn keep(&self, note: Note) -> u64 {
+    pub(crate) fn keep(&self, note: ActionResult) -> u64 {
         // Not to be guessed: a notice is for the one page.
         let number = fastrand::u64(..);
         let mut kept = self.0.lock();
@@ -33,7 +38,7 @@ impl Notes {
     }
 
     /// Hands a notice out, once.
-    pub(crate) fn take(&self, number: u64) -> Option<Note> {
+    pub(crate) fn take(&self, number: u64) -> Option<ActionResult> {
         let mut kept = self.0.lock();
         let place = kept.iter().position(|(known, _)| *known == number)?;
         kept.remove(place).map(|(_, note)| note)
@@ -47,14 +52,12 @@ mod tests {
     #[test]
     fn a_notice_is_shown_once_and_old_ones_go() {
         let notes = Notes::default();
-        let note = |text: &str| Note {
-            done: true,
-            text: text.to_owned(),
-        };
+        let note = |text: &str| Ok(text.to_owned());
+        let take = |number| notes.take(number).and_then(Result::ok);
         let first = notes.keep(note("first"));
         let numbers: Vec<u64> = (0..MAX_NOTES).map(|_| notes.keep(note("more"))).collect();
-        assert_eq!(notes.take(first), None);
-        assert_eq!(notes.take(numbers[0]), Some(note("more")));
-        assert_eq!(notes.take(numbers[0]), None);
+        assert_eq!(take(first), None);
+        assert_eq!(take(numbers[0]).as_deref(), Some("more"));
+        assert_eq!(take(numbers[0]), None);
     }
 }

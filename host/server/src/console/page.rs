@@ -42,6 +42,10 @@ impl PageError {
         self.0.status()
     }
 
+    pub(super) fn problem(&self) -> &Problem {
+        &self.0
+    }
+
     pub(super) fn text(&self) -> &str {
         self.0.detail()
     }
@@ -90,9 +94,10 @@ pub(crate) fn failure_of(response: &Response) -> Option<Code> {
 
 /// Makes a page of an answer that is an error.
 pub(crate) fn as_error_page(viewer: &Viewer, mut response: Response) -> Response {
-    let Some(PageError(problem)) = response.extensions_mut().remove() else {
+    let Some(error) = response.extensions_mut().remove::<PageError>() else {
         return response;
     };
+    let problem = error.problem();
     if problem.is_ours() {
         tracing::error!(code = %problem.code(), "{}", problem.detail());
     }
@@ -100,7 +105,7 @@ pub(crate) fn as_error_page(viewer: &Viewer, mut response: Response) -> Response
         frame: Frame::bare("error", viewer),
         status: problem.status().as_u16(),
         title: problem.code().meaning().trim().to_owned(),
-        detail: viewer.error(problem.detail()),
+        detail: viewer.error(&error),
     }
     .render();
     // The page of errors failed: then the plain sentence.

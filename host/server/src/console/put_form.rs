@@ -197,7 +197,7 @@ pub(super) async fn put(who: Who, viewer: Viewer, it: OnQueue) -> PageResult {
 /// The form with what was typed, and what is wrong.
 async fn again(it: &OnQueue, viewer: &Viewer, faults: &[Fault], error: &PageError) -> PageResult {
     let frame = Frame::new(&it.app, "/queues", &Params::default(), viewer).await?;
-    let text = Some(viewer.error(error.text()));
+    let text = Some(viewer.error(error));
     let written = written(frame, &it.queue, &it.form, faults, text);
     let shown: Response = page(&written)?;
     let status: StatusCode = error.status();

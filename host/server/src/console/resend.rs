@@ -137,7 +137,7 @@ pub(super) async fn send(
         frame: frame.still(),
         queue: queue.to_string(),
         id: id.to_string(),
-        error: Some(viewer.error(error.text())),
+        error: Some(viewer.error(&error)),
         key: form.text("key").to_owned(),
         to: form.text("to").to_owned(),
         content_type: form.text("content-type").to_owned(),

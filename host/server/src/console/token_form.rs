@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use axum::extract::State;
 use oncue_core::code::Code;
+use oncue_core::definition::Fault;
 use oncue_core::quantity::parse_millis_or_never;
 use oncue_manager::{Clock as _, SystemClock};
 
@@ -97,16 +98,16 @@ impl Draft {
     }
 
     /// The token as it shall be, or all faults of the form.
-    fn wanted(&self) -> Result<NewToken, Vec<String>> {
+    fn wanted(&self) -> Result<NewToken, Vec<Fault>> {
         let mut faults = Vec::new();
         let name = self.editor.text("name").to_owned();
         if self.is_new {
             let taken = self.known.as_ref().map(|_| "is taken; choose another");
             let fault = taken.or(tokens::check_new_name(&name).err());
-            faults.extend(fault.map(|fact| format!("\"name\" {fact}")));
+            faults.extend(fault.map(|fact| Fault::new("name", fact)));
         }
         let role = self.editor.text("role").parse::<Role>();
-        let role = role.map_err(|fact| faults.push(format!("\"role\" {fact}")));
+        let role = role.map_err(|fact| faults.push(Fault::new("role", fact)));
         let created = SystemClock.now().0;
         let expires = match (self.editor.text("expires"), &self.known) {
             ("", _) => Ok(None),
@@ -114,7 +115,7 @@ impl Draft {
             (text, _) => parse_millis_or_never(text)
                 .map(|life| life.map(|life| created.saturating_add(life).min(i64::MAX as u64))),
         };
-        let expires = expires.map_err(|error| faults.push(format!("\"expires\" {}", error.fact())));
+        let expires = expires.map_err(|error| faults.push(Fault::new("expires", error.fact())));
         let [put, get, browse, define, operate, bind, work, transfer] = GRANTS.map(|(right, _)| {
             let texts = self.editor.text(right.as_str()).split([',', ' ']);
             let texts: Vec<_> = texts
@@ -152,7 +153,7 @@ impl Draft {
     fn look(&mut self) -> Result<NewToken, PageError> {
         let wanted = self
             .wanted()
-            .map_err(|faults| Problem::new(Code::InvalidParameter, faults.join("; also ")))?;
+            .map_err(|faults| Problem::with_faults(Code::InvalidParameter, faults))?;
         check_role(wanted.identity.role)?;
         if let Some(known) = &self.known {
             check_role(known.identity.role)?;

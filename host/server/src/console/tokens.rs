@@ -120,7 +120,9 @@ pub(super) async fn write<T: Send + 'static>(
     let security = app.options.security.clone();
     let done = off_the_loop(move || change(&path).inspect(|_| security.look_at_tokens(true)));
     done.await?.map_err(|error| match error {
-        TokensError::Refused(..) => Problem::new(Code::InvalidParameter, error).into(),
+        TokensError::Refused(..) | TokensError::Unknown(_) => {
+            Problem::new(Code::InvalidParameter, error).into()
+        }
         _ => Problem::new(Code::InvalidConfiguration, error).into(),
     })
 }

@@ -11,6 +11,7 @@ use oncue_manager::contract::failures::FailuresView;
 use oncue_manager::contract::status::{HostEvent, VisibleQueues};
 use oncue_manager::contract::task_record::TaskRecord;
 
+use super::page::PageError;
 use crate::app::App;
 use crate::auth::Csrf;
 use crate::auth::identity::{Identity, Right};
@@ -120,13 +121,11 @@ impl Viewer {
         failures.last.cause
     }
 
-    /// The text of an error as it may read it.
-    pub(super) fn error(&self, text: &str) -> String {
-        let mut text = text.to_owned();
-        if let Some(identity) = &self.identity {
-            sight::error(identity, &mut text);
-        }
-        text
+    /// Renders an error for this viewer.
+    pub(super) fn error(&self, error: &PageError) -> String {
+        let mut problem = error.problem().clone();
+        problem.reveal_to(self.identity.as_deref());
+        problem.detail().to_owned()
     }
 
     /// Whether it may know of an event.

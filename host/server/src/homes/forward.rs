@@ -248,12 +248,11 @@ impl<'a> Forward<'a> {
                 format!("queue \"{queue}\" is not defined at its home \"{home}\"; define it there"),
             ),
             _ => Problem::from(ApiError {
-                code,
-                message: detail,
                 faults: faults
                     .into_iter()
                     .map(|it| Fault::new(&it.path, it.message))
                     .collect(),
+                ..ApiError::verbatim(code, detail)
             }),
         })
     }

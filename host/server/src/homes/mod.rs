@@ -35,6 +35,9 @@ use crate::wire::lease;
 
 mod forward;
 
+/// Set by a forwarding manager whose client may read a handler's text.
+const CAUSE: &str = "x-oncue-cause";
+
 /// Bytes of a home's explanation.
 const MAX_EXPLANATION: usize = 256 << 10;
 
@@ -187,6 +190,12 @@ pub(crate) async fn put(
     Some(forward.send(body, 0).await)
 }
 
+/// Returns whether an explanation may include a handler's text. A forwarding manager has to ask for
+/// it, because an older one passes on whatever it does not recognise.
+pub(crate) fn wants_cause(headers: &HeaderMap) -> bool {
+    !is_forwarded(headers) || headers.contains_key(CAUSE)
+}
+
 /// The home's explanation, after a line on the way there; or `own`, with why the home gave none.
 pub(crate) async fn explain(
     app: &App,
@@ -198,9 +207,11 @@ pub(crate) async fn explain(
         return json(&own);
     };
     let asked = async {
-        let answer = Forward::new(app, &own.queue, &home, parts)
-            .send(&Bytes::new(), 0)
-            .await;
+        let mut forward = Forward::new(app, &own.queue, &home, parts);
+        if wants_cause(&parts.headers) && reader.may_on(Right::Browse, &own.queue) {
+            forward.headers.insert(CAUSE, HeaderValue::from(1));
+        }
+        let answer = forward.send(&Bytes::new(), 0).await;
         let body = answer
             .map_err(|problem| problem.detail().to_owned())?
             .into_body();
@@ -221,10 +232,11 @@ pub(crate) async fn explain(
         }
     };
     let mut theirs: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let reason = theirs["reason"].as_str().map(str::to_owned);
     let Some(Value::String(sentence)) = theirs.get_mut("sentence") else {
         return json(&own);
     };
-    sight::last_failure(reader, &own.queue, sentence);
+    sight::remote_explanation(reader, &own.queue, reason.as_deref(), sentence);
     sentence.insert_str(0, &format!("at \"{home}\", "));
     if let (Some(Value::Array(conditions)), Some(way)) =
         (theirs.get_mut("conditions"), own.conditions.first_mut())

@@ -65,7 +65,10 @@ async fn explain_queue(
     let seen = VisibleQueues::by(move |other| {
         identity.sees(other) && only.as_ref().is_none_or(|only| only == other)
     });
-    let explanation = app.handle.explain_to(queue, seen).await?;
+    let mut explanation = app.handle.explain_to(queue, seen).await?;
+    explanation.cause = explanation
+        .cause
+        .filter(|_| homes::wants_cause(&parts.headers));
     let explanation = crate::auth::sight::explanation(&reader, explanation);
     homes::explain(&app, &reader, explanation, &parts).await
 }

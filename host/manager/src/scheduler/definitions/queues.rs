@@ -349,12 +349,14 @@ pub(crate) fn circle(
     next: impl Fn(&QueueName) -> Option<QueueName>,
 ) -> Option<Fault> {
     // Its own backout queue is a fault of another kind.
-    let mut queue = next(name).filter(|queue| queue != name)?;
+    let first = next(name).filter(|queue| queue != name)?;
+    let mut queue = first.clone();
     for _ in 0..MAX_BACKOUT_CHAIN {
         let after = next(&queue)?;
         if after == *name {
+            // Only `first` is in this definition. The caller may not see the rest of the chain.
             let message = format!(
-                "leads back to \"{name}\" by way of \"{queue}\", so poison would go round for \
+                "leads back to \"{name}\" by way of \"{first}\", so poison would go round for \
                  ever; name another, or \"\""
             );
             return Some(Fault::new("backout-queue", message));

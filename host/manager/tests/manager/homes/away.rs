@@ -157,10 +157,11 @@ fn two_homes_raise_an_alarm_until_one_gives_way() {
 fn a_put_for_a_home_without_a_channel_names_the_nearest_one() {
     let mut rig = crate::channels::held("channel-stopped");
     rig.define("typo", &[("home", "berln")]);
-    refused(
-        rig.put_all(vec![plain("typo", "m")]),
-        "no channel leads to \"berln\"; did you mean \"berlin\"?",
-    );
+    let error = rig.put_all(vec![plain("typo", "m")]).unwrap_err();
+    assert!(!error.message.contains("berlin"), "{error}");
+    let shown = error.advice.unwrap().render(|_| true);
+    let wanted = "no channel leads to \"berln\"; did you mean \"berlin\"?";
+    assert!(shown.contains(wanted), "{shown}");
 }
 
 #[test]

@@ -1,0 +1,44 @@
+//! Redaction of text that has passed through a handler.
+//!
+//! The host's own errors carry the names that need redaction as values. A handler, however,
+//! receives an error as a string and may repeat it in its log or its failure reason, where no type
+//! survives. Every error that a handler can receive therefore writes a queue as the token
+//! `queue "NAME"`, and this module finds that token. The rest of a message may be reworded freely.
+
+use crate::names::QueueName;
+
+/// Replaces the name of a queue that the reader may not see.
+pub const HIDDEN: &str = "(hidden)";
+
+/// Precedes the quoted name of a queue.
+const LABEL: &str = "queue ";
+
+/// Replaces the name in each `queue "NAME"` unless `is_visible` accepts it.
+#[must_use]
+pub fn queues(text: &str, is_visible: impl Fn(&QueueName) -> bool) -> String {
+    let is_hidden = |name: &str| QueueName::new(name).is_ok_and(|queue| !is_visible(&queue));
+    let opening = format!("{LABEL}\"");
+    let mut parts = text.split(&opening);
+    let mut shown = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        match part.split_once('"') {
+            Some((name, rest)) if is_hidden(name) => shown.extend([LABEL, HIDDEN, rest]),
+            _ => shown.extend([opening.as_str(), part]),
+        }
+    }
+    shown
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_invisible_queues_are_hidden() {
+        let text = r#"queue "a" and queue "b" hold {"b": 1}; queue "no name" queue "b"#;
+        assert_eq!(
+            queues(text, |queue| queue.as_str() == "a"),
+            r#"queue "a" and queue (hidden) hold {"b": 1}; queue "no name" queue "b"#
+        );
+    }
+}
