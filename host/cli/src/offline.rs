@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use oncue_authors::handler_tests;
 use oncue_core::admission::Demand;
+use oncue_core::definition::NEXT_FAULT;
 use oncue_daemon::capacity::{fuel_capacity, memory_capacity};
 use oncue_daemon::config::Config;
 use oncue_daemon::host::plugin_keys;
@@ -16,7 +17,6 @@ use oncue_runtime::{Sandbox, SandboxConfig};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::Screen;
 use oncue_terminal::render::table::{Cell, Table};
-use oncue_terminal::render::text::NEXT_FAULT;
 use oncue_terminal::render::time::{format_bytes, format_duration, format_number};
 use serde_json::json;
 

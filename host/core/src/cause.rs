@@ -1,18 +1,30 @@
 //! The detail of a failure as a list shows it, and which failures have the same cause.
+//!
+//! A detail is stored with a dead letter as one string, so the markers below are a stored format.
+//! The runtime writes them, and they must not be reworded.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 /// Longest summary, in characters.
 const MAX_SUMMARY: usize = 240;
 
+/// Precedes the end of a guest's standard error.
+pub const LAST_WORDS: &str = "; its last words: ";
+
+/// Separates a denied allocation from the trap that followed it.
+pub const THEN: &str = "; then it ";
+
+/// Starts the detail of a panic.
+pub const PANIC: &str = "panicked or aborted";
+
 /// A detail with the handler's own words first. What every panic has in common is left out.
 #[must_use]
 pub fn words_first(detail: &str) -> String {
-    match detail.split_once("; its last words: ") {
+    match detail.split_once(LAST_WORDS) {
         None => detail.to_owned(),
-        Some((trap, words)) if trap.starts_with("panicked or aborted") => text_first(words),
+        Some((trap, words)) if trap.starts_with(PANIC) => text_first(words),
         Some((trap, words)) => {
-            let trap = trap.split("; then it ").next().unwrap_or(trap);
+            let trap = trap.split(THEN).next().unwrap_or(trap);
             format!("{}; {trap}", text_first(words))
         }
     }

@@ -30,7 +30,7 @@ pub(super) fn supplies(config: &Config) -> Supplies {
     Supplies {
         piece: Arc::new(move |version, offset, max_bytes| files.read(version, offset, max_bytes)),
         signatures: Arc::new(move |version| signed.signatures(version)),
-        secret: Arc::new(move |name| secrets.find(name)),
+        secret: Arc::new(move |name| secrets.find(name).map_err(|error| error.to_string())),
     }
 }
 

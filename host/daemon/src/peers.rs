@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use oncue_core::code::Code;
 use oncue_net::Trust;
 use oncue_net::client::Peers;
 use oncue_runtime::Secrets;
@@ -30,14 +31,14 @@ pub(crate) fn secret(config: &Config, name: &str) -> Result<String, String> {
         .map(|_| " (at the store's owner; each host needs it)");
     secrets
         .find(name)
-        .map_err(|why| without_code(&why) + whose.unwrap_or_default())
+        .map_err(|error| error.0 + whose.unwrap_or_default())
 }
 
 /// The authorities of a channel's `ca-file`; if that is empty, the host's.
 pub(crate) fn roots(config: &Config, file: &str) -> Result<RootCertStore, String> {
     let file = Some(file).filter(|file| !file.is_empty());
     let found = read_roots(file.or(config.optional("ca-file")));
-    found.map_err(|failure| without_code(&failure.message))
+    found.map_err(|failure| Code::split(&failure.message).0.to_owned())
 }
 
 /// Returns the authorities of the setting `ca-file`, which follow changes of that file.
@@ -60,10 +61,4 @@ pub(super) fn read_roots(file: Option<&str>) -> Result<RootCertStore, Failure> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(found.iter().map(|it| it.der().into()));
     Ok(roots)
-}
-
-/// The sentence goes into one with a code of its own.
-fn without_code(sentence: &str) -> String {
-    let parts = sentence.rsplit_once(" [");
-    parts.map_or(sentence, |(words, _code)| words).to_owned()
 }

@@ -4,6 +4,7 @@
 //! Guest failures and host failures are told apart here and nowhere else, because only the first
 //! charge a message. It decides nothing about the message.
 
+use oncue_core::cause::{LAST_WORDS, PANIC, THEN};
 use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_core::quantity::{format_bytes, format_count};
 use wasmtime::component::ResourceTableError;
@@ -157,7 +158,7 @@ fn guest_failure(
         None => (Outcome::Trapped, trap),
         Some(denied) => (
             Outcome::OverMemory,
-            format!("{}; then it {trap}", denial(denied)),
+            format!("{}{THEN}{trap}", denial(denied)),
         ),
     }
 }
@@ -201,7 +202,7 @@ fn trap_sentence(error: &wasmtime::Error, backtrace: Option<&WasmBacktrace>, tex
             "read or wrote outside its memory, or ran out of stack".to_owned()
         }
         (Some(Trap::UnreachableCodeReached), _) => {
-            "panicked or aborted (it reached an unreachable instruction)".to_owned()
+            format!("{PANIC} (it reached an unreachable instruction)")
         }
         (Some(trap), _) => {
             let trap = trap.to_string();
@@ -256,7 +257,7 @@ fn with_last_words(sentence: String, last_words: &str) -> String {
     if last_words.is_empty() {
         return sentence;
     }
-    format!("{sentence}; its last words: {last_words}")
+    format!("{sentence}{LAST_WORDS}{last_words}")
 }
 
 #[cfg(test)]

@@ -137,7 +137,10 @@ impl TaskHost for WasmTaskHost {
         let given = match session.sent_secrets() {
             Some(sent) => TaskSecrets::new(sent.to_vec()),
             None if session.is_replay() => TaskSecrets::placeholders(names),
-            None => self.secrets.resolve(names).map_err(StartError)?,
+            None => self
+                .secrets
+                .resolve(names)
+                .map_err(|error| StartError(error.to_string()))?,
         };
         let given = Arc::new(given);
         let next = session.next_version();

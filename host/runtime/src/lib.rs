@@ -36,7 +36,7 @@ pub const WASMTIME_VERSION: &str = "48.0.12";
 pub use engine::{Loaded, Needs, Sandbox, SandboxConfig, SandboxLimits, Smoked};
 pub use error::PluginError;
 pub use host::{Components, WasmTaskHost};
-pub use secrets::Secrets;
+pub use secrets::{SecretError, Secrets};
 
 #[cfg(test)]
 mod tests {

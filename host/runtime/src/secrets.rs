@@ -50,7 +50,7 @@ impl Secrets {
     ///
     /// # Errors
     /// The first one that is not there or is no text; never its value.
-    pub(crate) fn resolve(&self, names: &[String]) -> Result<TaskSecrets, String> {
+    pub(crate) fn resolve(&self, names: &[String]) -> Result<TaskSecrets, SecretError> {
         let values = names
             .iter()
             .map(|name| Ok((name.clone(), self.find(name)?)));
@@ -61,7 +61,7 @@ impl Secrets {
     ///
     /// # Errors
     /// Why it is not there or is no text.
-    pub fn find(&self, name: &str) -> Result<String, String> {
+    pub fn find(&self, name: &str) -> Result<String, SecretError> {
         for directory in &self.directories {
             let path = directory.join(name);
             let read = std::fs::File::open(&path).and_then(|file| read_text(file, MAX_VALUE));
@@ -70,22 +70,27 @@ impl Secrets {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => {
                     let path = path.display();
-                    return Err(format!(
-                        "secret \"{name}\" cannot be read from \"{path}\": {error} [start-failed]"
-                    ));
+                    return Err(SecretError(format!(
+                        "secret \"{name}\" cannot be read from \"{path}\": {error}"
+                    )));
                 }
             }
         }
         let variable = variable(name);
         match std::env::var(format!("{VARIABLE}{variable}")) {
             Ok(value) => usable(name, value),
-            Err(_) => Err(format!(
+            Err(_) => Err(SecretError(format!(
                 "secret \"{name}\" is not there; put it into a file of that name in secrets-dir, \
-                 or into the variable {VARIABLE}{variable} of the host [start-failed]"
-            )),
+                 or into the variable {VARIABLE}{variable} of the host"
+            ))),
         }
     }
 }
+
+/// Why a secret cannot be used. The field is the message without its code, and never the value.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} [start-failed]")]
+pub struct SecretError(pub String);
 
 /// The name of the variable in which a handler finds a secret: upper case, anything but letters
 /// and digits as `_`.
@@ -98,7 +103,7 @@ pub(crate) fn variable(name: &str) -> String {
 }
 
 /// The value without the line's end that editors leave, if an environment can hold it.
-fn usable(name: &str, mut value: String) -> Result<String, String> {
+fn usable(name: &str, mut value: String) -> Result<String, SecretError> {
     if value.ends_with('\n') {
         value.pop();
         if value.ends_with('\r') {
@@ -112,7 +117,7 @@ fn usable(name: &str, mut value: String) -> Result<String, String> {
     } else {
         return Ok(value);
     };
-    Err(format!("secret \"{name}\" {fact} [start-failed]"))
+    Err(SecretError(format!("secret \"{name}\" {fact}")))
 }
 
 /// What one task was given: names and values, the longest value first.
@@ -213,7 +218,7 @@ mod tests {
         assert_eq!(given.get("password"), Some("correct horse"));
         assert_eq!(given.get("other"), None);
         assert!(!format!("{given:?}").contains("horse"));
-        let missing = resolve("db-key").expect_err("not there");
+        let missing = resolve("db-key").expect_err("not there").to_string();
         assert!(
             missing.contains("secret \"db-key\" is not there"),
             "{missing}"

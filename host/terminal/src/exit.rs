@@ -78,6 +78,8 @@ impl From<Exit> for ExitCode {
 pub struct Failure {
     /// How the program ends.
     pub exit: Exit,
+    /// The permanent code, if it has one that this version knows.
+    pub code: Option<Code>,
     /// For people: object, fact, what to do, code. Empty: there is nothing to say.
     pub message: String,
     /// Everything that is wrong with the input, one sentence each.
@@ -89,6 +91,7 @@ impl Failure {
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
         Self {
             exit,
+            code: None,
             message: message.into(),
             faults: Vec::new(),
         }
@@ -96,7 +99,10 @@ impl Failure {
 
     /// A failure with a permanent code, which ends the sentence and decides the exit code.
     pub fn coded(code: Code, message: impl fmt::Display) -> Self {
-        Self::new(Exit::of_code(code), format!("{message} [{code}]"))
+        Self {
+            code: Some(code),
+            ..Self::new(Exit::of_code(code), format!("{message} [{code}]"))
+        }
     }
 
     /// The same failure with all faults of the input.

@@ -4,11 +4,11 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use oncue_core::definition::NEXT_FAULT;
 use oncue_core::text::read_bytes;
 use oncue_runtime::plugin::{self, World};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::Screen;
-use oncue_terminal::render::text::NEXT_FAULT;
 use oncue_terminal::render::time::format_bytes;
 use serde_json::json;
 

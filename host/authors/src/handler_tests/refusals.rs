@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use oncue_core::code::Code;
 use oncue_core::definition::nearest;
 use oncue_runtime::plugin::SinglePlugin;
 
@@ -12,7 +13,7 @@ use super::observed::Observed;
 
 /// A text that cannot be a queue's name is refused before any grant is looked at, so it shows only
 /// in the reason of a failure.
-const INVALID_NAME: &str = "invalid-name";
+const INVALID_NAME: &str = Code::InvalidName.as_str();
 
 /// One line, with the cure, for each refusal of a run that the case does not list.
 pub(super) fn unexpected(plugin: &SinglePlugin, case: &Case, seen: &Observed) -> Vec<String> {

@@ -30,14 +30,19 @@ pub(super) fn problem(answer: &HttpAnswer) -> Failure {
         .and_then(Value::as_array)
         .map(|faults| faults.iter().map(fault).collect())
         .unwrap_or_default();
-    let code = first(&json, &["code"]).as_str().unwrap_or_default();
+    let word = first(&json, &["code"]).as_str().unwrap_or_default();
     let title = first(&json, &["title"]).as_str().unwrap_or(sentence);
-    let (message, faults) = apart(sentence, title, faults);
-    let mark = format!("[{code}]");
-    if code.is_empty() || message.contains(&mark) {
-        return Failure::new(exit, message).with_faults(faults);
+    let (mut message, faults) = apart(sentence, title, faults);
+    let mark = format!(" [{word}]");
+    if !word.is_empty() && !message.contains(&mark) {
+        message.push_str(&mark);
     }
-    Failure::new(exit, format!("{message} {mark}")).with_faults(faults)
+    Failure {
+        exit,
+        code,
+        message,
+        faults,
+    }
 }
 
 /// One fault as a sentence: it comes as one, or as path and message.

@@ -20,7 +20,7 @@ impl BatchLimit {
     /// # Errors
     /// The same failure, if a smaller batch would not help.
     pub(super) fn lower(&mut self, count: usize, failure: Failure) -> Result<(), Failure> {
-        let has = |code: Code| failure.message.ends_with(&format!("[{code}]"));
+        let has = |code: Code| failure.code == Some(code);
         // Once a batch is split it is not atomic anyway, so the queue is filled to its limit.
         let is_too_large = has(Code::UnitTooLarge) || (self.0.is_some() && has(Code::QueueFull));
         if count < 2 || !is_too_large {

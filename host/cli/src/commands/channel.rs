@@ -90,8 +90,10 @@ fn headline(view: &Value) -> String {
         plain(at(view, "name")),
         plain(at(view, "state"))
     );
+    // The detail of a stopped or retrying channel already names the channel and its state.
+    let is_down = !at(view, "cause").is_null() || !at(view, "next-try").is_null();
     match at(view, "detail").as_str() {
-        Some(detail) if detail.starts_with(&is) => detail.to_owned(),
+        Some(detail) if is_down => detail.to_owned(),
         Some(detail) => format!("{is}: {detail}"),
         None => is,
     }

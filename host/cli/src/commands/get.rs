@@ -78,11 +78,7 @@ fn wait_for(context: &Context, args: &GetArgs) -> Result<Option<HttpAnswer>, Fai
             .wait(wait);
         let began = Instant::now();
         let answer = match context.client.send(request) {
-            Err(failure)
-                if failure
-                    .message
-                    .ends_with(&format!("[{}]", Code::CommitUnknown)) =>
-            {
+            Err(failure) if failure.code == Some(Code::CommitUnknown) => {
                 let waited = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
                 left = left.saturating_sub(waited.max(LEAST_TRY));
                 if left == 0 {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use oncue_core::code::Code;
-use oncue_core::definition::{Fault, Raw, split_part, with_part};
+use oncue_core::definition::{Fault, Raw, dropped_parts_prefix, split_part, with_part};
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::values::at;
 use serde_json::{Value, json};
@@ -72,7 +72,7 @@ impl DefinitionPatch {
     pub(super) fn warn(&self, context: &Context, view: &Value) {
         let warnings = at(view, "warnings").as_array().into_iter().flatten();
         for warning in warnings.filter_map(Value::as_str) {
-            let is_about = |name: &&str| warning.starts_with(&format!("\"{name}\" was replaced"));
+            let is_about = |name: &&str| warning.starts_with(&dropped_parts_prefix(name));
             if !self.by_parts.iter().any(is_about) {
                 context.screen.say(&format!("warning: {warning}"));
             }

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use oncue_core::definition::NEXT_FAULT;
 use oncue_core::quantity::number_of;
 use oncue_manager::contract::plugin::NEXT_VERSION;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::table::{Cell, Table, Tone};
-use oncue_terminal::render::text::NEXT_FAULT;
 use oncue_terminal::render::values::{at, cell, items, plain};
 use serde_json::Value;
 

@@ -14,6 +14,10 @@ use crate::code::Code;
 /// How much of a path is shown, in characters: all of any valid one.
 const MAX_SHOWN_PATH: usize = 400;
 
+/// Separates faults that the API carries in one string, such as the reason for refusing a plugin.
+/// Clients split on it, so it is a format and must not be reworded.
+pub const NEXT_FAULT: &str = "; also ";
+
 /// One fault, or one warning, about one value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
@@ -57,14 +61,8 @@ impl fmt::Display for Fault {
 /// All faults in one sentence with the code `invalid-definition`.
 #[must_use]
 pub fn list_faults(faults: &[Fault]) -> String {
-    let mut text = String::new();
-    for fault in faults {
-        if !text.is_empty() {
-            text.push_str("; also ");
-        }
-        text.push_str(&fault.to_string());
-    }
-    format!("{text} [{}]", Code::InvalidDefinition)
+    let texts: Vec<String> = faults.iter().map(Fault::to_string).collect();
+    format!("{} [{}]", texts.join(NEXT_FAULT), Code::InvalidDefinition)
 }
 
 /// Collects faults while a value is read, and knows where the reading stands.

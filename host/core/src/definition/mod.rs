@@ -32,10 +32,10 @@ mod words;
 
 pub use attributes::{AttributeInfo, Change, Patch};
 pub use channel::{CHANNEL_ATTRIBUTES, ChannelAttributes, ChannelDefinition, ChannelPatch};
-pub use fault::{Fault, list_faults, nearest};
+pub use fault::{Fault, NEXT_FAULT, list_faults, nearest};
 pub use layered::{Layered, Origin, ProcessDefinition, QueueDefinition};
 pub use origin::WebOrigin;
-pub use parts::{dropped_parts, split_part, with_part};
+pub use parts::{dropped_parts, dropped_parts_prefix, split_part, with_part};
 pub use pattern::Pattern;
 pub use pool::Pool;
 pub use process::{Grants, PROCESS_ATTRIBUTES, ProcessAttributes, ProcessPatch};

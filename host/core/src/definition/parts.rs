@@ -133,9 +133,15 @@ pub fn dropped_parts(
             }
             _ => "; list every entry that should stay".to_owned(),
         };
-        warnings.push(format!(
-            "\"{attribute}\" was replaced as a whole, which dropped {named}{more}{hint}"
-        ));
+        let prefix = dropped_parts_prefix(attribute);
+        warnings.push(format!("{prefix} {named}{more}{hint}"));
     }
     warnings
+}
+
+/// Returns how the warning of [`dropped_parts`] begins. Warnings are plain strings in the API, so
+/// a client recognises this one by its prefix.
+#[must_use]
+pub fn dropped_parts_prefix(attribute: &str) -> String {
+    format!("\"{attribute}\" was replaced as a whole, which dropped")
 }

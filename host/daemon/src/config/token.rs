@@ -110,8 +110,7 @@ pub fn wanted(base: &str, token: Option<&Token>, refused: &Failure) -> Failure {
              data directory)"
         ),
         Some(token) => {
-            let mark = format!(" [{}]", Code::NotAuthorized);
-            let fact = refused.message.trim_end_matches(&mark);
+            let (fact, _) = Code::split(&refused.message);
             let whence = &token.whence;
             format!(
                 "host \"{base}\" refuses the token of {whence}: {fact}; put another there (\"oncue \

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use std::error::Error;
 
 use oncue_core::code::Code;
+use oncue_core::definition::NEXT_FAULT;
 use wasi_preview1_component_adapter_provider::{
     WASI_SNAPSHOT_PREVIEW1_ADAPTER_NAME as PREVIEW_1,
     WASI_SNAPSHOT_PREVIEW1_COMMAND_ADAPTER as COMMAND,
@@ -59,7 +60,7 @@ fn encode(bytes: &[u8]) -> Result<Vec<u8>, String> {
     .flatten()
     .collect();
     if !faults.is_empty() {
-        return Err(faults.join("; also "));
+        return Err(faults.join(NEXT_FAULT));
     }
     let adapter = if module.has_start() { COMMAND } else { REACTOR };
     let encoder = ComponentEncoder::default().validate(true);

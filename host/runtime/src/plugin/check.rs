@@ -7,6 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use oncue_core::definition::NEXT_FAULT;
 use oncue_core::names::{PluginName, QueueName};
 use serde::Serialize;
 
@@ -22,9 +23,6 @@ use super::single;
 use crate::engine::Sandbox;
 use crate::error::PluginError;
 use crate::style;
-
-/// Between the faults of one reason.
-const NEXT_FAULT: &str = "; also ";
 
 /// What was found of one plugin.
 #[derive(Clone, Debug, Default, Serialize)]

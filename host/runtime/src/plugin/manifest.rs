@@ -8,7 +8,8 @@ use std::ops::Range;
 
 use oncue_core::code::Code;
 use oncue_core::definition::{
-    Change, Fault, ProcessDefinition, ProcessPatch, QueueDefinition, QueuePatch, Raw, limits,
+    Change, Fault, NEXT_FAULT, ProcessDefinition, ProcessPatch, QueueDefinition, QueuePatch, Raw,
+    limits,
 };
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use toml::Spanned;
@@ -67,7 +68,7 @@ impl fmt::Display for ManifestFault {
 /// All faults as one reason, with the code.
 pub(crate) fn reason(faults: &[ManifestFault]) -> String {
     let texts: Vec<String> = faults.iter().map(ToString::to_string).collect();
-    format!("{} [{}]", texts.join("; also "), Code::InvalidManifest)
+    format!("{} [{}]", texts.join(NEXT_FAULT), Code::InvalidManifest)
 }
 
 /// A manifest that was read.

@@ -5,7 +5,7 @@
 //! this check comes first because it is cheap and speaks plainly.
 
 use oncue_core::code::Code;
-use oncue_core::definition::{Style, nearest};
+use oncue_core::definition::{NEXT_FAULT, Style, nearest};
 
 use super::bounds::MAX_LISTED;
 use super::contract::difference;
@@ -60,11 +60,11 @@ pub(crate) fn judge(
             None => wrong_world(interfaces, wanted, file),
         };
         let faults: Vec<String> = unknown.into_iter().chain([misfit]).collect();
-        return Err(faults.join("; also "));
+        return Err(faults.join(NEXT_FAULT));
     };
     if let Some(fault) = unknown {
         return Err(match second_handler(interfaces) {
-            Some(cure) => format!("{fault}; also {cure} [{}]", Code::PluginRefused),
+            Some(cure) => format!("{fault}{NEXT_FAULT}{cure} [{}]", Code::PluginRefused),
             None => fault,
         });
     }

@@ -4,6 +4,7 @@
 //! Asked only about a file that was refused already. A feature is found by validating the file
 //! without it, which does not depend on the wording of the engine's errors.
 
+use oncue_core::definition::NEXT_FAULT;
 use wasmparser::{Validator, WasmFeatures};
 
 use super::{reading, shape};
@@ -60,7 +61,7 @@ pub(super) fn explain(bytes: &[u8]) -> Option<String> {
         let cure = "build it for WASI: Rust without wasm-bindgen, C without __externref_t";
         faults.push(sentence("references to host objects (externref)", cure));
     }
-    (!faults.is_empty()).then(|| faults.join("; also it "))
+    (!faults.is_empty()).then(|| faults.join(&format!("{NEXT_FAULT}it ")))
 }
 
 #[cfg(test)]

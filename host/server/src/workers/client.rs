@@ -189,7 +189,7 @@ fn mistake(url: &str, error: &LinkError) -> Option<(Code, String)> {
             return Some((Code::Unreachable, why));
         }
     };
-    let fact = message.trim_end_matches(&format!(" [{code}]"));
+    let (fact, _) = Code::split(message);
     let code = *Code::ALL.iter().find(|known| known.as_str() == code)?;
     let no_route = || {
         let why = format!("{url} has no route for workers; upgrade that host, or check the URL");
@@ -197,7 +197,8 @@ fn mistake(url: &str, error: &LinkError) -> Option<(Code, String)> {
     };
     Some(match code {
         Code::NotFound | Code::MethodNotAllowed => no_route(),
-        // A host keeps the routes that it does not know for administrators.
+        // A host keeps the routes that it does not know for administrators. Only released
+        // hosts lack this route, so the text that is matched here cannot change.
         Code::NotPermitted if fact.contains("right \"admin\"") => no_route(),
         Code::NotAuthorized | Code::NotPermitted => {
             let cause = fact.split(';').next().unwrap_or(fact);

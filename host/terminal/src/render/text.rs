@@ -7,10 +7,8 @@ use std::fmt::Write as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use oncue_core::cause::LAST_WORDS;
 use oncue_core::printable::is_active;
-
-/// Before the end of a guest's standard error in a detail.
-const LAST_WORDS: &str = "; its last words: ";
 
 /// Between the name of a thread, and where and why it panicked.
 const PANICKED: &str = " panicked at ";
@@ -109,9 +107,6 @@ pub fn to_base64(bytes: &[u8]) -> String {
 pub fn from_base64(text: &str) -> Option<Vec<u8>> {
     STANDARD.decode(text).ok()
 }
-
-/// Between the faults of one reason.
-pub const NEXT_FAULT: &str = "; also ";
 
 #[cfg(test)]
 mod tests {

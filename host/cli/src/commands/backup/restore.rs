@@ -88,7 +88,7 @@ fn check(context: &Context, file: &Path, reader: &mut Reader<impl BufRead>) -> R
     let progress = |reader: &Reader<_>| show_progress(&context.screen, reader);
     let built = EmbeddedStore::restore_without_bodies(&place, &store_options(), reader, progress);
     accept(built, &place, file).map_err(|mut failure| {
-        if failure.message.contains(Code::StoreFull.as_str()) {
+        if Code::split(&failure.message).1 == Some(Code::StoreFull) {
             let hint = "the check's temporary directory is full; set TMPDIR to a larger one";
             failure.faults.push(hint.to_owned());
         }

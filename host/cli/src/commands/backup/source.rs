@@ -181,16 +181,13 @@ fn fetch(client: &Client, id: &str, offset: u64) -> Result<Vec<u8>, Failure> {
             Err(failure) => failure,
         };
         let may_pass = failure.exit == Exit::Unreachable
-            || has_code(&failure, [Code::RateLimited, Code::TooManyRequests]);
+            || matches!(
+                failure.code,
+                Some(Code::RateLimited | Code::TooManyRequests)
+            );
         let pause = pauses.next().filter(|_| may_pass).ok_or(failure)?;
         std::thread::sleep(Duration::from_secs(pause));
     }
-}
-
-fn has_code(failure: &Failure, codes: [Code; 2]) -> bool {
-    codes
-        .iter()
-        .any(|code| failure.message.contains(&format!("[{code}]")))
 }
 
 fn failed(error: impl std::fmt::Display) -> Failure {

@@ -63,8 +63,7 @@ pub(super) fn each(
 }
 
 fn is_forbidden(failure: &Failure) -> bool {
-    let code = format!("[{}]", Code::NotPermitted);
-    failure.message.contains(&code)
+    failure.code == Some(Code::NotPermitted)
 }
 
 /// Adds the counts and lists of one holder's answer to `total`.

@@ -127,6 +127,7 @@ fn defined(context: &Context) -> Result<Vec<Defined>, Failure> {
 }
 
 /// What an older host answers an administrator, or anybody else, for a route that it lacks.
+/// Only released hosts lack the route, so the text that is matched here cannot change.
 fn is_unknown_route(failure: &Failure) -> bool {
     failure.exit == Exit::NotFound || failure.message.contains("lacks the right \"admin\"")
 }

@@ -7,6 +7,7 @@ use std::future::pending;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use oncue_core::code::Code;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
 use oncue_core::message::{Message, MessageId};
@@ -346,7 +347,10 @@ fn is_of_the_queue(error: &PortError) -> bool {
     match error {
         PortError::Full(_) | PortError::UnknownQueue(_) | PortError::TooLarge(_) => true,
         PortError::Other(text) => {
-            text.ends_with("[put-disabled]") || text.ends_with("[duplicate-key]")
+            matches!(
+                Code::split(text).1,
+                Some(Code::PutDisabled | Code::DuplicateKey)
+            )
         }
         _ => false,
     }

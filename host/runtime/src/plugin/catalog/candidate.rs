@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use oncue_core::admission::Demand;
 use oncue_core::code::Code;
-use oncue_core::definition::{Layered, ProcessAttributes};
+use oncue_core::definition::{Layered, NEXT_FAULT, ProcessAttributes};
 use oncue_core::names::{PluginName, QueueName};
 use oncue_core::quantity::{format_bytes, format_count};
 
@@ -228,7 +228,7 @@ impl Candidate {
 
 /// What is wrong with a file, with a code unless it brings its own.
 fn coded(file: &str, reason: &str, code: Code) -> String {
-    if reason.ends_with(']') {
+    if Code::split(reason).1.is_some() {
         format!("\"{file}\" {reason}")
     } else {
         format!("\"{file}\" {reason} [{code}]")
@@ -284,7 +284,7 @@ impl Capacity {
                 "table-elements is {asked} and the sandbox enforces at most {table_elements}"
             ));
         }
-        let faults = faults.join("; also ");
+        let faults = faults.join(NEXT_FAULT);
         (!faults.is_empty())
             .then(|| format!("\"{file}\": {faults}; lower it [{}]", Code::OverCapacity))
     }
