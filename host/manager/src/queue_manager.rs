@@ -12,15 +12,10 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use oncue_core::admission::{Demand, Ledger, Resources};
-use oncue_core::fairness::Fairness;
+use oncue_core::admission::{Demand, Resources};
 use oncue_core::message::MessageId;
 use oncue_core::names::{Label, QueueName};
-use oncue_core::process_table::ProcessTable;
-use oncue_core::queue_table::QueueTable;
 use oncue_core::time::Millis;
-use oncue_core::trigger::TaskId;
-use oncue_core::trigger::process::HostState;
 use oncue_store::Store;
 use tokio::sync::mpsc;
 
@@ -38,13 +33,18 @@ use crate::observe::traces::{TraceConfig, Tracer};
 use crate::queues::channel::Channels;
 use crate::queues::in_flight::{InFlight, Mark};
 use crate::queues::{ManagerState, Phase, StateParts, own_name};
-use crate::scheduler::checkpoint::Checkpoint;
+use crate::scheduler::alarms::{Alarms, RaisedTimes};
+use crate::scheduler::catalog::Catalog;
+use crate::scheduler::checkpoint::{Checkpoint, Checkpoints};
+use crate::scheduler::commits::Commits;
+use crate::scheduler::context::Context;
+use crate::scheduler::due::DueMessages;
 use crate::scheduler::inheritance::Inheritance;
-use crate::scheduler::machines::Machines;
+use crate::scheduler::machines::{HostMachine, Machines};
 use crate::scheduler::main_loop::Manager;
-use crate::scheduler::retention::Retention;
+use crate::scheduler::retention::{RecordRetention, Retention};
 use crate::scheduler::rollouts::Rollouts;
-use crate::scheduler::suspects::SuspectTurn;
+use crate::scheduler::stats::Stats;
 use crate::scheduler::sweep::Sweep;
 use crate::tasks::TaskHost;
 
@@ -248,72 +248,54 @@ impl Manager {
         config: ManagerConfig,
         shared: Arc<ManagerState>,
         task_host: Arc<dyn TaskHost>,
-        alarms: crate::scheduler::alarms::RaisedTimes,
+        alarms: RaisedTimes,
         rollouts: Rollouts,
         handle: &Handle,
     ) -> Self {
         let (now, random) = (shared.now(), shared.random.fork());
-        let ledger = Ledger::new(config.capacity.at_least(config.default_demand))
-            .with_instances(task_host.instances());
-        Self {
-            shared,
-            task_host,
-            queues: QueueTable::default(),
-            processes: ProcessTable::default(),
-            plugins: std::collections::BTreeMap::new(),
-            rollouts,
-            plugins_awaited: config.awaits_plugins,
-            is_upgraded: false,
-            ledger,
-            machines: Machines::new(handle.seats.clone(), config.labels, config.ignores_runs_on),
-            host: host_state(config.name, config.default_demand),
-            running: std::collections::BTreeMap::new(),
-            waits: std::collections::BTreeMap::new(),
-            resuming: std::collections::VecDeque::new(),
-            behind_suspect: BTreeSet::new(),
-            suspect_turn: SuspectTurn::Free,
-            ready: Fairness::default(),
-            notes: std::collections::HashMap::new(),
-            timers: std::collections::BinaryHeap::new(),
-            pending: Vec::new(),
-            next_task: TaskId(1),
-            sweep: Sweep::new(config.sweep_period, now),
-            alarms: crate::scheduler::alarms::Alarms::after(alarms),
-            host_alarms: std::collections::BTreeMap::new(),
-            store_state: crate::scheduler::store_state::StoreState::default(),
-            alarm_queues: crate::scheduler::alarm_queues::AlarmQueues::default(),
-            homes: crate::scheduler::homes::HomeTable::default(),
-            targets: crate::scheduler::targets::Targets::default(),
-            schedules: crate::scheduler::schedules::Schedules::default(),
-            transmissions: crate::scheduler::channels::Transmissions::default(),
-            grace: crate::scheduler::due::Grace::new(config.lease_grace),
-            next_checkpoint: now,
-            retention: config.retention,
-            keeps_expired_dead_letters: config.keeps_expired_dead_letters,
-            records_looked: now,
-            orders: crate::scheduler::orders::Orders::default(),
-            random,
-            build: config.build,
-            started: now,
-            ran: 1,
-            triggers: 0,
-            asked: 0,
-            outcomes: std::collections::BTreeMap::new(),
-            counts: crate::observe::metrics::LoopCounts::default(),
-            idle_waiters: Vec::new(),
+        let host = HostMachine {
+            capacity: config.capacity.at_least(config.default_demand),
+            labels: config.labels,
+            ignores_runs_on: config.ignores_runs_on,
             headroom: config.headroom,
+        };
+        let (demand, awaits_plugins) = (config.default_demand, config.awaits_plugins);
+        Self {
+            cx: Context {
+                shared: Arc::clone(&shared),
+                catalog: Catalog::new(Arc::clone(&shared), demand, rollouts, awaits_plugins),
+                tasks: Default::default(),
+                ready: Default::default(),
+                alarms: Alarms::after(alarms),
+                commits: Commits::new(Arc::clone(&shared)),
+                ran: 1,
+            },
+            machines: Machines::new(Arc::clone(&shared), task_host, handle.seats.clone(), host),
+            targets: Default::default(),
+            schedules: Default::default(),
+            homes: Default::default(),
+            channels: Default::default(),
+            notes: Default::default(),
+            suspects: Default::default(),
+            due: DueMessages::new(config.lease_grace, config.keeps_expired_dead_letters),
+            sweep: Sweep::new(config.sweep_period, now),
+            stalls: Default::default(),
+            dead_letters: Default::default(),
+            store_state: Default::default(),
+            checkpoints: Checkpoints { next: now },
+            retention: RecordRetention {
+                policy: config.retention,
+                next_check: now,
+            },
+            orders: Default::default(),
+            stats: Stats {
+                build: config.build,
+                started: now,
+                ..Stats::default()
+            },
+            random,
+            shared,
         }
-    }
-}
-
-/// A host of which nothing is known yet.
-fn host_state(manager: String, default_demand: Demand) -> HostState {
-    HostState {
-        manager,
-        paused: false,
-        draining: false,
-        store_stopped: false,
-        default_demand,
     }
 }
 
@@ -433,5 +415,5 @@ fn run(manager: &mut Manager) {
     }
     // Closing the store waits for it.
     let now = manager.read_clocks();
-    manager.checkpoint_with(Vec::new(), now);
+    manager.checkpoints.write(&mut manager.cx, Vec::new(), now);
 }

@@ -21,7 +21,7 @@ use crate::contract::home::{
     Agreement, Cargo, HomeAnswer, HomeOrder, HomeRequest, HomeView, MoveOrder, MoveStep,
 };
 use crate::contract::put::MAX_TEXT;
-use crate::scheduler::homes::call;
+use crate::scheduler::homes::mover::call;
 
 /// How long a client's put waits for the switch of a move.
 pub const SWITCH_WAIT: Duration = Duration::from_secs(5);

@@ -8,9 +8,10 @@
 //! for the next turn, which comes within [`crate::scheduler::main_loop::MAX_SLEEP`] in any case.
 
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::Wake;
+use std::task::{Context, Poll, Wake, Waker};
 
 use oncue_core::names::{QueueName, TargetName};
 use oncue_core::time::Timestamp;
@@ -201,6 +202,12 @@ impl Inbox {
         self.state.lock().wanted
     }
 
+    /// Polls a future for the loop, which is woken when the future can make progress.
+    pub(crate) fn poll<F: Future + Unpin>(self: &Arc<Self>, future: &mut F) -> Poll<F::Output> {
+        let waker = Waker::from(Arc::clone(self));
+        Pin::new(future).poll(&mut Context::from_waker(&waker))
+    }
+
     /// True when the loop should end.
     pub fn is_closed(&self) -> bool {
         self.state.lock().closed
@@ -214,13 +221,9 @@ impl Inbox {
     }
 }
 
-/// Wakes the manager when a commit that it waits for is answered.
-#[derive(Debug)]
-pub struct LoopWaker(pub Arc<Inbox>);
-
-impl Wake for LoopWaker {
+impl Wake for Inbox {
     fn wake(self: Arc<Self>) {
-        self.0.wake_loop();
+        self.wake_loop();
     }
 }
 

@@ -4,9 +4,8 @@
 //! backout queue and of its target. Longer ways round are damped by the [`Outbox`].
 
 use std::collections::BTreeMap;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::Poll;
 
 use oncue_core::alarm::outbox::{Notice, Outbox};
 use oncue_core::alarm::{Alarm, Change, coarse};
@@ -16,11 +15,10 @@ use oncue_core::unit_of_work::{Put, Unit};
 use oncue_store::Commit;
 use serde::Serialize;
 
-use super::main_loop::Manager;
+use super::catalog::Catalog;
 use crate::contract::port::{PutOptions, PutRequest};
 use crate::contract::put;
 use crate::contract::status::AlarmView;
-use crate::queues::event::LoopWaker;
 use crate::queues::{ManagerState, QueueState};
 
 /// The putter of these messages. No token can have this name.
@@ -39,9 +37,14 @@ const AGAIN: Millis = 1_000;
 const DELIVERY_GRACE: Millis = 30_000;
 
 /// The queues that receive alarms.
-pub(crate) type AlarmQueues = BTreeMap<QueueName, Receiver>;
+#[derive(Default)]
+pub(crate) struct AlarmQueues {
+    pub(super) by_name: BTreeMap<QueueName, Receiver>,
+    /// When a notice was last sent, if that was after the last checkpoint.
+    pub(super) last_sent: Option<Timestamp>,
+}
 
-/// One of them.
+/// A queue that receives alarms.
 pub(crate) struct Receiver {
     queue: Arc<QueueState>,
     outbox: Outbox,
@@ -51,7 +54,7 @@ pub(crate) struct Receiver {
     /// Since when notices have waited or been dropped without a successful put.
     blocked_since: Option<Timestamp>,
     /// Whether `alarms-undelivered` is raised.
-    is_reported: bool,
+    pub(super) is_reported: bool,
 }
 
 /// A message's body.
@@ -65,81 +68,72 @@ struct Body<'a> {
     time: Timestamp,
 }
 
-impl Manager {
-    /// A queue was defined, altered or deleted. A new receiver is told of the alarms that stand.
-    pub(crate) fn update_alarm_queue(&mut self, name: &QueueName, now: Timestamp) {
-        if !self
-            .queues
-            .get(name)
-            .is_some_and(|entry| entry.attributes.receives_alarms)
-        {
-            let was = self
-                .alarm_queues
-                .remove(name)
-                .is_some_and(|it| it.is_reported);
-            let change = Change::between(Alarm::AlarmsUndelivered, was, None);
-            self.queue_alarms_changed(name, change, now);
-        } else if !self.alarm_queues.contains_key(name)
-            && let Some(queue) = self.shared.queue_state(name)
-        {
-            let mut outbox = Outbox::default();
-            for alarm in self.alarms_view().alarms.iter().rev() {
-                if !self.could_cause(name, alarm)
-                    && let Some(notice) = self.notice(alarm, false, now)
-                {
-                    outbox.push(notice, now);
-                }
+impl AlarmQueues {
+    /// Adds a receiver, and queues a notice of each raised alarm for it.
+    pub(super) fn add(
+        &mut self,
+        catalog: &Catalog,
+        queue: Arc<QueueState>,
+        raised: &[AlarmView],
+        now: Timestamp,
+    ) {
+        let (name, mut outbox) = (queue.name.clone(), Outbox::default());
+        for alarm in raised.iter().rev() {
+            if !could_cause(catalog, &name, alarm)
+                && let Some(notice) = self.notice(catalog, alarm, false, now)
+            {
+                outbox.push(notice, now);
             }
-            let receiver = Receiver {
-                queue,
-                outbox,
-                under_way: None,
-                not_before: now,
-                blocked_since: None,
-                is_reported: false,
-            };
-            self.alarm_queues.insert(name.clone(), receiver);
         }
+        let receiver = Receiver {
+            queue,
+            outbox,
+            under_way: None,
+            not_before: now,
+            blocked_since: None,
+            is_reported: false,
+        };
+        self.by_name.insert(name, receiver);
     }
 
-    /// An alarm was raised or cleared.
-    pub(crate) fn send_alarm(&mut self, alarm: &AlarmView, cleared: bool, now: Timestamp) {
-        if !self.alarm_queues.is_empty()
-            && let Some(notice) = self.notice(alarm, cleared, now)
+    /// Queues a notice that an alarm was raised or cleared for every receiver.
+    pub(super) fn send(
+        &mut self,
+        catalog: &Catalog,
+        alarm: &AlarmView,
+        cleared: bool,
+        now: Timestamp,
+    ) {
+        if !self.by_name.is_empty()
+            && let Some(notice) = self.notice(catalog, alarm, cleared, now)
         {
-            for receiver in self.alarm_queues.values_mut() {
+            for receiver in self.by_name.values_mut() {
                 receiver.outbox.push(notice.clone(), now);
             }
-            // After a crash, the next run has to know which alarms are still to be cleared.
-            self.next_checkpoint = now;
+            self.last_sent = Some(now);
         }
     }
 
-    /// Whether a message to `receiver` could raise or clear the alarm directly.
-    fn could_cause(&self, receiver: &QueueName, alarm: &AlarmView) -> bool {
-        let attributes = self.queues.get(receiver).map(|entry| &entry.attributes);
-        if let Some(queue) = &alarm.queue {
-            let backout = attributes.and_then(|it| it.backout_queue.as_ref());
-            return queue == receiver || (backout == Some(queue) && !queue.is_dead_letter());
-        }
-        alarm.target.is_some()
-            && alarm.target == attributes.and_then(|it| it.target.name_for(receiver))
-    }
-
-    /// `None` for an alarm that is not sent.
-    fn notice(&self, alarm: &AlarmView, cleared: bool, now: Timestamp) -> Option<Notice> {
+    /// Returns the notice of an alarm, or `None` if the alarm must not be sent.
+    fn notice(
+        &self,
+        catalog: &Catalog,
+        alarm: &AlarmView,
+        cleared: bool,
+        now: Timestamp,
+    ) -> Option<Notice> {
         if self
-            .alarm_queues
+            .by_name
             .keys()
-            .any(|receiver| self.could_cause(receiver, alarm))
+            .any(|receiver| could_cause(catalog, receiver, alarm))
         {
             return None;
         }
         let body = Body {
             state: if cleared { "cleared" } else { "raised" },
             alarm,
-            host: &self.shared.name,
-            time: self.shared.to_wall(now),
+            host: &catalog.shared.name,
+            time: catalog.shared.to_wall(now),
         };
         let queue = alarm.queue.as_ref().map(AsRef::as_ref);
         let target = alarm.target.as_ref().map(AsRef::as_ref);
@@ -150,28 +144,29 @@ impl Manager {
         })
     }
 
-    /// Raises or clears `alarms-undelivered`, once in each sweep.
-    pub(super) fn check_alarm_delivery(&mut self, now: Timestamp) {
-        let receivers = self.alarm_queues.iter_mut();
-        let changes = receivers.filter_map(|(name, it)| Some((name.clone(), it.check(now)?)));
-        for (name, change) in changes.collect::<Vec<_>>() {
-            self.queue_alarms_changed(&name, [change], now);
-        }
-    }
-
-    /// Puts what waits, one commit at a time for each queue.
-    pub(crate) fn put_alarms(&mut self, now: Timestamp) {
-        for (name, receiver) in &mut self.alarm_queues {
-            receiver.poll(&self.shared, now);
-            if !self.host.store_stopped && !self.orders.is_frozen(name) {
-                receiver.submit(&self.shared, now);
+    /// Puts the waiting notices, with one commit at a time for each queue.
+    pub(super) fn flush(&mut self, catalog: &Catalog, now: Timestamp) {
+        for (name, receiver) in &mut self.by_name {
+            receiver.poll(&catalog.shared, now);
+            if !catalog.host.store_stopped && !catalog.frozen.contains(name) {
+                receiver.submit(&catalog.shared, now);
             }
         }
     }
 }
 
+/// Returns whether a message to `receiver` could raise or clear the alarm directly.
+fn could_cause(catalog: &Catalog, receiver: &QueueName, alarm: &AlarmView) -> bool {
+    let attributes = catalog.queues.get(receiver).map(|entry| &entry.attributes);
+    if let Some(queue) = &alarm.queue {
+        let backout = attributes.and_then(|it| it.backout_queue.as_ref());
+        return queue == receiver || (backout == Some(queue) && !queue.is_dead_letter());
+    }
+    alarm.target.is_some() && alarm.target == attributes.and_then(|it| it.target.name_for(receiver))
+}
+
 impl Receiver {
-    fn check(&mut self, now: Timestamp) -> Option<Change> {
+    pub(super) fn check(&mut self, now: Timestamp) -> Option<Change> {
         if self.outbox.waiting() > 0 || self.under_way.is_some() {
             self.blocked_since.get_or_insert(now);
         }
@@ -244,8 +239,7 @@ impl Receiver {
         let Some((mut commit, notices, omitted)) = self.under_way.take() else {
             return;
         };
-        let waker = Waker::from(Arc::new(LoopWaker(Arc::clone(&shared.inbox))));
-        match Pin::new(&mut commit).poll(&mut Context::from_waker(&waker)) {
+        match shared.inbox.poll(&mut commit) {
             Poll::Pending => self.under_way = Some((commit, notices, omitted)),
             Poll::Ready(Ok(_)) => {
                 self.outbox.omitted -= omitted;

@@ -7,15 +7,14 @@
 
 use std::collections::BTreeMap;
 
-use oncue_core::alarm::{Alarm, AlarmInput, Change, News, Now};
+use oncue_core::alarm::{Alarm, Change, News};
 use oncue_core::names::{PluginName, QueueName, TargetName};
 use oncue_core::time::{Millis, Timestamp};
 
-use super::dead_letter_alarms::DeadLetterAlarms;
-use super::main_loop::Manager;
-use super::progress_alarms::Stalls;
-use crate::contract::plugin::PluginState;
+use super::alarm_queues::AlarmQueues;
+use super::catalog::Catalog;
 use crate::contract::status::{AlarmView, AlarmsView, HostEvent};
+use crate::queues::ManagerState;
 
 /// Raised alarms that are listed; those beyond are only counted.
 pub const MAX_LISTED: usize = 10_000;
@@ -56,13 +55,12 @@ struct Listed {
 
 /// The list of raised alarms. Whether a queue's is raised, its watch says; of plugins and the host
 /// the list itself, so those are listed whatever the bound.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Alarms {
     listed: BTreeMap<(Subject, Alarm), Listed>,
     /// Those of the last run that this one has not raised yet.
     before: RaisedTimes,
-    pub(super) stalls: Stalls,
-    pub(super) dead_letters: DeadLetterAlarms,
+    pub(super) receivers: AlarmQueues,
 }
 
 /// When alarms were raised, by [`stored_name`]. Durable.
@@ -87,6 +85,10 @@ impl Alarms {
         !self.before.is_empty() && self.before.contains_key(&key())
     }
 
+    pub(super) fn is_listed(&self, key: &(Subject, Alarm)) -> bool {
+        self.listed.contains_key(key)
+    }
+
     /// Returns the names of a queue's listed alarms.
     pub(super) fn of_queue(&self, queue: &QueueName) -> impl Iterator<Item = &'static str> {
         let first = (Subject::Queue(queue.clone()), Alarm::OldestWaiting);
@@ -103,187 +105,53 @@ impl Alarms {
             .map(|(key, listed)| (stored_name(key), listed.since));
         listed.chain(self.before.clone()).take(MAX_STORED).collect()
     }
-}
 
-impl Manager {
-    /// Asks the alarms of a queue: after a change that may matter, and in the sweep.
-    pub(crate) fn check_alarms(&mut self, queue: &QueueName, now: Timestamp) {
-        let Some(entry) = self.queues.get(queue) else {
-            return;
-        };
-        let both = Now {
-            time: now,
-            ran: self.ran,
-        };
-        let mut watch = entry.watch;
-        // Until the plugins are read, what is missing may be there.
-        let is_known = entry.counted() > 0 && !self.plugins_awaited;
-        let unserved = is_known.then(|| self.unserved(entry)).flatten();
-        let queue_state = self.shared.queue_state(queue);
-        let mut seen = AlarmInput {
-            queue,
-            facts: entry.facts(&self.host, &self.processes),
-            oldest: None,
-            refused: queue_state.is_some_and(|queue_state| queue_state.take_refused()),
-            unserved: unserved.as_ref(),
-        };
-        if self.is_channel_retrying(queue) {
-            seen.facts.running = 0;
-        }
-        if watch.wants_oldest(&seen, both) {
-            seen.oldest = self
-                .shared
-                .store
-                .oldest(queue, entry.attributes.trigger_priority);
-        }
-        let changes = watch.check_alarms(&seen, both);
-        if let Some(entry) = self.queues.get_mut(queue) {
-            entry.watch = watch;
-        }
-        self.queue_alarms_changed(queue, changes, now);
-    }
-
-    /// Reports changes of a queue's alarms. The caller remembers which of them are raised.
-    pub(super) fn queue_alarms_changed(
+    /// Clears the alarms of the previous run that were not raised again in time.
+    pub(super) fn expire_previous(
         &mut self,
-        queue: &QueueName,
-        changes: impl IntoIterator<Item = Change>,
+        catalog: &Catalog,
+        started: Timestamp,
         now: Timestamp,
     ) {
-        for change in changes {
-            self.alarm_changed(Subject::Queue(queue.clone()), change, now);
-        }
-    }
-
-    /// A queue's alarm of another rule than the watch's is raised, with what is, or cleared.
-    pub(crate) fn turn_alarm(
-        &mut self,
-        queue: &QueueName,
-        alarm: Alarm,
-        raised: Option<String>,
-        now: Timestamp,
-    ) {
-        let Some(entry) = self.queues.get_mut(queue) else {
-            return;
-        };
-        if let Some(change) = entry.watch.turn(alarm, raised) {
-            self.alarm_changed(Subject::Queue(queue.clone()), change, now);
-        }
-    }
-
-    /// A queue is no more, and so are its alarms.
-    pub(crate) fn forget_alarms(&mut self, queue: &QueueName, raised: Vec<Alarm>, now: Timestamp) {
-        for alarm in raised {
-            let news = News::Cleared;
-            self.alarm_changed(Subject::Queue(queue.clone()), Change { alarm, news }, now);
-        }
-    }
-
-    /// Forgets the alarms of the last run that have not come back in time.
-    pub(crate) fn forget_past_alarms(&mut self, now: Timestamp) {
-        if now.since(self.started) >= RAISED_AGAIN_WITHIN {
-            for (name, since) in std::mem::take(&mut self.alarms.before) {
-                if let Some(key) = Self::stored_alarm(&name) {
+        if now.since(started) >= RAISED_AGAIN_WITHIN {
+            for (name, since) in std::mem::take(&mut self.before) {
+                if let Some(key) = parse_stored_name(&name) {
                     let detail = format!("{name} has not come back since the host restarted");
-                    self.send_alarm(&self.alarm_view(&key, since, detail), true, now);
+                    let view = alarm_view(&catalog.shared, &key, since, detail);
+                    self.receivers.send(catalog, &view, true, now);
                 }
             }
         }
     }
 
-    /// The reverse of [`stored_name`].
-    fn stored_alarm(stored: &str) -> Option<(Subject, Alarm)> {
-        let (alarm, name) = stored.split_once('/')?;
-        let alarm = *Alarm::ALL.iter().find(|known| known.as_str() == alarm)?;
-        let subject = match alarm {
-            _ if name.is_empty() => Subject::Host,
-            Alarm::Quarantined | Alarm::UnguardedToolchain => Subject::Plugin(name.parse().ok()?),
-            Alarm::CircuitOpen => Subject::Target(name.parse().ok()?),
-            _ => Subject::Queue(name.parse().ok()?),
-        };
-        Some((subject, alarm))
-    }
-
-    /// Raises or clears the alarms of a plugin that has changed.
-    pub(crate) fn check_plugin_alarm(&mut self, plugin: &PluginName, now: Timestamp) {
-        let unguarded = self.plugins.get(plugin).and_then(|known| known.unguarded());
-        let unguarded = unguarded.map(|warning| format!("plugin \"{plugin}\": {warning}"));
-        let subject = Subject::Plugin(plugin.clone());
-        self.turn_listed(subject, Alarm::UnguardedToolchain, unguarded, now);
-        let reason = match self.plugins.get(plugin).map(|known| &known.state) {
-            Some(PluginState::Quarantined { reason, .. }) => {
-                Some(format!("plugin \"{plugin}\" is quarantined: {reason}"))
-            }
-            _ => None,
-        };
-        self.turn_listed(
-            Subject::Plugin(plugin.clone()),
-            Alarm::Quarantined,
-            reason,
-            now,
-        );
-    }
-
-    /// The tokens file cannot be used, for that reason, or can again.
-    pub(crate) fn check_tokens_alarm(&mut self, fault: Option<String>, now: Timestamp) {
-        self.turn_listed(Subject::Host, Alarm::TokensUnusable, fault, now);
-    }
-
-    /// The store stopped writing, for the reason of that name, or writes again.
-    pub(crate) fn check_store_alarm(&mut self, stopped: Option<&str>, now: Timestamp) {
-        let detail = stopped.map(|why| format!("the store does not write: {why}"));
-        self.turn_listed(Subject::Host, Alarm::StoreStopped, detail, now);
-    }
-
-    /// Damage does not pass: the alarm stands until the host ends.
-    pub(crate) fn check_damage_alarm(&mut self, now: Timestamp) {
-        if let Some(what) = self.shared.store.damage() {
-            let detail = format!("the store is damaged: {what}");
-            self.turn_listed(Subject::Host, Alarm::StoreDamaged, Some(detail), now);
-        }
-    }
-
-    /// An alarm of a plugin or the host is raised, with what is, or cleared.
-    pub(crate) fn turn_listed(
+    pub(super) fn report(
         &mut self,
+        catalog: &Catalog,
         subject: Subject,
-        alarm: Alarm,
-        raised: Option<String>,
+        change: Change,
         now: Timestamp,
     ) {
-        let key = (subject, alarm);
-        let was = self.alarms.listed.get(&key);
-        let news = match (raised, was) {
-            (Some(detail), Some(_)) => News::Stands(detail),
-            (Some(detail), None) => News::Raised(detail),
-            (None, Some(_)) => News::Cleared,
-            (None, None) => return,
-        };
-        self.alarm_changed(key.0, Change { alarm, news }, now);
-    }
-
-    fn alarm_changed(&mut self, subject: Subject, change: Change, now: Timestamp) {
         let Change { alarm, news } = change;
-        let counts = &self.shared.alarm_counts;
+        let counts = &catalog.shared.alarm_counts;
         let key = (subject, alarm);
         let (since, detail, cleared) = match news {
             News::Stands(detail) => {
                 // Reported once; who asks hears what is now.
-                if let Some(listed) = self.alarms.listed.get_mut(&key) {
+                if let Some(listed) = self.listed.get_mut(&key) {
                     listed.detail = detail;
                 }
                 return;
             }
             News::Raised(detail) => {
                 counts.raise(alarm);
-                let since = self.alarms.before.remove(&stored_name(&key)).unwrap_or(now);
+                let since = self.before.remove(&stored_name(&key)).unwrap_or(now);
                 let is_queue = matches!(key.0, Subject::Queue(_));
-                if !is_queue || self.alarms.listed.len() < MAX_LISTED {
+                if !is_queue || self.listed.len() < MAX_LISTED {
                     let listed = Listed {
                         since,
                         detail: detail.clone(),
                     };
-                    self.alarms.listed.insert(key.clone(), listed);
+                    self.listed.insert(key.clone(), listed);
                 }
                 (since, detail, false)
             }
@@ -293,7 +161,7 @@ impl Manager {
             }
             News::Cleared => {
                 counts.clear(alarm);
-                let listed = self.alarms.listed.remove(&key);
+                let listed = self.listed.remove(&key);
                 let (since, detail) = listed.map_or_else(
                     || (now, alarm.as_str().to_owned()),
                     |listed| (listed.since, listed.detail),
@@ -302,12 +170,12 @@ impl Manager {
             }
         };
         log(alarm, &key.0, &detail, cleared);
-        let view = self.alarm_view(&key, since, detail);
+        let view = alarm_view(&catalog.shared, &key, since, detail);
         // It is never cleared, and the end of depth-high says the same.
         if alarm != Alarm::DepthLow {
-            self.send_alarm(&view, cleared, now);
+            self.receivers.send(catalog, &view, cleared, now);
         }
-        self.shared.emit(|| HostEvent::Alarm {
+        catalog.shared.emit(|| HostEvent::Alarm {
             alarm: alarm.as_str(),
             queue: view.queue,
             plugin: view.plugin,
@@ -319,42 +187,54 @@ impl Manager {
         });
     }
 
-    fn alarm_view(
-        &self,
-        (subject, alarm): &(Subject, Alarm),
-        since: Timestamp,
-        detail: String,
-    ) -> AlarmView {
-        let (queue, plugin, target) = match subject.clone() {
-            Subject::Host => (None, None, None),
-            Subject::Queue(queue) => (Some(queue), None, None),
-            Subject::Plugin(plugin) => (None, Some(plugin.to_string()), None),
-            Subject::Target(target) => (None, None, Some(target)),
-        };
-        AlarmView {
-            alarm: alarm.as_str(),
-            queue,
-            plugin,
-            target,
-            since: self.shared.to_wall(since),
-            detail,
-            cure: alarm.cure(subject.name()),
-            needs_a_person: alarm.needs_a_person(),
-        }
-    }
-
-    /// Raised alarms, the newest first.
-    #[must_use]
-    pub fn alarms_view(&self) -> AlarmsView {
-        let listed = self.alarms.listed.iter();
+    /// Returns the raised alarms, newest first.
+    pub(super) fn view(&self, shared: &ManagerState) -> AlarmsView {
+        let listed = self.listed.iter();
         let mut alarms: Vec<AlarmView> = listed
-            .map(|(key, listed)| self.alarm_view(key, listed.since, listed.detail.clone()))
+            .map(|(key, listed)| alarm_view(shared, key, listed.since, listed.detail.clone()))
             .collect();
         alarms.sort_by_key(|alarm| std::cmp::Reverse(alarm.since));
         AlarmsView {
-            active: self.shared.alarm_counts.active(),
+            active: shared.alarm_counts.active(),
             alarms,
         }
+    }
+}
+
+/// The reverse of [`stored_name`].
+fn parse_stored_name(stored: &str) -> Option<(Subject, Alarm)> {
+    let (alarm, name) = stored.split_once('/')?;
+    let alarm = *Alarm::ALL.iter().find(|known| known.as_str() == alarm)?;
+    let subject = match alarm {
+        _ if name.is_empty() => Subject::Host,
+        Alarm::Quarantined | Alarm::UnguardedToolchain => Subject::Plugin(name.parse().ok()?),
+        Alarm::CircuitOpen => Subject::Target(name.parse().ok()?),
+        _ => Subject::Queue(name.parse().ok()?),
+    };
+    Some((subject, alarm))
+}
+
+fn alarm_view(
+    shared: &ManagerState,
+    (subject, alarm): &(Subject, Alarm),
+    since: Timestamp,
+    detail: String,
+) -> AlarmView {
+    let (queue, plugin, target) = match subject.clone() {
+        Subject::Host => (None, None, None),
+        Subject::Queue(queue) => (Some(queue), None, None),
+        Subject::Plugin(plugin) => (None, Some(plugin.to_string()), None),
+        Subject::Target(target) => (None, None, Some(target)),
+    };
+    AlarmView {
+        alarm: alarm.as_str(),
+        queue,
+        plugin,
+        target,
+        since: shared.to_wall(since),
+        detail,
+        cure: alarm.cure(subject.name()),
+        needs_a_person: alarm.needs_a_person(),
     }
 }
 

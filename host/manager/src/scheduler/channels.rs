@@ -3,29 +3,36 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::task::{Context, Waker};
 
 use oncue_core::alarm::Alarm;
 use oncue_core::channel::StopCause;
-use oncue_core::definition::Usage;
-use oncue_core::names::QueueName;
+use oncue_core::definition::{ChannelDefinition, Fault, QueueDefinition, Usage};
+use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::quantity::number_of;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::trigger::channel::{self, ChannelFacts};
-use oncue_core::trigger::{End, Explanation, Facts, HoldReason, Step, TaskEnd, TaskId, Verdict};
-use oncue_store::StopReason;
+use oncue_core::trigger::{Explanation, Facts, HoldReason, Step, TaskEnd, TaskId, Trace, Verdict};
+use oncue_core::unit_of_work::RecordKind;
+use oncue_store::{Recovered, StopReason};
 
 use super::alarms::Subject;
-use super::main_loop::Manager;
-use super::store_state::StoreState;
+use super::catalog::Catalog;
+use super::context::Context;
+use super::notes::Notes;
+use super::rows::{host_rows, read};
 use crate::contract::channel::{ChannelAction, ChannelTask};
 use crate::contract::command::Answer;
 use crate::contract::error::ApiError;
 use crate::queues::ManagerState;
 use crate::queues::channel::Channel;
-use crate::queues::event::{Event, LoopWaker};
+use crate::queues::event::Event;
 use crate::tasks::channel::Sender;
+
+pub(crate) type PlannedChannel = (ManagerName, ChannelDefinition);
+
+/// Before a channel's name in that of its row.
+pub(super) const CHANNEL_ROW: &str = "channel/";
 
 /// How long a channel may retry before that is an alarm, milliseconds: longer than a restart.
 const RETRY_GRACE: Millis = 60_000;
@@ -41,14 +48,14 @@ const NO_CHANNEL: ChannelFacts = ChannelFacts {
 };
 
 /// A full disk refuses only puts, and sending may be all that can free it.
-fn for_sending<'a>(mut facts: Facts<'a>, store: &StoreState) -> Facts<'a> {
-    facts.store_stopped &= store.stopped != Some(StopReason::Full);
+fn for_sending<'a>(mut facts: Facts<'a>, stopped: Option<StopReason>) -> Facts<'a> {
+    facts.store_stopped &= stopped != Some(StopReason::Full);
     facts
 }
 
 /// What only the loop knows of channels.
 #[derive(Default)]
-pub(crate) struct Transmissions {
+pub(crate) struct ChannelTable {
     pub(super) by_queue: BTreeMap<QueueName, Arc<Channel>>,
     /// Operators' actions. The loop polls them, so none is left half done when its caller goes.
     pub(super) actions: Vec<ChannelTask>,
@@ -79,15 +86,20 @@ impl Drop for Running {
     }
 }
 
-impl Manager {
-    /// Steps 10 to 66 for a transmission queue.
-    pub(super) fn ask_channel(&mut self, queue: &QueueName, now: Timestamp) {
-        let Some(entry) = self.queues.get_mut(queue) else {
-            return;
-        };
-        let (shared, task) = (&self.shared, self.next_task);
-        let channel = self.transmissions.by_queue.get(queue);
-        let facts = for_sending(entry.facts(&self.host, &self.processes), &self.store_state);
+impl ChannelTable {
+    /// Evaluates the trigger of a transmission queue, and starts the channel's task if it fires.
+    pub(super) fn run_trigger(
+        &mut self,
+        catalog: &mut Catalog,
+        stopped: Option<StopReason>,
+        queue: &QueueName,
+        task: TaskId,
+        now: Timestamp,
+    ) -> Option<(Verdict, Trace)> {
+        let entry = catalog.queues.get_mut(queue)?;
+        let shared = &catalog.shared;
+        let channel = self.by_queue.get(queue);
+        let facts = for_sending(entry.facts(&catalog.host, &catalog.processes), stopped);
         let of_channel = channel.map_or(NO_CHANNEL, |channel| {
             channel.status.lock().may_send = channel::may_send(&facts);
             channel.facts()
@@ -110,39 +122,31 @@ impl Manager {
             match &shared.channels.link {
                 Some(link) => link.spawn(Box::pin(running.run())),
                 // It fails at its first request, with the reason.
-                None => self.transmissions.actions.push(Box::pin(running.run())),
+                None => self.actions.push(Box::pin(running.run())),
             }
         });
         if let Some(queue_state) = shared.queue_state(queue) {
             let is_idle = entry.gate.running() == 0 && of_channel.hold.is_none();
             shared.set_wakes_on_messages(&queue_state, is_idle);
         }
-        if let Verdict::Hold { reason, until } = verdict {
-            self.after_asking(queue, End::NextQueue { reason, until }, trace, None, now);
-        } else {
+        if matches!(verdict, Verdict::Fire(_)) {
             entry.reason = None;
-            self.next_task = TaskId(task.0 + 1);
-            self.triggers += 1;
-            self.count_fired(queue);
-            self.notes.entry(queue.clone()).or_default().trace = trace;
         }
-        self.write_control(queue);
-        self.check_channel_alarms(queue, now);
+        Some((verdict, trace))
     }
 
-    /// Step 68.
-    pub(super) fn channel_ended(
-        &mut self,
+    /// Runs step 68 for a channel's task.
+    pub(super) fn task_ended(
+        &self,
+        cx: &mut Context,
+        notes: &mut Notes,
         task: TaskId,
         queue: &QueueName,
         progressed: bool,
         now: Timestamp,
     ) {
-        if let Some(queue_state) = self.shared.queue_state(queue) {
-            self.absorb(&queue_state, now);
-        }
-        let channel = self.transmissions.by_queue.get(queue);
-        let Some((entry, channel)) = self.queues.get_mut(queue).zip(channel) else {
+        let channel = self.by_queue.get(queue);
+        let Some((entry, channel)) = cx.catalog.queues.get_mut(queue).zip(channel) else {
             return;
         };
         channel.status.lock().is_running = false;
@@ -154,23 +158,20 @@ impl Manager {
             ..TaskEnd::DONE
         };
         entry.gate.lower(task, &end, &entry.attributes, now);
-        self.notes
-            .entry(queue.clone())
-            .or_default()
-            .trace
-            .pass(Step::ClearIndicator);
-        self.ready.push(queue);
+        notes.note(queue).trace.pass(Step::ClearIndicator);
+        cx.ready.push(queue);
     }
 
-    /// Begins an operator's action.
-    pub(super) fn operate_channel(
+    /// Starts an operator's action.
+    pub(super) fn operate(
         &mut self,
+        shared: &Arc<ManagerState>,
         channel: Arc<Channel>,
         action: ChannelAction,
         answer: Option<Answer<Result<u64, ApiError>>>,
     ) {
-        let shared = Arc::clone(&self.shared);
-        self.transmissions.actions.push(Box::pin(async move {
+        let shared = Arc::clone(shared);
+        self.actions.push(Box::pin(async move {
             let done = Sender::new(&shared, &channel).operate(action).await;
             if let Some(queue_state) = shared.queue_state(&channel.queue) {
                 shared.mark(&queue_state);
@@ -181,41 +182,38 @@ impl Manager {
         }));
     }
 
-    /// Whether an operator's action is under way: for tests, which step the loop by hand.
-    #[must_use]
-    pub fn has_channel_actions(&self) -> bool {
-        !self.transmissions.actions.is_empty()
-    }
-
     #[inline]
-    pub(super) fn poll_channel_actions(&mut self) {
-        if !self.transmissions.actions.is_empty() {
-            let waker = Waker::from(Arc::new(LoopWaker(Arc::clone(&self.shared.inbox))));
-            let mut context = Context::from_waker(&waker);
-            let actions = &mut self.transmissions.actions;
-            actions.retain_mut(|action| action.as_mut().poll(&mut context).is_pending());
+    pub(super) fn poll_actions(&mut self, shared: &ManagerState) {
+        if !self.actions.is_empty() {
+            let actions = &mut self.actions;
+            actions.retain_mut(|action| shared.inbox.poll(action).is_pending());
         }
     }
 
-    /// A channel may have work while its queue is empty, and the sweep passes over such queues.
-    pub(super) fn sweep_channels(&mut self) {
+    /// Schedules the channels that have work although their queue is empty, which the sweep skips.
+    pub(super) fn sweep(&self, cx: &mut Context) {
         let mut with_dead_letters = Vec::new();
-        for (queue, channel) in &self.transmissions.by_queue {
+        for (queue, channel) in &self.by_queue {
             if channel.facts().is_owed {
-                self.ready.push(queue);
+                cx.ready.push(queue);
             }
             if channel.status.lock().progress.last_dead_letter.is_some() {
                 with_dead_letters.push(queue.clone());
             }
         }
         for queue in with_dead_letters {
-            self.check_remote_dead_letters(&queue, self.shared.now());
+            self.check_remote_dead_letters(cx, &queue, cx.shared.now());
         }
     }
 
     /// Raises or clears the alarm for dead letters that a channel has made at its receiver.
-    pub(super) fn check_remote_dead_letters(&mut self, queue: &QueueName, now: Timestamp) {
-        let text = self.transmissions.by_queue.get(queue).and_then(|channel| {
+    pub(super) fn check_remote_dead_letters(
+        &self,
+        cx: &mut Context,
+        queue: &QueueName,
+        now: Timestamp,
+    ) {
+        let text = self.by_queue.get(queue).and_then(|channel| {
             let status = channel.status.lock();
             let latest = status.progress.last_dead_letter?;
             (now.since(latest) < DEAD_LETTER_NOTICE).then(|| {
@@ -228,11 +226,11 @@ impl Manager {
             })
         });
         let subject = Subject::Queue(queue.clone());
-        self.turn_listed(subject, Alarm::ChannelDeadLetters, text, now);
+        cx.set_alarm(subject, Alarm::ChannelDeadLetters, text, now);
     }
 
-    fn check_channel_alarms(&mut self, queue: &QueueName, now: Timestamp) {
-        let Some(channel) = self.transmissions.by_queue.get(queue) else {
+    pub(super) fn check_alarms(&self, cx: &mut Context, queue: &QueueName, now: Timestamp) {
+        let Some(channel) = self.by_queue.get(queue) else {
             return;
         };
         let text = channel.facts().hold.map(|hold| hold.to_string());
@@ -243,27 +241,29 @@ impl Manager {
             _ => (None, None),
         };
         drop(status);
-        self.turn_alarm(queue, Alarm::ChannelStopped, stopped, now);
-        self.turn_alarm(queue, Alarm::ChannelRetrying, retrying, now);
-        self.check_remote_dead_letters(queue, now);
+        cx.set_queue_alarm(queue, Alarm::ChannelStopped, stopped, now);
+        cx.set_queue_alarm(queue, Alarm::ChannelRetrying, retrying, now);
+        self.check_remote_dead_letters(cx, queue, now);
     }
 
-    /// Whether the queue's task, if it has one, is only another try of a failing channel.
-    pub(super) fn is_channel_retrying(&self, queue: &QueueName) -> bool {
-        let channel = self.transmissions.by_queue.get(queue);
+    /// Returns whether the queue's channel is retrying after a failure.
+    pub(super) fn is_retrying(&self, queue: &QueueName) -> bool {
+        let channel = self.by_queue.get(queue);
         channel.is_some_and(|channel| channel.status.lock().outage.is_some())
     }
 
-    /// The explanation of a transmission queue; `None` for any other.
-    pub(super) fn explain_channel(
+    /// Explains the trigger of a transmission queue. Returns `None` for any other queue.
+    pub(super) fn explain(
         &self,
+        catalog: &Catalog,
+        stopped: Option<StopReason>,
         entry: &QueueEntry,
         now: Timestamp,
     ) -> Option<Explanation> {
         if entry.attributes.usage != Usage::Transmission {
             return None;
         }
-        let (of_channel, state) = match self.transmissions.by_queue.get(&entry.name) {
+        let (of_channel, state) = match self.by_queue.get(&entry.name) {
             None => (NO_CHANNEL, "none".to_owned()),
             Some(channel) => {
                 let (facts, status) = (channel.facts(), channel.status.lock());
@@ -274,7 +274,54 @@ impl Manager {
                 (facts, state)
             }
         };
-        let facts = for_sending(entry.facts(&self.host, &self.processes), &self.store_state);
+        let facts = for_sending(entry.facts(&catalog.host, &catalog.processes), stopped);
         Some(channel::explain(&facts, &of_channel, state, now))
+    }
+
+    /// Returns the fault of a definition that would take a queue from its channel.
+    pub(super) fn usage_fault(&self, queue: &QueueName, wanted: &QueueDefinition) -> Option<Fault> {
+        let name = &self.by_queue.get(queue)?.name;
+        let message = format!("must stay \"transmission\" while channel \"{name}\" has the queue");
+        (wanted.resolve().usage != Usage::Transmission).then(|| Fault::new("usage", message))
+    }
+
+    /// Puts a durable channel definition into effect.
+    pub(super) fn install(
+        &mut self,
+        cx: &mut Context,
+        (name, definition): PlannedChannel,
+        now: Timestamp,
+    ) -> Result<Arc<Channel>, ApiError> {
+        let channel = match (
+            cx.shared.channels.get(&name),
+            definition.resolve().queue_for(&name),
+        ) {
+            (None, Some(queue)) => Arc::new(Channel::open(&cx.shared, name.clone(), queue)?),
+            _ => cx.shared.channels.named(&name)?,
+        };
+        let mut status = channel.status.lock();
+        status.definition = definition;
+        status.try_again(now);
+        drop(status);
+        let by_name = &cx.shared.channels.by_name;
+        by_name.write().insert(name, Arc::clone(&channel));
+        let queue = channel.queue.clone();
+        self.by_queue.insert(queue, Arc::clone(&channel));
+        cx.ready.push(&channel.queue);
+        Ok(channel)
+    }
+
+    /// Restores the stored channels. This must precede the first turn and the first request, either
+    /// of which could take a message that is in doubt.
+    pub(super) fn recover(
+        &mut self,
+        cx: &mut Context,
+        started: Timestamp,
+        recovered: &Recovered,
+    ) -> Result<(), ApiError> {
+        for (name, row, bytes) in host_rows(recovered, CHANNEL_ROW) {
+            self.install(cx, (name, read(RecordKind::Host, row, bytes)?), started)?;
+        }
+        Ok(())
     }
 }

@@ -7,14 +7,13 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use oncue_core::time::{Millis, Timestamp};
-use oncue_core::unit_of_work::{OwnerId, RecordChange, RecordKind, Unit};
+use oncue_core::unit_of_work::{OwnerId, RecordChange, RecordKind};
 use oncue_store::Recovered;
 use serde::{Deserialize, Serialize};
 
 use super::alarms::RaisedTimes;
-use super::main_loop::Manager;
-use super::recovery;
-use super::rows::row;
+use super::context::Context;
+use super::rows::{find, read, row};
 use crate::contract::error::ApiError;
 use crate::contract::time::TimeNote;
 
@@ -36,8 +35,8 @@ impl Checkpoint {
     /// The last run's. Where that left none, the in-flight file, not yet opened, says how late it
     /// was at least: a start without a clock must not leave stored dues decades ahead for good.
     pub(crate) fn of(recovered: &Recovered, in_flight: Option<&Path>) -> Result<Self, ApiError> {
-        match recovery::find(recovered, RecordKind::Host, ROW) {
-            Some(bytes) => recovery::read(RecordKind::Host, ROW, bytes),
+        match find(recovered, RecordKind::Host, ROW) {
+            Some(bytes) => read(RecordKind::Host, ROW, bytes),
             None => Ok(Self {
                 time: TimeNote::not_before(in_flight.and_then(modified).unwrap_or_default()),
                 ..Self::default()
@@ -52,39 +51,45 @@ fn modified(file: &Path) -> Option<Timestamp> {
     u64::try_from(millis).ok().map(Timestamp)
 }
 
-impl Manager {
-    /// The row as of now, which the caller commits.
-    pub(crate) fn checkpoint_row(&mut self, now: Timestamp) -> RecordChange {
-        self.next_checkpoint = now.after(PERIOD);
+/// Decides when the next checkpoint is written.
+pub(crate) struct Checkpoints {
+    pub(crate) next: Timestamp,
+}
+
+impl Checkpoints {
+    /// Returns the current checkpoint, which the caller commits.
+    pub(super) fn row(&mut self, cx: &mut Context, now: Timestamp) -> RecordChange {
+        self.next = now.after(PERIOD);
+        cx.alarms.receivers.last_sent = None;
         let checkpoint = Checkpoint {
-            time: self.shared.time.note(self.shared.clock.as_ref()),
-            alarms: self.alarms.raised_times(),
+            time: cx.shared.time.note(cx.shared.clock.as_ref()),
+            alarms: cx.alarms.raised_times(),
         };
         row(RecordKind::Host, ROW, &checkpoint)
     }
 
-    /// Submits one, in a unit with `records`.
-    pub(crate) fn checkpoint_with(&mut self, mut records: Vec<RecordChange>, now: Timestamp) {
-        records.push(self.checkpoint_row(now));
-        if !self.host.store_stopped {
-            self.submit(
-                Unit {
-                    records,
-                    ..Unit::default()
-                },
-                None,
-            );
+    /// Submits a checkpoint in one unit with `records`.
+    pub(crate) fn write(
+        &mut self,
+        cx: &mut Context,
+        mut records: Vec<RecordChange>,
+        now: Timestamp,
+    ) {
+        records.push(self.row(cx, now));
+        if !cx.catalog.host.store_stopped {
+            cx.commits.write(records);
         }
     }
 
-    /// Submits one when the period is over, and lets the store forget expired idempotency keys.
-    pub(crate) fn checkpoint_if_due(&mut self, now: Timestamp) {
-        if now >= self.next_checkpoint {
+    /// Submits a checkpoint if one is due, and lets the store forget expired idempotency keys.
+    pub(super) fn write_if_due(&mut self, cx: &mut Context, now: Timestamp) {
+        // After a crash, the next run has to know which sent alarms are still to be cleared.
+        if now >= cx.alarms.receivers.last_sent.unwrap_or(self.next) {
             // The store learns the time only from claims, and no message may ever come due.
-            if let Err(error) = self.shared.store.claim_due(OwnerId(0), now, 0) {
+            if let Err(error) = cx.shared.store.claim_due(OwnerId(0), now, 0) {
                 tracing::debug!(%error, "expired idempotency keys are not forgotten yet");
             }
-            self.checkpoint_with(Vec::new(), now);
+            self.write(cx, Vec::new(), now);
         }
     }
 }

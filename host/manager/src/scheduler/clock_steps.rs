@@ -6,7 +6,7 @@ use oncue_core::alarm::{Alarm, coarse};
 use oncue_core::time::{Millis, Timestamp};
 
 use super::alarms::Subject;
-use super::main_loop::Manager;
+use super::context::Context;
 use crate::contract::time::ClockStep;
 
 /// How long the alarm of a step stands, milliseconds.
@@ -20,39 +20,16 @@ impl fmt::Display for ClockStep {
     }
 }
 
-impl Manager {
-    /// Reads the clocks for a turn, and answers steady time.
-    pub(crate) fn read_clocks(&mut self) -> Timestamp {
-        self.ran = self.shared.clock.ran();
-        if !self.shared.time.agrees(self.ran, self.shared.clock.now()) {
-            self.follow_wall_clock();
-        }
-        self.shared.time.at(self.ran)
-    }
-
-    /// Compares the clocks, and acts on a step.
-    #[cold]
-    pub(crate) fn follow_wall_clock(&mut self) {
-        let Some(step) = self.shared.time.follow(self.shared.clock.as_ref()) else {
-            return;
-        };
-        tracing::warn!(millis = step.by, "the clock was {step}");
-        self.check_clock_alarm(step.at);
-        let schedules = self.schedules.clock_stepped(step.by, self.shared.wall());
-        self.checkpoint_with(schedules, step.at);
-    }
-
-    /// Raises the alarm of a recent step, or clears it.
-    pub(crate) fn check_clock_alarm(&mut self, now: Timestamp) {
-        let Some(step) = self.shared.time.last_step() else {
-            return;
-        };
-        let detail = (now.since(step.at) < ALARM_TIME).then(|| {
-            format!(
-                "the clock was {step}; delays, leases and expiries keep their length, schedules \
-                 go by the new time"
-            )
-        });
-        self.turn_listed(Subject::Host, Alarm::ClockStepped, detail, now);
-    }
+/// Raises the alarm of a recent step, or clears it.
+pub(super) fn check_clock_alarm(cx: &mut Context, now: Timestamp) {
+    let Some(step) = cx.shared.time.last_step() else {
+        return;
+    };
+    let detail = (now.since(step.at) < ALARM_TIME).then(|| {
+        format!(
+            "the clock was {step}; delays, leases and expiries keep their length, schedules \
+             go by the new time"
+        )
+    });
+    cx.set_alarm(Subject::Host, Alarm::ClockStepped, detail, now);
 }

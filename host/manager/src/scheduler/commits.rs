@@ -1,26 +1,43 @@
-//! Commits of the loop's own, and of tasks that are lost: submitted, polled in each turn, and what
-//! they held given back when they are refused. The loop waits for none of them.
+//! Commits that no task waits for: the loop's own, and those of lost tasks. They are polled in each
+//! turn, so the loop never waits for the disk.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::Poll;
 
-use oncue_core::unit_of_work::Unit;
+use oncue_core::unit_of_work::{RecordChange, Unit};
 
-use super::main_loop::Manager;
 use crate::observe::traces::Span;
-use crate::queues::event::LoopWaker;
+use crate::queues::ManagerState;
 use crate::queues::pending::{HeldBy, Pending};
 
-impl Manager {
-    /// Submits a commit of the manager's own. What `held` names is given back if it is refused.
-    pub(crate) fn submit(&mut self, unit: Unit, held: Option<HeldBy>) {
+/// The commits that have been submitted and have not completed.
+pub(crate) struct Commits {
+    shared: Arc<ManagerState>,
+    pub(super) pending: Vec<Pending>,
+}
+
+impl Commits {
+    pub(crate) fn new(shared: Arc<ManagerState>) -> Self {
+        let pending = Vec::new();
+        Self { shared, pending }
+    }
+
+    /// Submits a unit that only changes records.
+    pub(super) fn write(&mut self, records: Vec<RecordChange>) {
+        let unit = Unit {
+            records,
+            ..Unit::default()
+        };
+        self.submit(unit, None);
+    }
+
+    /// Submits a unit. The messages in `held` are released if the store refuses it.
+    pub(super) fn submit(&mut self, unit: Unit, held: Option<HeldBy>) {
         self.submit_traced(unit, held, Vec::new());
     }
 
-    /// The same; `spans` are emitted once it is durable.
-    pub(crate) fn submit_traced(&mut self, unit: Unit, held: Option<HeldBy>, spans: Vec<Span>) {
+    /// Submits a unit, and emits `spans` once it is durable.
+    pub(super) fn submit_traced(&mut self, unit: Unit, held: Option<HeldBy>, spans: Vec<Span>) {
         let commit = self.shared.store.commit(unit);
         self.pending.push(Pending {
             commit,
@@ -29,30 +46,25 @@ impl Manager {
         });
     }
 
-    /// Takes the answers that are there.
-    pub(crate) fn poll_commits(&mut self) {
+    /// Handles the commits that have completed.
+    pub(super) fn poll(&mut self) {
         if self.pending.is_empty() {
             return;
         }
-        let waker = Waker::from(Arc::new(LoopWaker(Arc::clone(&self.shared.inbox))));
-        let mut context = Context::from_waker(&waker);
-        let shared = Arc::clone(&self.shared);
-        self.pending.retain_mut(
-            |pending| match Pin::new(&mut pending.commit).poll(&mut context) {
-                Poll::Pending => true,
-                Poll::Ready(Ok(_)) => {
-                    shared.emit_spans(std::mem::take(&mut pending.spans));
-                    false
-                }
+        let shared = &self.shared;
+        self.pending.retain_mut(|pending| {
+            match shared.inbox.poll(&mut pending.commit) {
+                Poll::Pending => return true,
+                Poll::Ready(Ok(_)) => shared.emit_spans(std::mem::take(&mut pending.spans)),
                 Poll::Ready(Err(error)) => {
                     tracing::warn!(%error, "a unit of work that no task waits for was refused");
                     shared.note_refusal(&error);
                     if let Some((owner, places)) = pending.held.take() {
                         shared.store.release(owner, &places);
                     }
-                    false
                 }
-            },
-        );
+            }
+            false
+        });
     }
 }

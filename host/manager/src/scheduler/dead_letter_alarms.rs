@@ -14,7 +14,8 @@ use oncue_core::time::{Millis, Timestamp};
 use oncue_store::{Browse, Store};
 
 use super::alarms::MAX_LISTED;
-use super::main_loop::Manager;
+use super::catalog::Catalog;
+use super::context::Context;
 
 /// Messages of one read.
 const PAGE: usize = 32;
@@ -35,7 +36,7 @@ type Origins = BTreeMap<QueueName, u64>;
 type Version = (u64, u64);
 
 #[derive(Debug, Default)]
-pub(super) struct DeadLetterAlarms {
+pub(crate) struct DeadLetterAlarms {
     /// Queues that were named as a backout queue since the host started.
     backout_queues: BTreeSet<QueueName>,
     /// Holders that are not empty.
@@ -173,7 +174,7 @@ impl DeadLetterAlarms {
     fn changes(&mut self) -> Vec<(QueueName, Change)> {
         let mut texts: BTreeMap<&QueueName, String> = BTreeMap::new();
         for (holder, Holder { origins, .. }) in &self.holders {
-            if !holder.is_dead_letter() && canary("backout-queue-raises-no-alarm") {
+            if canary("backout-queue-raises-no-alarm") && !holder.is_dead_letter() {
                 continue;
             }
             for (origin, count) in origins {
@@ -194,13 +195,11 @@ impl DeadLetterAlarms {
         })
         .collect()
     }
-}
 
-impl Manager {
     /// Records the backout queue of a queue that was defined, altered or deleted.
-    pub(crate) fn update_backout_queue_of(&mut self, queue: &QueueName) {
-        let known = &mut self.alarms.dead_letters.backout_queues;
-        match self.queues.get(queue) {
+    pub(super) fn update_queue(&mut self, catalog: &Catalog, queue: &QueueName) {
+        let known = &mut self.backout_queues;
+        match catalog.queues.get(queue) {
             Some(entry) => known.extend(entry.attributes.backout_queue.clone()),
             None => {
                 known.remove(queue);
@@ -209,15 +208,18 @@ impl Manager {
     }
 
     /// Raises or clears `queue-dead-letters`, once in each sweep.
-    pub(super) fn check_dead_letter_alarms(&mut self, now: Timestamp) {
-        let (shared, alarms) = (&self.shared, &mut self.alarms.dead_letters);
-        for ((holder, origin), count) in shared.failing.new_dead_letters.take() {
-            let holder = alarms.holders.entry(holder).or_default();
+    pub(super) fn check(&mut self, cx: &mut Context, now: Timestamp) {
+        for ((holder, origin), count) in cx.shared.failing.new_dead_letters.take() {
+            let holder = self.holders.entry(holder).or_default();
             holder.arrived(&origin, count);
         }
         let mut has_changed = false;
-        alarms.holders.retain(|queue, holder| {
-            let Some(state) = shared.queue_state(queue).filter(|state| state.depth() > 0) else {
+        self.holders.retain(|queue, holder| {
+            let Some(state) = cx
+                .shared
+                .queue_state(queue)
+                .filter(|state| state.depth() > 0)
+            else {
                 has_changed = true;
                 return false;
             };
@@ -226,9 +228,9 @@ impl Manager {
             true
         });
         if has_changed {
-            alarms.scan(shared.store.as_ref(), now);
-            for (origin, change) in alarms.changes() {
-                self.queue_alarms_changed(&origin, [change], now);
+            self.scan(cx.shared.store.as_ref(), now);
+            for (origin, change) in self.changes() {
+                cx.report_alarms(&origin, [change], now);
             }
         }
     }

@@ -13,7 +13,14 @@ use oncue_core::definition::{
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::time::Timestamp;
 
-use super::definitions::{PlannedChannel, circle, with_channels};
+use super::catalog::{Catalog, announce_change, find_cycle};
+use super::channels::{ChannelTable, PlannedChannel};
+use super::context::Context;
+use super::definitions::channels::{
+    add_transmission_queues, channel_definition, check_channels, with_channels,
+};
+use super::homes::holds::home_fault;
+use super::machines::Machines;
 use super::main_loop::Manager;
 use super::staged::Staged;
 use crate::contract::definition_set::{Defined, DefinitionChange, DefinitionSet};
@@ -29,14 +36,14 @@ struct Plan {
 
 impl Manager {
     /// Looks what the order comes to, and does it if that is what is `agreed` to.
-    pub(crate) fn apply(
+    pub(super) fn apply(
         &mut self,
         set: DefinitionSet,
         agreed: Option<Vec<DefinitionChange>>,
         now: Timestamp,
     ) -> Result<Staged<Vec<DefinitionChange>>, ApiError> {
-        let plan = self.plan(set);
-        self.check_plan(&plan)?;
+        let plan = plan(&self.cx.catalog, set);
+        check_plan(&self.cx, &self.machines, &self.channels, &plan)?;
         match agreed {
             None => Ok(Staged::nothing().then(|_, _| Ok(plan.changes))),
             Some(agreed) if agreed != plan.changes => Err(ApiError::new(
@@ -46,110 +53,6 @@ impl Manager {
             )),
             Some(_) => Ok(self.stage_plan(plan, now)),
         }
-    }
-
-    fn plan(&self, set: DefinitionSet) -> Plan {
-        let mut plan = Plan {
-            processes: Vec::new(),
-            queues: Vec::new(),
-            channels: Vec::new(),
-            changes: Vec::new(),
-        };
-        for (name, layer) in set.processes {
-            let known = self.processes.get(&name).map(|entry| &entry.definition);
-            let wanted = with_layer(known, || self.process_of_manifest(&name), &layer);
-            if known.is_none_or(|known| *known != wanted) {
-                let layers = Layers {
-                    what: Defined::Process,
-                    attributes: PROCESS_ATTRIBUTES,
-                    before: known.map(|known| known.overlay.to_raw()),
-                    after: wanted.overlay.to_raw(),
-                };
-                layers.compare(name.as_str(), &mut plan.changes);
-                plan.processes.push((name, wanted));
-            }
-        }
-        for (name, layer) in set.queues {
-            let known = self.queues.get(&name).map(|entry| &entry.definition);
-            let wanted = with_layer(known, || self.queue_of_manifest(&name), &layer);
-            if known.is_none_or(|known| *known != wanted) {
-                let layers = Layers {
-                    what: Defined::Queue,
-                    attributes: QUEUE_ATTRIBUTES,
-                    before: known.map(|known| known.overlay.to_raw()),
-                    after: wanted.overlay.to_raw(),
-                };
-                layers.compare(name.as_str(), &mut plan.changes);
-                plan.queues.push((name, wanted));
-            }
-        }
-        for (name, layer) in set.channels {
-            let (known, wanted) = (
-                self.channel_definition(&name),
-                Layered::from_operator(&layer),
-            );
-            if known.as_ref() != Some(&wanted) {
-                let layers = Layers {
-                    what: Defined::Channel,
-                    attributes: CHANNEL_ATTRIBUTES,
-                    before: known.map(|known| known.overlay.to_raw()),
-                    after: wanted.overlay.to_raw(),
-                };
-                layers.compare(name.as_str(), &mut plan.changes);
-                plan.channels.push((name, wanted));
-            }
-        }
-        self.add_transmission_queues(&plan.channels, &mut plan.queues);
-        plan
-    }
-
-    /// Holds every definition to its rules, and to the others as they would be.
-    fn check_plan(&self, plan: &Plan) -> Result<(), ApiError> {
-        let mut faults = Vec::new();
-        let under = |what: Defined, name: &str, fault: Fault| fault.under(&[what.as_str(), name]);
-        for (name, definition) in &plan.processes {
-            let mut found = definition.check();
-            let capacity = self.check_capacity(name, definition);
-            found.extend(
-                capacity
-                    .err()
-                    .map(|error| Fault::new("memory", error.message)),
-            );
-            let found = found.into_iter();
-            faults.extend(found.map(|fault| under(Defined::Process, name.as_str(), fault)));
-        }
-        let planned: BTreeMap<&QueueName, Option<QueueName>> = plan
-            .queues
-            .iter()
-            .map(|(name, definition)| (name, definition.resolve().backout_queue))
-            .collect();
-        let next = |queue: &QueueName| match planned.get(queue) {
-            Some(next) => next.clone(),
-            None => self.queues.get(queue)?.attributes.backout_queue.clone(),
-        };
-        for (name, definition) in &plan.queues {
-            let mut found = definition.check_for(name);
-            if name.is_reserved() && self.queues.get(name).is_none() {
-                let message = "is the queue manager's own; choose a name without \"oncue.\"";
-                found.push(Fault {
-                    path: Vec::new(),
-                    message: message.to_owned(),
-                });
-            }
-            found.extend(circle(name, next));
-            found.extend(self.home_fault(name, definition));
-            found.extend(self.usage_fault(name, definition));
-            let found = found.into_iter();
-            faults.extend(found.map(|fault| under(Defined::Queue, name.as_str(), fault)));
-        }
-        for (name, fault) in self.check_channels(&plan.channels, &plan.queues) {
-            faults.push(under(Defined::Channel, name.as_str(), fault));
-        }
-        if faults.is_empty() {
-            return Ok(());
-        }
-        let what = "the definitions are not valid".to_owned();
-        Err(ApiError::with_faults(Code::InvalidDefinition, what, faults))
     }
 
     fn stage_plan(&mut self, plan: Plan, now: Timestamp) -> Staged<Vec<DefinitionChange>> {
@@ -165,14 +68,134 @@ impl Manager {
         let staged = self.stage_definitions(plan.processes, plan.queues, now);
         with_channels(staged, plan.channels).then(|manager, now| {
             for name in processes {
-                manager.defined(Defined::Process.as_str(), name.as_str(), now);
+                announce_change(
+                    &manager.shared,
+                    Defined::Process.as_str(),
+                    name.as_str(),
+                    now,
+                );
             }
             for name in queues {
-                manager.defined(Defined::Queue.as_str(), name.as_str(), now);
+                announce_change(&manager.shared, Defined::Queue.as_str(), name.as_str(), now);
             }
             Ok(plan.changes)
         })
     }
+}
+
+fn plan(catalog: &Catalog, set: DefinitionSet) -> Plan {
+    let mut plan = Plan {
+        processes: Vec::new(),
+        queues: Vec::new(),
+        channels: Vec::new(),
+        changes: Vec::new(),
+    };
+    for (name, layer) in set.processes {
+        let known = catalog.processes.get(&name).map(|entry| &entry.definition);
+        let wanted = with_layer(known, || catalog.process_of_manifest(&name), &layer);
+        if known.is_none_or(|known| *known != wanted) {
+            let layers = Layers {
+                what: Defined::Process,
+                attributes: PROCESS_ATTRIBUTES,
+                before: known.map(|known| known.overlay.to_raw()),
+                after: wanted.overlay.to_raw(),
+            };
+            layers.compare(name.as_str(), &mut plan.changes);
+            plan.processes.push((name, wanted));
+        }
+    }
+    for (name, layer) in set.queues {
+        let known = catalog.queues.get(&name).map(|entry| &entry.definition);
+        let wanted = with_layer(known, || catalog.queue_of_manifest(&name), &layer);
+        if known.is_none_or(|known| *known != wanted) {
+            let layers = Layers {
+                what: Defined::Queue,
+                attributes: QUEUE_ATTRIBUTES,
+                before: known.map(|known| known.overlay.to_raw()),
+                after: wanted.overlay.to_raw(),
+            };
+            layers.compare(name.as_str(), &mut plan.changes);
+            plan.queues.push((name, wanted));
+        }
+    }
+    for (name, layer) in set.channels {
+        let (known, wanted) = (
+            channel_definition(&catalog.shared, &name),
+            Layered::from_operator(&layer),
+        );
+        if known.as_ref() != Some(&wanted) {
+            let layers = Layers {
+                what: Defined::Channel,
+                attributes: CHANNEL_ATTRIBUTES,
+                before: known.map(|known| known.overlay.to_raw()),
+                after: wanted.overlay.to_raw(),
+            };
+            layers.compare(name.as_str(), &mut plan.changes);
+            plan.channels.push((name, wanted));
+        }
+    }
+    add_transmission_queues(catalog, &plan.channels, &mut plan.queues);
+    plan
+}
+
+/// Validates every planned definition against its own rules and the rest of the plan.
+fn check_plan(
+    cx: &Context,
+    machines: &Machines,
+    channels: &ChannelTable,
+    plan: &Plan,
+) -> Result<(), ApiError> {
+    let mut faults = Vec::new();
+    let under = |what: Defined, name: &str, fault: Fault| fault.under(&[what.as_str(), name]);
+    for (name, definition) in &plan.processes {
+        let mut found = definition.check();
+        let capacity = machines.check_capacity(name, definition);
+        found.extend(
+            capacity
+                .err()
+                .map(|error| Fault::new("memory", error.message)),
+        );
+        let found = found.into_iter();
+        faults.extend(found.map(|fault| under(Defined::Process, name.as_str(), fault)));
+    }
+    let planned: BTreeMap<&QueueName, Option<QueueName>> = plan
+        .queues
+        .iter()
+        .map(|(name, definition)| (name, definition.resolve().backout_queue))
+        .collect();
+    let next = |queue: &QueueName| match planned.get(queue) {
+        Some(next) => next.clone(),
+        None => cx
+            .catalog
+            .queues
+            .get(queue)?
+            .attributes
+            .backout_queue
+            .clone(),
+    };
+    for (name, definition) in &plan.queues {
+        let mut found = definition.check_for(name);
+        if name.is_reserved() && cx.catalog.queues.get(name).is_none() {
+            let message = "is the queue manager's own; choose a name without \"oncue.\"";
+            found.push(Fault {
+                path: Vec::new(),
+                message: message.to_owned(),
+            });
+        }
+        found.extend(find_cycle(name, next));
+        found.extend(home_fault(cx, name, definition));
+        found.extend(channels.usage_fault(name, definition));
+        let found = found.into_iter();
+        faults.extend(found.map(|fault| under(Defined::Queue, name.as_str(), fault)));
+    }
+    for (name, fault) in check_channels(&cx.catalog, channels, &plan.channels, &plan.queues) {
+        faults.push(under(Defined::Channel, name.as_str(), fault));
+    }
+    if faults.is_empty() {
+        return Ok(());
+    }
+    let what = "the definitions are not valid".to_owned();
+    Err(ApiError::with_faults(Code::InvalidDefinition, what, faults))
 }
 
 /// A definition with exactly this layer of the operator's, over what a manifest says.

@@ -9,7 +9,9 @@ use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{Disposition, Settle, Unit};
 use oncue_store::{Due, DueWhat};
 
-use super::main_loop::Manager;
+use super::catalog::Catalog;
+use super::context::Context;
+use super::progress_alarms::Stalls;
 use crate::observe::metrics::By;
 use crate::observe::traces::Span;
 use crate::observe::traces::consumer::ConsumerAction;
@@ -24,34 +26,29 @@ const DUE_BATCH: usize = 1000;
 /// hold the loop.
 const DUE_UNITS: usize = 16;
 
-/// A pause after a time in which no consumer could settle. All that is due waits, because an ack
-/// would miss a message that is claimed just to see why it is due.
-pub(crate) struct Grace {
-    length: Millis,
-    is_owed: bool,
-    until: Option<Timestamp>,
+/// Settles the messages whose delay, lease or lifetime has ended.
+pub(crate) struct DueMessages {
+    grace: Grace,
+    keeps_expired_dead_letters: bool,
 }
 
-impl Grace {
-    pub(crate) fn new(length: Millis) -> Self {
-        Self {
-            length,
-            is_owed: length > 0,
+impl DueMessages {
+    pub(crate) fn new(lease_grace: Millis, keeps_expired_dead_letters: bool) -> Self {
+        let grace = Grace {
+            length: lease_grace,
+            is_owed: lease_grace > 0,
             until: None,
+        };
+        Self {
+            grace,
+            keeps_expired_dead_letters,
         }
     }
 
-    /// One that has begun is not prolonged, or a database that keeps failing would stop all timers.
-    fn owe(&mut self) {
-        self.is_owed = self.length > 0 && self.until.is_none();
-    }
-}
-
-impl Manager {
-    /// When the grace ends, while there is one.
-    fn grace_end(&mut self, now: Timestamp) -> Option<Timestamp> {
+    /// Returns when the grace period ends, if one is in effect.
+    fn grace_end(&mut self, catalog: &Catalog, now: Timestamp) -> Option<Timestamp> {
         if std::mem::take(&mut self.grace.is_owed)
-            && self.queues.iter().any(|entry| entry.counts.leased > 0)
+            && catalog.queues.iter().any(|entry| entry.counts.leased > 0)
         {
             self.grace.until = Some(now.after(self.grace.length));
         }
@@ -59,23 +56,28 @@ impl Manager {
         self.grace.until
     }
 
-    /// Applies all that is due now. Answers with when the next is due; a change after that which
-    /// makes anything due earlier asks for a turn of its own.
-    pub(crate) fn apply_due(&mut self, now: Timestamp) -> Option<Timestamp> {
-        if self.host.store_stopped {
+    /// Applies everything that is due, and returns the next due time. A later change that makes
+    /// something due earlier wakes the loop itself.
+    pub(super) fn apply(
+        &mut self,
+        cx: &mut Context,
+        stalls: &mut Stalls,
+        now: Timestamp,
+    ) -> Option<Timestamp> {
+        if cx.catalog.host.store_stopped {
             self.grace.owe();
             return None;
         }
-        if let Some(end) = self.grace_end(now) {
+        if let Some(end) = self.grace_end(&cx.catalog, now) {
             return Some(end);
         }
         for _ in 0..DUE_UNITS {
-            let next = self.shared.store.next_due();
+            let next = cx.shared.store.next_due();
             if next.is_none_or(|due| due > now) {
                 return next;
             }
-            let owner = self.shared.new_owner();
-            let dues = match self.shared.store.claim_due(owner, now, DUE_BATCH) {
+            let owner = cx.shared.new_owner();
+            let dues = match cx.shared.store.claim_due(owner, now, DUE_BATCH) {
                 Ok(dues) if dues.is_empty() => return next,
                 Ok(dues) => dues,
                 Err(error) => {
@@ -88,34 +90,40 @@ impl Manager {
                 .map(|d| (d.queue.clone(), d.message.header.id.sequence))
                 .collect();
             let mut spans = Vec::new();
-            let settles = dues.into_iter().map(|due| self.settle_due(due, &mut spans));
+            let settles = dues
+                .into_iter()
+                .map(|due| self.settle(cx, stalls, due, &mut spans));
             let settles = settles.collect();
             let unit = Unit {
                 owner: Some(owner),
                 settles,
                 ..Unit::default()
             };
-            self.submit_traced(unit, Some((owner, places)), spans);
+            cx.commits.submit_traced(unit, Some((owner, places)), spans);
         }
-        self.shared.store.next_due()
+        cx.shared.store.next_due()
     }
 
     /// Returns the move that keeps an expired message, if it is a dead letter that is to be kept.
-    fn keep_expired(&self, queue: &QueueName, message: &Message) -> Option<Disposition> {
+    fn keep_expired(
+        &self,
+        catalog: &Catalog,
+        queue: &QueueName,
+        message: &Message,
+    ) -> Option<Disposition> {
         let record = message.dead_letter.as_deref()?;
         if !self.keeps_expired_dead_letters {
             let (id, from) = (message.header.id, &record.queue);
             tracing::warn!(%queue, %id, %from, "a dead letter expired and is deleted");
             return None;
         }
-        let attributes = &self.queues.get(queue)?.attributes;
+        let attributes = &catalog.queues.get(queue)?.attributes;
         let kept = backout::keep_expired(queue, attributes, record, message.attempts);
         Some(kept)
     }
 
-    /// What becomes of a due message; what is to be told of it once that is durable goes to
-    /// `spans`.
-    fn settle_due(&mut self, due: Due, spans: &mut Vec<Span>) -> Settle {
+    /// Decides what becomes of a due message, and adds its trace spans to `spans`.
+    fn settle(&self, cx: &Context, stalls: &mut Stalls, due: Due, spans: &mut Vec<Span>) -> Settle {
         let Due {
             queue,
             message,
@@ -127,8 +135,8 @@ impl Manager {
             DueWhat::Wait(_) => free,
             DueWhat::Lease if canary("lease-end-not-charged") => free,
             DueWhat::Expiry => {
-                if let Some(disposition) = self.keep_expired(&queue, &message) {
-                    self.shared.settled(&queue, [sequence]);
+                if let Some(disposition) = self.keep_expired(&cx.catalog, &queue, &message) {
+                    cx.shared.settled(&queue, [sequence]);
                     return Settle {
                         queue,
                         sequence,
@@ -136,20 +144,20 @@ impl Manager {
                     };
                 }
                 if message.attempts.backout_count > 0 && message.dead_letter.is_none() {
-                    self.failed_message_expired(&queue);
+                    stalls.failed_message_expired(cx.ran, &queue);
                 }
-                self.shared.metrics.expired.add(1);
+                cx.shared.metrics.expired.add(1);
                 Disposition::Remove
             }
             DueWhat::Lease => {
                 let trouble = Trouble::LeaseExpired;
-                let decided = consumer_failed(&self.shared, &queue, &message, &trouble, None);
+                let decided = consumer_failed(&cx.shared, &queue, &message, &trouble, None);
                 let disposition = decided.unwrap_or(free);
-                self.shared.metrics.settled(By::Application, &disposition);
+                cx.shared.metrics.settled(By::Application, &disposition);
                 disposition
             }
         };
-        self.shared
+        cx.shared
             .remember(&queue, &message, &disposition, Settler::Timer);
         let step = match what {
             DueWhat::Wait(_) => None,
@@ -162,18 +170,33 @@ impl Manager {
                 message: &message,
                 step,
                 disposition: Some(&disposition),
-                began: self.shared.trace_time(),
+                began: cx.shared.trace_time(),
                 caller: None,
             };
-            spans.extend(step.span(&self.shared));
+            spans.extend(step.span(&cx.shared));
         }
         if !matches!(disposition, Disposition::Requeue(_)) {
-            self.shared.settled(&queue, [sequence]);
+            cx.shared.settled(&queue, [sequence]);
         }
         Settle {
             queue,
             sequence,
             disposition,
         }
+    }
+}
+
+/// A grace period after an outage in which no consumer could settle. Everything that is due waits,
+/// because an ack would miss a message that is claimed only to find out why it is due.
+struct Grace {
+    length: Millis,
+    is_owed: bool,
+    until: Option<Timestamp>,
+}
+
+impl Grace {
+    /// One that has begun is not prolonged, or a database that keeps failing would stop all timers.
+    fn owe(&mut self) {
+        self.is_owed = self.length > 0 && self.until.is_none();
     }
 }

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use oncue_core::names::PluginName;
 use oncue_core::queue_table::QueueEntry;
 
-use super::main_loop::Manager;
+use super::catalog::Catalog;
 use crate::contract::failures::FailuresView;
 use crate::contract::plugin::PluginView;
+use crate::queues::ManagerState;
 
 /// How much a queue needs a person, least first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,45 +34,46 @@ fn is_stuck(entry: &QueueEntry) -> bool {
         }
 }
 
-impl Manager {
-    pub(super) fn urgency(&self, entry: &QueueEntry) -> Urgency {
-        match self.shared.failures_of(&entry.name, &entry.counts) {
-            Some(failures) if failures.failing => Urgency::Failing,
-            _ if is_stuck(entry) => Urgency::Stuck,
-            Some(failures) if failures.dead_letters > 0 => Urgency::DeadLetters,
-            Some(_) => Urgency::FailedLately,
-            None => Urgency::None,
+pub(super) fn urgency(shared: &ManagerState, entry: &QueueEntry) -> Urgency {
+    match shared.failures_of(&entry.name, &entry.counts) {
+        Some(failures) if failures.failing => Urgency::Failing,
+        _ if is_stuck(entry) => Urgency::Stuck,
+        Some(failures) if failures.dead_letters > 0 => Urgency::DeadLetters,
+        Some(_) => Urgency::FailedLately,
+        None => Urgency::None,
+    }
+}
+
+/// Returns every queue that has failures to show.
+pub(super) fn queue_failures(
+    catalog: &Catalog,
+) -> impl Iterator<Item = (&QueueEntry, FailuresView)> {
+    catalog
+        .shared
+        .failing
+        .queues()
+        .into_iter()
+        .filter_map(|queue| {
+            let entry = catalog.queues.get(&queue)?;
+            Some((entry, catalog.shared.failures_of(&queue, &entry.counts)?))
+        })
+}
+
+/// Returns a function that adds the failures of a plugin's queues to its view.
+pub(super) fn with_failures(catalog: &Catalog) -> impl FnMut(PluginView) -> PluginView {
+    let mut sums: BTreeMap<PluginName, FailuresView> = BTreeMap::new();
+    for (entry, failures) in queue_failures(catalog) {
+        let process = entry.attributes.process.as_ref();
+        if let Some(plugin) = process.and_then(|process| catalog.plugin_of(process)) {
+            let sum = sums
+                .remove(&plugin.name)
+                .into_iter()
+                .fold(failures, FailuresView::and);
+            sums.insert(plugin.name.clone(), sum);
         }
     }
-
-    /// Every queue that has failures to show.
-    pub(super) fn queue_failures(&self) -> impl Iterator<Item = (&QueueEntry, FailuresView)> {
-        self.shared
-            .failing
-            .queues()
-            .into_iter()
-            .filter_map(|queue| {
-                let entry = self.queues.get(&queue)?;
-                Some((entry, self.shared.failures_of(&queue, &entry.counts)?))
-            })
-    }
-
-    /// What adds to a plugin's view the failures of the queues that it serves.
-    pub(super) fn with_failures(&self) -> impl FnMut(PluginView) -> PluginView {
-        let mut sums: BTreeMap<PluginName, FailuresView> = BTreeMap::new();
-        for (entry, failures) in self.queue_failures() {
-            let process = entry.attributes.process.as_ref();
-            if let Some(plugin) = process.and_then(|process| self.plugin_of(process)) {
-                let sum = sums
-                    .remove(&plugin.name)
-                    .into_iter()
-                    .fold(failures, FailuresView::and);
-                sums.insert(plugin.name.clone(), sum);
-            }
-        }
-        move |view| PluginView {
-            failures: sums.remove(&view.name),
-            ..view
-        }
+    move |view| PluginView {
+        failures: sums.remove(&view.name),
+        ..view
     }
 }

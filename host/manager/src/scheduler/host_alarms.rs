@@ -8,12 +8,16 @@ use oncue_store::StopReason;
 use oncue_store::cluster::{Condition, Member, UNFIT};
 
 use super::alarms::Subject;
-use super::main_loop::Manager;
+use super::context::Context;
 use crate::contract::hosts::{HostRole, HostsView};
 use crate::contract::plugin::UNSHARED;
 
-/// Since when the cause of each alarm has lasted.
-pub(crate) type Onsets = BTreeMap<Alarm, Timestamp>;
+/// Delays the alarms about hosts until their causes have lasted long enough.
+#[derive(Default)]
+pub(crate) struct HostAlarms {
+    /// When the cause of each alarm began.
+    onsets: BTreeMap<Alarm, Timestamp>,
+}
 
 /// Leases in which a follower may restart and catch up without an alarm.
 const RESTART_LEASES: u64 = 6;
@@ -27,14 +31,15 @@ const TAKEOVER_TIME: Millis = 3_600_000;
 /// Hosts that one alarm names.
 const MAX_NAMED: usize = 10;
 
-impl Manager {
-    pub(super) fn check_host_alarms(&mut self, now: Timestamp) {
-        let Some(member) = self.shared.member().filter(|_| !self.shared.has_moved()) else {
+impl HostAlarms {
+    /// Raises or clears the alarms about the hosts of a shared store.
+    pub(super) fn check(&mut self, cx: &mut Context, stopped: Option<StopReason>, now: Timestamp) {
+        let Some(member) = cx.shared.member().filter(|_| !cx.shared.has_moved()) else {
             return;
         };
         let (view, lease) = (HostsView::of(member), member.lease().as_millis() as Millis);
         let unshared = unshared(member);
-        let is_away = self.store_state.stopped == Some(StopReason::Unconfirmed);
+        let is_away = stopped == Some(StopReason::Unconfirmed);
         let away = (is_away || view.database_error.is_some()).then(|| {
             let why = view
                 .database_error
@@ -47,7 +52,7 @@ impl Manager {
         });
         let is_stale = away.is_some();
         let grace = if is_away { 0 } else { lease };
-        self.turn_after(Alarm::DatabaseUnreachable, away, grace, now);
+        self.set_after(cx, Alarm::DatabaseUnreachable, away, grace, now);
         if is_stale {
             return;
         }
@@ -61,29 +66,36 @@ impl Manager {
             (Alarm::DuplicateHostName, namesakes(&view), ROSTER_LEASES),
             (
                 Alarm::UnplannedTakeover,
-                unplanned(&view, self.shared.to_wall(now)),
+                unplanned(&view, cx.shared.to_wall(now)),
                 0,
             ),
         ];
         for (alarm, cause, leases) in causes {
-            self.turn_after(alarm, cause, leases * lease, now);
+            self.set_after(cx, alarm, cause, leases * lease, now);
         }
         for condition in Condition::ALL {
             let (alarm, leases) = alarm_of(condition);
             let causes = view.causes.iter().filter(|(its, _)| *its == condition);
             let cause = listed(causes.map(|(_, cause)| cause.clone()));
-            self.turn_after(alarm, cause, leases * lease, now);
+            self.set_after(cx, alarm, cause, leases * lease, now);
         }
     }
 
     /// Raises an alarm whose cause has lasted for `grace`, or clears one that has no cause.
-    fn turn_after(&mut self, alarm: Alarm, cause: Option<String>, grace: Millis, now: Timestamp) {
+    fn set_after(
+        &mut self,
+        cx: &mut Context,
+        alarm: Alarm,
+        cause: Option<String>,
+        grace: Millis,
+        now: Timestamp,
+    ) {
         if cause.is_none() {
-            self.host_alarms.remove(&alarm);
-        } else if now.since(*self.host_alarms.entry(alarm).or_insert(now)) < grace {
+            self.onsets.remove(&alarm);
+        } else if now.since(*self.onsets.entry(alarm).or_insert(now)) < grace {
             return;
         }
-        self.turn_listed(Subject::Host, alarm, cause, now);
+        cx.set_alarm(Subject::Host, alarm, cause, now);
     }
 }
 

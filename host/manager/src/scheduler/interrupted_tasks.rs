@@ -12,8 +12,11 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Unit;
 use oncue_store::Recovered;
 
+use super::catalog::Catalog;
 use super::checkpoint::Checkpoint;
-use super::main_loop::Manager;
+use super::context::Context;
+use super::retention::RecordRetention;
+use super::suspects::{is_free, is_used_up};
 use crate::contract::error::ApiError;
 use crate::contract::task::{TaskCost, TaskId};
 use crate::contract::task_record::{MessageOutcome, TaskRecord};
@@ -26,102 +29,108 @@ const DETAIL: &str = "the host ended uncleanly while the task was running, so it
 
 type Held<'a> = BTreeSet<(MessageId, &'a QueueName)>;
 
-impl Manager {
-    /// Records the tasks of these marks. Call it before their messages become suspects.
-    pub(super) fn record_interrupted_tasks(
-        &mut self,
-        recovered: &Recovered,
-        in_flight: &[Mark],
-    ) -> Result<(), ApiError> {
-        let mut tasks: BTreeMap<TaskId, Held<'_>> = BTreeMap::new();
-        for mark in in_flight {
-            // The task of a message that was settled may have ended normally.
-            if let Some(task) = mark.task
-                && self.queues.get(&mark.queue).is_some()
-                && self.is_free(&mark.queue, mark.id)?
-                && !self.is_used_up(mark)?
-            {
-                let held = tasks.entry(task).or_default();
-                held.insert((mark.id, &mark.queue));
-            }
+/// Records the tasks of these marks. Call it before their messages become suspects.
+pub(super) fn record_interrupted_tasks(
+    cx: &mut Context,
+    retention: &RecordRetention,
+    recovered: &Recovered,
+    in_flight: &[Mark],
+) -> Result<(), ApiError> {
+    let mut tasks: BTreeMap<TaskId, Held<'_>> = BTreeMap::new();
+    for mark in in_flight {
+        // The task of a message that was settled may have ended normally.
+        if let Some(task) = mark.task
+            && cx.catalog.queues.get(&mark.queue).is_some()
+            && is_free(&cx.shared, &mark.queue, mark.id)?
+            && !is_used_up(&cx.shared, mark)?
+        {
+            let held = tasks.entry(task).or_default();
+            held.insert((mark.id, &mark.queue));
         }
-        if !tasks.is_empty() {
-            let last_known = Checkpoint::of(recovered, None)?.time.taken_at();
-            for (task, held) in tasks {
-                self.record_interrupted(task, &held, last_known)?;
-            }
-        }
-        Ok(())
     }
-
-    fn record_interrupted(
-        &mut self,
-        task: TaskId,
-        held: &Held<'_>,
-        last_known: Timestamp,
-    ) -> Result<(), ApiError> {
-        // An earlier failure of the task has stored a first record.
-        let mut rows = self.shared.store.tasks(Some(task.0.saturating_add(1)), 1)?;
-        let row = rows.pop_if(|(id, _)| *id == task.0).map(|(_, row)| row);
-        let row = row.unwrap_or_default();
-        let stored = serde_json::from_slice(&row).ok();
-        let Some(mut record) = stored.or_else(|| self.empty_record(task, held, last_known)) else {
-            return Ok(());
-        };
-        record.outcome = Some(Outcome::Interrupted);
-        record.detail = Some(DETAIL.to_owned());
-        record.backtrace = None;
-        record.ended = record.ended.max(Some(last_known));
-        record
-            .messages
-            .extend(held.iter().map(|(id, _)| MessageOutcome {
-                id: *id,
-                outcome: Outcome::Interrupted,
-                detail: None,
-            }));
-        record.messages.truncate(MAX_MESSAGE_OUTCOMES);
-        let mut recordings = StoredRecordings::default();
-        for recording in stored_recordings::read(&row) {
-            if let Ok(json) = serde_json::to_vec(&recording) {
-                recordings.add(json.into());
-            }
+    if !tasks.is_empty() {
+        let last_known = Checkpoint::of(recovered, None)?.time.taken_at();
+        for (task, held) in tasks {
+            record_interrupted(cx, retention, task, &held, last_known)?;
         }
-        let unit = Unit {
-            task: recordings.row(&record),
-            keep_tasks: self.retention.keep(0),
-            ..Unit::default()
-        };
-        self.submit(unit, None);
-        self.shared.records.add(record);
-        Ok(())
     }
+    Ok(())
+}
 
-    /// Returns what the definitions tell of a task. The version that it ran is unknown.
-    fn empty_record(&self, id: TaskId, held: &Held<'_>, started: Timestamp) -> Option<TaskRecord> {
-        let (queue, process) = held.iter().find_map(|(_, queue)| {
-            let process = self.queues.get(queue)?.attributes.process.clone()?;
-            Some((QueueName::clone(queue), process))
-        })?;
-        Some(TaskRecord {
-            id,
-            queue,
-            plugin: process.to_string(),
-            process,
-            digest: String::new(),
-            worker: None,
-            outcome: None,
+fn record_interrupted(
+    cx: &mut Context,
+    retention: &RecordRetention,
+    task: TaskId,
+    held: &Held<'_>,
+    last_known: Timestamp,
+) -> Result<(), ApiError> {
+    // An earlier failure of the task has stored a first record.
+    let mut rows = cx.shared.store.tasks(Some(task.0.saturating_add(1)), 1)?;
+    let row = rows.pop_if(|(id, _)| *id == task.0).map(|(_, row)| row);
+    let row = row.unwrap_or_default();
+    let stored = serde_json::from_slice(&row).ok();
+    let Some(mut record) = stored.or_else(|| empty_record(&cx.catalog, task, held, last_known))
+    else {
+        return Ok(());
+    };
+    record.outcome = Some(Outcome::Interrupted);
+    record.detail = Some(DETAIL.to_owned());
+    record.backtrace = None;
+    record.ended = record.ended.max(Some(last_known));
+    record
+        .messages
+        .extend(held.iter().map(|(id, _)| MessageOutcome {
+            id: *id,
+            outcome: Outcome::Interrupted,
             detail: None,
-            backtrace: None,
-            started,
-            ended: None,
-            committed: 0,
-            failed: 0,
-            messages: Vec::new(),
-            puts: Vec::new(),
-            steps: Vec::new(),
-            start_latency: 0,
-            trace: None,
-            cost: TaskCost::default(),
-        })
+        }));
+    record.messages.truncate(MAX_MESSAGE_OUTCOMES);
+    let mut recordings = StoredRecordings::default();
+    for recording in stored_recordings::read(&row) {
+        if let Ok(json) = serde_json::to_vec(&recording) {
+            recordings.add(json.into());
+        }
     }
+    let unit = Unit {
+        task: recordings.row(&record),
+        keep_tasks: retention.policy.keep(0),
+        ..Unit::default()
+    };
+    cx.commits.submit(unit, None);
+    cx.shared.records.add(record);
+    Ok(())
+}
+
+/// Returns what the definitions tell of a task. The version that it ran is unknown.
+fn empty_record(
+    catalog: &Catalog,
+    id: TaskId,
+    held: &Held<'_>,
+    started: Timestamp,
+) -> Option<TaskRecord> {
+    let (queue, process) = held.iter().find_map(|(_, queue)| {
+        let process = catalog.queues.get(queue)?.attributes.process.clone()?;
+        Some((QueueName::clone(queue), process))
+    })?;
+    Some(TaskRecord {
+        id,
+        queue,
+        plugin: process.to_string(),
+        process,
+        digest: String::new(),
+        worker: None,
+        outcome: None,
+        detail: None,
+        backtrace: None,
+        started,
+        ended: None,
+        committed: 0,
+        failed: 0,
+        messages: Vec::new(),
+        puts: Vec::new(),
+        steps: Vec::new(),
+        start_latency: 0,
+        trace: None,
+        cost: TaskCost::default(),
+    })
 }

@@ -5,155 +5,87 @@
 //! [`Manager::turn`] by hand with a manual clock; [`crate::queue_manager`] calls it on a thread of
 //! its own.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 
-use oncue_core::admission::{Grant, Ledger};
+use oncue_core::alarm::{AlarmInput, Now};
 use oncue_core::canary::canary;
-use oncue_core::fairness::Fairness;
-use oncue_core::names::{PluginName, ProcessName, QueueName};
-use oncue_core::process_table::ProcessTable;
-use oncue_core::queue_table::QueueTable;
+use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
-use oncue_core::trigger::process::HostState;
-use oncue_core::trigger::{TaskId, Trace};
 
-use super::alarms::Alarms;
-use super::machines::{Machines, Place};
+use super::channels::ChannelTable;
+use super::checkpoint::Checkpoints;
+use super::clock_steps::check_clock_alarm;
+use super::context::Context;
+use super::dead_letter_alarms::DeadLetterAlarms;
+use super::due::DueMessages;
+use super::homes::HomeTable;
+use super::homes::strays::relay_strays;
+use super::machines::Machines;
+use super::notes::Notes;
 use super::orders::Orders;
-use super::retention::Retention;
+use super::progress_alarms::Stalls;
+use super::retention::RecordRetention;
 use super::schedules::Schedules;
-use super::sweep::Sweep;
-use crate::contract::command::Answer;
-use crate::contract::plugin::PluginUpdate;
-use crate::observe::metrics::LoopCounts;
-use crate::queues::event::{Event, Timer};
-use crate::queues::pending::Pending;
-use crate::queues::{ManagerState, Moment, Phase, QueueState};
-use crate::tasks::{TaskHost, TaskSession};
+use super::stats::Stats;
+use super::store_state::{StoreState, check_damage_alarm};
+use super::suspects::Suspects;
+use super::sweep::{Sweep, retry_parked};
+use super::targets::Targets;
+use crate::contract::status::AlarmsView;
+use crate::queues::event::Event;
+use crate::queues::{ManagerState, Phase, QueueState};
 
 /// Longest time between two turns, in milliseconds.
 pub const MAX_SLEEP: Millis = 1000;
 
-/// A task in process.
-#[derive(Debug)]
-pub(crate) struct ActiveTask {
-    pub(crate) queue: QueueName,
-    pub(crate) process: ProcessName,
-    /// The machine that runs it, and of whose ledger its grant is.
-    pub(crate) place: Place,
-    pub(crate) grant: Grant,
-    /// Not the owner: a session that its host has lost must be seen to end.
-    pub(crate) session: Weak<TaskSession>,
-    /// Steps that led to its start.
-    pub(crate) trace: Trace,
-    /// Milliseconds from the event that fired the trigger to the start.
-    pub(crate) start_latency: Millis,
-    /// [`QueueState::removals`] at its start.
-    pub(crate) removals: u64,
-    /// The trigger's type.
-    pub(crate) kind: &'static str,
-    /// What held it before, as [`Note::held`].
-    pub(crate) held: Vec<(&'static str, u64)>,
-}
-
-/// What the loop remembers of a queue beside its entry in the queue table, for people. There is
-/// none for a queue of which nothing was ever heard.
-#[derive(Debug, Default, Clone)]
-pub(crate) struct Note {
-    /// Steps of the last trigger that got past step 14.
-    pub(crate) trace: Trace,
-    /// When the change came for which the rule is asked next.
-    pub(crate) changed: Option<Moment>,
-    /// Reasons that have held it since it fired last, with their times; kept only for traces.
-    pub(crate) held: Vec<(&'static str, u64)>,
-    /// When it is looked at again by itself.
-    pub(crate) next_check: Option<Timestamp>,
-    /// Where the last sweep stopped looking for parked messages.
-    pub(crate) parked_from: Option<String>,
-}
-
-/// The queue manager's state. Owned by one thread.
+/// The queue manager's loop. One thread owns it. It sequences the parts that hold the state.
 pub struct Manager {
     pub(crate) shared: Arc<ManagerState>,
-    pub(crate) task_host: Arc<dyn TaskHost>,
-    pub(crate) queues: QueueTable,
-    pub(crate) processes: ProcessTable,
-    pub(crate) plugins: BTreeMap<PluginName, PluginUpdate>,
-    pub(crate) rollouts: super::rollouts::Rollouts,
-    /// The plugins directory has not been read since the start: whatever is missing may be there.
-    pub(crate) plugins_awaited: bool,
-    /// The run before this one was of version 0.1.0.
-    pub(crate) is_upgraded: bool,
-    /// The host's own; each worker has another.
-    pub(crate) ledger: Ledger,
+    pub(crate) cx: Context,
     pub(crate) machines: Machines,
-    pub(crate) host: HostState,
-    pub(crate) running: BTreeMap<TaskId, ActiveTask>,
-    /// Tasks that wait for a reply, and the queue that it must come from.
-    pub(crate) waits: BTreeMap<TaskId, QueueName>,
-    pub(crate) resuming: super::requesters::Resuming,
-    /// Queues whose next message is a suspect while another suspect is in flight.
-    pub(crate) behind_suspect: BTreeSet<QueueName>,
-    pub(crate) suspect_turn: super::suspects::SuspectTurn,
-    pub(crate) ready: Fairness,
-    pub(crate) notes: HashMap<QueueName, Note>,
-    pub(crate) timers: BinaryHeap<Reverse<Timer>>,
-    pub(crate) pending: Vec<Pending>,
-    pub(crate) next_task: TaskId,
-    pub(crate) sweep: Sweep,
-    pub(crate) alarms: Alarms,
-    pub(crate) host_alarms: super::host_alarms::Onsets,
-    pub(crate) store_state: super::store_state::StoreState,
-    pub(crate) alarm_queues: super::alarm_queues::AlarmQueues,
-    pub(crate) targets: super::targets::Targets,
+    pub(crate) targets: Targets,
     pub(crate) schedules: Schedules,
-    pub(crate) homes: super::homes::HomeTable,
-    pub(crate) transmissions: super::channels::Transmissions,
-    pub(crate) grace: super::due::Grace,
-    pub(crate) next_checkpoint: Timestamp,
-    pub(crate) retention: Retention,
-    pub(crate) keeps_expired_dead_letters: bool,
-    /// When old task records are looked for.
-    pub(crate) records_looked: Timestamp,
+    pub(crate) homes: HomeTable,
+    pub(crate) channels: ChannelTable,
+    pub(crate) notes: Notes,
+    pub(crate) suspects: Suspects,
+    pub(crate) due: DueMessages,
+    pub(crate) sweep: Sweep,
+    pub(crate) stalls: Stalls,
+    pub(crate) dead_letters: DeadLetterAlarms,
+    pub(crate) store_state: StoreState,
+    pub(crate) checkpoints: Checkpoints,
+    pub(crate) retention: RecordRetention,
     pub(crate) orders: Orders,
+    pub(crate) stats: Stats,
     pub(crate) random: fastrand::Rng,
-    /// What the program was built from.
-    pub(crate) build: crate::contract::status::BuildView,
-    pub(crate) started: Timestamp,
-    /// [`crate::Clock::ran`], as at the beginning of this turn.
-    pub(crate) ran: Millis,
-    pub(crate) triggers: u64,
-    pub(crate) asked: u64,
-    pub(crate) outcomes: BTreeMap<&'static str, u64>,
-    pub(crate) counts: LoopCounts,
-    pub(crate) idle_waiters: Vec<Answer<()>>,
-    /// How real memory headroom is measured, if it is.
-    pub(crate) headroom: Option<Box<dyn Fn() -> Option<u64> + Send>>,
 }
 
 impl Drop for Manager {
     /// What still runs has outlived its manager: its grants end with the ledger.
     fn drop(&mut self) {
-        while let Some((_, running)) = self.running.pop_first() {
-            let ledger = self.machines.ledger(running.place, &mut self.ledger);
+        while let Some((_, running)) = self.cx.tasks.running.pop_first() {
+            let ledger = self.machines.ledger_mut(running.place);
             ledger.give_back(running.grant);
         }
     }
 }
 
 impl Manager {
-    /// One turn. Answers with the steady time at which the next one is wanted, events aside.
+    /// Runs one turn, and returns the steady time at which the next is due if no event arrives.
     pub fn turn(&mut self) -> Timestamp {
         let now = self.read_clocks();
-        self.host.draining =
-            self.shared.phase() != Phase::Running && !canary("start-while-draining");
-        self.check_lease(now);
-        self.poll_commits();
+        self.cx.catalog.host.draining = self.shared.phase() != Phase::Running;
+        if canary("start-while-draining") {
+            self.cx.catalog.host.draining = false;
+        }
+        if self.shared.member().is_some() {
+            self.follow_store(now);
+        }
+        self.cx.commits.poll();
         // First what time alone has changed, so that the rule sees the state as it is now.
-        let due = self.apply_due(now);
+        let due = self.due.apply(&mut self.cx, &mut self.stalls, now);
         let (mut events, mut dirty) = self.shared.inbox.take();
         for queue_state in &dirty {
             self.absorb(queue_state, now);
@@ -167,45 +99,49 @@ impl Manager {
         // After the events: queues that wait for capacity which a task's end has freed stand in
         // line before a queue that has just been served.
         for queue_state in dirty.drain(..) {
-            self.ready.push(&queue_state.name);
+            self.cx.ready.push(&queue_state.name);
         }
         for queue in &begun {
-            self.ready.push(queue);
+            self.cx.ready.push(queue);
         }
         self.shared.inbox.give_back(events, dirty);
-        self.admit_next_suspect();
-        self.fire_timers(now);
-        self.put_scheduled(now);
+        self.suspects.admit_next(&mut self.cx, &self.machines);
+        self.notes.fire_timers(&mut self.cx.ready, now);
+        self.schedules.put_due(&mut self.cx, now);
         let swept = self.sweep(now);
         if swept {
             self.shared.backups.release_idle(now);
-            self.retain_records(now);
-            self.rollouts.judge(self.ran);
-            self.limit_suspect_turn(now);
-            self.check_clock_alarm(now);
-            self.check_damage_alarm(now);
-            self.check_host_alarms(now);
-            self.sweep_channels();
-            self.check_schedule_alarms(now);
-            self.sweep_targets(now);
-            self.sweep_homes(now);
-            self.forget_past_alarms(now);
-            self.checkpoint_if_due(now);
-            self.lend_fuel_of_waiting();
-            self.sweep_machines(now);
+            self.retention.prune(&mut self.cx, now);
+            self.cx.catalog.rollouts.judge(self.cx.ran);
+            self.suspects.limit_turn(&self.shared, now);
+            check_clock_alarm(&mut self.cx, now);
+            check_damage_alarm(&mut self.cx, now);
+            self.store_state
+                .host_alarms
+                .check(&mut self.cx, self.store_state.stopped, now);
+            self.channels.sweep(&mut self.cx);
+            self.schedules.check_alarms(&mut self.cx, now);
+            self.targets.sweep(&mut self.cx, now);
+            self.homes.sweep(&mut self.cx, now);
+            self.cx
+                .alarms
+                .expire_previous(&self.cx.catalog, self.stats.started, now);
+            self.checkpoints.write_if_due(&mut self.cx, now);
+            self.machines.lend_fuel_of_waiting(&mut self.cx);
+            self.machines.sweep(&mut self.cx, now);
         }
         self.follow_workers(now);
-        while let Some(queue) = self.ready.next() {
-            self.ask(&queue, now);
+        while let Some(queue) = self.cx.ready.next() {
+            self.evaluate(&queue, now);
         }
-        self.poll_channel_actions();
-        self.put_alarms(now);
-        self.end_quanta(swept);
-        if self.host.draining {
-            self.end_requests();
+        self.channels.poll_actions(&self.shared);
+        self.cx.alarms.receivers.flush(&self.cx.catalog, now);
+        self.machines.end_quanta(&self.cx.tasks, swept);
+        if self.cx.catalog.host.draining {
+            self.machines.end_requests(&self.cx);
         }
-        if self.running.is_empty() && self.orders.is_idle() {
-            for answer in self.idle_waiters.drain(..) {
+        if self.cx.tasks.running.is_empty() && self.orders.is_idle() {
+            for answer in self.cx.tasks.idle_waiters.drain(..) {
                 // Whoever asked may have gone.
                 let _ = answer.send(());
             }
@@ -215,30 +151,30 @@ impl Manager {
 
     fn next_turn(&self, now: Timestamp, due: Option<Timestamp>) -> Timestamp {
         let mut next = now.after(MAX_SLEEP).min(self.sweep.next);
-        if let Some(Reverse(timer)) = self.timers.peek() {
-            next = next.min(timer.at);
+        if let Some(timer) = self.notes.next_timer() {
+            next = next.min(timer);
         }
         if let Some(look) = self.schedules.next_look() {
             next = next.min(self.shared.time.skew().to_steady(look));
         }
-        if !self.behind_suspect.is_empty() || self.store_state.is_untold() {
+        if !self.suspects.blocked.is_empty() || self.store_state.is_untold() {
             next = next.min(now.after(super::suspects::LOOK_PERIOD));
         }
-        match due {
-            Some(due) if !self.host.store_stopped && !canary("loop-sleeps-past-due") => {
-                next.min(due)
-            }
-            _ => next,
+        if canary("loop-sleeps-past-due") {
+            return next;
         }
+        let due = due.filter(|_| !self.cx.catalog.host.store_stopped);
+        due.map_or(next, |due| next.min(due))
     }
 
-    /// Takes the change that has gathered in a queue's state. The caller has the queue asked.
-    pub(crate) fn absorb(&mut self, queue_state: &Arc<QueueState>, now: Timestamp) {
+    /// Applies the changes that have accumulated in a queue's shared state. The caller schedules
+    /// the queue's evaluation.
+    pub(super) fn absorb(&mut self, queue_state: &Arc<QueueState>, now: Timestamp) {
         // What happened to a queue that was deleted since is nothing to another one of its name.
         if queue_state.is_gone() {
             return;
         }
-        let Some(entry) = self.queues.get_mut(&queue_state.name) else {
+        let Some(entry) = self.cx.catalog.queues.get_mut(&queue_state.name) else {
             return;
         };
         // Not before: the changes of a queue that is still being defined wait for its entry.
@@ -246,10 +182,10 @@ impl Manager {
         let removals = queue_state.removals();
         entry
             .watch
-            .notice(&entry.counts, &delta, removals, self.ran);
+            .notice(&entry.counts, &delta, removals, self.cx.ran);
         entry.apply(&delta, now);
         if let Some(marked) = queue_state.take_marked() {
-            let note = self.notes.entry(queue_state.name.clone()).or_default();
+            let note = self.notes.note(&queue_state.name);
             note.changed.get_or_insert(marked);
         }
         entry.waiting_inputs = queue_state.waiting_inputs.load(Ordering::SeqCst);
@@ -271,72 +207,53 @@ impl Manager {
     /// Adds to `begun` the queue of a task that has made its first get.
     fn handle(&mut self, event: Event, now: Timestamp, begun: &mut Vec<QueueName>) {
         match event {
-            Event::FirstGet(task) => begun.extend(self.first_get(task)),
-            Event::TaskWaits(task, target) => self.task_waits(task, target),
-            Event::TaskResumes(task, answer) => self.task_resumes(task, answer),
-            Event::Orphaned(units) => {
-                self.pending.extend(units);
-                self.poll_commits();
+            Event::FirstGet(task) => {
+                begun.extend(self.cx.tasks.first_get(&mut self.cx.catalog, task))
             }
-            Event::CircuitChanged(target) => self.target_changed(&target, now),
+            Event::TaskWaits(task, target) => self.machines.task_waits(&mut self.cx, task, target),
+            Event::TaskResumes(task, answer) => {
+                self.machines.task_resumes(&mut self.cx, task, answer)
+            }
+            Event::Orphaned(units) => {
+                self.cx.commits.pending.extend(units);
+                self.cx.commits.poll();
+            }
+            Event::CircuitChanged(target) => self.targets.refresh(&mut self.cx, &target, now),
             Event::TaskEnded(_) if canary("forget-step-68") => {}
             Event::TaskEnded(end) => self.task_ended(*end, now),
-            Event::ChannelEnded(task, queue, sent) => self.channel_ended(task, &queue, sent, now),
+            Event::ChannelEnded(task, queue, sent) => {
+                if let Some(queue_state) = self.shared.queue_state(&queue) {
+                    self.absorb(&queue_state, now);
+                }
+                self.channels
+                    .task_ended(&mut self.cx, &mut self.notes, task, &queue, sent, now);
+            }
             Event::Command(command) => self.command(*command, now),
-            Event::StoreStopped(why) => self.store_told(why, now),
-        }
-    }
-
-    /// Has every queue asked for which the answer can be another one.
-    pub(crate) fn ask_all(&mut self) {
-        for entry in self.queues.iter().filter(|entry| !entry.is_idle()) {
-            self.ready.push(&entry.name);
-        }
-        self.sweep_channels();
-    }
-
-    /// The start of a task is over; answers the queue that is to be asked.
-    fn first_get(&mut self, task: TaskId) -> Option<QueueName> {
-        let running = self.running.get(&task)?;
-        let entry = self.queues.get_mut(&running.queue)?;
-        let news = entry.gate.first_get_answered(task);
-        news.then(|| running.queue.clone())
-    }
-
-    fn fire_timers(&mut self, now: Timestamp) {
-        while let Some(Reverse(timer)) = self.timers.peek() {
-            if timer.at > now {
-                break;
-            }
-            if let Some(Reverse(timer)) = self.timers.pop()
-                && let Some(note) = self.notes.get_mut(&timer.queue)
-                && note.next_check == Some(timer.at)
-            {
-                note.next_check = None;
-                self.ready.push(&timer.queue);
+            Event::StoreStopped(why) => {
+                self.store_state.told = why;
+                self.follow_store(now);
             }
         }
     }
 
-    /// Has a queue asked at `at`; an earlier wish stands.
-    pub(crate) fn set_timer(&mut self, queue: &QueueName, at: Timestamp) {
-        let note = self.notes.entry(queue.clone()).or_default();
-        if note.next_check.is_none_or(|earlier| at < earlier) {
-            note.next_check = Some(at);
-            self.timers.push(Reverse(Timer {
-                at,
-                queue: queue.clone(),
-            }));
+    /// Schedules the evaluation of every queue that is not idle.
+    pub(super) fn evaluate_all(&mut self) {
+        for entry in self
+            .cx
+            .catalog
+            .queues
+            .iter()
+            .filter(|entry| !entry.is_idle())
+        {
+            self.cx.ready.push(&entry.name);
         }
+        self.channels.sweep(&mut self.cx);
     }
 
-    /// Asks tasks to end at their next boundary.
-    pub(crate) fn stop_tasks(&self, which: impl Fn(&ActiveTask) -> bool) {
-        for running in self.running.values().filter(|running| which(running)) {
-            if let Some(session) = running.session.upgrade() {
-                session.stop_at_boundary();
-            }
-        }
+    /// Returns the raised alarms, newest first.
+    #[must_use]
+    pub fn alarms_view(&self) -> AlarmsView {
+        self.cx.alarms.view(&self.shared)
     }
 
     /// Steady time now, which [`Self::turn`] answers in.
@@ -348,7 +265,7 @@ impl Manager {
     /// How often the rule was asked since the start.
     #[must_use]
     pub fn asked(&self) -> u64 {
-        self.asked
+        self.stats.asked
     }
 
     /// Queues on the dirty list: for tests, which step it by hand.
@@ -366,9 +283,9 @@ impl Manager {
     /// queue. Called by a shared store's leased indicator when there is one; until then by tests of
     /// two managers.
     pub fn set_elsewhere(&mut self, queue: &QueueName, running: bool) {
-        if let Some(entry) = self.queues.get_mut(queue) {
+        if let Some(entry) = self.cx.catalog.queues.get_mut(queue) {
             entry.gate.set_elsewhere(running);
-            self.ready.push(queue);
+            self.cx.ready.push(queue);
         }
     }
 
@@ -388,6 +305,157 @@ impl Manager {
     /// True when nothing of the manager's own is under way: for tests, which step it by hand.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.pending.is_empty() && self.orders.is_idle() && self.running.is_empty()
+        self.cx.commits.pending.is_empty()
+            && self.orders.is_idle()
+            && self.cx.tasks.running.is_empty()
+    }
+
+    /// Sweeps the queues of the slice that is due. Returns true when the round is complete.
+    fn sweep(&mut self, now: Timestamp) -> bool {
+        let Some(due) = self.sweep.due(now) else {
+            return false;
+        };
+        for _ in 0..due {
+            let Some(queue_state) = self.sweep.draw(&mut self.random) else {
+                break;
+            };
+            if !queue_state.is_idle() {
+                let queue_state = Arc::clone(queue_state);
+                self.sweep_one(&queue_state, now);
+            }
+        }
+        let all = self.sweep.finish_round();
+        if all {
+            self.stalls
+                .check_idle(&mut self.cx, &self.dead_letters, now);
+            self.dead_letters.check(&mut self.cx, now);
+            self.cx.check_alarm_delivery(now);
+        }
+        all
+    }
+
+    fn sweep_one(&mut self, queue_state: &Arc<QueueState>, now: Timestamp) {
+        self.absorb(queue_state, now);
+        if canary("sweep-checks-no-alarms") {
+            // The planted fault skips the checks below.
+        } else if !self.cx.catalog.host.draining {
+            self.check_alarms(&queue_state.name, now);
+            self.stalls
+                .check(&mut self.cx, &self.dead_letters, queue_state, now);
+        }
+        self.dead_letters.watch(&queue_state.name);
+        self.cx.ready.push(&queue_state.name);
+        let Some(entry) = self.cx.catalog.queues.get_mut(&queue_state.name) else {
+            return;
+        };
+        if entry.counts.counted(0) > 0 && (entry.waiting_inputs > 0 || entry.gate.running() > 0) {
+            // A get may wait behind a suspect whose turn has come, and no arrival tells it.
+            queue_state.arrivals.notify_waiters();
+        }
+        if entry.is_idle() {
+            entry.counts.trim();
+            queue_state.rest();
+        } else if entry.attributes.home_elsewhere(&self.shared.name).is_some() {
+            // A command may be writing the first part of a move, which is not a stray.
+            if self.orders.is_idle() {
+                relay_strays(&mut self.cx, &queue_state.name);
+            }
+        } else if entry.counts.parked > 0 && self.shared.check_no_move(&entry.name).is_ok() {
+            retry_parked(&mut self.cx, &mut self.notes, &queue_state.name, now);
+        }
+    }
+
+    /// Checks a queue's alarms after a relevant change, and in each sweep.
+    pub(super) fn check_alarms(&mut self, queue: &QueueName, now: Timestamp) {
+        let Some(entry) = self.cx.catalog.queues.get(queue) else {
+            return;
+        };
+        let both = Now {
+            time: now,
+            ran: self.cx.ran,
+        };
+        let mut watch = entry.watch;
+        // Until the plugins are read, what is missing may be there.
+        let is_known = entry.counted() > 0 && !self.cx.catalog.plugins_awaited;
+        let unserved = is_known.then(|| self.cx.catalog.unserved(entry)).flatten();
+        let queue_state = self.shared.queue_state(queue);
+        let mut seen = AlarmInput {
+            queue,
+            facts: self.cx.catalog.facts(entry),
+            oldest: None,
+            refused: queue_state.is_some_and(|queue_state| queue_state.take_refused()),
+            unserved: unserved.as_ref(),
+        };
+        if self.channels.is_retrying(queue) {
+            seen.facts.running = 0;
+        }
+        if watch.wants_oldest(&seen, both) {
+            let priority = entry.attributes.trigger_priority;
+            seen.oldest = self.shared.store.oldest(queue, priority);
+        }
+        let changes = watch.check_alarms(&seen, both);
+        if let Some(entry) = self.cx.catalog.queues.get_mut(queue) {
+            entry.watch = watch;
+        }
+        self.cx.report_alarms(queue, changes, now);
+    }
+
+    /// Follows a change of the store's state or of its lease.
+    fn follow_store(&mut self, now: Timestamp) {
+        if self.store_state.refresh(&mut self.cx, now) {
+            self.evaluate_all();
+        }
+    }
+
+    /// Returns whether an operator's channel action is running. For tests that step the loop.
+    #[must_use]
+    pub fn has_channel_actions(&self) -> bool {
+        !self.channels.actions.is_empty()
+    }
+
+    /// Reads the clocks for a turn, and returns the steady time.
+    pub(crate) fn read_clocks(&mut self) -> Timestamp {
+        self.cx.ran = self.shared.clock.ran();
+        if !self
+            .shared
+            .time
+            .agrees(self.cx.ran, self.shared.clock.now())
+        {
+            self.follow_wall_clock();
+        }
+        self.shared.time.at(self.cx.ran)
+    }
+
+    /// Compares the clocks, and acts on a step.
+    #[cold]
+    pub(super) fn follow_wall_clock(&mut self) {
+        let Some(step) = self.shared.time.follow(self.shared.clock.as_ref()) else {
+            return;
+        };
+        tracing::warn!(millis = step.by, "the clock was {step}");
+        check_clock_alarm(&mut self.cx, step.at);
+        let schedules = self.schedules.clock_stepped(step.by, self.shared.wall());
+        self.checkpoints.write(&mut self.cx, schedules, step.at);
+    }
+
+    /// Reads the workers' reports, and sends them any changed orders.
+    #[inline]
+    fn follow_workers(&mut self, now: Timestamp) {
+        if self.machines.seats.has_news() {
+            self.machines.read_reports(&self.cx.catalog, now);
+            self.machines_changed(now);
+        }
+        if self.machines.orders_due_now {
+            self.machines.give_orders(&self.cx);
+        }
+    }
+
+    /// Reacts to a machine that joined, left or may run other tasks than before.
+    pub(super) fn machines_changed(&mut self, now: Timestamp) {
+        self.machines.reconcile(&mut self.cx);
+        self.evaluate_all();
+        self.machines.update_in_use(&self.cx.catalog);
+        self.machines.give_orders(&self.cx);
+        self.machines.check_worker_alarm(&mut self.cx, now);
     }
 }

@@ -3,27 +3,30 @@
 //! One order is written at a time, so each is checked against all before it. The loop does not wait
 //! for the write: meanwhile it starts tasks and answers questions by the definitions in force.
 
-use std::collections::{BTreeSet, VecDeque};
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::collections::VecDeque;
+use std::task::Poll;
 
-use oncue_core::names::QueueName;
+use oncue_core::alarm::Alarm;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{RecordChange, Unit};
 use oncue_store::Commit;
 
+use super::alarms::Subject;
+use super::definitions::processes::delete_process;
+use super::definitions::{pause, set_trigger};
+use super::machines::draining::drain_machine;
 use super::main_loop::Manager;
-use super::staged::{Finish, Staged};
-use crate::contract::command::{Answer, Command};
+use super::schedules::runs::run_schedule;
+use super::staged::{Finish, Staged, answering};
+use crate::contract::command::Command;
 use crate::contract::error::ApiError;
-use crate::queues::event::LoopWaker;
+use crate::queues::ManagerState;
 
 /// The order that is being written, and those behind it.
 #[derive(Default)]
 pub(crate) struct Orders {
     writing: Option<(Commit, Finish<()>)>,
-    frozen: BTreeSet<QueueName>,
+
     /// They count against the inbox's bound on commands.
     pub(super) waiting: VecDeque<Command>,
 }
@@ -32,15 +35,11 @@ impl Orders {
     pub(crate) fn is_idle(&self) -> bool {
         self.writing.is_none() && self.waiting.is_empty()
     }
-
-    pub(crate) fn is_frozen(&self, queue: &QueueName) -> bool {
-        self.frozen.contains(queue)
-    }
 }
 
 impl Manager {
     /// Takes a command: an order joins the line, a question is answered at once.
-    pub(crate) fn command(&mut self, command: Command, now: Timestamp) {
+    pub(super) fn command(&mut self, command: Command, now: Timestamp) {
         if command.is_order() {
             self.orders.waiting.push_back(command);
         } else {
@@ -50,7 +49,7 @@ impl Manager {
     }
 
     /// Finishes and begins orders until one has to wait for the disk.
-    pub(crate) fn advance_orders(&mut self, now: Timestamp) {
+    pub(super) fn advance_orders(&mut self, now: Timestamp) {
         if self.orders.is_idle() {
             return;
         }
@@ -67,21 +66,19 @@ impl Manager {
         let Some((mut commit, finish)) = self.orders.writing.take() else {
             return true;
         };
-        let waker = Waker::from(Arc::new(LoopWaker(Arc::clone(&self.shared.inbox))));
-        let polled = Pin::new(&mut commit).poll(&mut Context::from_waker(&waker));
-        let Poll::Ready(written) = polled else {
+        let Poll::Ready(written) = self.shared.inbox.poll(&mut commit) else {
             self.orders.writing = Some((commit, finish));
             return false;
         };
-        let thawed = std::mem::take(&mut self.orders.frozen);
+        let thawed = std::mem::take(&mut self.cx.catalog.frozen);
         self.shared.inbox.note_command();
         // Its last step has answered whoever asked.
         let _ = finish(self, written.map(drop).map_err(ApiError::from), now);
         for queue in &thawed {
             match self.orders.waiting.is_empty() {
-                true => self.ready.push(queue),
+                true => self.cx.ready.push(queue),
                 // The next order may freeze it again before its turn.
-                false => self.ask(queue, now),
+                false => self.evaluate(queue, now),
             }
         }
         true
@@ -102,14 +99,24 @@ impl Manager {
             Command::AlterProcess(name, patch, answer) => {
                 answering(self.alter_process(name, &patch, now), answer)
             }
-            Command::DeleteProcess(name, answer) => answering(self.delete_process(name), answer),
+            Command::DeleteProcess(name, answer) => {
+                answering(delete_process(&self.cx.catalog, name), answer)
+            }
             Command::Apply(set, agreed, answer) => answering(self.apply(set, agreed, now), answer),
             Command::Channel(name, order) => self.channel_order(name, order, now),
-            Command::Home(order) => self.home_order(order, now),
-            Command::Pause(target, paused, answer) => answering(self.pause(target, paused), answer),
-            Command::Drain(name, on, answer) => answering(self.drain_machine(name, on), answer),
-            Command::Trigger(name, on, answer) => answering(self.set_trigger(name, on), answer),
-            Command::RunSchedule(name, answer) => answering(self.run_schedule(name, now), answer),
+            Command::Home(order) => self.home_command(order, now),
+            Command::Pause(target, paused, answer) => {
+                answering(pause(&self.cx, target, paused), answer)
+            }
+            Command::Drain(name, on, answer) => {
+                answering(drain_machine(&self.cx, &self.machines, name, on), answer)
+            }
+            Command::Trigger(name, on, answer) => {
+                answering(set_trigger(&mut self.cx.catalog, name, on), answer)
+            }
+            Command::RunSchedule(name, answer) => {
+                answering(run_schedule(&self.cx.catalog, name, now), answer)
+            }
             Command::Plugin(update, answer) => answering(self.plugin_changed(*update, now), answer),
             Command::PluginsRead(answer) => {
                 self.plugins_read();
@@ -117,12 +124,17 @@ impl Manager {
                 return;
             }
             Command::TokensFault(fault, answer) => {
-                self.check_tokens_alarm(fault, now);
+                self.cx
+                    .set_alarm(Subject::Host, Alarm::TokensUnusable, fault, now);
                 let _ = answer.send(());
                 return;
             }
             Command::Circuit(target, action, answer) => {
-                let _ = answer.send(self.operate_circuit(&target, action, now));
+                let _ =
+                    answer.send(
+                        self.targets
+                            .operate_circuit(&mut self.cx, &target, action, now),
+                    );
                 return;
             }
             question => return self.answer(question, now),
@@ -130,39 +142,29 @@ impl Manager {
         if staged.rows.is_empty() {
             let _ = (staged.finish)(self, Ok(()), now);
         } else {
-            self.orders.writing = Some((self.commit_rows(staged.rows, staged.work), staged.finish));
-            self.orders.frozen = staged.frozen;
+            self.orders.writing = Some((
+                commit_rows(&self.shared, staged.rows, staged.work),
+                staged.finish,
+            ));
+            self.cx.catalog.frozen = staged.frozen;
         }
     }
 
     /// Carries a change out before the first turn.
-    pub(crate) async fn carry_out_now(&mut self, staged: Staged<()>) -> Result<(), ApiError> {
-        let written = self.commit_rows(staged.rows, staged.work).await;
+    pub(super) async fn carry_out_now(&mut self, staged: Staged<()>) -> Result<(), ApiError> {
+        let written = commit_rows(&self.shared, staged.rows, staged.work).await;
         let now = self.shared.now();
         (staged.finish)(self, written.map(drop).map_err(ApiError::from), now)
     }
-
-    fn commit_rows(&self, records: Vec<RecordChange>, work: Option<Box<Unit>>) -> Commit {
-        self.shared.store.commit(Unit {
-            records,
-            ..*work.unwrap_or_default()
-        })
-    }
 }
 
-/// Has the order's result answered, a refusal at once. That nobody waits any more is no error.
-pub(super) fn answering<T: Send + 'static, E: From<ApiError> + Send + 'static>(
-    staged: Result<Staged<T>, E>,
-    answer: Answer<Result<T, E>>,
-) -> Staged<()> {
-    match staged {
-        Ok(staged) => staged.finally(|_, result, _| {
-            let _ = answer.send(result.map_err(E::from));
-            Ok(())
-        }),
-        Err(refusal) => {
-            let _ = answer.send(Err(refusal));
-            Staged::nothing()
-        }
-    }
+fn commit_rows(
+    shared: &ManagerState,
+    records: Vec<RecordChange>,
+    work: Option<Box<Unit>>,
+) -> Commit {
+    shared.store.commit(Unit {
+        records,
+        ..*work.unwrap_or_default()
+    })
 }

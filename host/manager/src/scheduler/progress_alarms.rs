@@ -9,10 +9,15 @@ use oncue_core::alarm::progress::{Observation, Stall};
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
 
-use super::main_loop::Manager;
+use super::context::Context;
+use super::dead_letter_alarms::DeadLetterAlarms;
 use crate::queues::QueueState;
 
-pub(super) type Stalls = BTreeMap<QueueName, Stall>;
+/// The queues that have work and complete none of it.
+#[derive(Default)]
+pub(crate) struct Stalls {
+    by_queue: BTreeMap<QueueName, Stall>,
+}
 
 /// Alarms that already report why a queue completes nothing.
 const EXPLANATIONS: [Alarm; 4] = [
@@ -22,59 +27,71 @@ const EXPLANATIONS: [Alarm; 4] = [
     Alarm::MoveStalled,
 ];
 
-impl Manager {
+impl Stalls {
     /// Raises or clears `queue-failing` and `no-progress` for one queue.
-    pub(super) fn check_progress(&mut self, state: &QueueState, now: Timestamp) {
+    pub(super) fn check(
+        &mut self,
+        cx: &mut Context,
+        dead_letters: &DeadLetterAlarms,
+        state: &QueueState,
+        now: Timestamp,
+    ) {
         let queue = &state.name;
         let (has_succeeded, has_failed) = state.take_outcomes();
-        let Some(entry) = self.queues.get(queue).filter(|_| !has_succeeded) else {
-            return self.end_stall(queue, now);
+        let Some(entry) = cx.catalog.queues.get(queue).filter(|_| !has_succeeded) else {
+            return self.end(cx, queue, now);
         };
         let seen = Observation {
             queue,
-            facts: entry.facts(&self.host, &self.processes),
+            facts: cx.catalog.facts(entry),
             has_failed,
             // People get single replies and dead letters without meaning to consume the rest.
             has_consumers: entry.last_input_closed.is_some()
                 && !queue.is_reserved()
-                && !self.alarms.dead_letters.is_holder(queue),
+                && !dead_letters.is_holder(queue),
             is_explained: EXPLANATIONS.iter().any(|alarm| entry.watch.has(*alarm)),
-            was_stalled: state.removals() == 0 && self.alarms.was_raised(queue, Alarm::NoProgress),
+            was_stalled: state.removals() == 0 && cx.alarms.was_raised(queue, Alarm::NoProgress),
         };
-        let mut stall = self.alarms.stalls.remove(queue).unwrap_or_default();
-        let changes = stall.check(&seen, self.ran);
+        let mut stall = self.by_queue.remove(queue).unwrap_or_default();
+        let changes = stall.check(&seen, cx.ran);
         if !stall.is_empty() {
-            self.alarms.stalls.insert(queue.clone(), stall);
+            self.by_queue.insert(queue.clone(), stall);
         }
-        self.queue_alarms_changed(queue, changes.into_iter().flatten(), now);
+        cx.report_alarms(queue, changes.into_iter().flatten(), now);
     }
 
     /// Checks the stalled queues that the sweep skips because they are idle or deleted.
-    pub(super) fn check_idle_stalls(&mut self, now: Timestamp) {
-        let stalled = self.alarms.stalls.keys();
-        let skipped = stalled.filter(|queue| self.queues.get(queue).is_none_or(|it| it.is_idle()));
+    pub(super) fn check_idle(
+        &mut self,
+        cx: &mut Context,
+        dead_letters: &DeadLetterAlarms,
+        now: Timestamp,
+    ) {
+        let stalled = self.by_queue.keys();
+        let skipped =
+            stalled.filter(|queue| cx.catalog.queues.get(queue).is_none_or(|it| it.is_idle()));
         for queue in skipped.cloned().collect::<Vec<_>>() {
-            match self.shared.queue_state(&queue) {
-                Some(state) => self.check_progress(&state, now),
-                None => self.end_stall(&queue, now),
+            match cx.shared.queue_state(&queue) {
+                Some(state) => self.check(cx, dead_letters, &state, now),
+                None => self.end(cx, &queue, now),
             }
         }
     }
 
     /// Records that a message of `queue` expired after failed attempts.
-    pub(super) fn failed_message_expired(&mut self, queue: &QueueName) {
-        let stall = self.alarms.stalls.entry(queue.clone()).or_default();
-        stall.failed_message_expired(self.ran);
+    pub(super) fn failed_message_expired(&mut self, ran: Millis, queue: &QueueName) {
+        let stall = self.by_queue.entry(queue.clone()).or_default();
+        stall.failed_message_expired(ran);
     }
 
     /// Returns for how long a queue has had work without a success.
-    pub(super) fn stalled_for(&self, queue: &QueueName) -> Option<Millis> {
-        self.alarms.stalls.get(queue)?.duration(self.ran)
+    pub(super) fn duration(&self, ran: Millis, queue: &QueueName) -> Option<Millis> {
+        self.by_queue.get(queue)?.duration(ran)
     }
 
-    fn end_stall(&mut self, queue: &QueueName, now: Timestamp) {
-        if let Some(stall) = self.alarms.stalls.remove(queue) {
-            self.queue_alarms_changed(queue, stall.end(), now);
+    fn end(&mut self, cx: &mut Context, queue: &QueueName, now: Timestamp) {
+        if let Some(stall) = self.by_queue.remove(queue) {
+            cx.report_alarms(queue, stall.end(), now);
         }
     }
 }

@@ -7,7 +7,7 @@ use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{KeepTasks, Unit};
 use oncue_store::StoreError;
 
-use super::main_loop::Manager;
+use super::context::Context;
 use crate::contract::task_record::TaskRecord;
 
 /// Longest time between two checks for old records, milliseconds. A short age shortens it.
@@ -52,54 +52,60 @@ impl Retention {
     }
 }
 
-impl Manager {
+/// Enforces the retention policy on task records.
+pub(crate) struct RecordRetention {
+    pub(crate) policy: Retention,
+    pub(crate) next_check: Timestamp,
+}
+
+impl RecordRetention {
     /// Drops records that are too old. The work of one call is bounded.
-    pub(crate) fn retain_records(&mut self, now: Timestamp) {
-        if now < self.records_looked {
+    pub(super) fn prune(&mut self, cx: &mut Context, now: Timestamp) {
+        if now < self.next_check {
             return;
         }
-        self.records_looked = now.after(LOOK_PERIOD.min(self.retention.age / 60));
-        let Some(limit) = now.0.checked_sub(self.retention.age).map(Timestamp) else {
+        self.next_check = now.after(LOOK_PERIOD.min(self.policy.age / 60));
+        let Some(limit) = now.0.checked_sub(self.policy.age).map(Timestamp) else {
             return;
         };
-        self.shared.records.drop_before(limit);
-        self.shared.failures.drop_before(self.shared.to_wall(limit));
-        if self.host.store_stopped || self.host.draining {
+        cx.shared.records.drop_before(limit);
+        cx.shared.failures.drop_before(cx.shared.to_wall(limit));
+        if cx.catalog.host.store_stopped || cx.catalog.host.draining {
             return;
         }
-        match self.oldest_kept(limit) {
+        match oldest_kept(cx, limit) {
             Ok(Some(from)) => {
                 let unit = Unit {
-                    keep_tasks: self.retention.keep(from),
+                    keep_tasks: self.policy.keep(from),
                     ..Unit::default()
                 };
-                self.submit(unit, None);
+                cx.commits.submit(unit, None);
                 // Until nothing is below it any more.
-                self.records_looked = now.after(AGAIN);
+                self.next_check = now.after(AGAIN);
             }
             Ok(None) => {}
             Err(error) => tracing::warn!(%error, "old task records cannot be read"),
         }
     }
+}
 
-    /// The id from which on records are young enough; `None` when none is too old.
-    fn oldest_kept(&self, limit: Timestamp) -> Result<Option<u64>, StoreError> {
-        let store = &self.shared.store;
-        let newest_below = |id: u64| store.tasks(Some(id), 1).map(|mut rows| rows.pop());
-        // Below `old` all are too old, from `young` on none is.
-        let (mut old, mut young) = (0, self.next_task.0);
-        while old < young {
-            let middle = old + (young - old) / 2;
-            match newest_below(middle + 1)? {
-                // One that cannot be read any more is of no use.
-                Some((id, row)) if started(&row).is_some_and(|started| started >= limit) => {
-                    young = id;
-                }
-                _ => old = middle + 1,
+/// Returns the lowest id that is young enough to keep, or `None` if no record is too old.
+fn oldest_kept(cx: &Context, limit: Timestamp) -> Result<Option<u64>, StoreError> {
+    let store = &cx.shared.store;
+    let newest_below = |id: u64| store.tasks(Some(id), 1).map(|mut rows| rows.pop());
+    // Below `old` all are too old, from `young` on none is.
+    let (mut old, mut young) = (0, cx.tasks.next_id.0);
+    while old < young {
+        let middle = old + (young - old) / 2;
+        match newest_below(middle + 1)? {
+            // One that cannot be read any more is of no use.
+            Some((id, row)) if started(&row).is_some_and(|started| started >= limit) => {
+                young = id;
             }
+            _ => old = middle + 1,
         }
-        Ok(newest_below(old)?.map(|_| old))
     }
+    Ok(newest_below(old)?.map(|_| old))
 }
 
 fn started(row: &[u8]) -> Option<Timestamp> {

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use oncue_core::names::{PluginName, ProcessName};
+use oncue_core::process_table::ProcessTable;
 use oncue_core::rollout::Verdict;
 use oncue_core::time::Millis;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::main_loop::Manager;
 use crate::contract::plugin::{PluginCommand, PluginState, PluginUpdate, PluginView};
 use crate::contract::rollout::{NextVersion, RolloutReport, RolloutView, VersionView};
 use crate::contract::task::ComponentVersion;
@@ -156,13 +156,16 @@ impl Rollouts {
         all.map(|(plugin, entry)| (plugin.to_string(), entry.view()))
             .collect()
     }
-}
 
-impl Manager {
     /// Brings the rollouts up to the plugins and to the attributes of their processes.
-    pub(crate) fn refresh_rollouts(&mut self) {
-        let mut before = std::mem::take(&mut self.rollouts.all);
-        for (plugin, update) in &self.plugins {
+    pub(crate) fn refresh(
+        &mut self,
+        plugins: &BTreeMap<PluginName, PluginUpdate>,
+        processes: &ProcessTable,
+        ran: Millis,
+    ) {
+        let mut before = std::mem::take(&mut self.all);
+        for (plugin, update) in plugins {
             let PluginState::RollingOut(current, next) = &update.state else {
                 continue;
             };
@@ -170,23 +173,23 @@ impl Manager {
             let known = before.remove(plugin).filter(is_same);
             let mut entry = known.unwrap_or_else(|| {
                 tracing::info!(%plugin, current = current.digest, next = next.digest, "rollout");
-                Entry::new(current, next, self.ran)
+                Entry::new(current, next, ran)
             });
             entry.obstacle = next.style.clone().err();
-            let process = self.processes.get(&ProcessName::from(plugin));
+            let process = processes.get(&ProcessName::from(plugin));
             let mut policy = process.map(|it| it.attributes.rollout).unwrap_or_default();
             if entry.obstacle.is_some() {
                 policy.share = 0;
             }
             entry.rollout.standing.lock().policy = policy;
-            self.rollouts.all.insert(plugin.clone(), entry);
+            self.all.insert(plugin.clone(), entry);
         }
     }
 
-    /// A plugin for people.
+    /// Returns a plugin's view, including its rollout.
     pub(crate) fn plugin_view(&self, update: &PluginUpdate) -> PluginView {
         PluginView {
-            rollout: self.rollouts.all.get(&update.name).map(Entry::view),
+            rollout: self.all.get(&update.name).map(Entry::view),
             ..update.into()
         }
     }

@@ -6,7 +6,10 @@
 use bytes::Bytes;
 use oncue_core::definition::{ProcessDefinition, QueueDefinition};
 use oncue_core::unit_of_work::{RecordChange, RecordKind};
+use oncue_store::Recovered;
 use serde::{Deserialize, Serialize};
+
+use crate::contract::error::ApiError;
 
 /// Task ids of one start of the host: the start's number times this, and on.
 pub(crate) const TASKS_PER_START: u64 = 1_000_000_000;
@@ -48,4 +51,53 @@ pub(crate) fn row<T: Serialize>(kind: RecordKind, name: &str, value: &T) -> Reco
         name: name.to_owned(),
         value: Some(Bytes::from(value)),
     }
+}
+
+pub(crate) fn find<'a>(recovered: &'a Recovered, kind: RecordKind, name: &str) -> Option<&'a [u8]> {
+    recovered
+        .records
+        .iter()
+        .find(|(k, n, _)| *k == kind && n == name)
+        .map(|(_, _, bytes)| bytes.as_ref())
+}
+
+pub(crate) fn read<T: serde::de::DeserializeOwned>(
+    kind: RecordKind,
+    name: &str,
+    bytes: &[u8],
+) -> Result<T, ApiError> {
+    serde_json::from_slice(bytes).map_err(|error| {
+        ApiError::new(
+            oncue_core::code::Code::StoreCorrupt,
+            format!(
+                "the stored definition of {kind:?} \"{name}\" cannot be read: {error}; it was \
+                 written by a newer version, or is damaged; start with that version"
+            ),
+        )
+    })
+}
+
+/// Returns the change that deletes a row.
+pub(crate) fn delete_row(kind: RecordKind, name: String) -> RecordChange {
+    RecordChange {
+        kind,
+        name,
+        value: None,
+    }
+}
+
+/// Returns the host's rows whose name is `prefix` and a valid `N`: the `N`, name and value.
+pub(crate) fn host_rows<'a, N: std::str::FromStr>(
+    recovered: &'a Recovered,
+    prefix: &'a str,
+) -> impl Iterator<Item = (N, &'a str, &'a [u8])> {
+    recovered
+        .records
+        .iter()
+        .filter_map(move |(kind, name, bytes)| {
+            let rest = name
+                .strip_prefix(prefix)
+                .filter(|_| *kind == RecordKind::Host)?;
+            Some((rest.parse().ok()?, name.as_str(), bytes.as_ref()))
+        })
 }

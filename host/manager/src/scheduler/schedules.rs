@@ -7,30 +7,31 @@
 //!
 //! Schedules alone go by the wall clock: every moment that [`Schedules`] keeps or takes is of it.
 
-mod runs;
-
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::Future;
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::Poll;
 
 use bytes::Bytes;
 use oncue_core::alarm::Alarm;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
+use oncue_core::queue_table::QueueEntry;
 use oncue_core::schedule::{DueTime, IN_TIME, Missed, Overlap, Position, Schedule, Timetable};
 use oncue_core::time::{Millis, Timestamp};
 use oncue_core::unit_of_work::{IdempotencyKey, Put, RecordChange, RecordKind, Unit};
-use oncue_store::Commit;
+use oncue_store::{Commit, Recovered};
 
-use self::runs::last_run_row;
-use super::main_loop::Manager;
-use super::rows::row;
+use super::catalog::Catalog;
+use super::context::Context;
+use super::rows::{delete_row, host_rows, row};
+use super::unserved::{may_pass, unserved_warning};
 use crate::contract::error::ApiError;
 use crate::contract::port::{PutOptions, PutRequest};
-use crate::queues::event::LoopWaker;
+use crate::queues::ManagerState;
+
+pub(super) mod runs;
+
+const RUN_ROW_PREFIX: &str = "schedule-run/";
 
 /// Who put the message.
 pub const PUT_BY: &str = "oncue.schedule";
@@ -102,11 +103,7 @@ impl Schedules {
                 vec![row(RecordKind::Host, &row_name(queue), &Position::at(now))]
             }
             (None, Some(_)) => {
-                let position = RecordChange {
-                    kind: RecordKind::Host,
-                    name: row_name(queue),
-                    value: None,
-                };
+                let position = delete_row(RecordKind::Host, row_name(queue));
                 vec![position, last_run_row(queue, None)]
             }
             _ => Vec::new(),
@@ -216,6 +213,186 @@ impl Schedules {
         }
         self.look_at(queue, Some(now.after(AGAIN)));
     }
+
+    /// Makes the puts that are due.
+    pub(super) fn put_due(&mut self, cx: &mut Context, now: Timestamp) {
+        self.poll(cx, now);
+        self.submit(cx, now);
+        // So that the answers wake the loop.
+        self.poll(cx, now);
+    }
+
+    fn submit(&mut self, cx: &mut Context, now: Timestamp) {
+        let wall = cx.shared.to_wall(now);
+        for _ in 0..MAX_PUTS {
+            let due = self.looks.first().filter(|(look, _)| *look <= wall);
+            let Some((_, queue)) = due.cloned() else {
+                return;
+            };
+            let step = self.next_action(&cx.catalog, &queue, wall);
+            match step {
+                ScheduleAction::Wait(look) => self.look_at(&queue, look),
+                ScheduleAction::Skip(at) => {
+                    tracing::info!(%queue, missed = at.0, "a scheduled put was missed and skipped");
+                    self.done(&queue, at, wall);
+                    if could_put(&cx.shared, &queue) {
+                        // Else it would stand until the next time, with nothing wrong any more.
+                        cx.set_queue_alarm(&queue, Alarm::ScheduleRefused, None, now);
+                    }
+                }
+                ScheduleAction::Refused(why) => {
+                    self.refused(&queue, wall);
+                    cx.set_queue_alarm(&queue, Alarm::ScheduleRefused, Some(why), now);
+                }
+                ScheduleAction::Put(put, position) => {
+                    let mut records = vec![row(RecordKind::Host, &row_name(&queue), &position)];
+                    if let Some(id) = put.as_ref().map(|put| put.header.id) {
+                        records.push(last_run_row(&queue, Some(id)));
+                        self.last_runs.insert(queue.clone(), id);
+                    }
+                    let commit = cx.shared.store.commit(Unit {
+                        puts: Vec::from_iter(put.map(|put| *put)),
+                        records,
+                        ..Unit::default()
+                    });
+                    self.look_at(&queue, None);
+                    self.under_way.push((queue, position.last, commit));
+                }
+            }
+        }
+    }
+
+    fn next_action(&self, catalog: &Catalog, queue: &QueueName, now: Timestamp) -> ScheduleAction {
+        let known = catalog.queues.get(queue).zip(self.entries.get(queue));
+        let Some((entry, known)) = known else {
+            return ScheduleAction::Wait(None);
+        };
+        let Some(schedule) = entry.attributes.schedule.as_deref() else {
+            return ScheduleAction::Wait(None);
+        };
+        let host = &catalog.host;
+        let is_frozen = catalog.frozen.contains(queue) || catalog.shared.homes.holds_puts(queue);
+        if is_frozen || host.paused || entry.paused || host.draining || host.store_stopped {
+            return ScheduleAction::Wait(Some(now.after(AGAIN)));
+        }
+        let Some(due) = known.timetable.due(known.position.last, now) else {
+            return ScheduleAction::Wait(known.timetable.next(known.position.last.max(now)));
+        };
+        if entry.attributes.home_elsewhere(&host.manager).is_some() {
+            return ScheduleAction::Put(None, known.position.done(due.at));
+        }
+        if schedule.missed == Missed::Skip && now.since(due.at) > IN_TIME {
+            return ScheduleAction::Skip(due.at);
+        }
+        if schedule.overlap == Overlap::Skip && self.is_last_run_unfinished(&catalog.shared, queue)
+        {
+            tracing::info!(%queue, "a scheduled put is skipped: the last run is not finished");
+            return ScheduleAction::Put(None, known.position.done(due.at));
+        }
+        if !entry.attributes.put {
+            return ScheduleAction::Refused(format!(
+                "queue \"{queue}\": put is disabled, so the put scheduled for {} cannot be made",
+                known.timetable.written(due.at)
+            ));
+        }
+        match scheduled_put(
+            &catalog.shared,
+            queue,
+            &entry.attributes,
+            schedule,
+            &known.timetable,
+            due,
+        ) {
+            Ok(put) => ScheduleAction::Put(Some(Box::new(put)), known.position.done(due.at)),
+            Err(error) => ScheduleAction::Refused(format!(
+                "queue \"{queue}\": the scheduled put is not valid: {}",
+                error.message
+            )),
+        }
+    }
+
+    /// Handles the scheduled puts that have completed.
+    fn poll(&mut self, cx: &mut Context, now: Timestamp) {
+        if self.under_way.is_empty() {
+            return;
+        }
+        let mut answered = Vec::new();
+        self.under_way
+            .retain_mut(|(queue, at, commit)| match cx.shared.inbox.poll(commit) {
+                Poll::Pending => true,
+                Poll::Ready(answer) => {
+                    answered.push((queue.clone(), *at, answer));
+                    false
+                }
+            });
+        let wall = cx.shared.to_wall(now);
+        for (queue, at, answer) in answered {
+            match answer {
+                Ok(_) => {
+                    self.done(&queue, at, wall);
+                    cx.set_queue_alarm(&queue, Alarm::ScheduleRefused, None, now);
+                }
+                Err(error) => {
+                    self.refused(&queue, wall);
+                    cx.shared.note_refusal(&error);
+                    let why = format!("queue \"{queue}\": the scheduled put was refused: {error}");
+                    cx.set_queue_alarm(&queue, Alarm::ScheduleRefused, Some(why), now);
+                }
+            }
+        }
+    }
+
+    /// Raises or clears `schedule-unserved`. The sweep skips the schedules' empty queues.
+    pub(super) fn check_alarms(&self, cx: &mut Context, now: Timestamp) {
+        let entries = self
+            .queues()
+            .filter_map(|queue| cx.catalog.queues.get(queue));
+        let judged: Vec<_> = entries
+            .filter(|entry| match cx.catalog.unserved(entry) {
+                Some(reason) => !may_pass(&cx.catalog, &reason),
+                None => entry.watch.is_raised(),
+            })
+            .map(|entry| (entry.name.clone(), unserved_warning(&cx.catalog, entry)))
+            .collect();
+        for (queue, warning) in judged {
+            cx.set_queue_alarm(&queue, Alarm::ScheduleUnserved, warning, now);
+        }
+    }
+
+    /// Returns the time of the queue's next put in its schedule's zone.
+    pub(super) fn next_local(
+        &self,
+        shared: &ManagerState,
+        entry: &QueueEntry,
+        now: Timestamp,
+    ) -> Option<String> {
+        let zone = entry.attributes.schedule.as_ref()?.zone;
+        let next = self.next(&entry.name, shared.to_wall(now))?;
+        oncue_core::schedule::on_clocks_of(zone, next)
+    }
+
+    /// Resumes a queue's schedule at its stored position, or at the present time without one.
+    pub(super) fn recover(&mut self, catalog: &Catalog, queue: &QueueName, last: Option<Position>) {
+        let entry = catalog.queues.get(queue);
+        if let Some(schedule) = entry.and_then(|entry| entry.attributes.schedule.as_deref()) {
+            let wall = catalog.shared.wall();
+            let last = last.unwrap_or(Position::at(wall));
+            self.restore(queue, schedule, last, wall);
+        }
+    }
+
+    pub(super) fn recover_last_runs(&mut self, recovered: &Recovered) {
+        let rows = host_rows(recovered, RUN_ROW_PREFIX);
+        let runs =
+            rows.filter_map(|(queue, _, id)| Some((queue, serde_json::from_slice(id).ok()?)));
+        self.last_runs = runs.collect();
+    }
+
+    /// Returns whether the latest run's message is on the queue, in any state.
+    fn is_last_run_unfinished(&self, shared: &ManagerState, queue: &QueueName) -> bool {
+        let last = self.last_runs.get(queue);
+        last.is_some_and(|id| matches!(shared.store.find(queue, *id), Ok(Some(_))))
+    }
 }
 
 impl ScheduleEntry {
@@ -254,186 +431,61 @@ enum ScheduleAction {
     Put(Option<Box<Put>>, Position),
 }
 
-impl Manager {
-    /// Makes the puts that are due.
-    pub(crate) fn put_scheduled(&mut self, now: Timestamp) {
-        self.poll_scheduled(now);
-        self.submit_scheduled(now);
-        // So that the answers wake the loop.
-        self.poll_scheduled(now);
-    }
+fn could_put(shared: &ManagerState, queue: &QueueName) -> bool {
+    let queue_state = shared.queue_state(queue);
+    queue_state.is_some_and(|queue_state| {
+        let attributes = queue_state.attributes.load();
+        attributes.put && queue_state.depth() < attributes.max_depth
+    })
+}
 
-    fn submit_scheduled(&mut self, now: Timestamp) {
-        let wall = self.shared.to_wall(now);
-        for _ in 0..MAX_PUTS {
-            let due = self
-                .schedules
-                .looks
-                .first()
-                .filter(|(look, _)| *look <= wall);
-            let Some((_, queue)) = due.cloned() else {
-                return;
-            };
-            let step = self.scheduled_step(&queue, wall);
-            match step {
-                ScheduleAction::Wait(look) => self.schedules.look_at(&queue, look),
-                ScheduleAction::Skip(at) => {
-                    tracing::info!(%queue, missed = at.0, "a scheduled put was missed and skipped");
-                    self.schedules.done(&queue, at, wall);
-                    if self.could_put(&queue) {
-                        // Else it would stand until the next time, with nothing wrong any more.
-                        self.turn_alarm(&queue, Alarm::ScheduleRefused, None, now);
-                    }
-                }
-                ScheduleAction::Refused(why) => {
-                    self.schedules.refused(&queue, wall);
-                    self.turn_alarm(&queue, Alarm::ScheduleRefused, Some(why), now);
-                }
-                ScheduleAction::Put(put, position) => {
-                    let mut records = vec![row(RecordKind::Host, &row_name(&queue), &position)];
-                    if let Some(id) = put.as_ref().map(|put| put.header.id) {
-                        records.push(last_run_row(&queue, Some(id)));
-                        self.schedules.last_runs.insert(queue.clone(), id);
-                    }
-                    let commit = self.shared.store.commit(Unit {
-                        puts: Vec::from_iter(put.map(|put| *put)),
-                        records,
-                        ..Unit::default()
-                    });
-                    self.schedules.look_at(&queue, None);
-                    self.schedules
-                        .under_way
-                        .push((queue, position.last, commit));
-                }
-            }
-        }
+fn scheduled_put(
+    shared: &ManagerState,
+    queue: &QueueName,
+    attributes: &QueueAttributes,
+    schedule: &Schedule,
+    timetable: &Timetable,
+    due: DueTime,
+) -> Result<Put, ApiError> {
+    let now = shared.now();
+    let own = schedule.properties.iter();
+    let mut properties: Vec<_> = own.map(|(n, v)| (n.clone(), v.clone())).collect();
+    properties.push((TIME_PROPERTY.to_owned(), timetable.written(due.at)));
+    if due.missed > 0 {
+        properties.push((MISSED_PROPERTY.to_owned(), due.missed.to_string()));
     }
+    let request = PutRequest {
+        queue: queue.clone(),
+        body: Bytes::from(schedule.body.clone()),
+        options: PutOptions {
+            content_type: schedule.content_type.clone(),
+            properties,
+            ..PutOptions::default()
+        },
+    };
+    let id = shared.store.next_id();
+    let mut put =
+        crate::contract::put::build(request, attributes, now, id, Some(PUT_BY.to_owned()))?;
+    put.max_depth = Some(attributes.max_depth);
+    // Should the note be lost with the store's answer, the key still knows. A time that comes
+    // again because the clock was set is another put.
+    let key = match shared.time.skew().0 {
+        0 => format!("{PUT_BY}/{}", due.at.0),
+        skew => format!("{PUT_BY}/{}{skew:+}", due.at.0),
+    };
+    put.key = Some(IdempotencyKey {
+        key,
+        body_digest: None,
+        until: now.after(KEY_WINDOW.max(attributes.idempotency_window)),
+    });
+    Ok(put)
+}
 
-    fn could_put(&self, queue: &QueueName) -> bool {
-        let queue_state = self.shared.queue_state(queue);
-        queue_state.is_some_and(|queue_state| {
-            let attributes = queue_state.attributes.load();
-            attributes.put && queue_state.depth() < attributes.max_depth
-        })
-    }
-
-    fn scheduled_step(&self, queue: &QueueName, now: Timestamp) -> ScheduleAction {
-        let known = self
-            .queues
-            .get(queue)
-            .zip(self.schedules.entries.get(queue));
-        let Some((entry, known)) = known else {
-            return ScheduleAction::Wait(None);
-        };
-        let Some(schedule) = entry.attributes.schedule.as_deref() else {
-            return ScheduleAction::Wait(None);
-        };
-        let host = &self.host;
-        let is_frozen = self.orders.is_frozen(queue) || self.shared.homes.holds_puts(queue);
-        if is_frozen || host.paused || entry.paused || host.draining || host.store_stopped {
-            return ScheduleAction::Wait(Some(now.after(AGAIN)));
-        }
-        let Some(due) = known.timetable.due(known.position.last, now) else {
-            return ScheduleAction::Wait(known.timetable.next(known.position.last.max(now)));
-        };
-        if entry.attributes.home_elsewhere(&host.manager).is_some() {
-            return ScheduleAction::Put(None, known.position.done(due.at));
-        }
-        if schedule.missed == Missed::Skip && now.since(due.at) > IN_TIME {
-            return ScheduleAction::Skip(due.at);
-        }
-        if schedule.overlap == Overlap::Skip && self.is_last_run_unfinished(queue) {
-            tracing::info!(%queue, "a scheduled put is skipped: the last run is not finished");
-            return ScheduleAction::Put(None, known.position.done(due.at));
-        }
-        if !entry.attributes.put {
-            return ScheduleAction::Refused(format!(
-                "queue \"{queue}\": put is disabled, so the put scheduled for {} cannot be made",
-                known.timetable.written(due.at)
-            ));
-        }
-        match self.scheduled_put(queue, &entry.attributes, schedule, &known.timetable, due) {
-            Ok(put) => ScheduleAction::Put(Some(Box::new(put)), known.position.done(due.at)),
-            Err(error) => ScheduleAction::Refused(format!(
-                "queue \"{queue}\": the scheduled put is not valid: {}",
-                error.message
-            )),
-        }
-    }
-
-    fn scheduled_put(
-        &self,
-        queue: &QueueName,
-        attributes: &QueueAttributes,
-        schedule: &Schedule,
-        timetable: &Timetable,
-        due: DueTime,
-    ) -> Result<Put, ApiError> {
-        let now = self.shared.now();
-        let own = schedule.properties.iter();
-        let mut properties: Vec<_> = own.map(|(n, v)| (n.clone(), v.clone())).collect();
-        properties.push((TIME_PROPERTY.to_owned(), timetable.written(due.at)));
-        if due.missed > 0 {
-            properties.push((MISSED_PROPERTY.to_owned(), due.missed.to_string()));
-        }
-        let request = PutRequest {
-            queue: queue.clone(),
-            body: Bytes::from(schedule.body.clone()),
-            options: PutOptions {
-                content_type: schedule.content_type.clone(),
-                properties,
-                ..PutOptions::default()
-            },
-        };
-        let id = self.shared.store.next_id();
-        let mut put =
-            crate::contract::put::build(request, attributes, now, id, Some(PUT_BY.to_owned()))?;
-        put.max_depth = Some(attributes.max_depth);
-        // Should the note be lost with the store's answer, the key still knows. A time that comes
-        // again because the clock was set is another put.
-        let key = match self.shared.time.skew().0 {
-            0 => format!("{PUT_BY}/{}", due.at.0),
-            skew => format!("{PUT_BY}/{}{skew:+}", due.at.0),
-        };
-        put.key = Some(IdempotencyKey {
-            key,
-            body_digest: None,
-            until: now.after(KEY_WINDOW.max(attributes.idempotency_window)),
-        });
-        Ok(put)
-    }
-
-    /// Takes the answers of puts that were under way.
-    fn poll_scheduled(&mut self, now: Timestamp) {
-        if self.schedules.under_way.is_empty() {
-            return;
-        }
-        let waker = Waker::from(Arc::new(LoopWaker(Arc::clone(&self.shared.inbox))));
-        let mut context = Context::from_waker(&waker);
-        let mut answered = Vec::new();
-        self.schedules.under_way.retain_mut(|(queue, at, commit)| {
-            match Pin::new(commit).poll(&mut context) {
-                Poll::Pending => true,
-                Poll::Ready(answer) => {
-                    answered.push((queue.clone(), *at, answer));
-                    false
-                }
-            }
-        });
-        let wall = self.shared.to_wall(now);
-        for (queue, at, answer) in answered {
-            match answer {
-                Ok(_) => {
-                    self.schedules.done(&queue, at, wall);
-                    self.turn_alarm(&queue, Alarm::ScheduleRefused, None, now);
-                }
-                Err(error) => {
-                    self.schedules.refused(&queue, wall);
-                    self.shared.note_refusal(&error);
-                    let why = format!("queue \"{queue}\": the scheduled put was refused: {error}");
-                    self.turn_alarm(&queue, Alarm::ScheduleRefused, Some(why), now);
-                }
-            }
-        }
+/// Returns the row that names the latest run's message; `None` deletes it.
+pub(super) fn last_run_row(queue: &QueueName, message: Option<MessageId>) -> RecordChange {
+    RecordChange {
+        kind: RecordKind::Host,
+        name: format!("{RUN_ROW_PREFIX}{queue}"),
+        value: message.map(|id| format!("\"{id}\"").into()),
     }
 }

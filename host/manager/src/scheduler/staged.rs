@@ -7,6 +7,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{RecordChange, Unit};
 
 use super::main_loop::Manager;
+use crate::contract::command::Answer;
 use crate::contract::error::ApiError;
 
 /// Runs on the loop with the store's answer to the write.
@@ -74,6 +75,27 @@ impl<T: 'static> Staged<T> {
                 let result = before(manager, written, now);
                 next(manager, result, now)
             }),
+        }
+    }
+}
+
+pub(super) fn at_once<T: Send + 'static>(value: T) -> Staged<T> {
+    Staged::nothing().then(|_, _| Ok(value))
+}
+
+/// Has the order's result answered, a refusal at once. That nobody waits any more is no error.
+pub(super) fn answering<T: Send + 'static, E: From<ApiError> + Send + 'static>(
+    staged: Result<Staged<T>, E>,
+    answer: Answer<Result<T, E>>,
+) -> Staged<()> {
+    match staged {
+        Ok(staged) => staged.finally(|_, result, _| {
+            let _ = answer.send(result.map_err(E::from));
+            Ok(())
+        }),
+        Err(refusal) => {
+            let _ = answer.send(Err(refusal));
+            Staged::nothing()
         }
     }
 }

@@ -2,20 +2,25 @@
 
 use std::sync::atomic::Ordering;
 
+use oncue_core::alarm::Alarm;
 use oncue_core::canary::canary;
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::HoldReason;
 use oncue_store::StopReason;
 
-use super::main_loop::Manager;
+use super::alarms::Subject;
+use super::context::Context;
+use super::host_alarms::HostAlarms;
 use crate::contract::status::{ConditionView, HostEvent, store_word};
+use crate::queues::ManagerState;
 
 #[derive(Default)]
 pub(crate) struct StoreState {
     /// What the store said last.
-    told: Option<StopReason>,
+    pub(super) told: Option<StopReason>,
     /// What the loop goes by: that, or a lapse of the lease that the store has not noticed.
     pub(super) stopped: Option<StopReason>,
+    pub(super) host_alarms: HostAlarms,
 }
 
 impl StoreState {
@@ -30,42 +35,24 @@ impl StoreState {
             Some(StopReason::Unconfirmed | StopReason::Moved)
         )
     }
-}
 
-impl Manager {
-    pub(super) fn store_told(&mut self, why: Option<StopReason>, now: Timestamp) {
-        self.store_state.told = why;
-        self.follow_store(now);
-    }
-
-    #[inline]
-    pub(super) fn check_lease(&mut self, now: Timestamp) {
-        if self.shared.member().is_some() {
-            self.follow_store(now);
+    /// Recomputes whether the store accepts writes, and reports a change. Returns whether it
+    /// changed.
+    pub(super) fn refresh(&mut self, cx: &mut Context, now: Timestamp) -> bool {
+        let is_lapsed = cx.shared.is_lease_lapsed();
+        let lapse = is_lapsed.then_some(StopReason::Unconfirmed);
+        let why = self.told.or(lapse);
+        if std::mem::replace(&mut self.stopped, why) == why {
+            return false;
         }
-    }
-
-    fn follow_store(&mut self, now: Timestamp) {
-        let lapse = self
-            .shared
-            .is_lease_lapsed()
-            .then_some(StopReason::Unconfirmed);
-        let why = self.store_state.told.or(lapse);
-        if std::mem::replace(&mut self.store_state.stopped, why) == why {
-            return;
-        }
-        self.host.store_stopped = why.is_some();
-        let (state, is_lapse) = (store_word(why), self.store_state.is_lapse());
+        cx.catalog.host.store_stopped = why.is_some();
+        let (state, is_lapse) = (store_word(why), self.is_lapse());
         if is_lapse {
             tracing::warn!(
                 state,
                 "the lease of the store has lapsed: no handler is called"
             );
-            for session in self
-                .running
-                .values()
-                .filter_map(|task| task.session.upgrade())
-            {
+            for session in cx.tasks.sessions() {
                 session.met_lapse.store(true, Ordering::SeqCst);
             }
         } else if why.is_some() {
@@ -74,18 +61,20 @@ impl Manager {
             tracing::info!("the store writes again");
             // This turn has passed over what fell due meanwhile.
             if !canary("freed-disk-leaves-dues") {
-                self.shared.inbox.wake_loop();
+                cx.shared.inbox.wake_loop();
             }
         }
-        self.shared.emit(|| HostEvent::Store { state, time: now });
-        self.check_store_alarm((why.is_some() && !is_lapse).then_some(state), now);
-        self.check_host_alarms(now);
-        self.ask_all();
+        cx.shared.emit(|| HostEvent::Store { state, time: now });
+        let detail =
+            (why.is_some() && !is_lapse).then(|| format!("the store does not write: {state}"));
+        cx.set_alarm(Subject::Host, Alarm::StoreStopped, detail, now);
+        self.host_alarms.check(cx, self.stopped, now);
+        true
     }
 
-    /// A reason to hold in words. The rule knows only that the store does not write.
+    /// Describes a hold. The trigger rule does not know why the store has stopped.
     pub(super) fn reason_text(&self, reason: &HoldReason) -> String {
-        match (reason, self.store_state.stopped) {
+        match (reason, self.stopped) {
             (HoldReason::StoreStopped, Some(StopReason::Unconfirmed)) => {
                 "the database has not confirmed that this host still owns the store; work goes on \
                  when it answers, or on the host that takes over (oncue hosts)"
@@ -99,14 +88,14 @@ impl Manager {
         }
     }
 
-    /// The line of `explain` that says on which host of a shared store tasks run.
-    pub(super) fn owner_condition(&self) -> Option<ConditionView> {
-        let name = &self.shared.member()?.identity().name;
-        let holds = !self.store_state.is_lapse();
+    /// Returns the line of `explain` that names the owner of a shared store.
+    pub(super) fn owner_condition(&self, shared: &ManagerState) -> Option<ConditionView> {
+        let name = &shared.member()?.identity().name;
+        let holds = !self.is_lapse();
         let state = if holds {
             "confirmed"
         } else {
-            store_word(self.store_state.stopped)
+            store_word(self.stopped)
         };
         Some(ConditionView {
             name: "host-owns-store".to_owned(),
@@ -115,5 +104,13 @@ impl Manager {
             value: format!("{name}, {state}"),
             source: "database".to_owned(),
         })
+    }
+}
+
+/// Raises `store-damaged`. The alarm stays until the host ends.
+pub(super) fn check_damage_alarm(cx: &mut Context, now: Timestamp) {
+    if let Some(what) = cx.shared.store.damage() {
+        let detail = format!("the store is damaged: {what}");
+        cx.set_alarm(Subject::Host, Alarm::StoreDamaged, Some(detail), now);
     }
 }

@@ -4,10 +4,22 @@
 //! overtakes them. A task whose queue begins with a suspect finds nothing while another is in
 //! flight, and its queue backs off. Here that back-off is ended as soon as the way is free.
 
+use std::collections::BTreeSet;
+
+use oncue_core::backout::{self, Case, Culprit, Decision, Trouble};
+use oncue_core::canary::canary;
+use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::time::{Millis, Timestamp};
+use oncue_core::unit_of_work::{Settle, Unit};
+use oncue_store::MessageState;
 
-use super::main_loop::Manager;
+use super::catalog::Catalog;
+use super::context::Context;
+use super::machines::Machines;
+use crate::contract::error::ApiError;
+use crate::queues::ManagerState;
+use crate::queues::in_flight::Mark;
 
 /// Longest time between two turns while a queue waits, milliseconds: that a suspect was settled
 /// does not wake the loop.
@@ -17,54 +29,163 @@ pub(crate) const LOOK_PERIOD: Millis = 20;
 const TURN: Millis = 3_000;
 
 /// How long the suspect in flight may still run alone.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum SuspectTurn {
-    /// None was in flight at the last sweep.
+#[derive(Clone, Copy, Debug, Default)]
+enum SuspectTurn {
+    /// No suspect was in flight at the last sweep.
+    #[default]
     Free,
     Until(Timestamp),
     /// The host crashed with a suspect in flight: only one that runs alone can be charged.
     Unlimited,
 }
 
-impl Manager {
-    /// Lets the next suspect start beside one that is slow.
-    pub(crate) fn limit_suspect_turn(&mut self, now: Timestamp) {
-        self.suspect_turn = match self.suspect_turn {
+/// Lets suspect messages run one at a time.
+#[derive(Default)]
+pub(crate) struct Suspects {
+    /// The queues whose next message is a suspect while another suspect is in flight.
+    pub(super) blocked: BTreeSet<QueueName>,
+    turn: SuspectTurn,
+}
+
+impl Suspects {
+    /// Lets the next suspect start alongside a slow one.
+    pub(super) fn limit_turn(&mut self, shared: &ManagerState, now: Timestamp) {
+        self.turn = match self.turn {
             SuspectTurn::Unlimited => return,
-            _ if !self.shared.store.has_suspect_in_flight() => SuspectTurn::Free,
+            _ if !shared.store.has_suspect_in_flight() => SuspectTurn::Free,
             SuspectTurn::Free => SuspectTurn::Until(now.after(TURN)),
             SuspectTurn::Until(end) if now < end => return,
             SuspectTurn::Until(_) => {
-                self.shared.store.mark_suspects_overdue();
+                shared.store.mark_suspects_overdue();
                 SuspectTurn::Free
             }
         };
     }
 
-    /// A task got no message although some are ready on its queue.
-    pub(crate) fn wait_if_behind_suspect(&mut self, queue: &QueueName) {
-        if self.shared.store.has_suspect_in_flight() {
-            self.behind_suspect.insert(queue.clone());
+    /// Makes a queue wait if its task got no message because a suspect is in flight.
+    pub(super) fn wait_if_blocked(&mut self, shared: &ManagerState, queue: &QueueName) {
+        if shared.store.has_suspect_in_flight() {
+            self.blocked.insert(queue.clone());
         }
     }
 
     /// Starts the next waiting queue once no suspect is in flight.
-    pub(crate) fn admit_next_suspect(&mut self) {
-        if self.behind_suspect.is_empty() {
+    pub(super) fn admit_next(&mut self, cx: &mut Context, machines: &Machines) {
+        if self.blocked.is_empty() {
             return;
         }
-        if self.shared.store.has_suspect_in_flight() {
+        if cx.shared.store.has_suspect_in_flight() {
             // Its handler may await a reply from a queue that waits for it.
-            for target in self.waits.values() {
-                if self.behind_suspect.contains(target) {
-                    self.make_way(target);
+            for target in cx.tasks.waits.values() {
+                if self.blocked.contains(target) {
+                    machines.make_way(cx, target);
                 }
             }
-        } else if let Some(queue) = self.behind_suspect.pop_first()
-            && let Some(entry) = self.queues.get_mut(&queue)
+        } else if let Some(queue) = self.blocked.pop_first()
+            && let Some(entry) = cx.catalog.queues.get_mut(&queue)
         {
             entry.gate.clear_hold();
-            self.ready.push(&queue);
+            cx.ready.push(&queue);
         }
     }
+
+    /// Marks the messages that were in flight at a crash as suspects. A failed attempt is counted
+    /// only against a message that was the only suspect in flight.
+    pub(super) async fn recover(
+        &mut self,
+        catalog: &Catalog,
+        random: &mut fastrand::Rng,
+        in_flight: &[Mark],
+    ) -> Result<(), ApiError> {
+        let owner = catalog.shared.new_owner();
+        let mut taken = Vec::new();
+        for mark @ Mark { queue, id, .. } in in_flight {
+            if canary("suspects-forgotten") {
+                break;
+            }
+            if catalog.queues.get(queue).is_none() {
+                continue;
+            }
+            let mut is_unsettled = is_free(&catalog.shared, queue, *id)?;
+            if canary("settled-message-suspected") {
+                is_unsettled = true;
+            }
+            if !is_unsettled {
+                continue;
+            }
+            if catalog.shared.member().is_some() && is_used_up(&catalog.shared, mark)? {
+                continue;
+            }
+            if let Some(message) = catalog.shared.store.take_any(owner, queue, *id)? {
+                taken.push((queue, message));
+            }
+        }
+        let attempts: Vec<_> = taken.iter().map(|(_, message)| message.attempts).collect();
+        if attempts.iter().any(|one| one.interrupted_count > 0) {
+            self.turn = SuspectTurn::Unlimited;
+        }
+        let charges = backout::charged_by_interruption(&attempts);
+        let mut settles = Vec::new();
+        let mut released = Vec::new();
+        for ((queue, message), charged) in taken.into_iter().zip(charges) {
+            let Some(queue_state) = catalog.shared.queue_state(queue) else {
+                continue;
+            };
+            let attributes = queue_state.attributes.load();
+            let case = Case {
+                queue,
+                attributes: &attributes,
+                attempts: message.attempts,
+                culprit: &Culprit::default(),
+                room: crate::queues::dead_letters::room(&catalog.shared, &attributes),
+                now: catalog.shared.now(),
+                random: random.u64(..),
+            };
+            let sequence = message.header.id.sequence;
+            match backout::after_failure(&case, &Trouble::Interrupted { charged }) {
+                Decision::Settle(disposition) => {
+                    settles.push(Settle {
+                        queue: queue.clone(),
+                        sequence,
+                        disposition,
+                    });
+                }
+                Decision::Release => released.push((queue.clone(), sequence)),
+            }
+        }
+        if !settles.is_empty() {
+            tracing::warn!(
+                messages = settles.len(),
+                "the host ended uncleanly with messages in flight; they are suspects now"
+            );
+        }
+        catalog.shared.store.release(owner, &released);
+        let unit = Unit {
+            owner: Some(owner),
+            settles,
+            ..Unit::default()
+        };
+        catalog.shared.store.commit(unit).await?;
+        Ok(())
+    }
+}
+
+/// Returns whether a marked message is still unsettled. A mark briefly outlasts the commit of its
+/// attempt, so a message that is gone, waiting or leased is not a suspect.
+pub(super) fn is_free(
+    shared: &ManagerState,
+    queue: &QueueName,
+    id: MessageId,
+) -> Result<bool, ApiError> {
+    let state = shared.store.find(queue, id)?.map(|found| found.state);
+    Ok(matches!(
+        state,
+        Some(MessageState::Ready | MessageState::GroupHeld)
+    ))
+}
+
+/// Returns whether another owner has already counted the crash that left this mark.
+pub(super) fn is_used_up(shared: &ManagerState, mark: &Mark) -> Result<bool, ApiError> {
+    let found = shared.store.find(&mark.queue, mark.id)?;
+    Ok(found.is_none_or(|it| it.message.attempts.interrupted_count as u8 != mark.interrupted))
 }

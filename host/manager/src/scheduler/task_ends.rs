@@ -13,11 +13,12 @@ use crate::contract::task_record::TaskRecord;
 use crate::observe::stored_recordings::StoredRecordings;
 use crate::observe::traces::call::TriggerTrace;
 use crate::observe::traces::{Fired, Span, What};
+use crate::queues::ManagerState;
 use crate::queues::event::TaskEnd;
 
 impl Manager {
     /// Step 68.
-    pub(crate) fn task_ended(&mut self, end: TaskEnd, now: Timestamp) {
+    pub(super) fn task_ended(&mut self, end: TaskEnd, now: Timestamp) {
         let TaskEnd {
             mut record,
             progressed,
@@ -26,11 +27,11 @@ impl Manager {
             trigger,
             recordings,
         } = end;
-        let Some(running) = self.running.remove(&record.id) else {
+        let Some(running) = self.cx.tasks.running.remove(&record.id) else {
             return;
         };
         let outcome = record.outcome.unwrap_or(Outcome::NoProgress);
-        self.waits.remove(&record.id);
+        self.cx.tasks.waits.remove(&record.id);
         let mut gate_end = for_the_gate(&record, outcome, progressed);
         // What the task's last commit changed must be in the counts before the rule is asked again.
         let queue_state = self.shared.queue_state(&running.queue);
@@ -39,24 +40,33 @@ impl Manager {
         }
         if found_none
             && outcome == Outcome::NoProgress
-            && let Some(entry) = self.queues.get(&running.queue)
+            && let Some(entry) = self.cx.catalog.queues.get(&running.queue)
         {
             // Nothing counts, or others were quicker: then the queue as a whole goes on.
             let others_did =
                 queue_state.is_some_and(|queue_state| queue_state.removals() != running.removals);
             gate_end.found_nothing = others_did || entry.counted() == 0;
             if !gate_end.found_nothing {
-                self.wait_if_behind_suspect(&running.queue);
+                self.suspects.wait_if_blocked(&self.shared, &running.queue);
             }
         }
-        if self.leave_target(record.id, &running.queue, now) {
+        if self
+            .targets
+            .task_ended(&mut self.cx, record.id, &running.queue, now)
+        {
             gate_end.found_nothing |= outcome == Outcome::NoProgress;
         }
         if self.machines.is_in_use {
-            self.leave_machine(record.id, &running, &mut gate_end, now);
+            self.machines.task_ended(
+                &mut self.cx.catalog,
+                record.id,
+                &running,
+                &mut gate_end,
+                now,
+            );
         }
-        let ledger = self.machines.ledger(running.place, &mut self.ledger);
-        match self.queues.get_mut(&running.queue) {
+        let ledger = self.machines.ledger_mut(running.place);
+        match self.cx.catalog.queues.get_mut(&running.queue) {
             Some(entry) => {
                 if is_out_of_time && entry.counted() > 0 {
                     entry.gate.keep_owed(record.id);
@@ -65,11 +75,11 @@ impl Manager {
             }
             None => ledger.give_back(running.grant),
         }
-        self.write_control(&running.queue);
-        self.ready.charge(&running.queue, record.cost.fuel);
-        self.capacity_freed(running.place);
+        self.cx.write_control(&running.queue);
+        self.cx.ready.charge(&running.queue, record.cost.fuel);
+        self.machines.capacity_freed(&mut self.cx, running.place);
         if !canary("task-end-asks-no-rule") {
-            self.ready.push(&running.queue);
+            self.cx.ready.push(&running.queue);
         }
         let mut trace = running.trace;
         trace.pass(Step::ClearIndicator);
@@ -77,42 +87,9 @@ impl Manager {
         record.start_latency = running.start_latency;
         if let Some(trigger) = trigger {
             record.trace = Some(trigger.context.trace.to_string());
-            self.emit_trigger_span(trigger, &record, running.kind, running.held);
+            emit_trigger_span(&self.shared, trigger, &record, running.kind, running.held);
         }
         self.keep_record(record, &recordings, outcome, now);
-    }
-
-    /// Reports a trigger in the trace of the first message that it answered.
-    fn emit_trigger_span(
-        &self,
-        trigger: TriggerTrace,
-        record: &TaskRecord,
-        kind: &'static str,
-        held: Vec<(&'static str, u64)>,
-    ) {
-        let Some(tracer) = &self.shared.tracer else {
-            return;
-        };
-        // What held it before there was anything to trigger for is another story.
-        let held = held.into_iter().filter(|(_, at)| *at >= trigger.began);
-        let held = held.collect();
-        tracer.emit(Span {
-            context: trigger.context,
-            parent: Some(trigger.parent),
-            state: trigger.state,
-            began: trigger.began,
-            ended: trigger.entered.max(trigger.began),
-            what: What::Trigger(Box::new(Fired {
-                queue: record.queue.clone(),
-                process: record.process.clone(),
-                task: record.id,
-                kind,
-                steps: record.steps.clone(),
-                held,
-            })),
-            links: Vec::new(),
-            more_links: 0,
-        });
     }
 
     /// Counts and keeps a task's record, then reports its end.
@@ -123,8 +100,8 @@ impl Manager {
         outcome: Outcome,
         now: Timestamp,
     ) {
-        *self.outcomes.entry(outcome.as_str()).or_default() += 1;
-        self.counts.ended(&record, outcome.is_failure());
+        *self.stats.outcomes.entry(outcome.as_str()).or_default() += 1;
+        self.stats.counts.ended(&record, outcome.is_failure());
         if outcome.is_failure() {
             tracing::warn!(
                 manager = self.shared.name, queue = %record.queue, process = %record.process,
@@ -141,10 +118,10 @@ impl Manager {
             if let Some(row) = recordings.row(&record) {
                 let unit = Unit {
                     task: Some(row),
-                    keep_tasks: self.retention.keep(0),
+                    keep_tasks: self.retention.policy.keep(0),
                     ..Unit::default()
                 };
-                self.submit(unit, None);
+                self.cx.commits.submit(unit, None);
             }
         }
         // Kept before it is told: whoever hears of the end may ask for the record.
@@ -158,6 +135,39 @@ impl Manager {
             time: now,
         });
     }
+}
+
+/// Reports a trigger in the trace of the first message that it answered.
+fn emit_trigger_span(
+    shared: &ManagerState,
+    trigger: TriggerTrace,
+    record: &TaskRecord,
+    kind: &'static str,
+    held: Vec<(&'static str, u64)>,
+) {
+    let Some(tracer) = &shared.tracer else {
+        return;
+    };
+    // What held it before there was anything to trigger for is another story.
+    let held = held.into_iter().filter(|(_, at)| *at >= trigger.began);
+    let held = held.collect();
+    tracer.emit(Span {
+        context: trigger.context,
+        parent: Some(trigger.parent),
+        state: trigger.state,
+        began: trigger.began,
+        ended: trigger.entered.max(trigger.began),
+        what: What::Trigger(Box::new(Fired {
+            queue: record.queue.clone(),
+            process: record.process.clone(),
+            task: record.id,
+            kind,
+            steps: record.steps.clone(),
+            held,
+        })),
+        links: Vec::new(),
+        more_links: 0,
+    });
 }
 
 /// What the rule hears of an end, as far as the task alone tells it.

@@ -3,21 +3,20 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use oncue_core::admission::Shortage;
 use oncue_core::canary::canary;
 use oncue_core::definition::{TriggerType, Usage};
 use oncue_core::names::QueueName;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
-use oncue_core::trigger::process::{Ask, End, Report};
-use oncue_core::trigger::{Step, TaskId, Trace};
-use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
+use oncue_core::trigger::process::{Ask, Report};
+use oncue_core::trigger::{End, Step, TaskId, Trace, Verdict};
 use oncue_store::Store;
 
-use super::machines::Place;
+use super::homes::holds::home_hold;
 use super::machines::placing::Choice;
-use super::main_loop::{ActiveTask, Manager};
+use super::main_loop::Manager;
+use super::task_table::{ActiveTask, Place};
 use crate::contract::status::HostEvent;
 use crate::contract::task::TaskSpec;
 use crate::queues::QueueState;
@@ -30,45 +29,46 @@ const MAX_HELD: usize = 16;
 type Begun = Option<(Place, Arc<TaskSession>)>;
 
 impl Manager {
-    /// Asks the rule for one queue and performs the trigger process if it fires.
-    pub(crate) fn ask(&mut self, queue: &QueueName, now: Timestamp) {
-        if self.shared.homes.is_used() && self.stop_for_home(queue, now) {
+    /// Evaluates the trigger rule for one queue, and runs the trigger process if it fires.
+    pub(super) fn evaluate(&mut self, queue: &QueueName, now: Timestamp) {
+        if self.shared.homes.is_used() && self.hold_for_home(queue, now) {
             return;
         }
         let Some(queue_state) = self.shared.queue_state(queue) else {
             return;
         };
-        if self.orders.is_frozen(queue) {
+        if self.cx.catalog.frozen.contains(queue) {
             return;
         }
-        if let Some(headroom) = &self.headroom {
-            self.ledger.set_headroom(headroom());
+        if let Some(headroom) = &self.machines.headroom {
+            self.machines.ledger.set_headroom(headroom());
         }
         let mut choice = None;
         if self.machines.is_in_use
-            && let Some(entry) = self.queues.get_mut(queue)
+            && let Some(entry) = self.cx.catalog.queues.get_mut(queue)
         {
             look_at_times(entry, self.shared.store.as_ref());
-            choice = self.choose(queue, now);
+            choice = self.machines.choose(&self.cx.catalog, queue, now);
         }
         let mut begun = None;
         let Some(report) = self.run_steps(&queue_state, choice.as_mut(), &mut begun, now) else {
             return;
         };
         if self.machines.is_in_use {
-            self.after_placing(queue, choice, &report.end, now);
+            self.machines
+                .after_placing(&mut self.cx, queue, choice, &report.end, now);
         }
         let trace = report.trace;
         if trace.has(Step::SetIndicator) {
             // Used up, whether or not a task came of it: an id never means two starts.
-            self.next_task = TaskId(self.next_task.0 + 1);
+            self.cx.tasks.next_id = TaskId(self.cx.tasks.next_id.0 + 1);
         }
         if let (End::Held { .. }, Some((_, session))) = (&report.end, &begun) {
             session.abandon();
         }
         tracing::debug!(%queue, %trace, "asked");
-        self.write_control(queue);
-        self.after_asking(queue, report.end, trace, begun, now);
+        self.cx.write_control(queue);
+        self.record_outcome(queue, report.end, trace, begun, now);
     }
 
     /// The trigger process on the chosen machine, or on the host. A channel's leaves no report.
@@ -80,29 +80,27 @@ impl Manager {
         begun: &mut Begun,
         now: Timestamp,
     ) -> Option<Report> {
-        let (queue, shared, notes) = (&queue_state.name, &self.shared, &self.notes);
-        let entry = self.queues.get_mut(queue)?;
-        self.asked += 1;
+        let (queue, shared) = (&queue_state.name, &self.shared);
+        let entry = self.cx.catalog.queues.get_mut(queue)?;
+        self.stats.asked += 1;
         // Never twice: the rule must see what the choice has seen.
         if !self.machines.is_in_use {
             look_at_times(entry, shared.store.as_ref());
         }
         if entry.attributes.usage == Usage::Transmission {
-            self.ask_channel(queue, now);
+            self.evaluate_channel(queue, now);
             return None;
         }
-        let site = self
-            .machines
-            .site(choice, &mut self.ledger, self.task_host.as_ref());
+        let site = self.machines.site(choice);
         let ask = Ask {
-            host: &self.host,
-            processes: &self.processes,
+            host: &self.cx.catalog.host,
+            processes: &self.cx.catalog.processes,
             now,
-            task: self.next_task,
+            task: self.cx.tasks.next_id,
             unplaced: site.unplaced,
         };
         let queue_attributes = Arc::clone(&entry.attributes);
-        let (targets, ready) = (&mut self.targets, &mut self.ready);
+        let (targets, ready) = (&mut self.targets, &mut self.cx.ready);
         let report = targets.run(entry, site.ledger, ready, &ask, |start, target| {
             let spec = TaskSpec {
                 id: start.task,
@@ -114,14 +112,14 @@ impl Manager {
                 trigger: start.message.clone(),
             };
             let session = TaskSession::new(Arc::clone(shared), Arc::clone(queue_state), spec);
-            if let Some(event) = notes.get(queue).and_then(|note| note.changed) {
+            if let Some(event) = self.notes.by_queue.get(queue).and_then(|note| note.changed) {
                 session.begun_by(event);
             }
             if let Some(target) = target {
                 session.target.get_or_init(|| Arc::clone(target));
             }
             *begun = Some((site.place, Arc::clone(&session)));
-            let started = site.starter.start(session, &self.rollouts);
+            let started = site.starter.start(session, &self.cx.catalog.rollouts);
             started.map_err(|error| error.to_string())
         });
         let wakes = wakes_on_messages(&report.end, entry.attributes.trigger);
@@ -129,7 +127,7 @@ impl Manager {
         Some(report)
     }
 
-    pub(super) fn after_asking(
+    fn record_outcome(
         &mut self,
         queue: &QueueName,
         end: End,
@@ -149,7 +147,7 @@ impl Manager {
                 let reason = oncue_core::trigger::HoldReason::from(refusal);
                 tracing::debug!(%queue, %reason, "insufficient resources");
                 if !matches!(refusal, Shortage::Headroom { .. }) {
-                    self.make_way(queue);
+                    self.machines.make_way(&self.cx, queue);
                 }
                 (Some(reason.as_str()), Some(now.after(self.sweep.period)))
             }
@@ -157,7 +155,12 @@ impl Manager {
                 reason, retry_at, ..
             } => {
                 // It is tried again every second; only what is new is worth a line.
-                let known = self.queues.get(queue).and_then(|entry| entry.reason);
+                let known = self
+                    .cx
+                    .catalog
+                    .queues
+                    .get(queue)
+                    .and_then(|entry| entry.reason);
                 if known != Some(reason.as_str()) {
                     tracing::info!(%queue, %reason, "a start is held");
                 }
@@ -165,20 +168,20 @@ impl Manager {
             }
         };
         if let Some(reason) = reason {
-            self.counts.hold(reason);
+            self.stats.counts.hold(reason);
         }
         if acted {
-            self.notes.entry(queue.clone()).or_default().trace = trace;
-        } else if let Some(note) = self.notes.get_mut(queue) {
+            self.notes.note(queue).trace = trace;
+        } else if let Some(note) = self.notes.by_queue.get_mut(queue) {
             // The rule did not fire for it; a start that is held still waits since it came.
             note.changed = None;
         }
-        if let Some(entry) = self.queues.get_mut(queue)
+        if let Some(entry) = self.cx.catalog.queues.get_mut(queue)
             && entry.reason != reason
         {
             entry.reason = reason;
             if let (Some(reason), Some(_)) = (reason, &self.shared.tracer) {
-                let held = &mut self.notes.entry(queue.clone()).or_default().held;
+                let held = &mut self.notes.note(queue).held;
                 if held.len() < MAX_HELD {
                     held.push((reason, self.shared.trace_time()));
                 }
@@ -189,10 +192,11 @@ impl Manager {
                 time: now,
             });
         }
-        if let Some(at) = until
-            && !canary("hold-sets-no-timer")
-        {
-            self.set_timer(queue, at);
+        if canary("hold-sets-no-timer") {
+            return;
+        }
+        if let Some(at) = until {
+            self.notes.set_timer(queue, at);
         }
     }
 
@@ -206,12 +210,12 @@ impl Manager {
         now: Timestamp,
     ) {
         let Some((place, session)) = begun else {
-            self.ledger.give_back(grant);
+            self.machines.ledger.give_back(grant);
             return;
         };
-        self.triggers += 1;
-        self.count_fired(queue);
-        let note = self.notes.get_mut(queue);
+
+        self.stats.count_fired(&self.cx.catalog, queue);
+        let note = self.notes.by_queue.get_mut(queue);
         let taken = note.map(|note| (note.changed.take(), std::mem::take(&mut note.held)));
         let (event, held) = taken.unwrap_or_default();
         let event = event.map(|event| event.time);
@@ -236,49 +240,56 @@ impl Manager {
             held,
             removals: session.queue_state.removals(),
         };
-        self.running.insert(task, running);
+        self.cx.tasks.running.insert(task, running);
         // A second task may be due where max-tasks allows.
-        self.ready.push(queue);
+        self.cx.ready.push(queue);
     }
 
-    pub(super) fn count_fired(&mut self, queue: &QueueName) {
-        let entry = self.queues.get(queue);
-        let place = match entry.map(|entry| entry.attributes.trigger) {
-            Some(TriggerType::Every) => 1,
-            Some(TriggerType::Depth) => 2,
-            // One of type none fires never.
-            _ => 0,
+    /// Runs steps 10 to 66 for a transmission queue.
+    fn evaluate_channel(&mut self, queue: &QueueName, now: Timestamp) {
+        let task = self.cx.tasks.next_id;
+        let Some((verdict, trace)) = self.channels.run_trigger(
+            &mut self.cx.catalog,
+            self.store_state.stopped,
+            queue,
+            task,
+            now,
+        ) else {
+            return;
         };
-        if let Some(count) = self.counts.fired.get_mut(place) {
-            *count += 1;
+        if let Verdict::Hold { reason, until } = verdict {
+            self.record_outcome(queue, End::NextQueue { reason, until }, trace, None, now);
+        } else {
+            self.cx.tasks.next_id = TaskId(task.0 + 1);
+            self.stats.count_fired(&self.cx.catalog, queue);
+            self.notes.note(queue).trace = trace;
         }
+        self.cx.write_control(queue);
+        self.channels.check_alarms(&mut self.cx, queue, now);
     }
 
-    /// Makes a change of trigger control durable. Ordered before every commit of the task that it
-    /// led to, since the store commits in order.
-    pub(crate) fn write_control(&mut self, queue: &QueueName) {
-        if self.orders.is_frozen(queue) {
-            return;
+    /// Runs steps 10 and 16 for a queue that a home or a move holds. Returns false for any other
+    /// queue.
+    #[cold]
+    fn hold_for_home(&mut self, queue: &QueueName, now: Timestamp) -> bool {
+        let entry = self.cx.catalog.queues.get(queue);
+        let reason = entry.and_then(|entry| home_hold(&self.cx.catalog, entry));
+        let (Some(reason), Some(entry)) = (reason, self.cx.catalog.queues.get_mut(queue)) else {
+            return false;
+        };
+        entry.lapse_if_empty();
+        entry.gate.stop_waiting();
+        entry.gate.clear_hold();
+        self.machines.forget(queue);
+        self.targets.leave_line(queue, &mut self.cx.ready);
+        if let Some(state) = self.shared.queue_state(queue) {
+            self.shared.set_wakes_on_messages(&state, true);
         }
-        let Some(entry) = self.queues.get_mut(queue) else {
-            return;
-        };
-        let Some(record) = entry.gate.take_control_change() else {
-            return;
-        };
-        let value = serde_json::to_vec(&record).map(Bytes::from).ok();
-        let change = RecordChange {
-            kind: RecordKind::Control,
-            name: queue.to_string(),
-            value,
-        };
-        self.submit(
-            Unit {
-                records: vec![change],
-                ..Unit::default()
-            },
-            None,
-        );
+        self.cx.write_control(queue);
+        let trace = Trace::from_iter([Step::CheckRule, Step::NextQueue]);
+        let until = None;
+        self.record_outcome(queue, End::NextQueue { reason, until }, trace, None, now);
+        true
     }
 }
 

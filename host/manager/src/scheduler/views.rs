@@ -1,32 +1,37 @@
 //! Answers to questions: the loop's state as plain views. Also where a person's `explain` is made.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 
 use oncue_core::code::Code;
 use oncue_core::definition::{Layered, Origin, PROCESS_ATTRIBUTES, Patch, QUEUE_ATTRIBUTES, Style};
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::outcome::Outcome;
 use oncue_core::process_table::{ComponentState, ProcessEntry};
+use oncue_core::queue::Counts;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
-use oncue_core::trigger::{ConditionSource, HoldReason, Verdict};
+use oncue_core::trigger::{self, ConditionSource, HoldReason, Verdict};
 
+use super::context::Context;
 use super::definitions::unknown_process;
-use super::failure_views::Urgency;
+use super::failure_views::{Urgency, queue_failures, urgency, with_failures};
+use super::homes::holds::explain_home;
 use super::main_loop::Manager;
+use super::numbers::queues_view;
+use super::plugins::handlers;
+use super::unserved::{served_condition, unserved_warning};
 use crate::contract::command::Command;
 use crate::contract::error::ApiError;
+use crate::contract::numbers::{LoopView, TRIGGER_TYPES};
 use crate::contract::status::{
     ConditionView, Explanation, ProcessView, QueueFilter, QueuePage, QueuePlace, QueueSort,
     QueueView, StatusView, VisibleQueues,
 };
-use crate::contract::task_record::{RunningTasks, TaskRecord};
-use crate::queues::Phase;
+use crate::queues::{ManagerState, Phase};
 
 impl Manager {
     /// Answers a question. An answer that nobody waits for any more is no error.
-    pub(crate) fn answer(&mut self, question: Command, now: Timestamp) {
+    pub(super) fn answer(&mut self, question: Command, now: Timestamp) {
         match question {
             Command::Queues(filter, answer) => {
                 let _ = answer.send(self.queue_page(&filter, now));
@@ -35,74 +40,79 @@ impl Manager {
                 let _ = answer.send(self.queue_view(&name, now));
             }
             Command::Processes(after, max, answer) => {
-                let names = self.processes.iter().map(|(name, _)| name);
+                let names = self.cx.catalog.processes.iter().map(|(name, _)| name);
                 let names = names.filter(|name| after.as_ref().is_none_or(|it| *name > it));
-                let views = names.filter_map(|name| self.process_view(name).ok());
+                let views = names.filter_map(|name| process_view(&self.cx, name).ok());
                 let _ = answer.send(views.take(max).collect());
             }
             Command::Process(name, answer) => {
-                let _ = answer.send(self.process_view(&name));
+                let _ = answer.send(process_view(&self.cx, &name));
             }
             Command::Explain(name, seen, answer) => {
                 let _ = answer.send(self.explain(&name, &seen, now));
             }
             Command::Plugins(after, max, answer) => {
-                let plugins = self.plugins.iter();
+                let plugins = self.cx.catalog.plugins.iter();
                 let plugins =
                     plugins.filter(|(name, _)| after.as_ref().is_none_or(|it| *name > it));
-                let views = plugins.map(|(_, plugin)| self.plugin_view(plugin));
-                let views = views.map(self.with_failures());
+                let views = plugins.map(|(_, plugin)| self.cx.catalog.rollouts.plugin_view(plugin));
+                let views = views.map(with_failures(&self.cx.catalog));
                 let _ = answer.send(views.take(max).collect());
             }
             Command::PluginOne(name, answer) => {
                 let view = self
+                    .cx
+                    .catalog
                     .plugins
                     .get(&name)
-                    .map(|plugin| self.plugin_view(plugin))
+                    .map(|plugin| self.cx.catalog.rollouts.plugin_view(plugin))
                     .ok_or_else(|| {
-                        let fact = if self.plugins_awaited {
+                        let fact = if self.cx.catalog.plugins_awaited {
                             "is not known yet: the plugins directory is still being read"
                         } else {
                             "is not in the plugins directory"
                         };
                         ApiError::new(Code::UnknownPlugin, format!("plugin \"{name}\" {fact}"))
                     });
-                let _ = answer.send(view.map(self.with_failures()));
+                let _ = answer.send(view.map(with_failures(&self.cx.catalog)));
             }
             Command::Handlers(queues, answer) => {
-                let _ = answer.send(self.handlers(queues.as_ref()));
+                let _ = answer.send(handlers(&self.cx, queues.as_ref()));
             }
-            Command::Running(answer) => drop(answer.send(self.running_tasks())),
+            Command::Running(answer) => drop(answer.send(self.cx.tasks.view())),
             Command::Status(answer) => drop(answer.send(self.status_view(now))),
-            Command::Ledger(answer) => drop(answer.send(self.ledger_view())),
+            Command::Ledger(answer) => drop(answer.send(self.machines.ledger_view(&self.cx.tasks))),
             Command::Metrics(answer) => {
                 let _ = answer.send(self.loop_view(self.status_view(now)));
             }
             Command::QueueMetrics(wanted, answer) => {
-                let _ = answer.send(self.queues_view(&wanted));
+                let _ = answer.send(queues_view(&self.cx.catalog, &wanted));
             }
-            Command::Alarms(answer) => drop(answer.send(self.alarms_view())),
-            Command::Targets(answer) => drop(answer.send(self.targets_view(now))),
-            Command::Workers(answer) => drop(answer.send(self.workers_view(now))),
+            Command::Alarms(answer) => drop(answer.send(self.cx.alarms.view(&self.shared))),
+            Command::Targets(answer) => drop(answer.send(self.targets.view(&self.shared, now))),
+            Command::Workers(answer) => {
+                drop(answer.send(self.machines.workers_view(&self.cx.tasks, now)))
+            }
             Command::WorkerComponent(rights, digest, answer) => {
-                let _ = answer.send(self.worker_component(&rights, &digest));
+                let _ = answer.send(self.machines.worker_component(
+                    &self.cx.catalog,
+                    &rights,
+                    &digest,
+                ));
             }
-            Command::UntilIdle(answer) => self.idle_waiters.push(answer),
+            Command::UntilIdle(answer) => self.cx.tasks.idle_waiters.push(answer),
             // Orders are done in `definitions`.
             _ => {}
         }
     }
 
     /// A queue for people.
-    pub(crate) fn queue_view(
+    pub(super) fn queue_view(
         &self,
         name: &QueueName,
         now: Timestamp,
     ) -> Result<QueueView, ApiError> {
-        let entry = self
-            .queues
-            .get(name)
-            .ok_or_else(|| self.shared.unknown_queue(name))?;
+        let entry = self.cx.catalog.queue(name)?;
         Ok(self.view_of(entry, now))
     }
 
@@ -111,21 +121,27 @@ impl Manager {
         let search = filter.search.to_ascii_lowercase();
         let keeps_although_empty = |entry: &QueueEntry| {
             filter.keeps_troubled
-                && (self.urgency(entry) >= Urgency::DeadLetters
-                    || self.alarms.of_queue(&entry.name).next().is_some())
+                && (urgency(&self.shared, entry) >= Urgency::DeadLetters
+                    || self.cx.alarms.of_queue(&entry.name).next().is_some())
         };
         let wanted = |entry: &QueueEntry| {
             (!filter.non_empty || entry.counts.depth() > 0 || keeps_although_empty(entry))
                 && !(filter.no_reserved && entry.name.is_reserved())
                 && (!filter.scheduled || entry.attributes.schedule.is_some())
-                && (!filter.troubled || self.urgency(entry) >= Urgency::DeadLetters)
+                && (!filter.troubled || urgency(&self.shared, entry) >= Urgency::DeadLetters)
                 && (search.is_empty() || entry.name.as_str().to_ascii_lowercase().contains(&search))
         };
         let (mut found, mut defined): (Vec<(u64, &QueueEntry)>, u64) = (Vec::new(), 0);
-        for entry in self.queues.iter().filter(|it| filter.seen.has(&it.name)) {
+        for entry in self
+            .cx
+            .catalog
+            .queues
+            .iter()
+            .filter(|it| filter.seen.has(&it.name))
+        {
             defined += 1;
             if wanted(entry) {
-                found.push((self.sort_key(entry, filter.sort), entry));
+                found.push((sort_key(&self.shared, entry, filter.sort), entry));
             }
         }
         // The table is in the order of names, and a stable sort keeps it among equals.
@@ -156,24 +172,6 @@ impl Manager {
         }
     }
 
-    /// What a queue is sorted by. It does not change with time alone: a page goes on by it where an
-    /// earlier one ended.
-    fn sort_key(&self, entry: &QueueEntry, sort: QueueSort) -> u64 {
-        match sort {
-            QueueSort::Name => 0,
-            QueueSort::Failures => self.urgency(entry) as u64,
-            QueueSort::Depth => u64::try_from(entry.counts.depth()).unwrap_or(0),
-            QueueSort::Running => u64::from(entry.gate.running()),
-            // An empty queue has none, which its counts say without the store.
-            QueueSort::OldestAge if entry.counts.depth() <= 0 => 0,
-            QueueSort::OldestAge => {
-                let oldest = self.shared.store.oldest(&entry.name, 0);
-                // The earlier, the greater; and more than none.
-                oldest.map_or(0, |oldest| u64::MAX - oldest.0)
-            }
-        }
-    }
-
     fn view_of(&self, entry: &QueueEntry, now: Timestamp) -> QueueView {
         let verdict = self.explanation(entry, now).verdict;
         let counted = entry.counted();
@@ -190,71 +188,26 @@ impl Manager {
             owed: counted.saturating_sub(u64::from(entry.gate.starting())),
             verdict: word(&verdict),
             reason: verdict.reason().map(HoldReason::as_str),
-            reason_text: verdict.reason().map(|reason| self.reason_text(reason)),
+            reason_text: verdict
+                .reason()
+                .map(|reason| self.store_state.reason_text(reason)),
             control: entry.gate.control().as_str(),
             start_owed: entry.gate.start_owed(),
             paused: entry.paused,
             waiting_inputs: entry.waiting_inputs,
             oldest_age: oldest.map(|oldest| now.since(oldest)),
-            stalled_for: self.stalled_for(&entry.name),
-            alarms: self.alarms.of_queue(&entry.name).collect(),
+            stalled_for: self.stalls.duration(self.cx.ran, &entry.name),
+            alarms: self.cx.alarms.of_queue(&entry.name).collect(),
             next_scheduled: self.schedules.next(&entry.name, self.shared.to_wall(now)),
-            warnings: self.unserved_warning(entry).into_iter().collect(),
-            next_scheduled_local: self.next_scheduled_local(entry, now),
+            warnings: unserved_warning(&self.cx.catalog, entry)
+                .into_iter()
+                .collect(),
+            next_scheduled_local: self.schedules.next_local(&self.shared, entry, now),
             failures: self.shared.failures_of(&entry.name, &entry.counts),
             counts: *entry.counts,
             attributes: (*entry.attributes).clone(),
             origins: origins(&entry.definition, QUEUE_ATTRIBUTES.iter().map(|a| a.name)),
         }
-    }
-
-    fn next_scheduled_local(&self, entry: &QueueEntry, now: Timestamp) -> Option<String> {
-        let zone = entry.attributes.schedule.as_ref()?.zone;
-        let next = self.schedules.next(&entry.name, self.shared.to_wall(now))?;
-        oncue_core::schedule::on_clocks_of(zone, next)
-    }
-
-    /// A process definition for people.
-    pub(crate) fn process_view(&self, name: &ProcessName) -> Result<ProcessView, ApiError> {
-        let entry = self
-            .processes
-            .get(name)
-            .ok_or_else(|| unknown_process(name))?;
-        let (component, reason, digest) = match &entry.component {
-            ComponentState::Ready(version, _) => ("ready", None, Some(version.digest.clone())),
-            ComponentState::Compiling => ("compiling", None, None),
-            ComponentState::Missing => ("missing", None, None),
-            ComponentState::Quarantined(why) => ("quarantined", Some(why.clone()), None),
-        };
-        let bound = |entry: &&QueueEntry| entry.attributes.process.as_ref() == Some(name);
-        let running = self
-            .running
-            .values()
-            .filter(|running| running.process == *name)
-            .count();
-        Ok(ProcessView {
-            name: name.clone(),
-            component,
-            component_reason: reason,
-            digest,
-            paused: entry.paused,
-            running: u32::try_from(running).unwrap_or(u32::MAX),
-            queues: self
-                .queues
-                .iter()
-                .filter(bound)
-                .map(|entry| entry.name.clone())
-                .collect(),
-            attributes: (*entry.attributes).clone(),
-            origins: origins(&entry.definition, PROCESS_ATTRIBUTES.iter().map(|a| a.name)),
-            warnings: entry
-                .definition
-                .warnings()
-                .iter()
-                .map(ToString::to_string)
-                .chain(style_warning(entry))
-                .collect(),
-        })
     }
 
     fn explain(
@@ -263,12 +216,9 @@ impl Manager {
         seen: &VisibleQueues,
         now: Timestamp,
     ) -> Result<Explanation, ApiError> {
-        let entry = self
-            .queues
-            .get(name)
-            .ok_or_else(|| self.shared.unknown_queue(name))?;
+        let entry = self.cx.catalog.queue(name)?;
         let explained = self.explanation(entry, now);
-        let note = self.notes.get(name).cloned().unwrap_or_default();
+        let note = self.notes.by_queue.get(name).cloned().unwrap_or_default();
         let conditions = explained
             .conditions
             .into_iter()
@@ -287,15 +237,15 @@ impl Manager {
             sentence,
             cause,
             conditions: conditions
-                .chain(self.served_condition(entry))
-                .chain(self.machine_condition(entry, now))
-                .chain(self.owner_condition())
+                .chain(served_condition(&self.cx.catalog, entry))
+                .chain(self.machines.condition(&self.cx.catalog, entry, now))
+                .chain(self.store_state.owner_condition(&self.shared))
                 .collect(),
             last_trace: note.trace.numbers(),
             last_fired: self.shared.to_wall(entry.gate.last_fired()),
             next_check: self.shared.to_wall(note.next_check),
             next_scheduled: self.schedules.next(name, self.shared.to_wall(now)),
-            next_scheduled_local: self.next_scheduled_local(entry, now),
+            next_scheduled_local: self.schedules.next_local(&self.shared, entry, now),
             now: self.shared.to_wall(now),
         })
     }
@@ -318,10 +268,17 @@ impl Manager {
             }
             Verdict::Hold { reason, until } => (reason, until),
         };
-        let mut sentence = format!("queue \"{name}\" is held: {}", self.reason_text(reason));
-        sentence.extend(self.machines_of(name, reason, now));
-        sentence.push_str(&self.holders(name, reason, seen, now));
-        if self.behind_suspect.contains(name) {
+        let mut sentence = format!(
+            "queue \"{name}\" is held: {}",
+            self.store_state.reason_text(reason)
+        );
+        sentence.extend(self.machines.describe(&self.cx.catalog, name, reason, now));
+        sentence.push_str(
+            &self
+                .machines
+                .describe_holders(&self.cx.tasks, name, reason, seen, now),
+        );
+        if self.suspects.blocked.contains(name) {
             sentence.push_str(
                 " (its next message was interrupted by an unclean end of the host; those run one \
                  at a time, and another runs now)",
@@ -353,62 +310,35 @@ impl Manager {
         Some((offset, oncue_core::cause::summary(detail)))
     }
 
-    fn running_tasks(&self) -> RunningTasks {
-        let records = self.running_records();
-        RunningTasks {
-            is_any_ending: records.len() < self.running.len(),
-            records,
-            next: self.next_task,
-        }
-    }
-
-    /// Records of the tasks in process, oldest first.
-    fn running_records(&self) -> Vec<TaskRecord> {
-        self.running
-            .values()
-            .filter_map(|running| {
-                // One that is gone has ended, and its record is on its way here.
-                let session = running.session.upgrade()?;
-                let mut record = session
-                    .progress
-                    .lock()
-                    .record(&session.spec, session.started);
-                if !record.has_failed() {
-                    (record.detail, record.backtrace) = (None, None);
-                }
-                // Nothing of its end is settled while it runs.
-                record.outcome = None;
-                // Of the calls that have ended; memory is known at the task's end.
-                record.cost.fuel = session.fuel.load(Ordering::Relaxed);
-                record.steps = running.trace.numbers();
-                record.start_latency = running.start_latency;
-                Some(record)
-            })
-            .collect()
-    }
-
     fn status_view(&self, now: Timestamp) -> StatusView {
         let store = self.shared.store_status();
         let depth = |entry: &QueueEntry| u64::try_from(entry.counts.depth()).unwrap_or(0);
-        let dead_letters = self.queues.get(&QueueName::dead_letter()).map_or(0, depth);
+        let dead_letters = self
+            .cx
+            .catalog
+            .queues
+            .get(&QueueName::dead_letter())
+            .map_or(0, depth);
         StatusView {
-            name: self.host.manager.clone(),
+            name: self.cx.catalog.host.manager.clone(),
             version: env!("CARGO_PKG_VERSION"),
-            build: self.build.clone(),
+            build: self.stats.build.clone(),
             phase: match self.shared.phase() {
                 Phase::Running => "running",
                 Phase::HandingOver | Phase::Draining | Phase::Cancelling => "draining",
             },
-            paused: self.host.paused,
-            started: self.shared.to_wall(self.started),
+            paused: self.cx.catalog.host.paused,
+            started: self.shared.to_wall(self.stats.started),
             now: self.shared.to_wall(now),
-            queues: self.queues.len() as u64,
-            depth: self.queues.iter().map(depth).sum(),
-            running: self.running.len() as u64,
-            triggers: self.triggers,
-            asked: self.asked,
-            outcomes: self.outcomes.clone(),
-            failing_queues: self.queue_failures().filter(|(_, it)| it.failing).count() as u64,
+            queues: self.cx.catalog.queues.len() as u64,
+            depth: self.cx.catalog.queues.iter().map(depth).sum(),
+            running: self.cx.tasks.running.len() as u64,
+            triggers: self.stats.triggers,
+            asked: self.stats.asked,
+            outcomes: self.stats.outcomes.clone(),
+            failing_queues: queue_failures(&self.cx.catalog)
+                .filter(|(_, it)| it.failing)
+                .count() as u64,
             dead_letters,
             alarms: self.shared.alarm_counts.active(),
             store: crate::contract::status::store_word(store.stopped),
@@ -419,6 +349,131 @@ impl Manager {
             syncs: store.syncs,
         }
     }
+
+    /// The loop's part of [`MetricsView`].
+    fn loop_view(&self, status: StatusView) -> LoopView {
+        let mut view = LoopView {
+            status,
+            ledger: self.machines.ledger_view(&self.cx.tasks),
+            workers: self
+                .machines
+                .workers_view(&self.cx.tasks, self.now())
+                .workers,
+            targets: self.targets.view(&self.shared, self.now()).targets,
+            refused: self.machines.refusals(),
+            counts: Counts::NOTHING,
+            counted: 0,
+            owed: 0,
+            pending: 0,
+            starting: 0,
+            waiting_inputs: 0,
+            held: BTreeMap::new(),
+            fired: std::array::from_fn(|place| {
+                let name = TRIGGER_TYPES.get(place).copied().unwrap_or_default();
+                (
+                    name,
+                    self.stats.counts.fired.get(place).copied().unwrap_or(0),
+                )
+            }),
+            suppressed: self.stats.counts.held.clone(),
+            processes: self.stats.counts.processes(),
+            plugins: BTreeMap::new(),
+            rollouts: self.cx.catalog.rollouts.views(),
+            ready: Vec::new(),
+        };
+        for entry in self.cx.catalog.queues.iter() {
+            view.waiting_inputs += u64::from(entry.waiting_inputs);
+            if !entry.is_idle() {
+                view.add(entry);
+            }
+        }
+        for plugin in self.cx.catalog.plugins.values() {
+            *view.plugins.entry(plugin.state.as_str()).or_default() += 1;
+        }
+        view
+    }
+
+    /// Returns every condition of a queue's trigger, including those of its target and home.
+    fn explanation(&self, entry: &QueueEntry, now: Timestamp) -> trigger::Explanation {
+        if let Some(explanation) =
+            self.channels
+                .explain(&self.cx.catalog, self.store_state.stopped, entry, now)
+        {
+            return explanation;
+        }
+        let mut explanation = trigger::explain(&self.cx.catalog.facts(entry), now);
+        if let Some(target) = self.targets.of_queue(&entry.name) {
+            target.lock().explain(entry, &mut explanation, now);
+        }
+        if self.shared.homes.is_used() {
+            explain_home(&self.cx.catalog, entry, &mut explanation);
+        }
+        explanation
+    }
+}
+
+/// Returns a queue's sort key. It does not change with time alone, so that a page can continue
+/// where the previous one ended.
+fn sort_key(shared: &ManagerState, entry: &QueueEntry, sort: QueueSort) -> u64 {
+    match sort {
+        QueueSort::Name => 0,
+        QueueSort::Failures => urgency(shared, entry) as u64,
+        QueueSort::Depth => u64::try_from(entry.counts.depth()).unwrap_or(0),
+        QueueSort::Running => u64::from(entry.gate.running()),
+        // An empty queue has none, which its counts say without the store.
+        QueueSort::OldestAge if entry.counts.depth() <= 0 => 0,
+        QueueSort::OldestAge => {
+            let oldest = shared.store.oldest(&entry.name, 0);
+            // The earlier, the greater; and more than none.
+            oldest.map_or(0, |oldest| u64::MAX - oldest.0)
+        }
+    }
+}
+
+/// Returns the view of a process definition.
+pub(super) fn process_view(cx: &Context, name: &ProcessName) -> Result<ProcessView, ApiError> {
+    let entry = cx
+        .catalog
+        .processes
+        .get(name)
+        .ok_or_else(|| unknown_process(name))?;
+    let (component, reason, digest) = match &entry.component {
+        ComponentState::Ready(version, _) => ("ready", None, Some(version.digest.clone())),
+        ComponentState::Compiling => ("compiling", None, None),
+        ComponentState::Missing => ("missing", None, None),
+        ComponentState::Quarantined(why) => ("quarantined", Some(why.clone()), None),
+    };
+    let bound = |entry: &&QueueEntry| entry.attributes.process.as_ref() == Some(name);
+    let running = cx
+        .tasks
+        .running
+        .values()
+        .filter(|running| running.process == *name)
+        .count();
+    Ok(ProcessView {
+        name: name.clone(),
+        component,
+        component_reason: reason,
+        digest,
+        paused: entry.paused,
+        running: u32::try_from(running).unwrap_or(u32::MAX),
+        queues: cx
+            .catalog
+            .queues
+            .iter()
+            .filter(bound)
+            .map(|entry| entry.name.clone())
+            .collect(),
+        attributes: (*entry.attributes).clone(),
+        origins: origins(&entry.definition, PROCESS_ATTRIBUTES.iter().map(|a| a.name)),
+        warnings: entry
+            .definition
+            .warnings()
+            .iter()
+            .map(ToString::to_string)
+            .chain(style_warning(entry))
+            .collect(),
+    })
 }
 
 /// Whether a queue stands behind a place in the order of a list.

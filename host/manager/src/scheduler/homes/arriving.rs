@@ -6,11 +6,16 @@ use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Unit;
 
-use super::{MAX_MOVES, MoveRow, at_once};
+use super::holds::users_of;
+use super::safeguards::unmet_precautions;
+use super::{HomeTable, MAX_MOVES, MoveRow};
 use crate::contract::error::ApiError;
 use crate::contract::home::{HomeAnswer, MoveStep};
+use crate::queues::ManagerState;
+use crate::scheduler::catalog::Catalog;
 use crate::scheduler::main_loop::Manager;
-use crate::scheduler::staged::Staged;
+use crate::scheduler::staged::{Staged, at_once};
+use crate::scheduler::targets::Targets;
 
 /// For an old home that goes on with a move although the queue has left, as after a restore.
 fn has_left(queue: &QueueName, from: &ManagerName, home: &str) -> String {
@@ -21,39 +26,47 @@ fn has_left(queue: &QueueName, from: &ManagerName, home: &str) -> String {
     )
 }
 
-impl Manager {
+impl HomeTable {
     pub(super) fn check_arrival(
         &self,
+        catalog: &Catalog,
+        targets: &Targets,
         queue: &QueueName,
         from: &ManagerName,
         needs: &Needs,
     ) -> HomeAnswer {
-        let Some(entry) = self.queues.get(queue) else {
+        let Some(entry) = catalog.queues.get(queue) else {
             return HomeAnswer::Refused(format!("define the queue, with its home at \"{from}\""));
         };
-        let row = self.homes.row(queue);
-        let mut unmet = needs.unmet(from, &entry.attributes, self.handler_of(entry).is_some());
+        let row = self.row(queue);
+        let mut unmet = needs.unmet(from, &entry.attributes, catalog.handler_of(entry).is_some());
         for (lacks, cure) in [
             (
                 row.current.is_some(),
                 "let its last move end, or end that with --force",
             ),
             (entry.counts.depth() > 0, "have the queue empty"),
-            (self.host.store_stopped, "get the store to write"),
+            (catalog.host.store_stopped, "get the store to write"),
             (
-                self.shared.homes.moves.read().len() >= MAX_MOVES,
+                catalog.shared.homes.moves.read().len() >= MAX_MOVES,
                 "let other moves end",
             ),
         ] {
             unmet.extend(lacks.then(|| cure.to_owned()));
         }
         // The switch waits for it, and holds handlers and puts meanwhile.
-        let way_back = self.shared.channels.get(from);
+        let way_back = catalog.shared.channels.get(from);
         if way_back.is_some_and(|it| it.status.lock().progress.stop.is_some()) {
             unmet.push(format!("start the channel \"{from}\""));
         }
         if let Some(precautions) = &needs.precautions {
-            unmet.extend(self.unmet_precautions(entry, from, precautions));
+            unmet.extend(unmet_precautions(
+                catalog,
+                targets,
+                entry,
+                from,
+                precautions,
+            ));
         }
         match unmet.is_empty() {
             true if needs.precautions.is_some() => HomeAnswer::FitsSafely(row.turn),
@@ -62,21 +75,34 @@ impl Manager {
         }
     }
 
-    /// This side of the sender's move, which may have yet to begin.
-    fn side_of(&self, queue: &QueueName, row: &MoveRow, theirs: &Move) -> Option<Move> {
-        if let Some(mine) = &row.current {
-            let is_same = (mine.id, &mine.other) == (theirs.id, &theirs.other);
-            return (is_same && mine.phase.is_arriving()).then(|| mine.clone());
+    fn flushed(
+        &mut self,
+        shared: &ManagerState,
+        queue: QueueName,
+        from: &ManagerName,
+    ) -> Result<HomeAnswer, ApiError> {
+        let store = &shared.store;
+        let end = *self
+            .flush_ends
+            .entry(queue)
+            .or_insert_with(|| store.next_id().sequence);
+        if let Some(channel) = shared.channels.get(from)
+            && let Some(first) = store.earliest(&channel.queue, 1, 0)?.first()
+            && first.message.header.id.sequence < end
+        {
+            if canary("move-skips-flush") {
+                return Ok(HomeAnswer::Done);
+            }
+            let (own, state) = (&shared.name, channel.status.lock().word());
+            let why =
+                format!("it waits for the channel from \"{own}\" to \"{from}\", which is {state}");
+            return Ok(HomeAnswer::Waits(why));
         }
-        let is_from_home = self.shared.home_elsewhere(queue).as_ref() == Some(&theirs.other);
-        (is_from_home && row.turn == theirs.turn).then(|| Move {
-            phase: MovePhase::Receiving,
-            parts: 0,
-            messages: 0,
-            ..theirs.clone()
-        })
+        Ok(HomeAnswer::Done)
     }
+}
 
+impl Manager {
     pub(super) fn arrival_step(
         &mut self,
         queue: &QueueName,
@@ -85,7 +111,7 @@ impl Manager {
         now: Timestamp,
     ) -> Staged<HomeAnswer> {
         let mut row = self.homes.row(queue);
-        let Some(mut mine) = self.side_of(queue, &row, &theirs) else {
+        let Some(mut mine) = side_of(&self.shared, queue, &row, &theirs) else {
             let home = self.shared.home_elsewhere(queue);
             return at_once(match step {
                 // Else each would name the other.
@@ -98,7 +124,9 @@ impl Manager {
                 }
                 MoveStep::Open if row.turn > theirs.turn => HomeAnswer::Done,
                 // A cancel would make two homes.
-                _ if self.queues.get(queue).is_some() && home.as_ref() != Some(&theirs.other) => {
+                _ if self.cx.catalog.queues.get(queue).is_some()
+                    && home.as_ref() != Some(&theirs.other) =>
+                {
                     let home = home.map_or(self.shared.name.clone(), |home| home.to_string());
                     HomeAnswer::Refused(has_left(queue, &theirs.other, &home))
                 }
@@ -113,7 +141,7 @@ impl Manager {
                 (row.current, row.turn) = (None, row.turn + 1);
                 answer = HomeAnswer::Taken(row.last.clone());
             }
-            MoveStep::Part(_, unit) if is_ahead && canary("move-part-taken-twice") => {
+            MoveStep::Part(_, unit) if canary("move-part-taken-twice") && is_ahead => {
                 (work, answer) = (unit, HomeAnswer::Taken(row.last.clone()));
             }
             _ if is_ahead => return at_once(HomeAnswer::Taken(row.last)),
@@ -166,7 +194,7 @@ impl Manager {
                 .stage_move(&queue, row, None, now)
                 .then(|_, _| Ok(waits));
         }
-        if let Some(users) = self.users_of(&queue) {
+        if let Some(users) = users_of(&self.cx, &queue) {
             return at_once(HomeAnswer::Waits(users));
         }
         // Commits are in order: after one more write every earlier put can be seen.
@@ -174,26 +202,21 @@ impl Manager {
             true => Staged::nothing(),
             false => self.stage_move(&queue, row, None, now),
         };
-        written.then(move |manager, _| manager.flushed(queue, &from))
+        written.then(move |manager, _| manager.homes.flushed(&manager.shared, queue, &from))
     }
+}
 
-    fn flushed(&mut self, queue: QueueName, from: &ManagerName) -> Result<HomeAnswer, ApiError> {
-        let store = &self.shared.store;
-        let end = *self
-            .homes
-            .flush_ends
-            .entry(queue)
-            .or_insert_with(|| store.next_id().sequence);
-        if let Some(channel) = self.shared.channels.get(from)
-            && let Some(first) = store.earliest(&channel.queue, 1, 0)?.first()
-            && first.message.header.id.sequence < end
-            && !canary("move-skips-flush")
-        {
-            let (own, state) = (&self.shared.name, channel.status.lock().word());
-            let why =
-                format!("it waits for the channel from \"{own}\" to \"{from}\", which is {state}");
-            return Ok(HomeAnswer::Waits(why));
-        }
-        Ok(HomeAnswer::Done)
+/// Returns this manager's side of the sender's move, which may not have begun yet.
+fn side_of(shared: &ManagerState, queue: &QueueName, row: &MoveRow, theirs: &Move) -> Option<Move> {
+    if let Some(mine) = &row.current {
+        let is_same = (mine.id, &mine.other) == (theirs.id, &theirs.other);
+        return (is_same && mine.phase.is_arriving()).then(|| mine.clone());
     }
+    let is_from_home = shared.home_elsewhere(queue).as_ref() == Some(&theirs.other);
+    (is_from_home && row.turn == theirs.turn).then(|| Move {
+        phase: MovePhase::Receiving,
+        parts: 0,
+        messages: 0,
+        ..theirs.clone()
+    })
 }

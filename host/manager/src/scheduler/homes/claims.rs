@@ -11,11 +11,12 @@ use oncue_core::names::{ManagerName, QueueName};
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::{Millis, Timestamp};
 
+use super::HomeTable;
 use super::mover::{beside_loop, call};
 use crate::contract::command::Command;
 use crate::contract::home::{HomeAnswer, HomeOrder, HomeRequest};
 use crate::queues::ManagerState;
-use crate::scheduler::main_loop::Manager;
+use crate::scheduler::context::Context;
 
 const PERIOD: Millis = 300_000;
 
@@ -65,79 +66,76 @@ async fn compare(
         .command(Command::Home(HomeOrder::Disputed(with, disputed)));
 }
 
-impl Manager {
-    fn claims(&self, entry: &QueueEntry) -> bool {
-        entry
-            .attributes
-            .home
-            .as_ref()
-            .is_some_and(|home| home.as_str() == self.shared.name)
-            && self.shared.homes.move_of(&entry.name).is_none()
+impl HomeTable {
+    /// Returns the home to which a move or an operator has given the queue.
+    fn given_to(&self, shared: &ManagerState, queue: &QueueName) -> Option<ManagerName> {
+        let has_ended = self.rows.get(queue)?.current.is_none();
+        shared.home_elsewhere(queue).filter(|_| has_ended)
     }
 
-    /// The home to which a move or an operator's force has given the queue.
-    fn given_to(&self, queue: &QueueName) -> Option<ManagerName> {
-        let has_ended = self.homes.rows.get(queue)?.current.is_none();
-        self.shared.home_elsewhere(queue).filter(|_| has_ended)
-    }
-
-    pub(super) fn compare_claims(&mut self, now: Timestamp) {
-        let state = &self.homes.claims;
+    pub(super) fn compare_claims(&mut self, cx: &mut Context, now: Timestamp) {
+        let state = &self.claims;
         if state.next.is_none_or(|next| now < next) || state.asking.strong_count() > 0 {
             return;
         }
         let gone = state
             .disputed
             .keys()
-            .filter(|by| self.shared.channels.get(by).is_none());
+            .filter(|by| cx.shared.channels.get(by).is_none());
         for by in gone.cloned().collect::<Vec<_>>() {
-            self.note_disputes(by, Vec::new(), now);
+            self.note_disputes(cx, by, Vec::new(), now);
         }
-        let claimed = self.queues.iter().filter(|entry| self.claims(entry));
+        let claimed = cx
+            .catalog
+            .queues
+            .iter()
+            .filter(|entry| is_claimed(&cx.shared, entry));
         let claims = Arc::new(Vec::from_iter(claimed.map(|entry| entry.name.clone())));
-        self.homes.claims.asking = Arc::downgrade(&claims);
-        self.homes.claims.next = Some(now.after(PERIOD));
+        self.claims.asking = Arc::downgrade(&claims);
+        self.claims.next = Some(now.after(PERIOD));
         let mut given = BTreeMap::<_, Vec<_>>::new();
-        for queue in self.homes.rows.keys() {
-            if let Some(home) = self.given_to(queue) {
+        for queue in self.rows.keys() {
+            if let Some(home) = self.given_to(&cx.shared, queue) {
                 given.entry(home).or_default().push(queue.clone());
             }
         }
-        for channel in self.shared.channels.all() {
-            if channel.name.as_str() != self.shared.name {
+        for channel in cx.shared.channels.all() {
+            if channel.name.as_str() != cx.shared.name {
                 let work = compare(
-                    Arc::clone(&self.shared),
+                    Arc::clone(&cx.shared),
                     channel.name.clone(),
                     Arc::clone(&claims),
                     given.remove(&channel.name).unwrap_or_default(),
                 );
-                beside_loop(&self.shared, work);
+                beside_loop(&cx.shared, work);
             }
         }
     }
 
     pub(super) fn note_disputes(
         &mut self,
+        cx: &mut Context,
         by: ManagerName,
         mut queues: Vec<QueueName>,
         now: Timestamp,
     ) {
         queues.retain(|queue| {
-            self.queues
+            cx.catalog
+                .queues
                 .get(queue)
-                .is_some_and(|entry| self.claims(entry))
-                || self.given_to(queue).as_ref() == Some(&by)
+                .is_some_and(|entry| is_claimed(&cx.shared, entry))
+                || self.given_to(&cx.shared, queue).as_ref() == Some(&by)
         });
-        let state = &mut self.homes.claims;
+        let state = &mut self.claims;
         let before = state.disputed.remove(&by).unwrap_or_default();
         if !queues.is_empty() {
             state.look_soon(now);
             state.disputed.insert(by, queues.iter().cloned().collect());
         }
         for queue in before.iter().chain(&queues) {
-            let mut disputes = self.homes.claims.disputed.iter();
+            let mut disputes = self.claims.disputed.iter();
             let text = disputes.find(|(_, queues)| queues.contains(queue)).map(
-                |(by, _)| match self.given_to(queue) {
+                |(by, _)| match self.given_to(&cx.shared, queue) {
                     None => {
                         format!("queue \"{queue}\" has its home here, but \"{by}\" holds it too")
                     }
@@ -147,7 +145,16 @@ impl Manager {
                     ),
                 },
             );
-            self.turn_alarm(queue, Alarm::HomeDisputed, text, now);
+            cx.set_queue_alarm(queue, Alarm::HomeDisputed, text, now);
         }
     }
+}
+
+fn is_claimed(shared: &ManagerState, entry: &QueueEntry) -> bool {
+    entry
+        .attributes
+        .home
+        .as_ref()
+        .is_some_and(|home| home.as_str() == shared.name)
+        && shared.homes.move_of(&entry.name).is_none()
 }

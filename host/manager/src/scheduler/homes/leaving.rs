@@ -5,24 +5,21 @@ use oncue_core::definition::Usage;
 use oncue_core::home::{Move, MovePhase, Needs};
 use oncue_core::message::Sequence;
 use oncue_core::names::{ManagerName, QueueName};
-use oncue_core::process_table::ComponentVersion;
 use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, Unit};
+use oncue_core::unit_of_work::OwnerId;
 
-use super::{MAX_MOVES, at_once};
+use super::MAX_MOVES;
+use super::safeguards::{plugin_with_state, precautions_of, refused};
+use super::strays::removal;
 use crate::contract::error::ApiError;
 use crate::contract::home::{Agreement, MoveOrder, Shipped};
+use crate::queues::ManagerState;
 use crate::queues::homes::{elsewhere, moving};
+use crate::scheduler::catalog::Catalog;
 use crate::scheduler::main_loop::Manager;
-use crate::scheduler::staged::Staged;
-
-pub(super) fn refused(queue: &QueueName, why: impl std::fmt::Display) -> ApiError {
-    ApiError::new(
-        Code::MoveRefused,
-        format!("queue \"{queue}\" cannot move: {why}"),
-    )
-}
+use crate::scheduler::staged::{Staged, at_once};
+use crate::scheduler::targets::Targets;
 
 impl Manager {
     /// Answers what the new home must be asked, if it must and has not agreed yet.
@@ -33,10 +30,7 @@ impl Manager {
         agreement: Option<Agreement>,
         now: Timestamp,
     ) -> Result<Staged<Option<Needs>>, ApiError> {
-        let entry = self
-            .queues
-            .get(queue)
-            .ok_or_else(|| self.shared.unknown_queue(queue))?;
+        let entry = self.cx.catalog.queue(queue)?;
         if queue.is_reserved() || entry.attributes.usage != Usage::Normal {
             return Err(refused(queue, "it belongs to this queue manager"));
         }
@@ -69,7 +63,7 @@ impl Manager {
                 ));
             }
             None => {
-                let needs = self.needs_of(entry, &order)?;
+                let needs = needs_of(&self.cx.catalog, &self.targets, entry, &order)?;
                 let Some(Agreement { turn, safeguards }) = agreement else {
                     return Ok(at_once(Some(needs)));
                 };
@@ -90,41 +84,6 @@ impl Manager {
             .then(|_, _| Ok(None)))
     }
 
-    pub(super) fn handler_of<'a>(&'a self, entry: &'a QueueEntry) -> Option<&'a ComponentVersion> {
-        let (name, process) = self
-            .processes
-            .bound(entry.attributes.process.as_ref())
-            .ok()?;
-        Some(process.version(name).ok()?.0)
-    }
-
-    fn needs_of(&self, entry: &QueueEntry, order: &MoveOrder) -> Result<Needs, ApiError> {
-        let (queue, handler) = (&entry.name, self.handler_of(entry));
-        if self.shared.homes.moves.read().len() >= MAX_MOVES {
-            return Err(refused(
-                queue,
-                format!("{MAX_MOVES} queues are moving; wait for one"),
-            ));
-        }
-        if !order.leave_state
-            && let Some(plugin) = self.plugin_with_state(entry)?
-        {
-            let why = format!(
-                "plugin \"{plugin}\" has state here, which \"{}\" would not get; agree to that \
-                 with --leave-state",
-                order.to
-            );
-            return Err(refused(queue, why));
-        }
-        Ok(Needs {
-            depth: self.shared.queue_state(queue).map_or(0, |it| it.depth()),
-            max_message_length: entry.attributes.max_message_length,
-            is_served: handler.is_some(),
-            takes_puts: entry.attributes.put,
-            precautions: Some(self.precautions_of(entry, order)?),
-        })
-    }
-
     pub(super) fn advance_move(
         &mut self,
         queue: &QueueName,
@@ -139,7 +98,7 @@ impl Manager {
         }
         let (owner, mut held) = (self.shared.new_owner(), Vec::new());
         if let Some(part) = part {
-            let taken = self.take_part(owner, queue, &part, &mut held);
+            let taken = take_part(&self.shared, owner, queue, &part, &mut held);
             taken.inspect_err(|_| self.shared.store.release(owner, &held))?;
             record.parts += 1;
             record.messages += part.len() as u64;
@@ -153,43 +112,62 @@ impl Manager {
             written.inspect_err(|_| manager.shared.store.release(owner, &held))
         }))
     }
-
-    /// Takes those of a part that have neither expired nor ended with a restart.
-    fn take_part(
-        &self,
-        owner: OwnerId,
-        queue: &QueueName,
-        part: &[Shipped],
-        held: &mut Vec<(QueueName, Sequence)>,
-    ) -> Result<(), ApiError> {
-        let store = &self.shared.store;
-        for Shipped(id, put_time) in part {
-            let place = (queue.clone(), id.sequence);
-            match store.take_any(owner, queue, *id)? {
-                Some(message) if message.header.put_time == *put_time => held.push(place),
-                Some(_) => store.release(owner, &[place]),
-                None if store.find(queue, *id)?.is_none() => {}
-                None => {
-                    return Err(ApiError::new(
-                        Code::MessageInUse,
-                        format!("message {id} is in use"),
-                    ));
-                }
-            }
-        }
-        Ok(())
-    }
 }
 
-pub(super) fn removal(owner: OwnerId, held: &[(QueueName, Sequence)]) -> Unit {
-    let remove = |(queue, sequence)| Settle {
-        queue,
-        sequence,
-        disposition: Disposition::Remove,
-    };
-    Unit {
-        owner: Some(owner),
-        settles: held.iter().cloned().map(remove).collect(),
-        ..Unit::default()
+fn needs_of(
+    catalog: &Catalog,
+    targets: &Targets,
+    entry: &QueueEntry,
+    order: &MoveOrder,
+) -> Result<Needs, ApiError> {
+    let (queue, handler) = (&entry.name, catalog.handler_of(entry));
+    if catalog.shared.homes.moves.read().len() >= MAX_MOVES {
+        return Err(refused(
+            queue,
+            format!("{MAX_MOVES} queues are moving; wait for one"),
+        ));
     }
+    if !order.leave_state
+        && let Some(plugin) = plugin_with_state(catalog, entry)?
+    {
+        let why = format!(
+            "plugin \"{plugin}\" has state here, which \"{}\" would not get; agree to that \
+             with --leave-state",
+            order.to
+        );
+        return Err(refused(queue, why));
+    }
+    Ok(Needs {
+        depth: catalog.shared.queue_state(queue).map_or(0, |it| it.depth()),
+        max_message_length: entry.attributes.max_message_length,
+        is_served: handler.is_some(),
+        takes_puts: entry.attributes.put,
+        precautions: Some(precautions_of(catalog, targets, entry, order)?),
+    })
+}
+
+/// Claims the messages of a part that have neither expired nor been lost in a restart.
+fn take_part(
+    shared: &ManagerState,
+    owner: OwnerId,
+    queue: &QueueName,
+    part: &[Shipped],
+    held: &mut Vec<(QueueName, Sequence)>,
+) -> Result<(), ApiError> {
+    let store = &shared.store;
+    for Shipped(id, put_time) in part {
+        let place = (queue.clone(), id.sequence);
+        match store.take_any(owner, queue, *id)? {
+            Some(message) if message.header.put_time == *put_time => held.push(place),
+            Some(_) => store.release(owner, &[place]),
+            None if store.find(queue, *id)?.is_none() => {}
+            None => {
+                return Err(ApiError::new(
+                    Code::MessageInUse,
+                    format!("message {id} is in use"),
+                ));
+            }
+        }
+    }
+    Ok(())
 }

@@ -250,7 +250,10 @@ impl Mover {
             self.shared.now(),
         );
         let last = keys.get(PART_KEYS - 1).map(|used| used.key.key.clone());
-        keys.retain(|used| used.key.until > now && !canary("move-leaves-keys"));
+        keys.retain(|used| used.key.until > now);
+        if canary("move-leaves-keys") {
+            keys.clear();
+        }
         let keys = keys
             .into_iter()
             .map(|used| (CarriedKey::new(used.key, now), used.id));

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use oncue_core::canary::canary;
+use oncue_core::code::Code;
 use oncue_core::home::{MovePhase, Precautions, Safeguard, Safeguards};
 use oncue_core::message::Sequence;
 use oncue_core::names::{ManagerName, QueueName};
@@ -12,190 +13,39 @@ use oncue_core::queue_table::QueueEntry;
 use oncue_core::trigger::gate::Control;
 use oncue_store::StoreError;
 
-use super::holds::LOOKED_THROUGH;
-use super::leaving::refused;
+use super::HomeTable;
+use super::holds::{LOOKED_THROUGH, users_of};
 use crate::contract::channel::BATCH_BYTES;
 use crate::contract::error::ApiError;
 use crate::contract::home::MoveOrder;
 use crate::contract::plugin::{PINNED, PluginState};
+use crate::queues::ManagerState;
 use crate::queues::channel::Channel;
 use crate::queues::channel::blocked_groups::any_blocker;
-use crate::scheduler::main_loop::Manager;
+use crate::scheduler::catalog::Catalog;
+use crate::scheduler::context::Context;
+use crate::scheduler::targets::Targets;
 
-impl Manager {
-    fn safeguards_of(&self, entry: &QueueEntry) -> Safeguards {
-        let attributes = &entry.attributes;
-        // Another queue may set the limits of a shared target.
-        let target = self.targets.of_queue(&entry.name).map(|it| it.lock());
-        let limits = target.as_ref().map_or(&attributes.target, |it| it.limits());
-        let is_paused = entry.paused_by(&self.host, &self.processes).is_some();
-        let is_off = entry.gate.control() == Control::OffByOperator;
-        let all = [
-            (Safeguard::Pause, is_paused && !canary("move-ends-pause")),
-            (Safeguard::TriggerOff, is_off),
-            (Safeguard::GetDisabled, !attributes.get),
-            (Safeguard::PutDisabled, !attributes.put),
-            (Safeguard::Breaker, limits.breaker),
-            (Safeguard::RateLimit, limits.rate.is_some()),
-            (Safeguard::TaskLimit, limits.max_tasks.is_some()),
-            (Safeguard::Schedule, attributes.schedule.is_some()),
-        ];
-        all.into_iter()
-            .filter_map(|(safeguard, is_set)| is_set.then_some(safeguard))
-            .collect()
-    }
-
-    /// Returns the name of the queue's plugin if that has state at this manager.
-    pub(super) fn plugin_with_state<'a>(
-        &'a self,
-        entry: &'a QueueEntry,
-    ) -> Result<Option<&'a str>, StoreError> {
-        // While no version is loaded, the process has the plugin's name.
-        let process = entry.attributes.process.as_ref().map(|it| it.as_str());
-        let plugin = self.handler_of(entry).map(|it| it.plugin.as_str());
-        let Some(plugin) = plugin.or(process) else {
-            return Ok(None);
-        };
-        let keys = self.shared.store.state_keys(plugin, None, 1)?;
-        Ok((!keys.is_empty()).then_some(plugin))
-    }
-
-    /// Returns the digest that serves the queue, if a newer version is being kept from it.
-    fn held_version(&self, entry: &QueueEntry) -> Option<String> {
-        let serving = self.handler_of(entry)?;
-        let plugin = self.plugins.get(&serving.plugin)?;
-        let is_held = !matches!(plugin.state, PluginState::Ready(_))
-            || plugin.facts.iter().any(|(name, _)| name == PINNED);
-        is_held.then(|| serving.digest.clone())
-    }
-
-    /// Returns what the new home must confirm, or refuses a move that nothing there can make safe.
-    pub(super) fn precautions_of(
-        &self,
-        entry: &QueueEntry,
-        order: &MoveOrder,
-    ) -> Result<Precautions, ApiError> {
-        let queue = &entry.name;
-        if let Some(target) = self.targets.of_queue(queue).map(|it| it.lock())
-            && target.circuit.outage().is_some()
-        {
-            let why = format!(
-                "the circuit of target \"{0}\" is open, and would be closed at the new home; wait \
-                 for it, or run \"oncue target close {0}\"",
-                target.name()
-            );
-            return Err(refused(queue, why));
-        }
-        self.check_no_blocked_group(queue)?;
-        // The queue is not served while its move waits, so it must not wait for a broken channel.
-        for channel in self.channels_with_outputs(entry, Sequence(u64::MAX))? {
-            let state = channel.status.lock().word();
-            if matches!(state, "stopped" | "retrying") {
-                let why = format!(
-                    "its handler's outputs may wait for channel \"{0}\", which is {state}, and \
-                     those of the new home would overtake them; see \"oncue channel show {0}\"",
-                    channel.name
-                );
-                return Err(refused(queue, why));
-            }
-        }
-        Ok(Precautions {
-            safeguards: self.safeguards_of(entry),
-            version: self.held_version(entry),
-            reuses_state: order.reuse_state,
-        })
-    }
-
-    /// Dead letters stay behind, so the new home would not hold their groups back.
-    fn check_no_blocked_group(&self, queue: &QueueName) -> Result<(), ApiError> {
-        let Some(blocker) = any_blocker(&self.shared, queue)? else {
-            return Ok(());
-        };
-        let why = format!(
-            "dead letter {} blocks one of its groups; redrive or discard the queue's dead letters",
-            blocker.id
-        );
-        Err(refused(queue, why))
-    }
-
-    /// Returns what an operator must do at this manager, the new home, to meet the precautions.
-    pub(super) fn unmet_precautions(
-        &self,
-        entry: &QueueEntry,
-        from: &ManagerName,
-        wanted: &Precautions,
-    ) -> Vec<String> {
-        let own = self.safeguards_of(entry);
-        let missing = wanted.safeguards.difference(&own);
-        let mut unmet: Vec<_> = missing
-            .map(|it| format!("{}, as at \"{from}\"", it.instruction()))
-            .collect();
-        if let Some(digest) = &wanted.version
-            && self.handler_of(entry).is_none_or(|it| it.digest != *digest)
-        {
-            unmet.push(format!(
-                "serve version {digest:.64} of its plugin, at which a rollout or a rollback keeps \
-                 \"{from}\""
-            ));
-        }
-        match self.plugin_with_state(entry) {
-            Ok(Some(plugin)) if !wanted.reuses_state => unmet.push(format!(
-                "plugin \"{plugin}\" has state of its own, which may be outdated; agree to go on \
-                 with it by --reuse-state"
-            )),
-            Ok(_) => {}
-            Err(error) => unmet.push(error.to_string()),
-        }
-        unmet
-    }
-
-    /// Returns the channels that may hold outputs of the queue's handler with a sequence below
-    /// `end`. A backlog that is too long to search counts as holding some.
-    fn channels_with_outputs(
-        &self,
-        entry: &QueueEntry,
-        end: Sequence,
-    ) -> Result<Vec<Arc<Channel>>, StoreError> {
-        let process = entry.attributes.process.as_ref();
-        let Some(process) = process.filter(|_| !canary("move-overtakes-outputs")) else {
-            return Ok(Vec::new());
-        };
-        let may_put = self.processes.get(process).is_none_or(|it| {
-            it.attributes.output.is_some() || !it.attributes.grants.put.is_empty()
-        });
-        let (putter, mut holding) = (Some(format!("process/{process}")), Vec::new());
-        for channel in self.shared.channels.all() {
-            let state = self.shared.queue_state(&channel.queue);
-            let depth = state.map_or(0, |it| it.depth());
-            let store = &self.shared.store;
-            let mut earlier = store.earliest(&channel.queue, LOOKED_THROUGH, BATCH_BYTES)?;
-            let searched = earlier.len();
-            earlier.retain(|it| it.message.header.id.sequence < end);
-            let may_have_more = may_put && earlier.len() == searched && depth > searched as u64;
-            if may_have_more || earlier.iter().any(|it| it.message.header.put_by == putter) {
-                holding.push(channel);
-            }
-        }
-        Ok(holding)
-    }
-
+impl HomeTable {
     /// Returns what the old home must wait for before the next step of the queue's move.
     ///
     /// # Errors
     /// The move has become unsafe. The mover then leaves the switch, so that puts are accepted.
     pub(super) fn wait_before_step(
         &mut self,
+        cx: &Context,
+        targets: &Targets,
         queue: &QueueName,
     ) -> Result<Option<String>, ApiError> {
-        if let Some(users) = self.users_of(queue) {
+        if let Some(users) = users_of(cx, queue) {
             return Ok(Some(users));
         }
-        let row = self.homes.row(queue);
+        let row = self.row(queue);
         let record = row.current.filter(|it| it.phase != MovePhase::Opening);
-        let (Some(record), Some(entry)) = (record, self.queues.get(queue)) else {
+        let (Some(record), Some(entry)) = (record, cx.catalog.queues.get(queue)) else {
             return Ok(None);
         };
-        let present = self.safeguards_of(entry);
+        let present = safeguards_of(&cx.catalog, targets, entry);
         if let Some(brake) = present.difference(&row.safeguards).find(|it| it.is_brake()) {
             let why = format!(
                 "an operator has stopped it here since the move began; {} at \"{}\" instead, and \
@@ -205,21 +55,190 @@ impl Manager {
             );
             return Err(refused(queue, why));
         }
-        self.check_no_blocked_group(queue)?;
+        check_no_blocked_group(&cx.shared, queue)?;
         if record.parts > 0 {
             return Ok(None);
         }
         // The queue's tasks have ended, so all their outputs have a lower sequence.
-        let next = || self.shared.store.next_id().sequence;
-        let end = *self
-            .homes
-            .flush_ends
-            .entry(queue.clone())
-            .or_insert_with(next);
-        let waiting = self.channels_with_outputs(entry, end)?;
+        let next = || cx.shared.store.next_id().sequence;
+        let end = *self.flush_ends.entry(queue.clone()).or_insert_with(next);
+        let waiting = channels_with_outputs(&cx.catalog, entry, end)?;
         Ok(waiting.first().map(|channel| {
             let (name, state) = (&channel.name, channel.status.lock().word());
             format!("its handler's outputs wait for channel \"{name}\", which is {state}")
         }))
     }
+}
+
+fn safeguards_of(catalog: &Catalog, targets: &Targets, entry: &QueueEntry) -> Safeguards {
+    let attributes = &entry.attributes;
+    // Another queue may set the limits of a shared target.
+    let target = targets.of_queue(&entry.name).map(|it| it.lock());
+    let limits = target.as_ref().map_or(&attributes.target, |it| it.limits());
+    let mut is_paused = entry.paused_by(&catalog.host, &catalog.processes).is_some();
+    if canary("move-ends-pause") {
+        is_paused = false;
+    }
+    let is_off = entry.gate.control() == Control::OffByOperator;
+    let all = [
+        (Safeguard::Pause, is_paused),
+        (Safeguard::TriggerOff, is_off),
+        (Safeguard::GetDisabled, !attributes.get),
+        (Safeguard::PutDisabled, !attributes.put),
+        (Safeguard::Breaker, limits.breaker),
+        (Safeguard::RateLimit, limits.rate.is_some()),
+        (Safeguard::TaskLimit, limits.max_tasks.is_some()),
+        (Safeguard::Schedule, attributes.schedule.is_some()),
+    ];
+    all.into_iter()
+        .filter_map(|(safeguard, is_set)| is_set.then_some(safeguard))
+        .collect()
+}
+
+/// Returns the name of the queue's plugin if that has state at this manager.
+pub(super) fn plugin_with_state<'a>(
+    catalog: &'a Catalog,
+    entry: &'a QueueEntry,
+) -> Result<Option<&'a str>, StoreError> {
+    // While no version is loaded, the process has the plugin's name.
+    let process = entry.attributes.process.as_ref().map(|it| it.as_str());
+    let plugin = catalog.handler_of(entry).map(|it| it.plugin.as_str());
+    let Some(plugin) = plugin.or(process) else {
+        return Ok(None);
+    };
+    let keys = catalog.shared.store.state_keys(plugin, None, 1)?;
+    Ok((!keys.is_empty()).then_some(plugin))
+}
+
+/// Returns the digest that serves the queue, if a newer version is being kept from it.
+fn held_version(catalog: &Catalog, entry: &QueueEntry) -> Option<String> {
+    let serving = catalog.handler_of(entry)?;
+    let plugin = catalog.plugins.get(&serving.plugin)?;
+    let is_held = !matches!(plugin.state, PluginState::Ready(_))
+        || plugin.facts.iter().any(|(name, _)| name == PINNED);
+    is_held.then(|| serving.digest.clone())
+}
+
+/// Returns what the new home must confirm, or refuses a move that nothing there can make safe.
+pub(super) fn precautions_of(
+    catalog: &Catalog,
+    targets: &Targets,
+    entry: &QueueEntry,
+    order: &MoveOrder,
+) -> Result<Precautions, ApiError> {
+    let queue = &entry.name;
+    if let Some(target) = targets.of_queue(queue).map(|it| it.lock())
+        && target.circuit.outage().is_some()
+    {
+        let why = format!(
+            "the circuit of target \"{0}\" is open, and would be closed at the new home; wait \
+             for it, or run \"oncue target close {0}\"",
+            target.name()
+        );
+        return Err(refused(queue, why));
+    }
+    check_no_blocked_group(&catalog.shared, queue)?;
+    // The queue is not served while its move waits, so it must not wait for a broken channel.
+    for channel in channels_with_outputs(catalog, entry, Sequence(u64::MAX))? {
+        let state = channel.status.lock().word();
+        if matches!(state, "stopped" | "retrying") {
+            let why = format!(
+                "its handler's outputs may wait for channel \"{0}\", which is {state}, and \
+                 those of the new home would overtake them; see \"oncue channel show {0}\"",
+                channel.name
+            );
+            return Err(refused(queue, why));
+        }
+    }
+    Ok(Precautions {
+        safeguards: safeguards_of(catalog, targets, entry),
+        version: held_version(catalog, entry),
+        reuses_state: order.reuse_state,
+    })
+}
+
+/// Dead letters stay behind, so the new home would not hold their groups back.
+fn check_no_blocked_group(shared: &ManagerState, queue: &QueueName) -> Result<(), ApiError> {
+    let Some(blocker) = any_blocker(shared, queue)? else {
+        return Ok(());
+    };
+    let why = format!(
+        "dead letter {} blocks one of its groups; redrive or discard the queue's dead letters",
+        blocker.id
+    );
+    Err(refused(queue, why))
+}
+
+/// Returns what an operator must do at this manager, the new home, to meet the precautions.
+pub(super) fn unmet_precautions(
+    catalog: &Catalog,
+    targets: &Targets,
+    entry: &QueueEntry,
+    from: &ManagerName,
+    wanted: &Precautions,
+) -> Vec<String> {
+    let own = safeguards_of(catalog, targets, entry);
+    let missing = wanted.safeguards.difference(&own);
+    let mut unmet: Vec<_> = missing
+        .map(|it| format!("{}, as at \"{from}\"", it.instruction()))
+        .collect();
+    if let Some(digest) = &wanted.version
+        && catalog
+            .handler_of(entry)
+            .is_none_or(|it| it.digest != *digest)
+    {
+        unmet.push(format!(
+            "serve version {digest:.64} of its plugin, at which a rollout or a rollback keeps \
+             \"{from}\""
+        ));
+    }
+    match plugin_with_state(catalog, entry) {
+        Ok(Some(plugin)) if !wanted.reuses_state => unmet.push(format!(
+            "plugin \"{plugin}\" has state of its own, which may be outdated; agree to go on \
+             with it by --reuse-state"
+        )),
+        Ok(_) => {}
+        Err(error) => unmet.push(error.to_string()),
+    }
+    unmet
+}
+
+/// Returns the channels that may hold outputs of the queue's handler with a sequence below
+/// `end`. A backlog that is too long to search counts as holding some.
+fn channels_with_outputs(
+    catalog: &Catalog,
+    entry: &QueueEntry,
+    end: Sequence,
+) -> Result<Vec<Arc<Channel>>, StoreError> {
+    if canary("move-overtakes-outputs") {
+        return Ok(Vec::new());
+    }
+    let Some(process) = &entry.attributes.process else {
+        return Ok(Vec::new());
+    };
+    let may_put = catalog
+        .processes
+        .get(process)
+        .is_none_or(|it| it.attributes.output.is_some() || !it.attributes.grants.put.is_empty());
+    let (putter, mut holding) = (Some(format!("process/{process}")), Vec::new());
+    for channel in catalog.shared.channels.all() {
+        let state = catalog.shared.queue_state(&channel.queue);
+        let depth = state.map_or(0, |it| it.depth());
+        let store = &catalog.shared.store;
+        let mut earlier = store.earliest(&channel.queue, LOOKED_THROUGH, BATCH_BYTES)?;
+        let searched = earlier.len();
+        earlier.retain(|it| it.message.header.id.sequence < end);
+        let may_have_more = may_put && earlier.len() == searched && depth > searched as u64;
+        if may_have_more || earlier.iter().any(|it| it.message.header.put_by == putter) {
+            holding.push(channel);
+        }
+    }
+    Ok(holding)
+}
+
+pub(super) fn refused(queue: &QueueName, why: impl std::fmt::Display) -> ApiError {
+    ApiError::new(
+        Code::MoveRefused,
+        format!("queue \"{queue}\" cannot move: {why}"),
+    )
 }

@@ -5,67 +5,74 @@ use std::collections::BTreeSet;
 
 use oncue_core::channel::envelope;
 use oncue_core::home::PART_MESSAGES;
+use oncue_core::message::Sequence;
 use oncue_core::names::QueueName;
-use oncue_core::unit_of_work::Unit;
+use oncue_core::unit_of_work::{Disposition, OwnerId, Settle, Unit};
 use oncue_store::MessageState;
 
-use super::leaving::removal;
 use crate::contract::channel::BATCH_BYTES;
 use crate::contract::error::ApiError;
-use crate::scheduler::main_loop::Manager;
+use crate::scheduler::context::Context;
 
-impl Manager {
-    /// One part in each sweep. Without a channel that has room they stay, and can be seen here.
-    pub(crate) fn relay_strays(&mut self, queue: &QueueName) {
-        let shared = &self.shared;
-        let home = shared
-            .home_elsewhere(queue)
-            .filter(|_| shared.check_no_move(queue).is_ok());
-        let Some(Ok(route)) = home.map(|home| shared.route(&queue.at(&home))) else {
-            return;
-        };
-        // An order may be writing the first part of a move, which is no stray.
-        let must_wait = self.host.store_stopped || !self.orders.is_idle();
-        if must_wait || route.queue.depth() >= route.attributes.max_depth {
-            return;
-        }
-        let (owner, mut held, mut puts) = (shared.new_owner(), Vec::new(), Vec::new());
-        let mut gather = || -> Result<(), ApiError> {
-            // One that is in use holds back only its group.
-            let mut groups_in_use = BTreeSet::new();
-            for found in shared.store.earliest(queue, PART_MESSAGES, BATCH_BYTES)? {
-                let id = found.message.header.id;
-                let group = &found.message.header.group;
-                let mut put = shared.replacement(&found.message, queue.clone())?;
-                if matches!(found.state, MessageState::Leased(_))
-                    || group.as_ref().is_some_and(|it| groups_in_use.contains(it))
-                    || shared.store.take_any(owner, queue, id)?.is_none()
-                {
-                    groups_in_use.extend(group.clone());
-                    continue;
-                }
-                if let MessageState::Waiting(_, until) = found.state {
-                    put.due = Some(until);
-                }
-                put.dead_letter = found.message.dead_letter;
-                route.address(&mut put);
-                envelope::mark_stray(&mut put);
-                held.push((queue.clone(), id.sequence));
-                puts.push(put);
+/// Forwards one batch in each sweep. Without a channel that has room, the messages stay here.
+pub(crate) fn relay_strays(cx: &mut Context, queue: &QueueName) {
+    let shared = &cx.shared;
+    let home = shared
+        .home_elsewhere(queue)
+        .filter(|_| shared.check_no_move(queue).is_ok());
+    let Some(Ok(route)) = home.map(|home| shared.route(&queue.at(&home))) else {
+        return;
+    };
+    if cx.catalog.host.store_stopped || route.queue.depth() >= route.attributes.max_depth {
+        return;
+    }
+    let (owner, mut held, mut puts) = (shared.new_owner(), Vec::new(), Vec::new());
+    let mut gather = || -> Result<(), ApiError> {
+        // One that is in use holds back only its group.
+        let mut groups_in_use = BTreeSet::new();
+        for found in shared.store.earliest(queue, PART_MESSAGES, BATCH_BYTES)? {
+            let id = found.message.header.id;
+            let group = &found.message.header.group;
+            let mut put = shared.replacement(&found.message, queue.clone())?;
+            if matches!(found.state, MessageState::Leased(_))
+                || group.as_ref().is_some_and(|it| groups_in_use.contains(it))
+                || shared.store.take_any(owner, queue, id)?.is_none()
+            {
+                groups_in_use.extend(group.clone());
+                continue;
             }
-            Ok(())
+            if let MessageState::Waiting(_, until) = found.state {
+                put.due = Some(until);
+            }
+            put.dead_letter = found.message.dead_letter;
+            route.address(&mut put);
+            envelope::mark_stray(&mut put);
+            held.push((queue.clone(), id.sequence));
+            puts.push(put);
+        }
+        Ok(())
+    };
+    if let Err(error) = gather() {
+        tracing::warn!(%queue, %error, "a message cannot be sent to its home");
+    }
+    if !held.is_empty() {
+        let unit = Unit {
+            puts,
+            ..removal(owner, &held)
         };
-        if let Err(error) = gather() {
-            tracing::warn!(%queue, %error, "a message cannot be sent to its home");
-        }
-        if !held.is_empty() {
-            self.submit(
-                Unit {
-                    puts,
-                    ..removal(owner, &held)
-                },
-                Some((owner, held)),
-            );
-        }
+        cx.commits.submit(unit, Some((owner, held)));
+    }
+}
+
+pub(super) fn removal(owner: OwnerId, held: &[(QueueName, Sequence)]) -> Unit {
+    let remove = |(queue, sequence)| Settle {
+        queue,
+        sequence,
+        disposition: Disposition::Remove,
+    };
+    Unit {
+        owner: Some(owner),
+        settles: held.iter().cloned().map(remove).collect(),
+        ..Unit::default()
     }
 }

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use oncue_core::alarm::Alarm;
 use oncue_core::time::{Millis, Timestamp};
 
-use super::Worker;
-use super::explain::listed;
+use super::{Machines, Worker};
 use crate::contract::worker::MAX_WORKERS;
 use crate::scheduler::alarms::Subject;
-use crate::scheduler::main_loop::Manager;
+use crate::scheduler::context::Context;
 use crate::tasks::seats::Seat;
+
+/// Machines that one list names.
+const NAMED: usize = 6;
 
 /// How long a departure is remembered, milliseconds.
 const REMEMBERED: Millis = 3_600_000;
@@ -67,15 +69,19 @@ impl Departures {
     }
 }
 
-impl Manager {
-    pub(super) fn check_worker_alarm(&mut self, now: Timestamp) {
-        let lost = self
-            .machines
-            .departures
-            .iter()
-            .filter(|it| it.lost.is_some());
+impl Machines {
+    pub(crate) fn check_worker_alarm(&self, cx: &mut Context, now: Timestamp) {
+        let lost = self.departures.iter().filter(|it| it.lost.is_some());
         let detail = listed(lost.collect(), Departure::sentence);
         let raised = (!detail.is_empty()).then_some(detail);
-        self.turn_listed(Subject::Host, Alarm::WorkerLost, raised, now);
+        cx.set_alarm(Subject::Host, Alarm::WorkerLost, raised, now);
     }
+}
+
+/// The first few in words, and how many more there are.
+pub(super) fn listed<T>(all: Vec<T>, words: impl Fn(T) -> String) -> String {
+    let more = all.len().saturating_sub(NAMED);
+    let mut parts: Vec<_> = all.into_iter().take(NAMED).map(words).collect();
+    parts.extend((more > 0).then(|| format!("and {more} more")));
+    parts.join(", ")
 }

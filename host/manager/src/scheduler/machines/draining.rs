@@ -9,11 +9,11 @@ use oncue_core::placement::HOST;
 use oncue_core::unit_of_work::RecordKind;
 use oncue_store::Recovered;
 
+use super::Machines;
 use crate::contract::error::ApiError;
 use crate::contract::worker::WorkersView;
-use crate::scheduler::main_loop::Manager;
-use crate::scheduler::recovery::{find, read};
-use crate::scheduler::rows::row;
+use crate::scheduler::context::Context;
+use crate::scheduler::rows::{find, read, row};
 use crate::scheduler::staged::Staged;
 
 /// Name of the row that lists them.
@@ -22,11 +22,8 @@ const ROW: &str = "drained";
 /// Most machines that are drained at a time.
 const MAX_DRAINED: usize = 1_000;
 
-impl Manager {
-    pub(in crate::scheduler) fn recover_drained(
-        &mut self,
-        recovered: &Recovered,
-    ) -> Result<(), ApiError> {
+impl Machines {
+    pub(crate) fn recover(&mut self, recovered: &Recovered) -> Result<(), ApiError> {
         if let Some(bytes) = find(recovered, RecordKind::Host, ROW) {
             self.set_drained(read(RecordKind::Host, ROW, bytes)?);
         }
@@ -34,51 +31,52 @@ impl Manager {
     }
 
     fn set_drained(&mut self, drained: BTreeSet<String>) {
-        self.machines.seats.drained.send_replace(drained.clone());
-        self.machines.drained = drained;
+        self.seats.drained.send_replace(drained.clone());
+        self.drained = drained;
     }
 
-    /// Names of the hosts of a shared store; none if the store is this host's own.
+    /// Returns the names of the hosts of a shared store, or none if the store is local.
     pub(super) fn sharing_hosts(&self) -> Vec<String> {
         let view = self.shared.hosts();
         let hosts = view.hosts.into_iter().filter(|_| view.shared);
         hosts.map(|host| host.name).collect()
     }
+}
 
-    pub(in crate::scheduler) fn drain_machine(
-        &self,
-        name: String,
-        on: bool,
-    ) -> Result<Staged<WorkersView>, ApiError> {
-        let mut known = self.sharing_hosts();
-        let workers = self.workers_view(self.now()).workers;
-        known.extend(workers.into_iter().map(|worker| worker.name));
-        if !known.contains(&name) {
-            return Err(unknown_machine(&name, &known));
-        }
-        let mut drained = self.machines.drained.clone();
-        match on {
-            true => drained.insert(name.clone()),
-            false => drained.remove(&name),
-        };
-        if on && drained.len() > MAX_DRAINED {
-            let fact = format!(
-                "{MAX_DRAINED} machines are drained; forget those that are gone with \"oncue drain \
-                 NAME --undo\""
-            );
-            return Err(ApiError::new(Code::TooManyWorkers, fact));
-        }
-        let staged = Staged::write(vec![row(RecordKind::Host, ROW, &drained)]);
-        Ok(staged.then(move |manager, now| {
-            tracing::info!(machine = name, drained = on, "drain changed");
-            manager.set_drained(drained);
-            if on {
-                manager.machines.departures.remove(&name);
-            }
-            manager.machines_changed(now);
-            Ok(manager.workers_view(now))
-        }))
+pub(crate) fn drain_machine(
+    cx: &Context,
+    machines: &Machines,
+    name: String,
+    on: bool,
+) -> Result<Staged<WorkersView>, ApiError> {
+    let mut known = machines.sharing_hosts();
+    let workers = machines.workers_view(&cx.tasks, cx.shared.now()).workers;
+    known.extend(workers.into_iter().map(|worker| worker.name));
+    if !known.contains(&name) {
+        return Err(unknown_machine(&name, &known));
     }
+    let mut drained = machines.drained.clone();
+    match on {
+        true => drained.insert(name.clone()),
+        false => drained.remove(&name),
+    };
+    if on && drained.len() > MAX_DRAINED {
+        let fact = format!(
+            "{MAX_DRAINED} machines are drained; forget those that are gone with \"oncue drain \
+             NAME --undo\""
+        );
+        return Err(ApiError::new(Code::TooManyWorkers, fact));
+    }
+    let staged = Staged::write(vec![row(RecordKind::Host, ROW, &drained)]);
+    Ok(staged.then(move |manager, now| {
+        tracing::info!(machine = name, drained = on, "drain changed");
+        manager.machines.set_drained(drained);
+        if on {
+            manager.machines.departures.remove(&name);
+        }
+        manager.machines_changed(now);
+        Ok(manager.machines.workers_view(&manager.cx.tasks, now))
+    }))
 }
 
 fn unknown_machine(name: &str, known: &[String]) -> ApiError {

@@ -7,31 +7,27 @@ use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::HoldReason;
 
-use super::Place;
-use super::departures::Departure;
+use super::Machines;
+use super::departures::{Departure, listed};
 use crate::contract::status::ConditionView;
-use crate::scheduler::main_loop::Manager;
+use crate::scheduler::catalog::Catalog;
+use crate::scheduler::task_table::Place;
 
-/// Machines that one list names.
-const NAMED: usize = 6;
-
-/// The first few in words, and how many more there are.
-pub(super) fn listed<T>(all: Vec<T>, words: impl Fn(T) -> String) -> String {
-    let more = all.len().saturating_sub(NAMED);
-    let mut parts: Vec<_> = all.into_iter().take(NAMED).map(words).collect();
-    parts.extend((more > 0).then(|| format!("and {more} more")));
-    parts.join(", ")
-}
-
-impl Manager {
-    /// Every machine with what keeps it from the task; those that come nearest first.
-    fn candidates(&self, process: &ProcessName, need: &Need<'_>, now: Timestamp) -> String {
+impl Machines {
+    /// Describes what keeps each machine from the task, closest fit first.
+    fn candidates(
+        &self,
+        catalog: &Catalog,
+        process: &ProcessName,
+        need: &Need<'_>,
+        now: Timestamp,
+    ) -> String {
         let places = self.places();
         let mut all: Vec<_> = places
             .map(|it| (it, self.machine(it).unfit(need)))
             .collect();
         all.sort_by_key(|(_, unfit)| unfit.map(|it| matches!(it, Unfit::LacksLabel(_))));
-        let is_first = self
+        let is_first = catalog
             .queues
             .get(need.queue)
             .is_some_and(|it| it.gate.running() == 0);
@@ -39,7 +35,7 @@ impl Manager {
             let machine = self.machine(place);
             if let Some(unfit) = unfit {
                 format!("{machine} {unfit}")
-            } else if let Some(penalty) = self.machines.penalty(place, process, now) {
+            } else if let Some(penalty) = self.penalty(place, process, now) {
                 format!("{machine} failed to start it ({})", penalty.why)
             } else if let Some(lack) = machine.ledger.lacks(need.queue, need.demand, is_first, now)
             {
@@ -50,9 +46,11 @@ impl Manager {
         })
     }
 
-    /// The text of `no-worker`: the machines that are there, and those that would have fitted.
+    /// Returns the text of `no-worker`: the present machines, and departed ones that would have
+    /// fitted.
     pub(super) fn why_nowhere(
         &self,
+        catalog: &Catalog,
         process: &ProcessName,
         need: &Need<'_>,
         now: Timestamp,
@@ -67,13 +65,12 @@ impl Manager {
             };
             machine.lacks(need.labels).is_none() && terms.rights.covers_queue(need.queue)
         };
-        let missed = self.machines.departures.iter().filter(was_meant);
+        let missed = self.departures.iter().filter(was_meant);
         let (lost, left): (Vec<_>, Vec<_>) = missed.partition(|it| it.lost.is_some());
-        let is_alone =
-            lost.is_empty() && left.is_empty() && self.machines.connected().next().is_none();
+        let is_alone = lost.is_empty() && left.is_empty() && self.connected().next().is_none();
         let mut parts = vec![
             listed(lost, Departure::sentence),
-            self.candidates(process, need, now),
+            self.candidates(catalog, process, need, now),
             listed(left, Departure::sentence),
         ];
         parts.retain(|part| !part.is_empty());
@@ -88,40 +85,42 @@ impl Manager {
         parts.join(", ") + &cure.unwrap_or_default()
     }
 
-    /// The machines of a queue that lacks room or fails to start, where there are several.
-    pub(in crate::scheduler) fn machines_of(
+    /// Describes the machines of a queue that lacks room or fails to start, if there are several.
+    pub(crate) fn describe(
         &self,
+        catalog: &Catalog,
         queue: &QueueName,
         reason: &HoldReason,
         now: Timestamp,
     ) -> Option<String> {
-        self.machines.connected().next()?;
-        let (process, need) = self.need(self.queues.get(queue)?)?;
+        self.connected().next()?;
+        let (process, need) = self.need(catalog, catalog.queues.get(queue)?)?;
         let matters = match reason {
             HoldReason::NoWorker(_) => false,
             HoldReason::StartFailed(_) => true,
             other => other.is_resources(),
         };
-        matters.then(|| format!("; {}", self.candidates(process, &need, now)))
+        matters.then(|| format!("; {}", self.candidates(catalog, process, &need, now)))
     }
 
-    /// The line of `explain`, also for a queue that has no message yet. It never decides.
-    pub(in crate::scheduler) fn machine_condition(
+    /// Returns the `machine-fits` line of `explain`, even for an empty queue. It never decides.
+    pub(crate) fn condition(
         &self,
+        catalog: &Catalog,
         entry: &QueueEntry,
         now: Timestamp,
     ) -> Option<ConditionView> {
-        if !self.machines.is_in_use || entry.attributes.trigger == TriggerType::None {
+        if !self.is_in_use || entry.attributes.trigger == TriggerType::None {
             return None;
         }
-        let (process, need) = self.need(entry)?;
+        let (process, need) = self.need(catalog, entry)?;
         Some(ConditionView {
             name: "machine-fits".to_owned(),
             holds: self
                 .places()
                 .any(|it| self.machine(it).unfit(&need).is_none()),
             decides: false,
-            value: self.candidates(process, &need, now),
+            value: self.candidates(catalog, process, &need, now),
             source: "workers".to_owned(),
         })
     }

@@ -3,40 +3,40 @@
 //! The rule is [`oncue_core::placement`]. Here workers come and go; [`placing`] chooses one for a
 //! start, [`moving`] sends tasks away, [`supply`] says what each loads, [`draining`] takes one out.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use oncue_core::admission::{Ledger, RefusalCounts};
+use oncue_core::admission::{Ledger, RefusalCounts, Resources};
 use oncue_core::definition::ProcessAttributes;
 use oncue_core::names::{Label, ProcessName, QueueName};
 use oncue_core::placement::{HOST, Machine, Penalty};
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::{HoldReason, TaskId};
 
-use super::main_loop::Manager;
-use super::requesters::Resuming;
+use super::catalog::Catalog;
+use super::context::Context;
+use super::task_table::Place;
+use crate::contract::command::Answer;
+use crate::queues::ManagerState;
 use crate::tasks::TaskHost;
-use crate::tasks::seats::{Seat, SeatId, Seats, Terms};
+use crate::tasks::seats::{Seat, Seats, Terms};
 
+mod capacity;
 mod departures;
-mod draining;
+pub(super) mod draining;
 mod explain;
+mod holders;
 mod moving;
 pub(super) mod placing;
 mod supply;
 mod views;
 
+/// Tasks of one machine whose reply is there and that want their slot back, in order.
+pub(crate) type Resuming = VecDeque<(TaskId, Option<Answer<()>>)>;
+
 /// With more queues than this, workers hear of changed definitions once a sweep, not at each.
 const PROMPT_QUEUES: usize = 1_000;
-
-/// Where a task runs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Place {
-    #[default]
-    Host,
-    Worker(SeatId),
-}
 
 /// A worker on the loop. One that is gone stays until its tasks have ended.
 pub(super) struct Worker {
@@ -49,11 +49,25 @@ pub(super) struct Worker {
     is_gone: bool,
 }
 
-/// All that the loop knows of machines, but for the host's own ledger.
-#[derive(Default)]
+/// The settings of the host as a machine. `ManagerConfig` describes them.
+pub(crate) struct HostMachine {
+    pub(crate) capacity: Resources,
+    pub(crate) labels: BTreeSet<Label>,
+    pub(crate) ignores_runs_on: bool,
+    pub(crate) headroom: Option<Box<dyn Fn() -> Option<u64> + Send>>,
+}
+
+/// The host and its workers, each with its capacity.
 pub(crate) struct Machines {
-    seats: Arc<Seats>,
-    /// The host's.
+    shared: Arc<ManagerState>,
+    /// The host's sandbox. Each worker has its own, as it has its own ledger and resuming tasks.
+    task_host: Arc<dyn TaskHost>,
+    pub(super) ledger: Ledger,
+    resuming: Resuming,
+    /// Measures the host's free memory, if that is possible.
+    pub(super) headroom: Option<Box<dyn Fn() -> Option<u64> + Send>>,
+    pub(super) seats: Arc<Seats>,
+    /// The host's labels.
     labels: BTreeSet<Label>,
     pub(super) ignores_runs_on: bool,
     pub(super) workers: BTreeMap<Place, Worker>,
@@ -68,29 +82,52 @@ pub(crate) struct Machines {
     /// False while there is nothing to choose: no worker, no `runs-on`, no drain.
     pub(super) is_in_use: bool,
     /// Workers' orders are to be made anew in this turn, or at the next sweep.
-    orders_due_now: bool,
+    pub(super) orders_due_now: bool,
     orders_due_later: bool,
 }
 
 impl Machines {
-    pub(crate) fn new(seats: Arc<Seats>, labels: BTreeSet<Label>, ignores_runs_on: bool) -> Self {
+    pub(crate) fn new(
+        shared: Arc<ManagerState>,
+        task_host: Arc<dyn TaskHost>,
+        seats: Arc<Seats>,
+        host: HostMachine,
+    ) -> Self {
         Self {
+            shared,
+            ledger: Ledger::new(host.capacity).with_instances(task_host.instances()),
+            task_host,
+            resuming: Resuming::new(),
+            headroom: host.headroom,
             seats,
-            labels,
-            ignores_runs_on,
-            ..Self::default()
+            labels: host.labels,
+            ignores_runs_on: host.ignores_runs_on,
+            workers: BTreeMap::new(),
+            departures: departures::Departures::default(),
+            drained: BTreeSet::new(),
+            penalties: BTreeMap::new(),
+            sent_away: BTreeMap::new(),
+            past_refusals: RefusalCounts::default(),
+            is_in_use: false,
+            orders_due_now: false,
+            orders_due_later: false,
         }
     }
 
-    /// The ledger of a place, given the host's.
+    /// Returns the ledger of a machine.
     #[inline]
-    pub(super) fn ledger<'a>(&'a mut self, place: Place, own: &'a mut Ledger) -> &'a mut Ledger {
+    pub(super) fn ledger_mut(&mut self, place: Place) -> &mut Ledger {
         let worker = self.workers.get_mut(&place);
-        worker.map_or(own, |worker| &mut worker.ledger)
+        worker.map_or(&mut self.ledger, |worker| &mut worker.ledger)
     }
 
-    /// The queue waits for no worker's room.
+    /// Removes a queue from the waiting lists of all machines.
     pub(super) fn forget(&mut self, queue: &QueueName) {
+        self.ledger.forget(queue);
+        self.forget_on_workers(queue);
+    }
+
+    fn forget_on_workers(&mut self, queue: &QueueName) {
         for worker in self.workers.values_mut() {
             worker.ledger.forget(queue);
         }
@@ -107,27 +144,25 @@ impl Machines {
         let all = self.workers.iter().map(|(place, worker)| (*place, worker));
         all.filter(|(_, worker)| worker.seat.is_open())
     }
-}
 
-impl Manager {
-    pub(super) fn ledger_at(&self, place: Place) -> &Ledger {
-        let worker = self.machines.workers.get(&place);
+    fn ledger_at(&self, place: Place) -> &Ledger {
+        let worker = self.workers.get(&place);
         worker.map_or(&self.ledger, |worker| &worker.ledger)
     }
 
-    /// The host first, then the connected workers in the order in which they joined.
-    pub(super) fn places(&self) -> impl Iterator<Item = Place> {
-        std::iter::once(Place::Host).chain(self.machines.connected().map(|(place, _)| place))
+    /// Returns the host, then the connected workers in the order in which they joined.
+    fn places(&self) -> impl Iterator<Item = Place> {
+        std::iter::once(Place::Host).chain(self.connected().map(|(place, _)| place))
     }
 
     fn machine(&self, place: Place) -> Machine<'_> {
-        let Some(worker) = self.machines.workers.get(&place) else {
+        let Some(worker) = self.workers.get(&place) else {
             let member = self.shared.member();
             return Machine {
                 name: member.map_or(&self.shared.name, |member| &member.identity().name),
-                labels: &self.machines.labels,
+                labels: &self.labels,
                 worker: None,
-                is_drained: self.machines.drained.contains(HOST),
+                is_drained: self.drained.contains(HOST),
                 threads: u32::try_from(self.task_host.workers()).unwrap_or(u32::MAX),
                 ledger: &self.ledger,
             };
@@ -137,27 +172,16 @@ impl Manager {
             name: offer.name.as_str(),
             labels: &offer.labels,
             worker: Some((offer, rights)),
-            is_drained: self.machines.drained.contains(offer.name.as_str()),
+            is_drained: self.drained.contains(offer.name.as_str()),
             threads: offer.threads,
             ledger: &worker.ledger,
         }
     }
 
-    /// Takes in what workers have said, and tells them what has changed here.
-    #[inline]
-    pub(super) fn follow_workers(&mut self, now: Timestamp) {
-        if self.machines.seats.has_news() {
-            self.take_seat_news(now);
-        }
-        if self.machines.orders_due_now {
-            self.give_orders();
-        }
-    }
-
+    /// Adds the workers that have joined, and reads the current terms of all workers.
     #[cold]
-    fn take_seat_news(&mut self, now: Timestamp) {
-        let machines = &mut self.machines;
-        for (seat, task_host) in machines.seats.take_news() {
+    pub(super) fn read_reports(&mut self, catalog: &Catalog, now: Timestamp) {
+        for (seat, task_host) in self.seats.take_news() {
             let terms = seat.terms.load_full();
             let (version, identity) = (&terms.offer.version, &terms.rights.identity);
             tracing::info!(worker = %seat.name, version, identity, "a worker joined");
@@ -169,88 +193,80 @@ impl Manager {
                 terms,
                 is_gone: false,
             };
-            machines
-                .workers
-                .insert(Place::Worker(worker.seat.id), worker);
+            self.workers.insert(Place::Worker(worker.seat.id), worker);
         }
         // In the order of joining, so that a worker's return follows its departure.
-        for worker in machines.workers.values_mut().filter(|it| !it.is_gone) {
+        for worker in self.workers.values_mut().filter(|it| !it.is_gone) {
             // Read first: the terms of a closed seat are its last.
             worker.is_gone = !worker.seat.is_open();
             worker.terms = worker.seat.terms.load_full();
             worker.ledger.set_capacity(worker.terms.offer.capacity);
             let name = worker.seat.name.as_str();
             if worker.is_gone {
-                let is_expected = machines.drained.contains(name) || self.host.draining;
-                machines.departures.add(worker, is_expected, now);
+                let is_expected = self.drained.contains(name) || catalog.host.draining;
+                self.departures.add(worker, is_expected, now);
             } else {
-                machines.departures.remove(name);
+                self.departures.remove(name);
             }
         }
-        self.machines_changed(now);
     }
 
-    /// A machine came, went, or may run other tasks than before.
-    fn machines_changed(&mut self, now: Timestamp) {
+    /// Stops misplaced tasks and lets failed starts be retried, after the machines have changed.
+    pub(super) fn reconcile(&mut self, cx: &mut Context) {
         self.remove_gone_workers();
-        self.end_misplaced_tasks();
-        let machines = self.places().map(|place| self.machine(place));
-        let serving = machines.filter(|machine| machine.withdrawn().is_none());
+        self.end_misplaced_tasks(cx);
+        let all = self.places().map(|place| self.machine(place));
+        let serving = all.filter(|machine| machine.withdrawn().is_none());
         let threads = serving.fold(0_usize, |sum, it| sum.saturating_add(it.threads as usize));
         self.shared.workers.store(threads.max(1), Ordering::Relaxed);
-        for entry in self.queues.iter_mut() {
+        for entry in cx.catalog.queues.iter_mut() {
             let reason = entry.gate.held().map(|held| &held.reason);
             if matches!(reason, Some(HoldReason::StartFailed(_))) {
                 entry.gate.clear_hold();
             }
         }
-        self.ask_all();
-        self.note_use_of_machines();
-        self.give_orders();
-        self.check_worker_alarm(now);
     }
 
     fn remove_gone_workers(&mut self) {
-        let machines = &mut self.machines;
         let is_done =
             |_: &Place, worker: &mut Worker| worker.is_gone && worker.ledger.grants() == 0;
-        for (place, worker) in machines.workers.extract_if(.., is_done) {
-            machines.past_refusals = machines.past_refusals.plus(worker.ledger.refused());
-            machines.penalties.retain(|(at, _), _| *at != place);
+        for (place, worker) in self.workers.extract_if(.., is_done) {
+            self.past_refusals = self.past_refusals.plus(worker.ledger.refused());
+            self.penalties.retain(|(at, _), _| *at != place);
         }
     }
 
-    fn note_use_of_machines(&mut self) {
-        let machines = &self.machines;
-        let mut processes = self.processes.iter();
-        self.machines.is_in_use = !machines.workers.is_empty()
-            || !machines.sent_away.is_empty()
-            || machines.drained.contains(HOST)
-            || processes.any(|(_, it)| !machines.runs_on(&it.attributes).is_empty());
+    pub(super) fn update_in_use(&mut self, catalog: &Catalog) {
+        let mut processes = catalog.processes.iter();
+        self.is_in_use = !self.workers.is_empty()
+            || !self.sent_away.is_empty()
+            || self.drained.contains(HOST)
+            || processes.any(|(_, it)| !self.runs_on(&it.attributes).is_empty());
     }
 
-    /// A process or its component has changed: starts that failed may succeed now.
-    pub(super) fn processes_changed(&mut self) {
-        self.machines.penalties.clear();
-        self.note_use_of_machines();
-        self.machines.orders_due_now = true;
+    /// Clears the penalties after a process or its component has changed, since starts may succeed
+    /// now.
+    pub(super) fn processes_changed(&mut self, catalog: &Catalog) {
+        self.penalties.clear();
+        self.update_in_use(catalog);
+        self.orders_due_now = true;
     }
 
-    /// A queue was defined, altered or deleted.
-    pub(super) fn bindings_changed(&mut self) {
-        self.machines.orders_due_later = true;
-        self.machines.orders_due_now |= self.queues.len() <= PROMPT_QUEUES;
+    /// Marks the workers' orders as outdated after a queue was defined, altered or deleted.
+    pub(super) fn bindings_changed(&mut self, catalog: &Catalog) {
+        self.orders_due_later = true;
+        self.orders_due_now |= catalog.queues.len() <= PROMPT_QUEUES;
     }
 
-    /// Once a sweep.
-    pub(super) fn sweep_machines(&mut self, now: Timestamp) {
-        if self.machines.departures.forget_old(now) {
-            self.check_worker_alarm(now);
+    /// Forgets old departures and rebalances tasks, once in each sweep.
+    pub(super) fn sweep(&mut self, cx: &mut Context, now: Timestamp) {
+        if self.departures.forget_old(now) {
+            self.check_worker_alarm(cx, now);
         }
-        if !self.machines.workers.is_empty() {
+        if !self.workers.is_empty() {
             self.remove_gone_workers();
-            self.machines.orders_due_now |= self.machines.orders_due_later;
-            self.spread_tasks(now);
+            self.orders_due_now |= self.orders_due_later;
+            self.rebalance(cx, now);
         }
     }
 }

@@ -8,36 +8,38 @@ use oncue_core::placement::Load;
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::TaskId;
 
-use super::Place;
-use crate::scheduler::main_loop::{ActiveTask, Manager};
+use super::Machines;
+use crate::scheduler::catalog::Catalog;
+use crate::scheduler::context::Context;
+use crate::scheduler::task_table::{ActiveTask, Place, TaskTable};
 
 /// Tasks for which one sweep looks for a better machine.
 const MAX_LOOKS: usize = 1_000;
 
-impl Manager {
-    fn send_away(&mut self, tasks: Vec<(TaskId, Option<Place>)>) {
-        for (task, to) in tasks {
-            if let Some(session) = self.running.get(&task).and_then(|it| it.session.upgrade()) {
+impl Machines {
+    fn send_away(&mut self, tasks: &TaskTable, moves: Vec<(TaskId, Option<Place>)>) {
+        for (task, to) in moves {
+            if let Some(session) = tasks.running.get(&task).and_then(|it| it.session.upgrade()) {
                 session.stop_at_boundary();
             }
-            self.machines.sent_away.insert(task, to);
+            self.sent_away.insert(task, to);
         }
     }
 
-    /// Ends the tasks that would not be started where they are, or not as they are.
-    pub(super) fn end_misplaced_tasks(&mut self) {
+    /// Stops the tasks that could not be started on their machine now.
+    pub(super) fn end_misplaced_tasks(&mut self, cx: &Context) {
         let mut misplaced = Vec::new();
-        for (&task, running) in &self.running {
+        for (&task, running) in &cx.tasks.running {
             let Some(session) = running.session.upgrade() else {
                 continue;
             };
             let (machine, spec) = (self.machine(running.place), &session.spec);
-            let worker = self.machines.workers.get(&running.place);
+            let worker = self.workers.get(&running.place);
             let forbidden = machine.forbidden(&spec.queue, &spec.attributes.grants.secrets);
             if let (Some(worker), Some(_)) = (worker, forbidden) {
                 worker.task_host.cut_off(task);
             }
-            let next = self.rollouts.next_of(&spec.component.plugin);
+            let next = cx.catalog.rollouts.next_of(&spec.component.plugin);
             let can_join_rollout = session.next_version().is_none()
                 && next
                     .zip(worker)
@@ -45,64 +47,66 @@ impl Manager {
             if forbidden.is_some()
                 || can_join_rollout
                 || machine.withdrawn().is_some()
-                || machine
-                    .lacks(self.machines.runs_on(&spec.attributes))
-                    .is_some()
+                || machine.lacks(self.runs_on(&spec.attributes)).is_some()
             {
                 misplaced.push((task, None));
             }
         }
-        self.send_away(misplaced);
+        self.send_away(&cx.tasks, misplaced);
     }
 
-    /// Under a backlog tasks live until their deadline and fill max-tasks, so a machine that came
-    /// later would stay idle. As many are ended as would be started elsewhere.
-    pub(super) fn spread_tasks(&mut self, now: Timestamp) {
+    /// Stops as many tasks as would be started on less loaded machines. Under a backlog, tasks live
+    /// until their deadline and fill max-tasks, so a machine that joined later would stay idle.
+    pub(super) fn rebalance(&mut self, cx: &Context, now: Timestamp) {
         let places = self.places();
         let mut loads: Loads = places.map(|it| (it, self.machine(it).load())).collect();
-        for (task, to) in &self.machines.sent_away {
-            if let Some(running) = self.running.get(task) {
+        for (task, to) in &self.sent_away {
+            if let Some(running) = cx.tasks.running.get(task) {
                 shift(&mut loads, running.place, *to);
             }
         }
         let (mut moves, mut settled) = (Vec::new(), BTreeSet::new());
-        for (&task, running) in &self.running {
+        for (&task, running) in &cx.tasks.running {
             let key = (&running.queue, running.place);
             if moves.len() + settled.len() >= MAX_LOOKS {
                 break;
             }
-            if settled.contains(&key) || !self.is_movable(task, running) {
+            if settled.contains(&key) || !self.is_movable(cx, task, running) {
                 continue;
             }
-            if let Some(to) = self.better_place(running, &loads, now) {
+            if let Some(to) = self.better_place(&cx.catalog, running, &loads, now) {
                 shift(&mut loads, running.place, Some(to));
                 moves.push((task, Some(to)));
             } else {
                 settled.insert(key);
             }
         }
-        self.send_away(moves);
+        self.send_away(&cx.tasks, moves);
     }
 
-    /// Whether it is a load now, and will not end soon by itself.
-    fn is_movable(&self, task: TaskId, running: &ActiveTask) -> bool {
-        let has_backlog = self.queues.get(&running.queue).is_some_and(|entry| {
+    /// Returns whether a task loads its machine and will not end soon by itself.
+    fn is_movable(&self, cx: &Context, task: TaskId, running: &ActiveTask) -> bool {
+        let has_backlog = cx.catalog.queues.get(&running.queue).is_some_and(|entry| {
             let left =
                 entry.counts.counted(entry.attributes.trigger_priority) + entry.counts.in_unit;
             entry.attributes.trigger != TriggerType::Every && left > i64::from(entry.gate.running())
         });
-        has_backlog
-            && !self.waits.contains_key(&task)
-            && !self.machines.sent_away.contains_key(&task)
+        has_backlog && !cx.tasks.waits.contains_key(&task) && !self.sent_away.contains_key(&task)
     }
 
-    fn better_place(&self, running: &ActiveTask, loads: &Loads, now: Timestamp) -> Option<Place> {
+    fn better_place(
+        &self,
+        catalog: &Catalog,
+        running: &ActiveTask,
+        loads: &Loads,
+        now: Timestamp,
+    ) -> Option<Place> {
         let own = loads.get(&running.place)?;
-        let (process, need) = self.need(self.queues.get(&running.queue)?)?;
+        let (process, need) = self.need(catalog, catalog.queues.get(&running.queue)?)?;
         let takes_it = |place: Place| {
             let machine = self.machine(place);
             machine.unfit(&need).is_none()
-                && self.machines.penalty(place, process, now).is_none()
+                && self.penalty(place, process, now).is_none()
                 && machine
                     .ledger
                     .lacks(need.queue, need.demand, false, now)

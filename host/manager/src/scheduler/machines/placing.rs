@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use oncue_core::admission::{Demand, Ledger, Resources, Shortage};
-use oncue_core::definition::Usage;
+use oncue_core::code::Code;
+use oncue_core::definition::{ProcessDefinition, Usage};
 use oncue_core::names::{ProcessName, QueueName};
 use oncue_core::placement::{Need, Penalty};
 use oncue_core::process_table::ProcessEntry;
@@ -11,9 +12,12 @@ use oncue_core::queue_table::QueueEntry;
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::{self, End, HoldReason, TaskId, Verdict, evaluate};
 
-use super::{Machines, Place, Worker};
-use crate::scheduler::main_loop::{ActiveTask, Manager};
+use super::{Machines, Worker};
+use crate::contract::error::ApiError;
+use crate::scheduler::catalog::Catalog;
+use crate::scheduler::context::Context;
 use crate::scheduler::rollouts::Rollouts;
+use crate::scheduler::task_table::{ActiveTask, Place};
 use crate::tasks::seats::{Seat, Terms};
 use crate::tasks::{StartError, TaskHost, TaskSession};
 
@@ -67,20 +71,15 @@ impl Starter<'_> {
 }
 
 impl Machines {
-    /// The site of a choice, given the host's own ledger and sandbox.
+    /// Returns the ledger and the sandbox of the chosen machine, or of the host.
     #[inline]
-    pub(crate) fn site<'a>(
-        &'a mut self,
-        choice: Option<&'a mut Choice>,
-        ledger: &'a mut Ledger,
-        task_host: &'a dyn TaskHost,
-    ) -> Site<'a> {
+    pub(crate) fn site<'a>(&'a mut self, choice: Option<&'a mut Choice>) -> Site<'a> {
         let mut site = Site {
             place: Place::Host,
-            ledger,
+            ledger: &mut self.ledger,
             unplaced: None,
             starter: Starter {
-                task_host,
+                task_host: self.task_host.as_ref(),
                 worker: None,
             },
         };
@@ -110,27 +109,18 @@ impl Machines {
         let penalty = self.penalties.get(&(place, process.clone()));
         penalty.filter(|penalty| now < penalty.until)
     }
-}
 
-impl Manager {
-    /// The process of a queue whose tasks are placed. A channel is the host's own work.
-    pub(super) fn placed_process<'a>(
+    /// Returns what the queue's next task would need, if it has a version to run.
+    pub(super) fn need<'a>(
         &'a self,
+        catalog: &'a Catalog,
         entry: &'a QueueEntry,
-    ) -> Option<(&'a ProcessName, &'a ProcessEntry)> {
-        let bound = self.processes.bound(entry.attributes.process.as_ref());
-        bound
-            .ok()
-            .filter(|_| entry.attributes.usage == Usage::Normal)
-    }
-
-    /// What the queue's next task would need, if it has a version to run.
-    pub(super) fn need<'a>(&'a self, entry: &'a QueueEntry) -> Option<(&'a ProcessName, Need<'a>)> {
-        let (name, process) = self.placed_process(entry)?;
+    ) -> Option<(&'a ProcessName, Need<'a>)> {
+        let (name, process) = placed_process(catalog, entry)?;
         let (version, demand) = process.version(name).ok()?;
         let need = Need {
             queue: &entry.name,
-            labels: self.machines.runs_on(&process.attributes),
+            labels: self.runs_on(&process.attributes),
             secrets: &process.attributes.grants.secrets,
             digest: &version.digest,
             demand,
@@ -138,9 +128,9 @@ impl Manager {
         Some((name, need))
     }
 
-    /// The machines that fit and have no penalty; else the one whose penalty ends first.
+    /// Returns the fitting machines without a penalty, or else the one whose penalty ends first.
     fn fitting(&self, process: &ProcessName, need: &Need<'_>, now: Timestamp) -> Vec<Place> {
-        let penalty_end = |place: &Place| Some(self.machines.penalty(*place, process, now)?.until);
+        let penalty_end = |place: &Place| Some(self.penalty(*place, process, now)?.until);
         let (mut sound, failing): (Vec<_>, Vec<_>) = self
             .places()
             .filter(|place| self.machine(*place).unfit(need).is_none())
@@ -151,16 +141,21 @@ impl Manager {
         sound
     }
 
-    /// Where the queue's next task goes; `None` when there is none to place.
-    pub(in crate::scheduler) fn choose(&self, queue: &QueueName, now: Timestamp) -> Option<Choice> {
-        let entry = self.queues.get(queue)?;
-        let facts = entry.facts(&self.host, &self.processes);
+    /// Chooses the machine of the queue's next task. Returns `None` if no task is due.
+    pub(crate) fn choose(
+        &self,
+        catalog: &Catalog,
+        queue: &QueueName,
+        now: Timestamp,
+    ) -> Option<Choice> {
+        let entry = catalog.queues.get(queue)?;
+        let facts = catalog.facts(entry);
         let fires = matches!(evaluate(&facts, now), Verdict::Fire(_));
         if !fires || facts.running >= entry.attributes.max_tasks {
             return None;
         }
-        let demand = self.placed_process(entry)?.1.demand();
-        let Some((process, need)) = self.need(entry) else {
+        let demand = placed_process(catalog, entry)?.1.demand();
+        let Some((process, need)) = self.need(catalog, entry) else {
             return Some(Choice::Unready(Box::new(Ledger::new(Resources::of(
                 demand,
             )))));
@@ -184,14 +179,17 @@ impl Manager {
                 fitting,
                 demand: need.demand,
             },
-            None => Choice::Nowhere(HoldReason::NoWorker(self.why_nowhere(process, &need, now))),
+            None => Choice::Nowhere(HoldReason::NoWorker(
+                self.why_nowhere(catalog, process, &need, now),
+            )),
         })
     }
 
-    /// After the trigger process: a queue without room waits at every machine that fits, and at no
-    /// other. One whose start failed is asked again at once if another machine can serve it.
-    pub(in crate::scheduler) fn after_placing(
+    /// Makes a queue that lacks room wait at exactly the machines that fit. A queue whose start
+    /// failed is evaluated again at once if another machine can serve it.
+    pub(crate) fn after_placing(
         &mut self,
+        cx: &mut Context,
         queue: &QueueName,
         choice: Option<Choice>,
         end: &End,
@@ -206,13 +204,14 @@ impl Manager {
             if choice.is_some() {
                 self.ledger.forget(queue);
             }
-            return self.machines.forget(queue);
+            return self.forget_on_workers(queue);
         };
-        let is_first = self
+        let is_first = cx
+            .catalog
             .queues
             .get(queue)
             .is_some_and(|it| it.gate.running() == 0);
-        let workers = self.machines.workers.iter_mut();
+        let workers = self.workers.iter_mut();
         let ledgers = workers.map(|(place, worker)| (*place, &mut worker.ledger));
         for (place, ledger) in ledgers.chain([(Place::Host, &mut self.ledger)]) {
             if matches!(end, End::InsufficientResources(_)) && fitting.contains(&place) {
@@ -225,54 +224,104 @@ impl Manager {
             reason: HoldReason::StartFailed(why),
             ..
         } = end
-            && self.penalise(queue, place, why, now)
-            && let Some(entry) = self.queues.get_mut(queue)
+            && self.penalise(&cx.catalog, queue, place, why, now)
+            && let Some(entry) = cx.catalog.queues.get_mut(queue)
         {
             entry.gate.clear_hold();
-            self.ready.push(queue);
+            cx.ready.push(queue);
         }
     }
 
-    /// A start failed there. True when a machine without a penalty fits.
-    fn penalise(&mut self, queue: &QueueName, place: Place, why: &str, now: Timestamp) -> bool {
-        let Some((process, need)) = self.queues.get(queue).and_then(|it| self.need(it)) else {
+    /// Records a failed start. Returns whether another machine without a penalty fits.
+    fn penalise(
+        &mut self,
+        catalog: &Catalog,
+        queue: &QueueName,
+        place: Place,
+        why: &str,
+        now: Timestamp,
+    ) -> bool {
+        let Some((process, need)) = catalog
+            .queues
+            .get(queue)
+            .and_then(|it| self.need(catalog, it))
+        else {
             return false;
         };
-        let is_sound = |at: &Place| self.machines.penalty(*at, process, now).is_none();
+        let is_sound = |at: &Place| self.penalty(*at, process, now).is_none();
         let fitting = self.fitting(process, &need, now);
         let has_other = fitting.iter().any(|at| *at != place && is_sound(at));
-        let penalty = self.machines.penalties.entry((place, process.clone()));
+        let penalty = self.penalties.entry((place, process.clone()));
         penalty.or_default().add(why, now);
         has_other
     }
 
-    /// Before step 68: a queue is not paced for what was its machine's doing.
-    pub(in crate::scheduler) fn leave_machine(
+    /// Adjusts a task's end before step 68, so that its queue does not back off for a machine's
+    /// fault.
+    pub(crate) fn task_ended(
         &mut self,
+        catalog: &mut Catalog,
         task: TaskId,
         running: &ActiveTask,
         end: &mut trigger::TaskEnd,
         now: Timestamp,
     ) {
-        let was_sent_away = self.machines.sent_away.remove(&task).is_some();
-        let worker = self.machines.workers.get(&running.place);
+        let was_sent_away = self.sent_away.remove(&task).is_some();
+        let worker = self.workers.get(&running.place);
         let is_lost = worker.is_some_and(|Worker { seat, .. }| !seat.is_open());
         let is_excused = match &end.start_failed {
             _ if is_lost || was_sent_away => true,
-            Some(why) => self.penalise(&running.queue, running.place, why, now),
+            Some(why) => self.penalise(catalog, &running.queue, running.place, why, now),
             None => {
                 if end.progress {
                     let key = (running.place, running.process.clone());
-                    self.machines.penalties.remove(&key);
+                    self.penalties.remove(&key);
                 }
                 false
             }
         };
         if is_excused {
             (end.start_failed, end.found_nothing) = (None, true);
-            if let Some(entry) = self.queues.get_mut(&running.queue) {
+            if let Some(entry) = catalog.queues.get_mut(&running.queue) {
                 entry.gate.keep_owed(task);
             }
         }
     }
+
+    /// Refuses a process that could never start.
+    pub(crate) fn check_capacity(
+        &self,
+        name: &ProcessName,
+        definition: &ProcessDefinition,
+    ) -> Result<(), ApiError> {
+        let attributes = definition.resolve();
+        let demand = Demand {
+            memory: attributes.memory,
+            fuel: attributes.fuel,
+        };
+        if let Err(refusal) = self.ledger.could_ever(demand)
+            && (attributes.must_fit_host() || self.ignores_runs_on)
+        {
+            return Err(ApiError::new(
+                Code::OverCapacity,
+                format!(
+                    "process \"{name}\" can never start here: {}; lower it, or send it to larger \
+                     workers with runs-on",
+                    oncue_core::trigger::HoldReason::from(refusal)
+                ),
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the process of a queue whose tasks are placed. A channel always runs on the host.
+fn placed_process<'a>(
+    catalog: &'a Catalog,
+    entry: &'a QueueEntry,
+) -> Option<(&'a ProcessName, &'a ProcessEntry)> {
+    let bound = catalog.processes.bound(entry.attributes.process.as_ref());
+    bound
+        .ok()
+        .filter(|_| entry.attributes.usage == Usage::Normal)
 }

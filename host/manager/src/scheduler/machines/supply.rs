@@ -5,26 +5,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use oncue_core::names::ProcessName;
 use oncue_core::process_table::{ComponentState, ComponentVersion, ProcessEntry};
 
+use super::Machines;
 use crate::contract::worker::{MAX_COMPONENTS, Orders, WorkerRights};
-use crate::scheduler::main_loop::Manager;
+use crate::scheduler::catalog::Catalog;
+use crate::scheduler::context::Context;
+use crate::scheduler::task_table::is_outdated;
 
-impl Manager {
-    /// The processes of which a worker with these rights could be given a task, among the `wanted`.
-    fn allowed_processes(
-        &self,
+impl Machines {
+    /// Returns those `wanted` processes whose tasks a worker with these rights could be given.
+    fn allowed_processes<'a>(
+        &'a self,
+        catalog: &'a Catalog,
         rights: &WorkerRights,
         wanted: impl Fn(&ProcessEntry) -> bool,
-    ) -> Vec<&ProcessEntry> {
-        let mut sought: BTreeMap<&ProcessName, &ProcessEntry> = self
+    ) -> Vec<&'a ProcessEntry> {
+        let mut sought: BTreeMap<&ProcessName, &ProcessEntry> = catalog
             .processes
             .iter()
-            .filter(|(_, it)| self.machines.ignores_runs_on || !it.attributes.is_host_only())
+            .filter(|(_, it)| self.ignores_runs_on || !it.attributes.is_host_only())
             .filter(|(_, it)| {
                 wanted(it) && rights.withheld(&it.attributes.grants.secrets).is_none()
             })
             .collect();
         let mut allowed = Vec::new();
-        for entry in self.queues.iter() {
+        for entry in catalog.queues.iter() {
             if sought.is_empty() {
                 break;
             }
@@ -38,60 +42,46 @@ impl Manager {
         allowed
     }
 
-    /// The version that serves, and the next one of a rollout.
-    fn versions_of<'a>(
-        &'a self,
-        process: &'a ProcessEntry,
-    ) -> impl Iterator<Item = &'a ComponentVersion> {
-        let current = match &process.component {
-            ComponentState::Ready(version, _) => Some(version),
-            _ => None,
-        };
-        let next = current.and_then(|current| self.rollouts.next_of(&current.plugin));
-        current.into_iter().chain(next)
-    }
-
-    pub(in crate::scheduler) fn worker_component(
+    pub(crate) fn worker_component(
         &self,
+        catalog: &Catalog,
         rights: &WorkerRights,
         digest: &str,
     ) -> Option<ComponentVersion> {
-        let find = |process: &ProcessEntry| {
-            let mut versions = self.versions_of(process);
+        let matching = |process: &ProcessEntry| {
+            let mut versions = versions_of(catalog, process);
             versions.find(|version| version.digest == digest).cloned()
         };
-        let allowed = self.allowed_processes(rights, |process| find(process).is_some());
-        find(allowed.first()?)
+        let allowed =
+            self.allowed_processes(catalog, rights, |process| matching(process).is_some());
+        matching(allowed.first()?)
     }
 
-    /// Makes every worker's orders anew.
+    /// Recomputes every worker's orders.
     #[cold]
-    pub(super) fn give_orders(&mut self) {
+    pub(crate) fn give_orders(&mut self, cx: &Context) {
         let is_compiling = |(_, it): (_, &ProcessEntry)| it.component == ComponentState::Compiling;
         // A version that was replaced stays loaded while a task of it may be on its way there.
-        let on_workers = self.running.values().filter_map(|running| {
-            self.machines.workers.get(&running.place)?;
-            Some(running).filter(|it| self.is_outdated(it))
+        let on_workers = cx.tasks.running.values().filter_map(|running| {
+            self.workers.get(&running.place)?;
+            Some(running).filter(|it| is_outdated(&cx.catalog, it))
         });
         let with_old_tasks: BTreeSet<_> = on_workers.map(|running| running.place).collect();
         // Most workers share their rights, and each look may go through all queues.
         let mut by_rights = BTreeMap::new();
-        for (place, worker) in self.machines.connected() {
+        for (place, worker) in self.connected() {
             let (machine, rights) = (self.machine(place), &worker.terms.rights);
             let allowed = by_rights
                 .entry((&rights.queues, &rights.secrets))
-                .or_insert_with(|| self.allowed_processes(rights, |_| true));
+                .or_insert_with(|| self.allowed_processes(&cx.catalog, rights, |_| true));
             let versions: BTreeMap<_, _> = allowed
                 .iter()
-                .filter(|it| {
-                    machine
-                        .lacks(self.machines.runs_on(&it.attributes))
-                        .is_none()
-                })
-                .flat_map(|process| self.versions_of(process))
+                .filter(|it| machine.lacks(self.runs_on(&it.attributes)).is_none())
+                .flat_map(|process| versions_of(&cx.catalog, process))
                 .map(|version| (&version.digest, version))
                 .collect();
-            let is_settled = !self.plugins_awaited && !self.processes.iter().any(is_compiling);
+            let is_settled =
+                !cx.catalog.plugins_awaited && !cx.catalog.processes.iter().any(is_compiling);
             worker.seat.order(Orders {
                 components: versions
                     .into_values()
@@ -102,7 +92,20 @@ impl Manager {
                 is_draining: machine.is_drained,
             });
         }
-        self.machines.orders_due_now = false;
-        self.machines.orders_due_later = !with_old_tasks.is_empty();
+        self.orders_due_now = false;
+        self.orders_due_later = !with_old_tasks.is_empty();
     }
+}
+
+/// Returns the serving version, and the next version of a rollout.
+fn versions_of<'a>(
+    catalog: &'a Catalog,
+    process: &'a ProcessEntry,
+) -> impl Iterator<Item = &'a ComponentVersion> {
+    let current = match &process.component {
+        ComponentState::Ready(version, _) => Some(version),
+        _ => None,
+    };
+    let next = current.and_then(|current| catalog.rollouts.next_of(&current.plugin));
+    current.into_iter().chain(next)
 }

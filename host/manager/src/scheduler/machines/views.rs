@@ -7,10 +7,10 @@ use oncue_core::admission::{Ledger, RefusalCounts, Resources};
 use oncue_core::placement::HOST;
 use oncue_core::time::{Millis, Timestamp};
 
-use super::Place;
+use super::Machines;
 use crate::contract::status::{LedgerView, RefusalsView, ResourcesView};
 use crate::contract::worker::{WorkerComponent, WorkerState, WorkerView, WorkersView};
-use crate::scheduler::main_loop::Manager;
+use crate::scheduler::task_table::{Place, TaskTable};
 use crate::tasks::seats::Seat;
 
 /// Troubles that are listed of one machine.
@@ -19,11 +19,11 @@ const MAX_TROUBLES: usize = 20;
 /// How long a refused namesake is shown, in milliseconds. It asks again far sooner.
 const CONTESTED: Millis = 10_000;
 
-impl Manager {
-    pub(in crate::scheduler) fn workers_view(&self, now: Timestamp) -> WorkersView {
+impl Machines {
+    pub(crate) fn workers_view(&self, tasks: &TaskTable, now: Timestamp) -> WorkersView {
         let places = self.places();
         let mut present: BTreeMap<_, _> = places.map(|it| (it, self.view_at(it, now))).collect();
-        for running in self.running.values() {
+        for running in tasks.running.values() {
             if let Some(view) = present.get_mut(&running.place) {
                 view.running += 1;
                 *view.processes.entry(running.process.clone()).or_default() += 1;
@@ -33,8 +33,8 @@ impl Manager {
             }
         }
         let mut workers: Vec<_> = present.into_values().collect();
-        let drained = &self.machines.drained;
-        workers.extend(self.machines.departures.iter().map(|it| WorkerView {
+        let drained = &self.drained;
+        workers.extend(self.departures.iter().map(|it| WorkerView {
             state: match it.lost {
                 _ if drained.contains(it.seat.name.as_str()) => WorkerState::Drained,
                 Some(_) => WorkerState::Lost,
@@ -61,10 +61,10 @@ impl Manager {
         }
     }
 
-    /// A machine that is there, without its tasks.
+    /// Returns the view of a connected machine, without its tasks.
     fn view_at(&self, place: Place, now: Timestamp) -> WorkerView {
         let machine = self.machine(place);
-        let mut view = match self.machines.workers.get(&place) {
+        let mut view = match self.workers.get(&place) {
             Some(worker) => with_components(view_of(&worker.seat, now), &worker.seat),
             None => WorkerView {
                 name: HOST.to_owned(),
@@ -73,7 +73,7 @@ impl Manager {
                 ..WorkerView::default()
             },
         };
-        let penalties = self.machines.penalties.iter();
+        let penalties = self.penalties.iter();
         let failing = penalties.filter(|((at, _), it)| *at == place && now < it.until);
         view.troubles.extend(failing.map(|((_, process), penalty)| {
             format!("process \"{process}\" failed to start: {}", penalty.why)
@@ -92,20 +92,20 @@ impl Manager {
     }
 
     fn ledgers(&self) -> impl Iterator<Item = &Ledger> {
-        let workers = self.machines.workers.values();
+        let workers = self.workers.values();
         std::iter::once(&self.ledger).chain(workers.map(|worker| &worker.ledger))
     }
 
-    /// How often step 50 stopped at 52 for want of room, on any machine.
-    pub(in crate::scheduler) fn refusals(&self) -> RefusalCounts {
+    /// Returns how often a start was refused for lack of room, on all machines.
+    pub(crate) fn refusals(&self) -> RefusalCounts {
         let counts = self.ledgers().map(Ledger::refused);
-        counts.fold(self.machines.past_refusals, RefusalCounts::plus)
+        counts.fold(self.past_refusals, RefusalCounts::plus)
     }
 
-    /// The ledgers of all machines as one.
-    pub(crate) fn ledger_view(&self) -> LedgerView {
+    /// Returns the sum of all machines' ledgers.
+    pub(crate) fn ledger_view(&self, tasks: &TaskTable) -> LedgerView {
         let mut by_process: BTreeMap<String, ResourcesView> = BTreeMap::new();
-        for running in self.running.values() {
+        for running in tasks.running.values() {
             let held = self.ledger_at(running.place).holding(&running.grant);
             let sum = by_process.entry(running.process.to_string()).or_default();
             sum.slots += 1;

@@ -2,62 +2,48 @@
 //! target that is still down. Each open circuit has one row; closing the circuit deletes the row.
 
 use oncue_core::names::TargetName;
-use oncue_core::unit_of_work::{RecordChange, RecordKind, Unit};
+use oncue_core::unit_of_work::RecordKind;
 use oncue_store::Recovered;
 
-use crate::scheduler::main_loop::Manager;
-use crate::scheduler::rows::row;
+use super::Targets;
+use crate::scheduler::context::Context;
+use crate::scheduler::rows::{delete_row, host_rows, row};
 
 const ROW_PREFIX: &str = "circuit/";
 
-impl Manager {
+impl Targets {
     /// Reopens the circuits that were open when the previous run ended.
-    pub(crate) fn recover_circuits(&mut self, recovered: &Recovered) {
-        let now = self.shared.now();
-        for (kind, name, bytes) in &recovered.records {
-            let name = name.strip_prefix(ROW_PREFIX);
-            let name = name.filter(|_| *kind == RecordKind::Host);
-            let Some(name) = name.and_then(|name| TargetName::new(name).ok()) else {
-                continue;
-            };
-            if let Some(target) = self.targets.by_name.get(&name)
+    pub(crate) fn recover(&mut self, cx: &mut Context, recovered: &Recovered) {
+        let now = cx.shared.now();
+        for (name, _, bytes) in host_rows::<TargetName>(recovered, ROW_PREFIX) {
+            if let Some(target) = self.by_name.get(&name)
                 && let Ok(outage) = serde_json::from_slice(bytes)
             {
                 target.lock().restore_outage(outage, now);
             }
             // The next call rewrites the row, or deletes it if the circuit was not reopened.
-            self.targets.stored.insert(name.clone(), false);
-            self.target_changed(&name, now);
+            self.stored.insert(name.clone(), false);
+            self.refresh(cx, &name, now);
         }
     }
 
     /// Writes or deletes the target's row if it is out of date. While the store cannot write, the
     /// sweep tries again.
-    pub(super) fn store_circuit(&mut self, name: &TargetName) {
-        let target = self.targets.by_name.get(name);
+    pub(super) fn store_circuit(&mut self, cx: &mut Context, name: &TargetName) {
+        let target = self.by_name.get(name);
         let outage = target.and_then(|target| target.lock().circuit.outage().copied());
-        let stored = self.targets.stored.get(name).copied();
-        if outage.map(|outage| outage.is_confirmed) == stored || self.host.store_stopped {
+        let stored = self.stored.get(name).copied();
+        if outage.map(|outage| outage.is_confirmed) == stored || cx.catalog.host.store_stopped {
             return;
         }
         let row_name = format!("{ROW_PREFIX}{name}");
         let change = if let Some(outage) = outage {
-            self.targets
-                .stored
-                .insert(name.clone(), outage.is_confirmed);
+            self.stored.insert(name.clone(), outage.is_confirmed);
             row(RecordKind::Host, &row_name, &outage)
         } else {
-            self.targets.stored.remove(name);
-            RecordChange {
-                kind: RecordKind::Host,
-                name: row_name,
-                value: None,
-            }
+            self.stored.remove(name);
+            delete_row(RecordKind::Host, row_name)
         };
-        let unit = Unit {
-            records: vec![change],
-            ..Unit::default()
-        };
-        self.submit(unit, None);
+        cx.commits.write(vec![change]);
     }
 }

@@ -4,7 +4,7 @@
 //!
 //! Neighbours: [`crate::tasks::requests`] is the task's side, core's ledger does the arithmetic.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use oncue_core::admission::Ledger;
@@ -12,57 +12,64 @@ use oncue_core::canary::canary;
 use oncue_core::names::QueueName;
 use oncue_core::trigger::TaskId;
 
-use super::machines::Place;
-use super::main_loop::Manager;
+use super::{Machines, Resuming};
 use crate::contract::command::Answer;
+use crate::scheduler::context::Context;
+use crate::scheduler::task_table::{Place, TaskTable};
 
 /// Queues asked when capacity is freed, of those that wait for it, longest first.
 const ASKED_ON_RETURN: usize = 64;
 
-/// Tasks of one machine whose reply is there and that want their slot back, in order.
-pub(crate) type Resuming = VecDeque<(TaskId, Option<Answer<()>>)>;
-
-impl Manager {
-    /// A task waits for a reply from `target`: its slot is free meanwhile.
-    pub(crate) fn task_waits(&mut self, task: TaskId, target: QueueName) {
-        let Some(running) = self.running.get(&task) else {
+impl Machines {
+    /// Frees the slot of a task while it waits for a reply from `target`.
+    pub(crate) fn task_waits(&mut self, cx: &mut Context, task: TaskId, target: QueueName) {
+        let Some(running) = cx.tasks.running.get(&task) else {
             return;
         };
         let place = running.place;
-        let ledger = self.machines.ledger(place, &mut self.ledger);
+        let ledger = self.ledger_mut(place);
         ledger.lend_slot(&running.grant);
         // If the target cannot start even so, the requester will have to give way.
-        self.ready.push(&target);
-        self.waits.insert(task, target);
-        self.capacity_freed(place);
+        cx.ready.push(&target);
+        cx.tasks.waits.insert(task, target);
+        self.capacity_freed(cx, place);
     }
 
-    /// A task that waited goes on, as soon as it has a slot.
-    pub(crate) fn task_resumes(&mut self, task: TaskId, answer: Option<Answer<()>>) {
-        self.waits.remove(&task);
-        let place = self.running.get(&task).map_or(Place::Host, |it| it.place);
-        let worker = self.machines.workers.get_mut(&place);
+    /// Resumes a waiting task as soon as it has a slot again.
+    pub(crate) fn task_resumes(
+        &mut self,
+        cx: &mut Context,
+        task: TaskId,
+        answer: Option<Answer<()>>,
+    ) {
+        cx.tasks.waits.remove(&task);
+        let place = cx
+            .tasks
+            .running
+            .get(&task)
+            .map_or(Place::Host, |it| it.place);
+        let worker = self.workers.get_mut(&place);
         let resuming = worker.map_or(&mut self.resuming, |worker| &mut worker.resuming);
         resuming.push_back((task, answer));
-        self.capacity_freed(place);
+        self.capacity_freed(cx, place);
     }
 
-    /// While fuel is scarce, tasks that wait hold none. They are sampled once a sweep, so that a
-    /// wait costs the task itself nothing.
-    pub(crate) fn lend_fuel_of_waiting(&mut self) {
-        self.lend_fuel_at(Place::Host);
-        for place in self.machines.workers.keys().copied().collect::<Vec<_>>() {
-            self.lend_fuel_at(place);
+    /// Lends out the fuel of waiting tasks while fuel is scarce. Tasks are sampled once in each
+    /// sweep, so that waiting costs a task nothing.
+    pub(crate) fn lend_fuel_of_waiting(&mut self, cx: &mut Context) {
+        self.lend_fuel_at(cx, Place::Host);
+        for place in self.workers.keys().copied().collect::<Vec<_>>() {
+            self.lend_fuel_at(cx, place);
         }
     }
 
-    fn lend_fuel_at(&mut self, place: Place) {
-        let (ledger, task_host) = match self.machines.workers.get_mut(&place) {
+    fn lend_fuel_at(&mut self, cx: &mut Context, place: Place) {
+        let (ledger, task_host) = match self.workers.get_mut(&place) {
             Some(worker) => (&mut worker.ledger, &worker.task_host),
             None => (&mut self.ledger, &self.task_host),
         };
-        let tasks = || self.running.iter().filter(|(_, it)| it.place == place);
-        let demands = tasks().map(|(_, task)| task.grant.demand().fuel);
+        let placed = || cx.tasks.running.iter().filter(|(_, it)| it.place == place);
+        let demands = placed().map(|(_, task)| task.grant.demand().fuel);
         let promised = demands.fold(0, u64::saturating_add);
         let is_scarce = ledger.is_short_of_fuel() || promised > ledger.capacity().fuel;
         let waiting = if is_scarce {
@@ -70,26 +77,26 @@ impl Manager {
         } else {
             BTreeSet::new()
         };
-        for (task, running) in tasks() {
+        for (task, running) in placed() {
             ledger.lend_fuel(&running.grant, waiting.contains(task));
         }
         if !waiting.is_empty() {
-            self.capacity_freed(place);
+            self.capacity_freed(cx, place);
         }
     }
 
-    /// Slots, memory or fuel came back: tasks that go on come first, then queues that are held at
-    /// 52 are asked.
-    pub(crate) fn capacity_freed(&mut self, place: Place) {
+    /// Hands out freed slots, memory or fuel: first to resuming tasks, then to queues held at step
+    /// 52.
+    pub(crate) fn capacity_freed(&mut self, cx: &mut Context, place: Place) {
         if canary("freed-slot-wakes-nobody") {
             return;
         }
-        let (ledger, resuming) = match self.machines.workers.get_mut(&place) {
+        let (ledger, resuming) = match self.workers.get_mut(&place) {
             Some(worker) => (&mut worker.ledger, &mut worker.resuming),
             None => (&mut self.ledger, &mut self.resuming),
         };
         while let Some((task, _)) = resuming.front() {
-            if let Some(running) = self.running.get(task)
+            if let Some(running) = cx.tasks.running.get(task)
                 && ledger.retake_slot(&running.grant).is_err()
             {
                 return;
@@ -100,25 +107,26 @@ impl Manager {
             }
         }
         for queue in ledger.waiting().take(ASKED_ON_RETURN) {
-            self.ready.push(queue);
+            cx.ready.push(queue);
         }
     }
 
-    /// A queue is held at 52 with no task in process: the youngest task that waits for a reply from
-    /// it gives way, on a machine whose room it waits for.
-    pub(crate) fn make_way(&self, target: &QueueName) {
-        if self
+    /// Cancels the youngest task that waits for a reply from `target`, if that queue has no task
+    /// and lacks room on the waiting task's machine.
+    pub(crate) fn make_way(&self, cx: &Context, target: &QueueName) {
+        if cx
+            .catalog
             .queues
             .get(target)
             .is_some_and(|entry| entry.gate.running() > 0)
         {
             return;
         }
-        let waiting = self.waits.iter().rev().filter(|(_, of)| *of == target);
+        let waiting = cx.tasks.waits.iter().rev().filter(|(_, of)| *of == target);
         let is_awaited = |place| self.ledger_at(place).is_awaited_by(target);
         let lacks_room = self.places().any(is_awaited);
         let mut sessions = waiting
-            .filter_map(|(task, _)| self.running.get(task))
+            .filter_map(|(task, _)| cx.tasks.running.get(task))
             .filter(|running| !lacks_room || is_awaited(running.place))
             .filter_map(|running| running.session.upgrade());
         let Some(youngest) = sessions.next() else {
@@ -130,34 +138,32 @@ impl Manager {
         }
     }
 
-    /// The host is stopping: what a task waits for will not start any more, unless it is in process
-    /// already.
-    pub(crate) fn end_requests(&self) {
-        let targets: BTreeSet<_> = self.waits.values().collect();
+    /// Cancels the waits for replies from queues that will start no task because the host is
+    /// stopping.
+    pub(crate) fn end_requests(&self, cx: &Context) {
+        let targets: BTreeSet<_> = cx.tasks.waits.values().collect();
         for target in targets {
-            self.make_way(target);
+            self.make_way(cx, target);
         }
     }
 
-    /// Tells running tasks whether a spent quantum ends them now; those that wait in a get are
-    /// woken to look.
-    pub(crate) fn end_quanta(&self, swept: bool) {
+    /// Notifies running tasks whether a spent quantum ends them, and wakes those that wait in a
+    /// get.
+    pub(crate) fn end_quanta(&self, tasks: &TaskTable, swept: bool) {
         let tell = |flag: &AtomicBool, ledger: &Ledger, resuming: &Resuming| {
             let starved = ledger.anyone_waits() || !resuming.is_empty();
             let before = flag.swap(starved, Ordering::Relaxed);
             starved && (swept || !before)
         };
         let mut wakes = tell(&self.shared.starved, &self.ledger, &self.resuming);
-        if self.machines.is_in_use {
-            for worker in self.machines.workers.values() {
+        if self.is_in_use {
+            for worker in self.workers.values() {
                 wakes |= tell(&worker.seat.starved, &worker.ledger, &worker.resuming);
             }
         }
         if wakes {
-            for running in self.running.values() {
-                if let Some(session) = running.session.upgrade() {
-                    session.look_again();
-                }
+            for session in tasks.sessions() {
+                session.look_again();
             }
         }
     }

@@ -8,9 +8,9 @@ use oncue_core::quantity::{format_bytes, format_count, number_of};
 use oncue_core::time::Timestamp;
 use oncue_core::trigger::HoldReason;
 
-use super::machines::Place;
-use super::main_loop::{ActiveTask, Manager};
+use super::Machines;
 use crate::contract::status::VisibleQueues;
+use crate::scheduler::task_table::{ActiveTask, Place, TaskTable};
 
 /// Processes that are named, and queues of each.
 const NAMED: usize = 3;
@@ -59,11 +59,12 @@ impl Holding<'_> {
     }
 }
 
-impl Manager {
-    /// What follows the reason of a queue that lacks resources: who holds them, and the setting
-    /// that gives more. Empty for other reasons. Only queues that the asker may see are named.
-    pub(crate) fn holders(
+impl Machines {
+    /// Describes which tasks hold the resource that a queue lacks, and the setting that provides
+    /// more. Returns an empty string for other reasons. Only visible queues are named.
+    pub(crate) fn describe_holders(
         &self,
+        tasks: &TaskTable,
         queue: &QueueName,
         reason: &HoldReason,
         seen: &VisibleQueues,
@@ -82,7 +83,7 @@ impl Manager {
         if places.is_empty() {
             places.push(Place::Host);
         }
-        let holders = self.largest_holders(resource, &places, seen);
+        let holders = self.largest_holders(tasks, resource, &places, seen);
         if !holders.is_empty() {
             text.push_str(&format!("; held by {}", holders.join(", ")));
         }
@@ -107,6 +108,7 @@ impl Manager {
 
     fn largest_holders(
         &self,
+        tasks: &TaskTable,
         resource: Resource,
         places: &[Place],
         seen: &VisibleQueues,
@@ -120,7 +122,7 @@ impl Manager {
         };
         let mut processes: BTreeMap<&ProcessName, Holding<'_>> = BTreeMap::new();
         let mut others = Holding::default();
-        for task in self.running.values().filter(|task| amount(task) > 0) {
+        for task in tasks.running.values().filter(|task| amount(task) > 0) {
             if seen.has(&task.queue) {
                 let holding = processes.entry(&task.process).or_default();
                 holding.add(1, amount(task));

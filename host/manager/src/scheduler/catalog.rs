@@ -1,0 +1,234 @@
+//! The queues, processes and plugins that are in effect, and the state of the host.
+//!
+//! The catalog holds what is already durable. Commands are validated and staged elsewhere.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use oncue_core::admission::Demand;
+use oncue_core::definition::{
+    Fault, ProcessDefinition, QueueDefinition, QueuePatch, Raw, TriggerType, Usage,
+};
+use oncue_core::names::{PluginName, ProcessName, QueueName};
+use oncue_core::process_table::{ComponentState, ComponentVersion, ProcessTable};
+use oncue_core::queue_table::{QueueEntry, QueueTable};
+use oncue_core::time::{Millis, Timestamp};
+use oncue_core::trigger::process::HostState;
+use oncue_core::trigger::{Facts, HoldReason};
+
+use super::rollouts::Rollouts;
+use crate::contract::error::ApiError;
+use crate::contract::plugin::PluginUpdate;
+use crate::contract::status::HostEvent;
+use crate::queues::ManagerState;
+
+/// Backout queues of backout queues that are followed to find a circle.
+const MAX_BACKOUT_CHAIN: usize = 1000;
+
+/// The definitions in effect, which every other part of the loop reads.
+pub(crate) struct Catalog {
+    pub(crate) shared: Arc<ManagerState>,
+    pub(super) host: HostState,
+    pub(super) queues: QueueTable,
+    pub(super) processes: ProcessTable,
+    pub(super) plugins: BTreeMap<PluginName, PluginUpdate>,
+    pub(super) rollouts: Rollouts,
+    /// The plugins directory has not been read yet, so a missing component may still appear.
+    pub(super) plugins_awaited: bool,
+    /// The previous run was of version 0.1.0.
+    pub(super) is_upgraded: bool,
+    /// The queues that the command being written has frozen.
+    pub(super) frozen: BTreeSet<QueueName>,
+}
+
+impl Catalog {
+    pub(crate) fn new(
+        shared: Arc<ManagerState>,
+        default_demand: Demand,
+        rollouts: Rollouts,
+        plugins_awaited: bool,
+    ) -> Self {
+        Self {
+            host: HostState {
+                manager: shared.name.clone(),
+                paused: false,
+                draining: false,
+                store_stopped: false,
+                default_demand,
+            },
+            shared,
+            queues: QueueTable::default(),
+            processes: ProcessTable::default(),
+            plugins: BTreeMap::new(),
+            rollouts,
+            plugins_awaited,
+            is_upgraded: false,
+            frozen: BTreeSet::new(),
+        }
+    }
+
+    /// Returns a queue's entry, or `unknown-queue`.
+    pub(super) fn queue(&self, name: &QueueName) -> Result<&QueueEntry, ApiError> {
+        let entry = self.queues.get(name);
+        entry.ok_or_else(|| self.shared.unknown_queue(name))
+    }
+
+    /// Returns the inputs of the trigger rule for a queue.
+    pub(super) fn facts<'a>(&self, entry: &'a QueueEntry) -> Facts<'a> {
+        entry.facts(&self.host, &self.processes)
+    }
+
+    /// Returns why steps 60 and 62 would hold a start of the queue, if it has a trigger.
+    pub(super) fn unserved(&self, entry: &QueueEntry) -> Option<HoldReason> {
+        if entry.attributes.trigger == TriggerType::None
+            || entry.attributes.usage == Usage::Transmission
+            || entry.attributes.home_elsewhere(&self.shared.name).is_some()
+        {
+            return None;
+        }
+        let bound = self.processes.bound(entry.attributes.process.as_ref());
+        bound
+            .and_then(|(name, process)| process.version(name))
+            .err()
+    }
+
+    /// Returns a queue's definition in the loaded manifests, or the default if none names it.
+    pub(super) fn queue_of_manifest(&self, queue: &QueueName) -> QueueDefinition {
+        let base = self.plugins.values().find_map(|plugin| {
+            let mut queues = plugin.definitions.as_ref()?.queues.iter();
+            let (_, patch) = queues.find(|(name, _)| name == queue)?;
+            Some(bound(patch, &ProcessName::from(&plugin.name)))
+        });
+        base.map(QueueDefinition::from_manifest).unwrap_or_default()
+    }
+
+    /// Returns a process's definition in the manifest of the plugin with the same name.
+    pub(super) fn process_of_manifest(&self, process: &ProcessName) -> ProcessDefinition {
+        let mut plugins = self.plugins.values();
+        plugins
+            .find(|plugin| plugin.name.as_str() == process.as_str())
+            .and_then(|plugin| plugin.definitions.as_ref())
+            .map(|manifest| ProcessDefinition::from_manifest(manifest.process.clone()))
+            .unwrap_or_default()
+    }
+
+    /// Returns the plugin that provides a process's component: the one with the process's name, or
+    /// else the one with the component's file. If several share the file, the one named after it
+    /// wins.
+    pub(super) fn plugin_of(&self, process: &ProcessName) -> Option<&PluginUpdate> {
+        let own = self
+            .plugins
+            .iter()
+            .find(|(name, _)| name.as_str() == process.as_str());
+        if let Some((_, update)) = own {
+            return Some(update);
+        }
+        let component = self
+            .processes
+            .get(process)?
+            .attributes
+            .component_for(process);
+        let sharing = self.plugins.values().filter(|update| {
+            let file = std::path::Path::new(&update.file);
+            file.file_name()
+                .is_some_and(|name| name == component.as_str())
+        });
+        sharing.min_by_key(|update| component.strip_suffix(".wasm") != Some(update.name.as_str()))
+    }
+
+    /// Returns the component version that serves a queue.
+    pub(super) fn handler_of<'a>(&'a self, entry: &'a QueueEntry) -> Option<&'a ComponentVersion> {
+        let (name, process) = self
+            .processes
+            .bound(entry.attributes.process.as_ref())
+            .ok()?;
+        Some(process.version(name).ok()?.0)
+    }
+
+    /// Looks up every process's component again, and returns the processes whose component changed.
+    pub(super) fn resolve_components(&mut self, ran: Millis) -> BTreeSet<ProcessName> {
+        self.rollouts.refresh(&self.plugins, &self.processes, ran);
+        let names = Vec::from_iter(self.processes.iter().map(|(name, _)| name.clone()));
+        let mut changed = BTreeSet::new();
+        for name in names {
+            let Some(entry) = self.processes.get(&name) else {
+                continue;
+            };
+            let component = match self.plugin_of(&name) {
+                Some(update) => update.state.component(entry.demand()),
+                None if self.plugins_awaited => ComponentState::Compiling,
+                None => ComponentState::Missing,
+            };
+            if let Some(entry) = self.processes.get_mut(&name)
+                && entry.component != component
+            {
+                entry.component = component;
+                changed.insert(name);
+            }
+        }
+        changed
+    }
+
+    /// Returns a fault if the chain of backout queues leads back to the queue. A poison message
+    /// would circulate forever, because the manager's moves are exempt from the hop limit.
+    pub(super) fn backout_cycle(
+        &self,
+        name: &QueueName,
+        definition: &QueueDefinition,
+    ) -> Option<Fault> {
+        find_cycle(name, |queue| {
+            if queue == name {
+                return definition.resolve().backout_queue;
+            }
+            self.queues.get(queue)?.attributes.backout_queue.clone()
+        })
+    }
+}
+
+/// A chain of backout queues that comes back to the queue where it began. `next` answers the
+/// backout queue of a queue.
+pub(crate) fn find_cycle(
+    name: &QueueName,
+    next: impl Fn(&QueueName) -> Option<QueueName>,
+) -> Option<Fault> {
+    // Its own backout queue is a fault of another kind.
+    let first = next(name).filter(|queue| queue != name)?;
+    let mut queue = first.clone();
+    for _ in 0..MAX_BACKOUT_CHAIN {
+        let after = next(&queue)?;
+        if after == *name {
+            // Only `first` is in this definition. The caller may not see the rest of the chain.
+            let message = format!(
+                "leads back to \"{name}\" by way of \"{first}\", so poison would go round for \
+                 ever; name another, or \"\""
+            );
+            return Some(Fault::new("backout-queue", message));
+        }
+        queue = after;
+    }
+    None
+}
+
+/// A manifest's patch for a queue, with the binding that the manifest means.
+pub(super) fn bound(patch: &QueuePatch, process: &ProcessName) -> QueuePatch {
+    let binding = Raw::Table(vec![("process".to_owned(), Raw::Text(process.to_string()))]);
+    let binding = QueuePatch::parse(&binding).expect("a process name is a valid binding");
+    let mut bound = binding;
+    oncue_core::definition::Patch::merge(&mut bound, patch);
+    bound
+}
+
+/// Logs and publishes the change of a definition.
+pub(super) fn announce_change(
+    shared: &ManagerState,
+    what: &'static str,
+    name: &str,
+    now: Timestamp,
+) {
+    tracing::info!(what, name, "definition changed");
+    shared.emit(|| HostEvent::Defined {
+        what,
+        name: name.to_owned(),
+        time: now,
+    });
+}

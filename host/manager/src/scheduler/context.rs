@@ -1,0 +1,149 @@
+//! The state that the features of the loop share. No feature can reach another through it.
+
+use std::sync::Arc;
+
+use oncue_core::alarm::{Alarm, Change, News};
+use oncue_core::fairness::Fairness;
+use oncue_core::names::{ProcessName, QueueName};
+use oncue_core::time::{Millis, Timestamp};
+use oncue_core::unit_of_work::RecordKind;
+
+use super::alarms::{Alarms, Subject};
+use super::catalog::Catalog;
+use super::commits::Commits;
+use super::rows::row;
+use super::task_table::TaskTable;
+use crate::queues::ManagerState;
+
+/// What a feature of the loop may read, and the ways in which it may act outside its own state.
+pub(crate) struct Context {
+    pub(crate) shared: Arc<ManagerState>,
+    pub(crate) catalog: Catalog,
+    pub(crate) tasks: TaskTable,
+    /// The queues whose trigger rule is evaluated in this turn.
+    pub(crate) ready: Fairness,
+    pub(crate) alarms: Alarms,
+    pub(crate) commits: Commits,
+    /// [`crate::Clock::ran`] at the beginning of this turn.
+    pub(crate) ran: Millis,
+}
+
+impl Context {
+    /// Reports changes of a queue's alarms. The caller remembers which of them are raised.
+    pub(super) fn report_alarms(
+        &mut self,
+        queue: &QueueName,
+        changes: impl IntoIterator<Item = Change>,
+        now: Timestamp,
+    ) {
+        for change in changes {
+            self.alarms
+                .report(&self.catalog, Subject::Queue(queue.clone()), change, now);
+        }
+    }
+
+    /// Raises a queue's alarm with the given detail, or clears it for `None`.
+    pub(super) fn set_queue_alarm(
+        &mut self,
+        queue: &QueueName,
+        alarm: Alarm,
+        raised: Option<String>,
+        now: Timestamp,
+    ) {
+        let Some(entry) = self.catalog.queues.get_mut(queue) else {
+            return;
+        };
+        if let Some(change) = entry.watch.turn(alarm, raised) {
+            self.alarms
+                .report(&self.catalog, Subject::Queue(queue.clone()), change, now);
+        }
+    }
+
+    /// Clears the alarms of a deleted queue.
+    pub(super) fn clear_alarms(&mut self, queue: &QueueName, raised: Vec<Alarm>, now: Timestamp) {
+        for alarm in raised {
+            let news = News::Cleared;
+            self.alarms.report(
+                &self.catalog,
+                Subject::Queue(queue.clone()),
+                Change { alarm, news },
+                now,
+            );
+        }
+    }
+
+    /// Raises an alarm with the given detail, or clears it for `None`. The list itself records
+    /// whether the alarm is raised.
+    pub(super) fn set_alarm(
+        &mut self,
+        subject: Subject,
+        alarm: Alarm,
+        raised: Option<String>,
+        now: Timestamp,
+    ) {
+        let key = (subject, alarm);
+        let was = self.alarms.is_listed(&key);
+        if let Some(change) = Change::between(alarm, was, raised) {
+            self.alarms.report(&self.catalog, key.0, change, now);
+        }
+    }
+
+    /// Adds or removes a queue as a receiver of alarms. A new receiver gets the raised alarms.
+    pub(super) fn update_alarm_receiver(&mut self, name: &QueueName, now: Timestamp) {
+        let entry = self.catalog.queues.get(name);
+        if !entry.is_some_and(|entry| entry.attributes.receives_alarms) {
+            let removed = self.alarms.receivers.by_name.remove(name);
+            let was = removed.is_some_and(|it| it.is_reported);
+            let change = Change::between(Alarm::AlarmsUndelivered, was, None);
+            self.report_alarms(name, change, now);
+        } else if !self.alarms.receivers.by_name.contains_key(name)
+            && let Some(queue) = self.shared.queue_state(name)
+        {
+            let raised = self.alarms.view(&self.shared).alarms;
+            self.alarms
+                .receivers
+                .add(&self.catalog, queue, &raised, now);
+        }
+    }
+
+    /// Raises or clears `alarms-undelivered`, once in each sweep.
+    pub(super) fn check_alarm_delivery(&mut self, now: Timestamp) {
+        let receivers = self.alarms.receivers.by_name.iter_mut();
+        let changes = receivers.filter_map(|(name, it)| Some((name.clone(), it.check(now)?)));
+        for (name, change) in changes.collect::<Vec<_>>() {
+            self.report_alarms(&name, [change], now);
+        }
+    }
+
+    /// Stores a change of trigger control. The store commits in order, so this precedes every
+    /// commit of the task that the change led to.
+    pub(super) fn write_control(&mut self, queue: &QueueName) {
+        if self.catalog.frozen.contains(queue) {
+            return;
+        }
+        let Some(entry) = self.catalog.queues.get_mut(queue) else {
+            return;
+        };
+        let Some(record) = entry.gate.take_control_change() else {
+            return;
+        };
+        self.commits
+            .write(vec![row(RecordKind::Control, queue.as_str(), &record)]);
+    }
+
+    /// Clears the holds of the queues that are bound to a process, and schedules them.
+    pub(super) fn clear_holds_of(&mut self, process: &ProcessName) {
+        self.clear_holds_where(|bound| bound == process);
+    }
+
+    pub(super) fn clear_holds_where(&mut self, is_meant: impl Fn(&ProcessName) -> bool) {
+        for entry in self.catalog.queues.iter_mut() {
+            if entry.attributes.process.as_ref().is_some_and(&is_meant) {
+                entry.gate.clear_hold();
+                if !entry.is_idle() {
+                    self.ready.push(&entry.name);
+                }
+            }
+        }
+    }
+}

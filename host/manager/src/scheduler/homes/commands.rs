@@ -1,0 +1,137 @@
+//! Carries out the commands about homes. Every step of a move is a command, so it is validated
+//! against all earlier ones and completes even if its caller has gone.
+
+use std::sync::Arc;
+
+use oncue_core::alarm::Alarm;
+use oncue_core::definition::Change;
+use oncue_core::names::{ManagerName, QueueName};
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::RecordKind;
+use oncue_store::Recovered;
+
+use super::{MoveRow, ROW_PREFIX, holds, mover, note_shipment};
+use crate::contract::error::ApiError;
+use crate::contract::home::HomeOrder;
+use crate::queues::homes::Moving;
+use crate::scheduler::catalog::announce_change;
+use crate::scheduler::main_loop::Manager;
+use crate::scheduler::rows::{host_rows, read, row};
+use crate::scheduler::staged::{Staged, answering, at_once};
+
+impl Manager {
+    pub(crate) fn home_command(&mut self, order: HomeOrder, now: Timestamp) -> Staged<()> {
+        match order {
+            HomeOrder::Move(queue, order, agreement, answer) => {
+                answering(self.order_move(&queue, order, agreement, now), answer)
+            }
+            HomeOrder::Users(queue, answer) => answering(
+                self.homes
+                    .wait_before_step(&self.cx, &self.targets, &queue)
+                    .map(at_once),
+                answer,
+            ),
+            HomeOrder::Advance(queue, before, part, phase, answer) => {
+                answering(self.advance_move(&queue, before, part, phase, now), answer)
+            }
+            HomeOrder::Check(queue, from, needs, answer) => answering(
+                Ok(at_once(self.homes.check_arrival(
+                    &self.cx.catalog,
+                    &self.targets,
+                    &queue,
+                    &from,
+                    &needs,
+                ))),
+                answer,
+            ),
+            HomeOrder::Step(queue, theirs, step, answer) => {
+                answering(Ok(self.arrival_step(&queue, theirs, step, now)), answer)
+            }
+            HomeOrder::Disputed(by, queues) => {
+                self.homes.note_disputes(&mut self.cx, by, queues, now);
+                Staged::nothing()
+            }
+        }
+    }
+
+    /// Stages a queue's move row, together with its new home if one is given.
+    pub(super) fn stage_move(
+        &mut self,
+        queue: &QueueName,
+        new: MoveRow,
+        home: Option<ManagerName>,
+        now: Timestamp,
+    ) -> Staged<()> {
+        let altered = self
+            .cx
+            .catalog
+            .queues
+            .get(queue)
+            .zip(home)
+            .map(|(entry, home)| {
+                let mut definition = entry.definition.clone();
+                Arc::make_mut(&mut definition.overlay).home = Some(Change::Set(Some(home)));
+                (queue.clone(), definition)
+            });
+        let mut staged = self.stage_definitions(Vec::new(), Vec::from_iter(altered), now);
+        staged
+            .rows
+            .push(row(RecordKind::Host, &format!("{ROW_PREFIX}{queue}"), &new));
+        let queue = queue.clone();
+        staged.then(move |manager, now| {
+            manager.install_move(&queue, new, now);
+            Ok(())
+        })
+    }
+
+    fn install_move(&mut self, queue: &QueueName, new: MoveRow, now: Timestamp) {
+        let current = new.current.clone();
+        note_shipment(&self.shared, queue, new.shipped_to.clone());
+        self.homes.rows.insert(queue.clone(), new);
+        let mut moves = self.shared.homes.moves.write();
+        let mut before = moves.remove(queue);
+        if let Some(record) = current.clone() {
+            let askers = before.as_mut().map(|it| std::mem::take(&mut it.askers));
+            let moving = Moving {
+                record,
+                hindrance: None,
+                since: now,
+                askers: askers.unwrap_or_default(),
+            };
+            moves.insert(queue.clone(), moving);
+        }
+        drop(moves);
+        self.cx
+            .set_queue_alarm(queue, Alarm::MoveStalled, None, now);
+        let phase = current.as_ref().map(|it| it.phase);
+        if phase == before.as_ref().map(|it| it.record.phase) {
+            return;
+        }
+        self.homes.flush_ends.remove(queue);
+        self.cx
+            .tasks
+            .stop_where(|task| phase.is_some_and(|phase| holds::uses(task, queue, phase)));
+        self.evaluate_all();
+        self.cx.ready.push(queue);
+        self.shared.homes.changed.notify_waiters();
+        if let Some(state) = self.shared.queue_state(queue) {
+            state.arrivals.notify_waiters();
+            tracing::info!(%queue, "{}", self.shared.home_view(&state).sentence);
+        }
+        match current {
+            Some(new) if before.is_none() && !new.phase.is_arriving() => {
+                mover::spawn(&self.shared, queue, new.id);
+            }
+            Some(_) => {}
+            None => announce_change(&self.shared, "queue", queue.as_str(), now),
+        }
+    }
+
+    pub(crate) fn recover_moves(&mut self, recovered: &Recovered) -> Result<(), ApiError> {
+        for (queue, name, bytes) in host_rows(recovered, ROW_PREFIX) {
+            let stored = read(RecordKind::Host, name, bytes)?;
+            self.install_move(&queue, stored, self.stats.started);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,41 @@
+//! The loop's counters, which the status and the metrics report.
+
+use std::collections::BTreeMap;
+
+use oncue_core::definition::TriggerType;
+use oncue_core::names::QueueName;
+use oncue_core::time::Timestamp;
+
+use super::catalog::Catalog;
+use crate::contract::status::BuildView;
+use crate::observe::metrics::LoopCounts;
+
+/// What the loop has done since it started.
+#[derive(Default)]
+pub(crate) struct Stats {
+    pub(crate) build: BuildView,
+    pub(crate) started: Timestamp,
+    pub(crate) triggers: u64,
+    /// Evaluations of the trigger rule.
+    pub(crate) asked: u64,
+    /// Ended tasks by outcome.
+    pub(crate) outcomes: BTreeMap<&'static str, u64>,
+    pub(crate) counts: LoopCounts,
+}
+
+impl Stats {
+    /// Counts a trigger that has fired.
+    pub(super) fn count_fired(&mut self, catalog: &Catalog, queue: &QueueName) {
+        self.triggers += 1;
+        let entry = catalog.queues.get(queue);
+        let place = match entry.map(|entry| entry.attributes.trigger) {
+            Some(TriggerType::Every) => 1,
+            Some(TriggerType::Depth) => 2,
+            // One of type none fires never.
+            _ => 0,
+        };
+        if let Some(count) = self.counts.fired.get_mut(place) {
+            *count += 1;
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! The tasks that are running, as the loop sees them.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use oncue_core::admission::Grant;
+use oncue_core::names::{ProcessName, QueueName};
+use oncue_core::time::Millis;
+use oncue_core::trigger::{TaskId, Trace};
+
+use super::catalog::Catalog;
+use crate::contract::command::Answer;
+use crate::contract::task_record::{RunningTasks, TaskRecord};
+use crate::tasks::TaskSession;
+use crate::tasks::seats::SeatId;
+
+/// Where a task runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Place {
+    #[default]
+    Host,
+    Worker(SeatId),
+}
+
+/// A task in process.
+#[derive(Debug)]
+pub(crate) struct ActiveTask {
+    pub(crate) queue: QueueName,
+    pub(crate) process: ProcessName,
+    /// The machine that runs it, and of whose ledger its grant is.
+    pub(crate) place: Place,
+    pub(crate) grant: Grant,
+    /// Not the owner: a session that its host has lost must be seen to end.
+    pub(crate) session: Weak<TaskSession>,
+    /// Steps that led to its start.
+    pub(crate) trace: Trace,
+    /// Milliseconds from the event that fired the trigger to the start.
+    pub(crate) start_latency: Millis,
+    /// [`QueueState::removals`] at its start.
+    pub(crate) removals: u64,
+    /// The trigger's type.
+    pub(crate) kind: &'static str,
+    /// What held it before, as [`Note::held`].
+    pub(crate) held: Vec<(&'static str, u64)>,
+}
+
+/// The running tasks.
+#[derive(Default)]
+pub(crate) struct TaskTable {
+    pub(super) running: BTreeMap<TaskId, ActiveTask>,
+    /// The tasks that wait for a reply, each with the queue that must send it.
+    pub(super) waits: BTreeMap<TaskId, QueueName>,
+    /// Set during recovery, so that ids never repeat across restarts.
+    pub(super) next_id: TaskId,
+    /// Callers that wait until no task runs.
+    pub(super) idle_waiters: Vec<Answer<()>>,
+}
+
+impl TaskTable {
+    /// Returns the sessions that have not ended yet.
+    pub(super) fn sessions(&self) -> impl Iterator<Item = Arc<TaskSession>> {
+        let running = self.running.values();
+        running.filter_map(|task| task.session.upgrade())
+    }
+
+    pub(super) fn view(&self) -> RunningTasks {
+        let records = self.records();
+        RunningTasks {
+            is_any_ending: records.len() < self.running.len(),
+            records,
+            next: self.next_id,
+        }
+    }
+
+    /// Returns the records of the running tasks, oldest first.
+    fn records(&self) -> Vec<TaskRecord> {
+        self.running
+            .values()
+            .filter_map(|running| {
+                // One that is gone has ended, and its record is on its way here.
+                let session = running.session.upgrade()?;
+                let mut record = session
+                    .progress
+                    .lock()
+                    .record(&session.spec, session.started);
+                if !record.has_failed() {
+                    (record.detail, record.backtrace) = (None, None);
+                }
+                // Nothing of its end is settled while it runs.
+                record.outcome = None;
+                // Of the calls that have ended; memory is known at the task's end.
+                record.cost.fuel = session.fuel.load(Ordering::Relaxed);
+                record.steps = running.trace.numbers();
+                record.start_latency = running.start_latency;
+                Some(record)
+            })
+            .collect()
+    }
+
+    /// Records that a task has finished starting, and returns its queue if that must be evaluated.
+    pub(super) fn first_get(&self, catalog: &mut Catalog, task: TaskId) -> Option<QueueName> {
+        let running = self.running.get(&task)?;
+        let entry = catalog.queues.get_mut(&running.queue)?;
+        let news = entry.gate.first_get_answered(task);
+        news.then(|| running.queue.clone())
+    }
+
+    /// Asks the matching tasks to end at their next unit boundary.
+    pub(super) fn stop_where(&self, which: impl Fn(&ActiveTask) -> bool) {
+        for running in self.running.values().filter(|running| which(running)) {
+            if let Some(session) = running.session.upgrade() {
+                session.stop_at_boundary();
+            }
+        }
+    }
+}
+
+/// Returns whether a task runs another version than its process would start now.
+pub(super) fn is_outdated(catalog: &Catalog, running: &ActiveTask) -> bool {
+    let entry = catalog.processes.get(&running.process);
+    let current = entry.and_then(|entry| entry.version(&running.process).ok());
+    running.session.upgrade().is_some_and(|session| {
+        current.is_none_or(|(version, _)| *version != session.spec.component)
+            || catalog.rollouts.changed_for(&session)
+    })
+}
