@@ -62,12 +62,6 @@ impl std::fmt::Debug for Peers {
     }
 }
 
-impl std::fmt::Debug for Reach {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.hosts.peers.fmt(f)
-    }
-}
-
 impl Peers {
     /// `secret` reads a secret by its name, `roots` a channel's `ca-file`. Both may block.
     pub fn new(

@@ -4,15 +4,16 @@
 //! then say nothing, which only the caller's timeout reveals, so such an address is tried last from
 //! then on.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, Join, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::task::JoinSet;
 
 use super::DialError;
@@ -81,23 +82,23 @@ impl Drop for Unanswered {
     }
 }
 
-/// A TCP connection that notes whether its address ever answers.
-pub(super) struct Connection {
+/// The reading half of a TCP connection, which notes whether its address ever answers.
+pub(super) struct Reader {
     // Dropped first, so the address is recorded before the socket closes.
     unanswered: Unanswered,
-    stream: TcpStream,
+    stream: OwnedReadHalf,
 }
 
-impl Connection {
-    pub(super) async fn open(address: SocketAddr) -> io::Result<Self> {
-        let unanswered = Unanswered(Some(address));
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
-        Ok(Self { unanswered, stream })
-    }
+/// Opens a TCP connection.
+pub(super) async fn open(address: SocketAddr) -> io::Result<Join<Reader, OwnedWriteHalf>> {
+    let unanswered = Unanswered(Some(address));
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    let (stream, writer) = stream.into_split();
+    Ok(tokio::io::join(Reader { unanswered, stream }, writer))
 }
 
-impl AsyncRead for Connection {
+impl AsyncRead for Reader {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -109,36 +110,6 @@ impl AsyncRead for Connection {
             self.unanswered.answered();
         }
         Poll::Ready(Ok(()))
-    }
-}
-
-impl AsyncWrite for Connection {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
 
@@ -169,7 +140,7 @@ mod tests {
         let mute = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let silent = mute.local_addr().expect("an address");
         let other = SocketAddr::from(([127, 0, 0, 1], 4));
-        drop(Connection::open(silent).await.expect("it accepts"));
+        drop(open(silent).await.expect("it accepts"));
         let first = first_to_answer(vec![silent, other], |address| async move { Ok(address) });
         assert_eq!(first.await.expect("an address"), other);
     }

@@ -20,7 +20,7 @@ use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-use self::addresses::{Connection, first_to_answer};
+use self::addresses::{first_to_answer, open};
 pub use self::trust::Trust;
 
 /// Headers of an answer; a message's properties are among them.
@@ -57,7 +57,7 @@ impl Dialer {
         let port = url.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
         let addresses = lookup_host((host, port)).await?.collect();
         if !is_secure {
-            let connect = |address| async move { Ok(Connection::open(address).await?) };
+            let connect = |address| async move { Ok(open(address).await?) };
             return speak_http(first_to_answer(addresses, connect).await?).await;
         }
         self.trust.refresh().await;
@@ -65,7 +65,7 @@ impl Dialer {
         let connect = |address| {
             let (tls, name, host) = (tls.clone(), name.clone(), host.to_owned());
             async move {
-                let connection = Connection::open(address).await?;
+                let connection = open(address).await?;
                 tls.connect(name, connection).await.map_err(|error| {
                     DialError::from(format!(
                         "{error}; its certificate must be current and name {host}, and ca-file \

@@ -15,18 +15,11 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::options::{Limits, Protocol};
+use super::options::Limits;
 use super::socket::Stream;
 
 /// How long the rest of a request is read and discarded after the response.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
-
-/// Why a connection is refused.
-#[derive(Clone, Copy)]
-pub(crate) enum Limit {
-    AllConnections,
-    PerAddress,
-}
 
 /// The connections that are being closed.
 pub(crate) struct Closing {
@@ -34,18 +27,14 @@ pub(crate) struct Closing {
     permits: Arc<Semaphore>,
     /// How long a refused connection may take to send its request.
     request_time: Duration,
-    all_connections: Bytes,
-    per_address: Bytes,
 }
 
 impl Closing {
-    pub(crate) fn new(limits: &Limits, protocol: &Protocol) -> Self {
+    pub(crate) fn new(limits: &Limits) -> Self {
         Self {
             capacity: limits.max_closing,
             permits: Arc::new(Semaphore::new(limits.max_closing)),
             request_time: limits.handshake_time.min(limits.idle_time),
-            all_connections: protocol.refusal_when_full.clone(),
-            per_address: protocol.refusal_per_address.clone(),
         }
     }
 
@@ -55,11 +44,7 @@ impl Closing {
     }
 
     /// Responds to the first request on a connection with a refusal, and closes it.
-    pub(crate) fn refuse(&self, mut stream: Stream, limit: Limit, has_request_begun: bool) {
-        let response = match limit {
-            Limit::AllConnections => self.all_connections.clone(),
-            Limit::PerAddress => self.per_address.clone(),
-        };
+    pub(crate) fn refuse(&self, mut stream: Stream, response: Bytes, has_request_begun: bool) {
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
             // Most clients still read a response that arrives before their request.
             if let Stream::Plain(stream) = stream {

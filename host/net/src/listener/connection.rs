@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::futures::OwnedNotified;
 use tokio::time::{Instant, Sleep};
 
-use super::closing::Limit;
 use super::connections::{Activity, ConnectionSlot};
 use super::options::{Limits, Protocol};
 use super::socket::Stream;
@@ -20,6 +20,8 @@ use super::socket::Stream;
 /// comes in drops is cut off too, and so is a greeting.
 pub struct Connection {
     stream: Stream,
+    /// Sent if the connection must make room before its first response.
+    refusal: Bytes,
     rejected_preface: &'static [u8],
     /// Bytes of `rejected_preface` that it began with; `None` once it has begun otherwise.
     other: Option<usize>,
@@ -42,6 +44,7 @@ impl Connection {
         };
         Self {
             stream,
+            refusal: protocol.refusal_when_full.clone(),
             rejected_preface: protocol.rejected_preface,
             other: Some(0),
             idle_time: limits.idle_time,
@@ -99,9 +102,8 @@ impl Connection {
             if activity.must_close() {
                 if activity.awaits_first_response() {
                     let (stream, has_begun) = (self.stream.take(), self.other != Some(0));
-                    activity
-                        .closing()
-                        .refuse(stream, Limit::AllConnections, has_begun);
+                    let refusal = self.refusal.clone();
+                    activity.closing().refuse(stream, refusal, has_begun);
                 }
                 return Poll::Ready(io::ErrorKind::ConnectionAborted.into());
             }
@@ -152,17 +154,11 @@ impl AsyncRead for Connection {
 
 impl AsyncWrite for Connection {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        ready!(self.poll_greeted(context))?;
-        let polled = self.stream.open().poll_write(context, bytes);
-        self.place.activity.set_sending(polled.is_pending());
-        if polled.is_ready() {
-            self.moved();
-        }
-        self.or_too_long(polled, context)
+        self.poll_write_vectored(context, &[io::IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(

@@ -20,7 +20,7 @@ use tokio::net::{TcpListener, TcpSocket};
 
 use self::addresses::Addresses;
 pub use self::addresses::network_of;
-use self::closing::{Closing, Limit};
+use self::closing::Closing;
 pub use self::connection::Connection;
 pub use self::connections::{Activity, Connections, Working};
 pub use self::options::{Limits, Protocol};
@@ -60,7 +60,7 @@ impl Listener {
         socket.set_nonblocking(true)?;
         Ok(Self {
             inner: with_long_backlog(socket)?,
-            connections: Connections::new(&limits, Closing::new(&limits, &protocol)),
+            connections: Connections::new(&limits, Closing::new(&limits)),
             addresses: Addresses::new(limits.max_connections_per_address, limits.max_connections),
             limits,
             protocol,
@@ -107,9 +107,8 @@ impl Listener {
                     address.ip()
                 );
             }
-            self.connections
-                .closing
-                .refuse(stream, Limit::PerAddress, false);
+            let refusal = self.protocol.refusal_per_address.clone();
+            self.connections.closing.refuse(stream, refusal, false);
         }
     }
 

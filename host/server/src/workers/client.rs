@@ -50,12 +50,6 @@ pub struct OwnerClient {
     mistakes: watch::Sender<Vec<Option<Mistake>>>,
 }
 
-impl std::fmt::Debug for OwnerClient {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.hosts.fmt(f)
-    }
-}
-
 impl OwnerClient {
     /// `None` without a host.
     #[must_use]
