@@ -10,8 +10,11 @@ use oncue_core::code::Code;
 use oncue_server::{Security, ServerOptions, Stopped};
 use oncue_terminal::exit::{Exit, Failure};
 use serde_json::json;
+use tokio::sync::oneshot;
+use tokio::task::{JoinError, JoinHandle};
 
 use super::home::Home;
+use super::host::Host;
 use super::{connections, for_workers, log, peers};
 use crate::config::Config;
 
@@ -50,8 +53,23 @@ pub fn address_of(listener: &TcpListener) -> Result<SocketAddr, Failure> {
         .context("read the address that is listened on")?)
 }
 
+/// Serves HTTP for a host with a store of its own, until the returned sender is dropped.
+pub fn spawn_server(
+    config: &Config,
+    host: &Host,
+    listener: TcpListener,
+    security: Security,
+) -> (oneshot::Sender<()>, JoinHandle<io::Result<Stopped>>) {
+    let mut options = server_options(config, security);
+    options.doctor = Some(host.doctor(config));
+    let (stop, stopping) = oneshot::channel();
+    let shutdown = async { stopping.await.unwrap_or_default() };
+    let server = oncue_server::serve(listener, host.handle(), options, shutdown);
+    (stop, tokio::spawn(server))
+}
+
 /// The listener's bounds.
-pub fn server_options(config: &Config, deadline: Duration, security: Security) -> ServerOptions {
+pub(super) fn server_options(config: &Config, security: Security) -> ServerOptions {
     let defaults = connections::options(config);
     let limit = config
         .number("body-limit")
@@ -62,7 +80,7 @@ pub fn server_options(config: &Config, deadline: Duration, security: Security) -
         body_memory: bytes(limit.saturating_mul(BODIES_AT_ONCE)),
         supplies: Some(for_workers::supplies(config)),
         // Half of the time is for the tasks, whatever the requests do.
-        stop_time: MAX_STOP_TIME.min(deadline / 2),
+        stop_time: MAX_STOP_TIME.min(config.duration("shutdown-deadline") / 2),
         idle_time: config.duration("idle-timeout"),
         max_connections_per_address: config.number("connections-per-address").map(bytes),
         security,
@@ -96,9 +114,7 @@ pub(super) fn announce(config: &Config, address: SocketAddr, home: &Home) {
 }
 
 /// How the listener ended.
-pub fn server_result(
-    ended: Result<io::Result<Stopped>, tokio::task::JoinError>,
-) -> Result<(), Failure> {
+pub fn server_result(ended: Result<io::Result<Stopped>, JoinError>) -> Result<(), Failure> {
     match ended {
         Ok(Ok(Stopped::Clean)) => Ok(()),
         Ok(Ok(Stopped::CutOff)) => {

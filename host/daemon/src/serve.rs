@@ -11,14 +11,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use oncue_core::code::Code;
-use oncue_server::{Security, ServerOptions};
+use oncue_server::Security;
 use oncue_terminal::exit::Failure;
-use tokio::sync::oneshot;
 
 use crate::config::{Config, Flags};
 use crate::home::{self, Home};
 use crate::host::{Host, end_host, start_host};
-use crate::listener::{address_of, announce, listen, server_options, server_result};
+use crate::listener::{address_of, announce, listen, server_result, spawn_server};
 use crate::otlp::Otlp;
 use crate::signals::{Signals, ended_at_once, start_runtime};
 use crate::{exit, for_workers, log, notify, security, shared};
@@ -104,16 +103,7 @@ async fn serve(
 ) -> Result<(), Failure> {
     let address = address_of(&listener)?;
     let deadline = config.duration("shutdown-deadline");
-    let options = ServerOptions {
-        doctor: Some(host.doctor(config)),
-        ..server_options(config, deadline, security)
-    };
-    let (stop, stopping) = oneshot::channel::<()>();
-    let handle = host.handle();
-    let mut server = tokio::spawn(oncue_server::serve(listener, handle, options, async {
-        // A dropped sender means the end too.
-        let _ = stopping.await;
-    }));
+    let (stop, mut server) = spawn_server(config, &host, listener, security);
     announce(config, address, home);
     notify::ready(address);
     let handle = host.handle();

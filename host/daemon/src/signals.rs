@@ -66,7 +66,7 @@ pub(crate) fn ended_at_once(signal: &str) -> Failure {
 }
 
 /// Starts the I/O threads and begins to catch signals.
-pub(crate) fn start_runtime() -> Result<(Runtime, Signals), Failure> {
+pub fn start_runtime() -> Result<(Runtime, Signals), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("oncue-io")

@@ -1,7 +1,9 @@
 //! Arguments of `serve` and of `config`.
 
 use clap::{Args, Subcommand};
-use oncue_daemon::config::Flags;
+use oncue_daemon::config::{Flags, SETTINGS};
+use serde::Serialize;
+use serde_json::Value;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
@@ -57,7 +59,8 @@ pub(crate) struct DoctorArgs {
 }
 
 /// The settings of a host as flags. What each means stands in `config` too, with its default.
-#[derive(Args, Clone, Debug, Default)]
+#[derive(Args, Clone, Debug, Default, Serialize)]
+#[serde(rename_all = "kebab-case")]
 pub(crate) struct ServeArgs {
     /// Where the host keeps its messages and caches [default: ./data]
     #[arg(long, value_name = "DIR")]
@@ -189,56 +192,14 @@ pub(crate) struct ServeArgs {
 impl ServeArgs {
     /// The settings that were given.
     pub(crate) fn flags(&self) -> Flags {
-        let on = |is_on: bool| is_on.then(|| "true".to_owned());
-        let all = [
-            ("data-dir", self.data_dir.clone()),
-            ("plugins-dir", self.plugins_dir.clone()),
-            ("listen", self.listen.clone()),
-            ("name", self.name.clone()),
-            ("memory", self.memory.clone()),
-            ("fuel", self.fuel.clone()),
-            ("slots", self.slots.clone()),
-            ("workers", self.workers.clone()),
-            ("labels", self.labels.clone()),
-            ("shutdown-deadline", self.shutdown_deadline.clone()),
-            ("worker-timeout", self.worker_timeout.clone()),
-            ("expired-dead-letters", self.expired_dead_letters.clone()),
-            ("plugin-settle", self.plugin_settle.clone()),
-            ("plugin-rescan", self.plugin_rescan.clone()),
-            ("plugin-keys", self.plugin_keys.clone()),
-            ("store", self.store.clone()),
-            ("store-lease", self.store_lease.clone()),
-            ("host-name", self.host_name.clone()),
-            ("advertise", self.advertise.clone()),
-            ("store-reserve", self.store_reserve.clone()),
-            ("store-ballast", self.store_ballast.clone()),
-            ("store-log", self.store_log.clone()),
-            ("task-records", self.task_records.clone()),
-            ("task-records-age", self.task_records_age.clone()),
-            ("body-limit", self.body_limit.clone()),
-            ("secrets-dir", self.secrets_dir.clone()),
-            ("auth", self.auth.clone()),
-            ("tls-cert", self.tls_cert.clone()),
-            ("tls-key", self.tls_key.clone()),
-            ("max-connections", self.max_connections.clone()),
-            (
-                "connections-per-address",
-                self.connections_per_address.clone(),
-            ),
-            ("idle-timeout", self.idle_timeout.clone()),
-            ("rate-limit", self.rate_limit.clone()),
-            ("insecure-http", on(self.insecure_http)),
-            ("volatile", on(self.volatile)),
-            ("accept-loss", on(self.accept_loss)),
-            ("otlp-endpoint", self.otlp_endpoint.clone()),
-            ("otlp-ca-file", self.otlp_ca_file.clone()),
-            ("otlp-ratio", self.otlp_ratio.clone()),
-            ("log", self.log.clone()),
-            ("log-format", self.log_format.clone()),
-        ];
-        all.into_iter()
-            .filter_map(|(name, text)| Some((name, text?)))
-            .collect()
+        // Each field is named after its setting, so no second list has to repeat them.
+        let given = serde_json::json!(self);
+        let flag = |name: &'static str| match &given[name] {
+            Value::String(text) => Some((name, text.clone())),
+            Value::Bool(true) => Some((name, "true".to_owned())),
+            _ => None,
+        };
+        SETTINGS.iter().filter_map(|it| flag(it.name)).collect()
     }
 }
 

@@ -52,6 +52,25 @@ fn every_setting_has_a_flag_and_every_flag_is_a_setting() {
 }
 
 #[test]
+fn every_flag_of_serve_reaches_its_setting() {
+    let command = Cli::command();
+    let serve = command.find_subcommand("serve").expect("serve");
+    for argument in serve.get_arguments() {
+        let name = argument.get_long().expect("a long flag");
+        let (flag, value) = if argument.get_action().takes_values() {
+            (format!("--{name}=x"), "x")
+        } else {
+            (format!("--{name}"), "true")
+        };
+        let cli = Cli::try_parse_from(["oncue", "serve", &flag]).expect("a valid line");
+        let Command::Serve(args) = cli.command else {
+            panic!("{flag} is not parsed as serve");
+        };
+        assert_eq!(args.flags(), [(name, value.to_owned())]);
+    }
+}
+
+#[test]
 fn good_lines_are_accepted() {
     for line in [
         "serve",

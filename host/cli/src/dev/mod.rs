@@ -22,15 +22,16 @@ use oncue_authors::project::Project;
 use oncue_daemon::config::Config;
 use oncue_daemon::home::Home;
 use oncue_daemon::host::{Host, end_host, start_host};
-use oncue_daemon::listener::{address_of, listen, server_options, server_result};
-use oncue_daemon::signals::Signals;
+use oncue_daemon::listener::{address_of, listen, server_result, spawn_server};
+use oncue_daemon::signals::{Signals, start_runtime};
 use oncue_manager::contract::status::HostEvent;
+use oncue_server::Security;
 use oncue_terminal::exit::{Exit, Failure};
 use oncue_terminal::render::Screen;
 use oncue_terminal::render::time::format_duration;
 use serde_json::json;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::sync::{broadcast, mpsc, oneshot};
+use tokio::sync::{broadcast, mpsc};
 
 use crate::args::Globals;
 use crate::args::dev::DevArgs;
@@ -77,16 +78,8 @@ pub(crate) fn run(globals: &Globals, args: &DevArgs) -> Result<(), Failure> {
     let place = DevDir::take(&project.folder, args.fresh)?;
     let config = settings(globals, args, &place)?;
     oncue_daemon::log::start(&config)?;
-    let listener = listen(config.text("listen"), &oncue_server::Security::default())?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .thread_name("oncue-io")
-        .build()
-        .context("start the threads for input and output")?;
-    let signals = {
-        let _entered = runtime.enter();
-        Signals::catch().context("catch signals")?
-    };
+    let listener = listen(config.text("listen"), &Security::default())?;
+    let (runtime, signals) = start_runtime()?;
     let mut home = Home::make(&config)?;
     home.is_dev = true;
     let host = start_host(&config, &home, &runtime, None)?;
@@ -121,16 +114,7 @@ async fn serve_project(
 ) -> Result<(), Failure> {
     let url = format!("http://{}", address_of(&listener)?);
     let deadline = config.duration("shutdown-deadline");
-    let options = oncue_server::ServerOptions {
-        doctor: Some(host.doctor(config)),
-        ..server_options(config, deadline, oncue_server::Security::default())
-    };
-    let (stop, stopping) = oneshot::channel::<()>();
-    let handle = host.handle();
-    let mut server = tokio::spawn(oncue_server::serve(listener, handle, options, async {
-        // A dropped sender means the end too.
-        let _ = stopping.await;
-    }));
+    let (stop, mut server) = spawn_server(config, &host, listener, Security::default());
     let mut has_ended = false;
     let done = tokio::select! {
         ended = &mut server => {

@@ -130,11 +130,7 @@ impl<'a> SharedHost<'a> {
                 None,
                 Some(Arc::clone(&member)),
             )),
-            ..server_options(
-                config,
-                config.duration("shutdown-deadline"),
-                security.clone(),
-            )
+            ..server_options(config, security.clone())
         };
         let front = Front::new(Arc::clone(&member), secret, roots, options);
         let front = front.context("set up TLS to other hosts")?;
