@@ -5,7 +5,7 @@ use std::convert::Infallible;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use percent_encoding::{percent_decode_str, utf8_percent_encode};
+use percent_encoding::utf8_percent_encode;
 
 use crate::wire::text::QUERY_VALUE;
 
@@ -24,17 +24,12 @@ impl Params {
 
     /// Takes `a=1&b=2` apart.
     pub(super) fn parse(text: &[u8]) -> Self {
-        let fields = text.split(|byte| *byte == b'&');
-        let fields = fields.filter(|field| !field.is_empty()).take(MAX_FIELDS);
-        let read = fields.map(|field| {
-            let middle = field.iter().position(|byte| *byte == b'=');
-            let (name, value) = match middle {
-                Some(middle) => (&field[..middle], &field[middle + 1..]),
-                None => (field, &[][..]),
-            };
-            (decoded(name), decoded(value))
-        });
-        Self(read.collect())
+        let fields = form_urlencoded::parse(text).take(MAX_FIELDS);
+        Self(
+            fields
+                .map(|(name, text)| (name.into(), text.into()))
+                .collect(),
+        )
     }
 
     /// The first text of that name, if it is not empty.
@@ -71,11 +66,6 @@ impl<S: Send + Sync> FromRequestParts<S> for Params {
         let query = parts.uri.query().unwrap_or_default();
         Ok(Self::parse(query.as_bytes()))
     }
-}
-
-fn decoded(text: &[u8]) -> String {
-    let text = String::from_utf8_lossy(text).replace('+', " ");
-    percent_decode_str(&text).decode_utf8_lossy().into_owned()
 }
 
 /// An address with a query: what is empty is left out.
