@@ -116,7 +116,6 @@ mod tests {
     use std::time::Duration;
 
     use super::super::{Client, Request};
-    use oncue_daemon::config::tls::{distrusted, tls_error, unfit_certificate};
     use oncue_terminal::exit::Exit;
 
     /// Somebody who reads a request, writes these bytes and hangs up.

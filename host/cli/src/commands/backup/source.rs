@@ -73,7 +73,12 @@ impl<'a> Source<'a> {
         let mut source = Self::Host { client, id };
         match source.read_at(offset) {
             Ok(_) => Ok(Some(source)),
-            Err(failure) if has_code(&failure, [Code::UnknownBackup, Code::InvalidCursor]) => {
+            Err(failure)
+                if matches!(
+                    failure.code,
+                    Some(Code::UnknownBackup | Code::InvalidCursor)
+                ) =>
+            {
                 source.end();
                 Ok(None)
             }
