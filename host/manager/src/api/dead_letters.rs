@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use oncue_core::cause::fingerprint;
-use oncue_core::message::{Attempts, DeadLetter, DeadLetterReason, MessageId};
+use oncue_core::message::{Attempts, DeadLetter, DeadLetterReason, MessageId, Sequence};
 use oncue_core::names::{PluginName, QueueName};
 use oncue_core::unit_of_work::Disposition;
 use oncue_store::Browsed;
@@ -36,7 +36,7 @@ pub struct DeadLetterFilter {
     pub reason: Option<String>,
     /// Only those whose detail contains this text.
     pub detail: Option<String>,
-    /// At most so many; 0 means [`MAX_REDRIVE`].
+    /// At most this many, the oldest first; 0 means [`MAX_REDRIVE`].
     pub max: usize,
     /// A redrive also takes those that are marked as expired.
     pub include_expired: bool,
@@ -214,25 +214,35 @@ impl Handle {
         if let Some(from) = &filter.from {
             return Ok(BTreeSet::from([from.clone()]));
         }
-        let (mut origins, mut left, mut cursor) = (BTreeSet::new(), filter.max(), None);
+        let selection = self.select_dead_letters(queue, filter).await?;
+        let selected = selection.oldest.into_values();
+        Ok(selected.map(|(_, origin)| origin).collect())
+    }
+
+    /// Selects the oldest dead letters that match the filter. The whole queue is scanned, because
+    /// a browse is ordered by priority, and a redrive in that order would reorder groups.
+    async fn select_dead_letters(
+        &self,
+        queue: &QueueName,
+        filter: &DeadLetterFilter,
+    ) -> Result<Selection, ApiError> {
+        let (began, mut selection, mut cursor) = (self.shared.now(), Selection::default(), None);
         for _ in 0..MAX_BULK_PAGES {
             let page = self.browse(queue, cursor, BULK_PAGE, false)?;
-            let wanted = page.messages.iter().filter(|browsed| {
-                let record = browsed.message.dead_letter.as_ref();
-                filter.wants(browsed) && record.is_some_and(|record| !filter.skips(record))
-            });
-            for browsed in wanted.take(left) {
-                left -= 1;
-                let record = browsed.message.dead_letter.as_ref();
-                origins.extend(record.map(|record| record.queue.clone()));
+            let meanwhile = self.wall_period_since(began);
+            for Browsed { message, .. } in page.messages.iter().filter(|it| filter.wants(it)) {
+                let record = message.dead_letter.as_deref();
+                if let Some(record) = record.filter(|_| !meanwhile.covers(record)) {
+                    selection.add(message.header.id, record, filter);
+                }
             }
             cursor = page.next;
-            if cursor.is_none() || left == 0 {
+            if cursor.is_none() {
                 break;
             }
             self.give_way().await?;
         }
-        Ok(origins)
+        Ok(selection)
     }
 
     /// Removes dead letters for good.
@@ -262,44 +272,57 @@ impl Handle {
         mut decide: impl FnMut(&DeadLetter) -> Option<Disposition> + Send,
     ) -> Result<DeadLettersDone, ApiError> {
         let began = self.shared.now();
-        let mut left = filter.max();
-        let mut answer = DeadLettersDone::default();
-        let mut cursor = None;
-        for _ in 0..MAX_BULK_PAGES {
-            let page = self.browse(queue, cursor, BULK_PAGE, false);
-            let page = page.map_err(|error| interrupted(error, queue, answer.done))?;
-            let meanwhile = self.wall_period_since(began);
-            let wanted = page.messages.iter().filter(|browsed| {
-                filter.wants(browsed) && !meanwhile.covers(browsed.message.dead_letter.as_deref())
-            });
-            // Skipped messages do not count toward `max`, or they would hide all behind them.
-            let wanted = wanted.filter(|browsed| {
-                let record = browsed.message.dead_letter.as_deref();
-                let Some(record) = record.filter(|record| filter.skips(record)) else {
-                    return true;
-                };
-                answer.expired += u64::from(record.expired && !filter.include_expired);
-                answer.resent += u64::from(record.resent && !filter.include_resent);
-                false
-            });
-            let meant: Vec<_> = wanted.take(left).collect();
-            left -= meant.len();
-            let settles = meant.iter().filter_map(|browsed| {
-                let record = browsed.message.dead_letter.as_ref()?;
-                Some((*browsed, decide(record)?))
-            });
-            let done = self.settle_page(queue, settles).await;
-            let done = done.map_err(|error| interrupted(error, queue, answer.done))?;
+        let Selection { oldest, mut answer } = self.select_dead_letters(queue, filter).await?;
+        let ids = Vec::from_iter(oldest.into_values().map(|(id, _)| id));
+        for (index, ids) in ids.chunks(BULK_PAGE).enumerate() {
+            let settle = async {
+                if index > 0 {
+                    self.give_way().await?;
+                }
+                // A message may have been removed, marked or replaced since it was selected.
+                let (mut page, meanwhile) = (Vec::new(), self.wall_period_since(began));
+                for id in ids {
+                    let found = self.shared.to_wall(self.shared.store.find(queue, *id)?);
+                    page.extend(found.filter(|found| filter.wants(found)));
+                }
+                let settles = page.iter().filter_map(|browsed| {
+                    let record = browsed.message.dead_letter.as_deref()?;
+                    let has_changed = filter.skips(record) || meanwhile.covers(Some(record));
+                    Some((browsed, (!has_changed).then(|| decide(record))??))
+                });
+                let done = self.settle_page(queue, settles).await?;
+                Ok::<_, ApiError>((done, page.len() as u64 - done))
+            };
+            let settled = settle.await;
+            let (done, stayed) = settled.map_err(|error| interrupted(error, queue, answer.done))?;
             answer.done += done;
-            answer.stayed += meant.len() as u64 - done;
-            cursor = page.next;
-            if cursor.is_none() || left == 0 {
-                break;
-            }
-            let goes_on = self.give_way().await;
-            goes_on.map_err(|error| interrupted(error, queue, answer.done))?;
+            answer.stayed += stayed;
         }
         Ok(answer)
+    }
+}
+
+/// The dead letters that a redrive or discard will settle.
+#[derive(Default)]
+struct Selection {
+    /// At most [`MAX_REDRIVE`] messages, each with the queue that it came from.
+    oldest: BTreeMap<Sequence, (MessageId, QueueName)>,
+    /// Counts the dead letters that were skipped.
+    answer: DeadLettersDone,
+}
+
+impl Selection {
+    fn add(&mut self, id: MessageId, record: &DeadLetter, filter: &DeadLetterFilter) {
+        // Skipped messages do not count toward `max`, or they would hide all behind them.
+        if !filter.skips(record) {
+            self.oldest.insert(id.sequence, (id, record.queue.clone()));
+            if self.oldest.len() > filter.max() {
+                self.oldest.pop_last();
+            }
+        } else if self.oldest.len() < filter.max() {
+            self.answer.expired += u64::from(record.expired && !filter.include_expired);
+            self.answer.resent += u64::from(record.resent && !filter.include_resent);
+        }
     }
 }
 

@@ -153,6 +153,34 @@ fn a_redrive_to_another_manager_keeps_the_order_of_a_group_whatever_its_prioriti
 }
 
 #[test]
+fn a_redrive_of_several_pages_takes_the_oldest_first_whatever_their_priorities() {
+    let (mut paris, mut berlin) = pair();
+    berlin.rig.define("orders", &[("home", "rome")]);
+    let bodies = Vec::from_iter((0..600).map(|number: u32| number.to_string()));
+    let puts = bodies
+        .iter()
+        .zip([0, 9].iter().cycle())
+        .map(|(body, priority)| {
+            let options = PutOptions {
+                priority: Some(*priority),
+                ..in_group("g")
+            };
+            request("orders@berlin", body, options)
+        });
+    paris.rig.put_all(puts.collect()).unwrap();
+    paris.send_to(&mut berlin);
+    define(&mut berlin.rig, "rome", &[URL]).unwrap();
+    let some = DeadLetterFilter {
+        max: 10,
+        ..DeadLetterFilter::default()
+    };
+    let handle = berlin.rig.handle.clone();
+    berlin.rig.ask(handle.redrive(&name(DEAD), &some)).unwrap();
+    assert_eq!(berlin.redrive(), 590);
+    assert_eq!(arrived(&berlin, "to.rome"), bodies);
+}
+
+#[test]
 fn the_texts_of_a_transferred_dead_letter_record_are_cut() {
     let (mut paris, mut berlin) = pair();
     paris.order("first", &mut berlin);
