@@ -130,6 +130,10 @@ pub struct Progress {
     pub dead_letters: u64,
     /// When the receiver last reported one.
     pub last_dead_letter: Option<Timestamp>,
+    /// Whether a refused message has ever become a dead letter at the sender. Only then can a group
+    /// be blocked there.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_set_aside: bool,
 }
 
 /// What an answer means.

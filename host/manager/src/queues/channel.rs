@@ -91,6 +91,15 @@ pub(crate) struct Outage {
     pub(crate) next_try: Timestamp,
 }
 
+/// A message that was refused when it was sent alone, for a reason that a retry does not change.
+#[derive(Clone, Debug)]
+pub(crate) struct RefusedMessage {
+    pub(crate) id: MessageId,
+    pub(crate) why: String,
+    /// Whether it was refused a second time, which tries the channel's next address.
+    pub(crate) is_confirmed: bool,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Status {
     pub(crate) definition: ChannelDefinition,
@@ -101,6 +110,9 @@ pub(crate) struct Status {
     pub(crate) outage: Option<Outage>,
     pub(crate) full: FullTargets,
     pub(crate) size: BatchSize,
+    pub(crate) refused: Option<RefusedMessage>,
+    /// Where the next refusal continues to clean the rows of blocked groups.
+    pub(crate) cleaning_cursor: Option<String>,
     /// The last answer fitted. Until one does, no batch is made or sent.
     pub(crate) is_in_step: bool,
     /// The two ends are to be compared even if nothing waits.

@@ -137,6 +137,14 @@ impl Peer {
                 code: fit_to_show(&refusal.code),
                 message: fit_to_show(&refusal.detail),
             },
+            // A proxy's limit on the size of requests. With `Retry-After` it is temporary.
+            Err(_) if head.status == 413 && !head.headers.contains_key(header::RETRY_AFTER) => {
+                LinkError::Refused {
+                    code: oncue_core::code::Code::BodyTooLarge.to_string(),
+                    message: "a proxy refused the request as too large (413); raise its limit"
+                        .to_owned(),
+                }
+            }
             Err(_) => self.unanswered(format!(
                 "something else than oncue said {}; check the URL and any proxy on the way",
                 head.status

@@ -40,6 +40,12 @@ impl Group<'_> {
         let sender = sender.map_or("", ManagerName::as_str);
         format!("{}/{sender}/{}", self.queue, self.name)
     }
+
+    /// Returns the key of the row for a group that is blocked at the sending end. No queue's name
+    /// is empty, so it differs from all keys of the receiving end.
+    fn outgoing_key(self) -> String {
+        format!("/{}/{}", self.queue, self.name)
+    }
 }
 
 /// The oldest dead letter that blocks a group.
@@ -58,6 +64,20 @@ struct Row {
 }
 
 impl Row {
+    fn add(&mut self, letter: Blocker) {
+        // At the sending end a redriven message keeps its id, so it can be older than the others.
+        self.listed.push(letter.id);
+        self.listed.sort_by_key(|id| id.sequence);
+        self.listed.dedup();
+        if self.listed.len() > MAX_LISTED {
+            self.listed.remove(MAX_LISTED - 1);
+        }
+        if self.listed.first() == Some(&letter.id) {
+            self.blocker = Some(letter);
+        }
+        self.has_grown = true;
+    }
+
     fn read(shared: &ManagerState, key: &str) -> Result<Self, StoreError> {
         let (bytes, revision) = shared.store.state(NAMESPACE, key)?.unzip();
         let listed = bytes.map(|bytes| serde_json::from_slice(&bytes));
@@ -159,11 +179,25 @@ impl<'a> BlockedGroups<'a> {
     /// sender that has no right to the queue blocks only itself.
     pub(crate) fn block(&mut self, group: Group<'_>, letter: Blocker) -> Result<(), StoreError> {
         let only = (letter.reason == DeadLetterReason::NotPermitted).then_some(self.sender);
-        let row = self.row(group.key(only))?;
-        row.listed.truncate(MAX_LISTED - 1);
-        row.listed.push(letter.id);
-        row.blocker.get_or_insert(letter);
-        row.has_grown = true;
+        self.row(group.key(only))?.add(letter);
+        Ok(())
+    }
+
+    /// Returns the oldest dead letter that blocks the group at the sending end.
+    pub(crate) fn outgoing_blocker(
+        &mut self,
+        group: Group<'_>,
+    ) -> Result<Option<Blocker>, StoreError> {
+        Ok(self.row(group.outgoing_key())?.blocker)
+    }
+
+    /// Blocks a group at the sending end.
+    pub(crate) fn block_outgoing(
+        &mut self,
+        group: Group<'_>,
+        letter: Blocker,
+    ) -> Result<(), StoreError> {
+        self.row(group.outgoing_key())?.add(letter);
         Ok(())
     }
 

@@ -1,9 +1,10 @@
 //! A sender's commits. One ends the batch before and makes the next durable, before it is sent.
 
+use std::collections::BTreeSet;
+
 use oncue_core::canary::canary;
 use oncue_core::channel::{InDoubt, Position, Progress, Standing, envelope};
-use oncue_core::message::{DeadLetter, DeadLetterReason, Message};
-use oncue_core::names::QueueName;
+use oncue_core::message::{DeadLetterReason, Message};
 use oncue_core::unit_of_work::{Disposition, Settle, Unit};
 use oncue_store::{CommitError, Select, Take};
 
@@ -28,7 +29,11 @@ impl Sender<'_> {
         let Some((batch, origins)) = progress.in_doubt.zip(progress.origins) else {
             return Ok(None);
         };
-        let (sent, rest) = held.split_at(self.limit().min(held.len()));
+        let limit = match self.refusal_of_first(held) {
+            Some(_) => 0,
+            None => self.limit(),
+        };
+        let (sent, rest) = held.split_at(limit.min(held.len()));
         let (mut messages, now) = (Vec::with_capacity(sent.len()), self.shared.now());
         for message in sent {
             let mut header = message.header.clone();
@@ -71,19 +76,14 @@ impl Sender<'_> {
         held: &mut Vec<Message>,
         confirmed: Option<&Standing>,
     ) -> Result<bool, ApiError> {
-        let (channel, mut progress) = (self.channel, self.channel.progress());
-        let members = progress
-            .in_doubt
-            .take()
-            .map(|it| it.members)
-            .unwrap_or_default();
-        let cut = confirmed
-            .and_then(|it| it.cut_at)
-            .filter(|_| !canary("channel-ignores-cut"));
-        let left: Vec<_> = members
-            .into_iter()
-            .skip_while(|id| Some(*id) != cut)
-            .collect();
+        let mut progress = self.channel.progress();
+        let members = progress.in_doubt.take().map(|it| it.members);
+        let mut cut = confirmed.and_then(|it| it.cut_at);
+        if canary("channel-ignores-cut") {
+            cut = None;
+        }
+        let left = members.into_iter().flatten();
+        let left = Vec::from_iter(left.skip_while(|id| Some(*id) != cut));
         let (done, rest) = held.split_at(held.partition_point(|it| !left.contains(&it.header.id)));
         // The rest must be back on the queue before anything behind it is taken.
         let goes_on = rest.is_empty() && self.may_send();
@@ -91,44 +91,23 @@ impl Sender<'_> {
         if confirmed.is_none() && taken.is_empty() {
             return Ok(false);
         }
-        let (next, strays): (Vec<_>, Vec<_>) = taken
-            .into_iter()
-            .partition(|message| envelope::target(&message.header).is_some());
         progress.confirmed = confirmed.map_or(progress.confirmed, |theirs| theirs.last);
         if let Some(theirs) = confirmed.filter(|theirs| theirs.dead_letters > 0) {
             progress.dead_letters = progress.dead_letters.saturating_add(theirs.dead_letters);
             progress.last_dead_letter = Some(self.shared.now());
         }
-        progress.in_doubt = (!next.is_empty()).then(|| InDoubt {
-            position: Position {
-                origin: channel.origin(),
-                number: progress.confirmed.number.saturating_add(1),
-                nonce: self.shared.random.secret() as u64,
-            },
-            members: next.iter().map(|message| message.header.id).collect(),
-            since: self.shared.now(),
-        });
-        let removals = done.iter().map(|it| self.settle(it, Disposition::Remove));
-        let settles = removals
-            .chain(strays.iter().map(|it| self.settle_stray(it)))
-            .collect();
-        if let Err(error) = self.save(progress, settles, &next).await {
-            self.release(&next);
-            self.release(&strays);
-            return Err(error);
+        let (mut unit, mut untaken) = (Unit::default(), rest);
+        if let Some(why) = self.refusal_of_first(rest) {
+            self.set_refused_aside(&rest[0], &why, &mut unit)?;
+            (progress.has_set_aside, untaken) = (true, &rest[1..]);
         }
-        self.release(rest);
+        let next = self.commit_batch(progress, unit, done, taken).await?;
+        self.release(untaken);
         for message in done {
-            self.shared.remember(
-                &channel.queue,
-                message,
-                &Disposition::Remove,
-                Settler::Consumer,
-            );
+            let (queue, by) = (&self.channel.queue, Settler::Consumer);
+            self.shared
+                .remember(queue, message, &Disposition::Remove, by);
         }
-        self.shared
-            .metrics
-            .dead_letters(DeadLetterReason::Undeliverable, strays.len() as u64);
         if confirmed.is_some() {
             self.delivered(done, rest);
         }
@@ -136,10 +115,53 @@ impl Sender<'_> {
         Ok(true)
     }
 
+    /// Commits `unit` with the removal of `done` and a new batch, whose members it returns. The
+    /// `taken` messages that cannot be members become dead letters. An error releases them all.
+    async fn commit_batch(
+        &self,
+        mut progress: Progress,
+        mut unit: Unit,
+        done: &[Message],
+        taken: Vec<Message>,
+    ) -> Result<Vec<Message>, ApiError> {
+        if progress.has_set_aside && !taken.is_empty() {
+            self.set_blocked_aside(&taken, &mut unit)
+                .inspect_err(|_| self.release(&taken))?;
+        }
+        let strays = taken
+            .iter()
+            .filter(|it| envelope::target(&it.header).is_none());
+        unit.settles.extend(strays.map(|it| self.settle_stray(it)));
+        let dead = BTreeSet::from_iter(unit.settles.iter().map(|it| it.sequence));
+        let (set_aside, next): (Vec<_>, Vec<_>) = taken
+            .into_iter()
+            .partition(|it| dead.contains(&it.header.id.sequence));
+        progress.in_doubt = (!next.is_empty()).then(|| InDoubt {
+            position: Position {
+                origin: self.channel.origin(),
+                number: progress.confirmed.number.saturating_add(1),
+                nonce: self.shared.random.secret() as u64,
+            },
+            members: next.iter().map(|message| message.header.id).collect(),
+            since: self.shared.now(),
+        });
+        let removals = done.iter().map(|it| self.settle(it, Disposition::Remove));
+        unit.settles.splice(..0, removals);
+        if let Err(error) = self.save(progress, unit, &next).await {
+            self.release(&next);
+            self.release(&set_aside);
+            return Err(error);
+        }
+        let metrics = &self.shared.metrics;
+        metrics.dead_letters(DeadLetterReason::Undeliverable, dead.len() as u64);
+        Ok(next)
+    }
+
     fn delivered(&self, done: &[Message], rest: &[Message]) {
         let cut_at = rest.first().and_then(|it| envelope::target(&it.header));
         let attributes = self.channel.attributes();
         let mut status = self.channel.status.lock();
+        status.refused = None;
         status.sent_batches += 1;
         status.sent_messages += done.len() as u64;
         status.size.delivered(attributes.batch);
@@ -184,38 +206,16 @@ impl Sender<'_> {
         }
     }
 
-    /// A message without a target was moved here, or was here before the channel.
-    fn settle_stray(&self, message: &Message) -> Settle {
-        let record = message.dead_letter.clone().unwrap_or_else(|| {
-            let detail = "it stood on a transmission queue without a target; resend it".to_owned();
-            let (queue, now) = (self.channel.queue.clone(), self.shared.now());
-            DeadLetter::of_channel(DeadLetterReason::Undeliverable, queue, detail, now)
-        });
-        let (to, attempts) = (QueueName::dead_letter(), message.attempts);
-        self.settle(
-            message,
-            Disposition::Move {
-                to,
-                record: Some(record),
-                attempts,
-            },
-        )
-    }
-
-    /// Makes `progress` durable together with `settles`, then puts it in force.
+    /// Makes `progress` durable together with `unit`, then puts it in force.
     pub(super) async fn save(
         &self,
         progress: Progress,
-        settles: Vec<Settle>,
+        mut unit: Unit,
         held: &[Message],
     ) -> Result<(), ApiError> {
         let (store, name) = (self.shared.store.as_ref(), &self.channel.name);
-        let mut unit = Unit {
-            owner: Some(self.channel.owner),
-            settles,
-            writes: vec![write_row(SENT, name.as_str(), &progress)],
-            ..Unit::default()
-        };
+        unit.owner = Some(self.channel.owner);
+        unit.writes.push(write_row(SENT, name.as_str(), &progress));
         if progress.in_doubt.is_some() {
             unit.writes.extend(own_name::keep(self.shared));
         }

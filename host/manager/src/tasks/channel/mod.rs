@@ -5,6 +5,7 @@
 
 mod batches;
 mod operator;
+mod refusals;
 
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
@@ -17,9 +18,10 @@ use oncue_core::message::Message;
 use oncue_core::names::ManagerName;
 use oncue_core::quantity::format_millis;
 
+use self::refusals::LoneMessage;
 use crate::contract::error::ApiError;
 use crate::contract::home::HomeRequest;
-use crate::contract::link::{decode, encode};
+use crate::contract::link::{LinkError, decode, encode};
 use crate::contract::transfer::{Batch, Transfer, TransferAnswer};
 use crate::queues::channel::{Channel, Outage};
 use crate::queues::{ManagerState, Phase};
@@ -40,6 +42,11 @@ impl From<ApiError> for Failed {
     fn from(error: ApiError) -> Self {
         Self::Fault(error.message)
     }
+}
+
+/// Returns the text of a failed request, shortened to [`MAX_REASON`].
+fn reason(error: &LinkError) -> String {
+    format!("{:.MAX_REASON$}", error.to_string())
 }
 
 /// The sending end at work.
@@ -92,18 +99,23 @@ impl<'a> Sender<'a> {
             dead_letters: 0,
         });
         let count = batch.as_ref().map_or(0, |batch| batch.messages.len());
-        let answer = tokio::select! {
+        let lone = batch.as_ref().and_then(LoneMessage::of);
+        let mut answer = tokio::select! {
             biased;
-            answer = self.exchange(batch) => answer,
+            answer = self.request_by(self.channel.attributes(), batch, None) => answer,
             () = self.shared.reached(Phase::Draining) => return Ok(Break(())),
         };
-        if let (Err(_), Some(sent)) = (&answer, &sent) {
+        if let (Err(error), Some(sent)) = (&answer, sent) {
             self.channel.status.lock().size.failed(sent.last, count);
+            if let Some(lone) = &lone {
+                self.note_refusal(lone, error);
+            }
+            if canary("channel-unanswered-is-delivered") {
+                answer = Ok(TransferAnswer::Stands(sent));
+            }
         }
-        let assumed = sent.filter(|_| canary("channel-unanswered-is-delivered"));
-        let answer = answer.or_else(|why| assumed.map(TransferAnswer::Stands).ok_or(why));
-        self.heed(answer.map_err(Failed::Fault)?, sent.is_some())
-            .await?;
+        let answer = answer.map_err(|error| Failed::Fault(reason(&error)))?;
+        self.heed(answer, sent.is_some()).await?;
         Ok(Continue(()))
     }
 
@@ -119,6 +131,7 @@ impl<'a> Sender<'a> {
     ) -> Result<TransferAnswer, String> {
         self.request_by(self.channel.attributes(), batch, home)
             .await
+            .map_err(|error| reason(&error))
     }
 
     /// Why each address that does not lead to the receiver fails, if there are several.
@@ -132,7 +145,7 @@ impl<'a> Sender<'a> {
             let why = match self.request_by(only, None, None).await {
                 Ok(TransferAnswer::Stands(_)) => continue,
                 Ok(refusal) => self.describe(&refusal),
-                Err(why) => why,
+                Err(error) => reason(&error),
             };
             failures.push(if why.starts_with(url) {
                 why
@@ -148,30 +161,26 @@ impl<'a> Sender<'a> {
         attributes: ChannelAttributes,
         batch: Option<Batch>,
         home: Option<HomeRequest>,
-    ) -> Result<TransferAnswer, String> {
+    ) -> Result<TransferAnswer, LinkError> {
+        use LinkError::{NotSent, Unanswered};
+
         let (shared, to) = (self.shared, &self.channel.name);
-        let link = shared
-            .channels
-            .link
-            .as_ref()
-            .ok_or("this host has no network")?;
-        let from = ManagerName::new(&shared.name).map_err(|error| error.to_string())?;
-        let request = encode(&Transfer {
-            from,
+        let link = shared.channels.link.as_ref();
+        let link = link.ok_or_else(|| NotSent("this host has no network".to_owned()))?;
+        let transfer = Transfer {
+            from: ManagerName::new(&shared.name).map_err(|error| NotSent(error.to_string()))?,
             to: to.clone(),
             batch,
             home,
-        })
-        .map_err(|error| error.0)?;
+        };
+        let request = encode(&transfer).map_err(|error| NotSent(error.0))?;
+        drop(transfer);
         let limit = attributes.timeout + request.len() as u64 / SLOWEST_LINE * 1_000;
         let reply = link.send(to, &attributes, request);
-        let answer = shared
-            .clock
-            .timeout(Duration::from_millis(limit), reply)
-            .await;
-        let answer = answer.ok_or_else(|| format!("no answer within {}", format_millis(limit)))?;
-        let answer = answer.map_err(|error| format!("{:.MAX_REASON$}", error.to_string()))?;
-        decode(&answer).map_err(|error| format!("the answer cannot be read: {error}"))
+        let timed_out = || Unanswered(format!("no answer within {}", format_millis(limit)));
+        let answer = shared.clock.timeout(Duration::from_millis(limit), reply);
+        let answer = answer.await.ok_or_else(timed_out)??;
+        decode(&answer).map_err(|error| Unanswered(format!("the answer cannot be read: {error}")))
     }
 
     /// An answer for people.

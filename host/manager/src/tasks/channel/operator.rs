@@ -57,7 +57,7 @@ impl Sender<'_> {
             stop: Some(stop),
             ..self.channel.progress()
         };
-        self.save(progress, Vec::new(), held).await?;
+        self.save(progress, Unit::default(), held).await?;
         self.channel.status.lock().outage = None;
         Ok(())
     }
@@ -69,7 +69,7 @@ impl Sender<'_> {
         progress: Progress,
     ) -> Result<(), ApiError> {
         let kept = progress.in_doubt.as_ref().map_or(0, |_| held.len());
-        self.save(progress, Vec::new(), &held[..kept]).await?;
+        self.save(progress, Unit::default(), &held[..kept]).await?;
         self.release(&held.split_off(kept));
         self.channel.status.lock().try_again(self.shared.now());
         Ok(())

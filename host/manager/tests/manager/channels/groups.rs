@@ -12,7 +12,7 @@ use oncue_store::Store as _;
 use super::{DEAD, Site, URL, define, pair};
 use crate::values::{name, request};
 
-fn in_group(group: &str) -> PutOptions {
+pub(super) fn in_group(group: &str) -> PutOptions {
     PutOptions {
         group: Some(group.to_owned()),
         ..PutOptions::default()
@@ -25,7 +25,7 @@ fn send(from: &mut Site, body: &str, group: &str, berlin: &mut Site) {
 }
 
 /// The bodies on a queue, in the order of arrival.
-fn arrived(site: &Site, queue: &str) -> Vec<String> {
+pub(super) fn arrived(site: &Site, queue: &str) -> Vec<String> {
     let messages = site.store.earliest(&name(queue), 1_000, 1 << 20).unwrap();
     let body = |body| site.rig.handle.body(body).unwrap().to_vec();
     let bodies = messages.iter().map(|it| body(&it.message.body));

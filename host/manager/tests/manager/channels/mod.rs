@@ -6,6 +6,7 @@ mod groups;
 mod mismatches;
 mod names;
 mod redrives;
+mod refusals;
 mod shortages;
 mod targets;
 
@@ -46,10 +47,16 @@ type Request = (Bytes, oneshot::Sender<Bytes>);
 struct Wire {
     tasks: Mutex<Vec<ChannelTask>>,
     requests: Mutex<Vec<Request>>,
+    /// Requests above this size are refused with this code.
+    limit: Mutex<Option<(usize, &'static str)>>,
 }
 
 impl ChannelLink for Wire {
     fn send(&self, _: &ManagerName, _: &ChannelAttributes, request: Bytes) -> Reply<'_> {
+        if let Some((_, code)) = self.limit.lock().filter(|(max, _)| request.len() > *max) {
+            let (code, message) = (code.to_owned(), "refused".to_owned());
+            return Box::pin(async { Err(LinkError::Refused { code, message }) });
+        }
         let (answer, wait) = oneshot::channel();
         self.requests.lock().push((request, answer));
         Box::pin(async {

@@ -48,6 +48,14 @@ async fn an_answer_a_refusal_and_doubt_are_told_apart_on_one_connection() {
     assert!(matches!(call().await, Err(LinkError::Unanswered(_))));
 }
 
+#[tokio::test]
+async fn a_proxy_that_finds_a_request_too_large_has_refused_it() {
+    let peer = answering(&[(413, "<html>")]).await;
+    let answer = peer.call(Method::GET, "/v1/x", None, Bytes::new(), 100);
+    let answer = answer.await;
+    assert!(matches!(answer, Err(LinkError::Refused { code, .. }) if code == "body-too-large"));
+}
+
 #[test]
 fn a_url_that_would_reach_another_place_than_meant_is_refused() {
     for url in ["a:1", "ftp://a", "http://a:99999", "http://u:pw@a", ""] {

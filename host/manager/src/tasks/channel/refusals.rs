@@ -1,0 +1,157 @@
+//! Messages that the receiver or a proxy always refuses. They become dead letters at the sender.
+//!
+//! A refusal does not prove that no earlier copy of the batch has arrived, or still will. So the
+//! sender first sends a copy that is cut before the message. All copies share one position and only
+//! one can commit, so the receiver's answer shows whether it has the message.
+//!
+//! The dead letter keeps its id and envelope. A redrive therefore returns it to its old place on
+//! the transmission queue, ahead of the later members of its group.
+
+use oncue_core::channel::envelope;
+use oncue_core::code::Code;
+use oncue_core::message::{DeadLetter, DeadLetterReason, Message, MessageId};
+use oncue_core::names::QueueName;
+use oncue_core::unit_of_work::{Disposition, Settle, Unit};
+use oncue_store::StoreError;
+
+use super::Sender;
+use crate::contract::link::LinkError;
+use crate::contract::put;
+use crate::contract::transfer::Batch;
+use crate::queues::channel::RefusedMessage;
+use crate::queues::channel::blocked_groups::{BlockedGroups, Blocker, Group};
+
+/// The only message of a request, to which a refusal of that request can be attributed.
+pub(super) struct LoneMessage {
+    id: MessageId,
+    is_invalid: bool,
+}
+
+impl LoneMessage {
+    pub(super) fn of(batch: &Batch) -> Option<Self> {
+        let [only] = batch.messages.as_slice() else {
+            return None;
+        };
+        Some(Self {
+            id: only.id,
+            is_invalid: !put::faults(&only.options()).is_empty(),
+        })
+    }
+
+    fn is_cause_of(&self, error: &LinkError) -> bool {
+        let LinkError::Refused { code, .. } = error else {
+            return false;
+        };
+        let has = |known: Code| code == known.as_str();
+        // A request that was damaged in transit is refused as invalid too.
+        has(Code::TooLarge)
+            || has(Code::BodyTooLarge)
+            || (has(Code::InvalidMessage) && self.is_invalid)
+    }
+}
+
+impl Sender<'_> {
+    /// Remembers a failed request if its only message is the cause.
+    pub(super) fn note_refusal(&self, sent: &LoneMessage, error: &LinkError) {
+        if sent.is_cause_of(error) {
+            let refused = &mut self.channel.status.lock().refused;
+            *refused = Some(RefusedMessage {
+                id: sent.id,
+                why: super::reason(error),
+                is_confirmed: refused.as_ref().is_some_and(|last| last.id == sent.id),
+            });
+        }
+    }
+
+    /// Returns why the first of `messages` cannot be sent, if it was refused twice.
+    pub(super) fn refusal_of_first(&self, messages: &[Message]) -> Option<String> {
+        let (first, status) = (messages.first()?, self.channel.status.lock());
+        let refused = status.refused.as_ref()?;
+        (refused.is_confirmed && refused.id == first.header.id).then(|| refused.why.clone())
+    }
+
+    /// Makes a dead letter of a refused message in `unit`, and blocks its group.
+    pub(super) fn set_refused_aside(
+        &self,
+        message: &Message,
+        why: &str,
+        unit: &mut Unit,
+    ) -> Result<(), StoreError> {
+        let mut groups = BlockedGroups::new(self.shared, &self.channel.name);
+        if let Some((queue, name)) = &group_of(message) {
+            groups.block_outgoing(Group { queue, name }, blocker(message))?;
+        }
+        let cursor = self.channel.status.lock().cleaning_cursor.take();
+        let cursor = groups.clean(cursor.as_deref())?;
+        self.channel.status.lock().cleaning_cursor = cursor;
+        groups.write_to(unit);
+        let detail = format!("channel \"{}\" cannot send it: {why}", self.channel.name);
+        unit.settles.push(self.dead_letter(message, detail));
+        Ok(())
+    }
+
+    /// Makes dead letters in `unit` of the `taken` messages whose group is blocked.
+    pub(super) fn set_blocked_aside(
+        &self,
+        taken: &[Message],
+        unit: &mut Unit,
+    ) -> Result<(), StoreError> {
+        let mut groups = BlockedGroups::new(self.shared, &self.channel.name);
+        for message in taken {
+            let Some((queue, name)) = &group_of(message) else {
+                continue;
+            };
+            let (group, sequence) = (Group { queue, name }, message.header.id.sequence);
+            let oldest = groups.outgoing_blocker(group)?;
+            // A redriven message is not held back by later members that are still dead letters.
+            if let Some(oldest) = oldest.filter(|oldest| oldest.id.sequence < sequence) {
+                groups.block_outgoing(group, blocker(message))?;
+                let detail = format!(
+                    "it must follow message {} of its group, which is a dead letter; redrive or \
+                     discard the group's dead letters",
+                    oldest.id
+                );
+                unit.settles.push(self.dead_letter(message, detail));
+            }
+        }
+        groups.write_to(unit);
+        Ok(())
+    }
+
+    fn dead_letter(&self, message: &Message, detail: String) -> Settle {
+        let (queue, now) = (self.channel.queue.clone(), self.shared.now());
+        let record = DeadLetter::of_channel(DeadLetterReason::Undeliverable, queue, detail, now);
+        self.settle(message, move_to_dead_letters(message, record))
+    }
+
+    /// Makes a dead letter of a message without a target. Such a message was moved to the
+    /// transmission queue, or was there before the channel was defined.
+    pub(super) fn settle_stray(&self, message: &Message) -> Settle {
+        if let Some(record) = message.dead_letter.clone() {
+            return self.settle(message, move_to_dead_letters(message, record));
+        }
+        let detail = "it stood on a transmission queue without a target; resend it";
+        self.dead_letter(message, detail.to_owned())
+    }
+}
+
+fn move_to_dead_letters(message: &Message, record: Box<DeadLetter>) -> Disposition {
+    Disposition::Move {
+        to: QueueName::dead_letter(),
+        record: Some(record),
+        attempts: message.attempts,
+    }
+}
+
+/// Returns the target queue and the group of a message on a transmission queue.
+fn group_of(message: &Message) -> Option<(QueueName, String)> {
+    let mut header = message.header.clone();
+    Some((envelope::open(&mut header)?.to, header.group?))
+}
+
+fn blocker(message: &Message) -> Blocker {
+    Blocker {
+        id: message.header.id,
+        reason: DeadLetterReason::Undeliverable,
+    }
+}
