@@ -88,7 +88,7 @@ async fn work_off<H: Handler>(session: &Arc<TaskSession>, handler: &mut H) {
     session.give_back_fetched();
     if let Err(error) = session.caught_up().await {
         // What was refused is back, and the rule is asked about it.
-        drain.refused(error);
+        drain.refused(error).await;
     }
 }
 
@@ -179,7 +179,7 @@ impl<H: Handler> Drain<'_, H> {
         }
         match self.call_all(count).await {
             Ok(calls) => self.end_unit(count, &calls, one_by_one).await,
-            Err(error) => self.refused(error),
+            Err(error) => self.refused(error).await,
         }
     }
 
@@ -323,7 +323,7 @@ impl<H: Handler> Drain<'_, H> {
                 self.full = 0;
                 Next::Go
             }
-            Err(error) => self.refused(error),
+            Err(error) => self.refused(error).await,
         };
         if calls.ended { Next::End } else { next }
     }
@@ -335,13 +335,17 @@ impl<H: Handler> Drain<'_, H> {
         }
         match self.session.caught_up().await {
             Ok(()) => Next::Go,
-            Err(error) => self.refused(error),
+            Err(error) => self.refused(error).await,
         }
     }
 
     /// A unit was refused, and everything in flight is back.
-    fn refused(&mut self, error: CommitError) -> Next {
+    async fn refused(&mut self, error: CommitError) -> Next {
         let session = self.session;
+        if matches!(error, CommitError::TooLarge { .. }) {
+            Box::pin(session.fail_oversized(&error)).await;
+            return Next::Go;
+        }
         let mut progress = session.progress.lock();
         match error {
             CommitError::Conflict(what) => {

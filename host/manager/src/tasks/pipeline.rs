@@ -14,7 +14,8 @@ use std::task::Poll;
 
 use oncue_core::canary::canary;
 use oncue_core::definition::TriggerType;
-use oncue_core::message::{DeadLetterReason, Message};
+use oncue_core::message::{DeadLetterReason, Message, MessageId};
+use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
 use oncue_core::unit_of_work::{Chain, OwnerId, Receipt, Unit};
 use oncue_store::{Commit, CommitError};
@@ -68,6 +69,8 @@ pub(crate) struct Pipeline {
     ahead: VecDeque<Message>,
     /// Why the first unit of the chain was refused that was.
     refusal: Option<CommitError>,
+    /// The handled messages of that unit, if it was refused as too large.
+    oversized: Vec<(QueueName, MessageId)>,
 }
 
 impl Pipeline {
@@ -79,7 +82,20 @@ impl Pipeline {
             bytes: 0,
             ahead: VecDeque::new(),
             refusal: None,
+            oversized: Vec::new(),
         }
+    }
+
+    /// Begins a new chain. The messages of an oversized unit are still to be dealt with.
+    fn restart(&mut self, owner: OwnerId) {
+        *self = Self {
+            oversized: std::mem::take(&mut self.oversized),
+            ..Self::new(owner)
+        };
+    }
+
+    pub(super) fn take_oversized(&mut self) -> Vec<(QueueName, MessageId)> {
+        std::mem::take(&mut self.oversized)
     }
 
     fn pop(&mut self) -> Option<Submitted> {
@@ -287,7 +303,18 @@ impl TaskSession {
                 if !canary("refused-unit-stays-held") {
                     self.shared.store.release(submitted.owner, &places);
                 }
-                self.pipeline.lock().refusal.get_or_insert(error);
+                let mut pipeline = self.pipeline.lock();
+                if pipeline.refusal.is_none() && matches!(error, CommitError::TooLarge { .. }) {
+                    let handled = submitted
+                        .taken
+                        .iter()
+                        .filter(|it| it.is_done && !it.is_reply);
+                    let handled = handled.map(|it| &it.delivered);
+                    pipeline.oversized = handled
+                        .map(|it| (it.queue.clone(), it.message.header.id))
+                        .collect();
+                }
+                pipeline.refusal.get_or_insert(error);
             }
         }
     }
@@ -448,9 +475,9 @@ impl TaskSession {
     pub(crate) fn release_all(&self) {
         self.give_back_fetched();
         self.return_borrowed();
-        let next = Pipeline::new(self.shared.new_owner());
-        let open = OpenUnit::new(next.owner);
-        *self.pipeline.lock() = next;
+        let owner = self.shared.new_owner();
+        let open = OpenUnit::new(owner);
+        self.pipeline.lock().restart(owner);
         let unit = std::mem::replace(&mut *self.unit.lock(), open);
         *self.alone.lock() = None;
         for taken in &unit.taken {

@@ -199,6 +199,41 @@ impl TaskSession {
         let excused = self.excused(report);
         let report = excused.as_ref().unwrap_or(report);
         self.keep_failure(report, None);
+        self.back_out(report).await;
+    }
+
+    /// Counts a failed attempt for a unit that the store has refused as too large, because it would
+    /// refuse every retry too. The refusal has released the messages, so they are taken again.
+    pub(super) async fn fail_oversized(&self, error: &CommitError) {
+        let handled = self.pipeline.lock().take_oversized();
+        if handled.len() > 1 && !self.spec.component.style.works_the_queue() {
+            // Each call of the batch may fit on its own.
+            let sequences = handled.iter().map(|(_, id)| id.sequence);
+            return self.queue_state.failed_together(sequences);
+        }
+        for (queue, id) in handled {
+            // If another task has taken the message first, that task counts the attempt.
+            if let Some(queue_state) = self.shared.queue_state(&queue)
+                && let Ok(Some(message)) = self.shared.store.take_any(self.owner(), &queue, id)
+            {
+                let delivered = self.deliver(&queue_state, message);
+                self.unit.lock().got(delivered, None);
+            }
+        }
+        let report = CallReport {
+            end: CallEnd::Stopped {
+                outcome: Outcome::OutputLimit,
+                detail: error.to_string(),
+                backtrace: None,
+            },
+            fuel: 0,
+            log_tail: String::new(),
+        };
+        self.back_out(&report).await;
+    }
+
+    /// Drops the open unit's work, and commits the retries or dead letters of its messages.
+    async fn back_out(&self, report: &CallReport) {
         let taken: Vec<Arc<Delivered>> = {
             let mut unit = self.unit.lock();
             if let Some(trace) = &mut unit.trace {

@@ -18,11 +18,15 @@ impl TaskSession {
     /// [`Self::commit`] on a host.
     pub(super) async fn commit_live(&self) -> Result<(), PortError> {
         self.probe(SessionCall::Commit)?;
-        self.commit_rest().await
+        self.commit_rest().await.map_err(|error| match error {
+            CommitError::Conflict(_) => PortError::Conflict(error.to_string()),
+            CommitError::QueueFull { .. } => PortError::Full(error.to_string()),
+            _ => PortError::Other(error.to_string()),
+        })
     }
 
     /// Commits what is open, with all that is still undecided.
-    async fn commit_rest(&self) -> Result<(), PortError> {
+    async fn commit_rest(&self) -> Result<(), CommitError> {
         {
             let mut unit = self.unit.lock();
             if let Some(input) = self.first_input(&unit) {
@@ -33,22 +37,14 @@ impl TaskSession {
                 trace.end(self.trace_time(), Outcome::Committed, None, 0);
             }
         }
-        match self.commit_unit().await {
-            Ok(()) => {
-                self.queue_state.conflicts.store(0, Ordering::Relaxed);
-                Ok(())
-            }
-            Err(error) => {
-                if matches!(error, CommitError::Conflict(_)) {
-                    self.queue_state.conflicts.fetch_add(1, Ordering::Relaxed);
-                }
-                Err(match error {
-                    CommitError::Conflict(_) => PortError::Conflict(error.to_string()),
-                    CommitError::QueueFull { .. } => PortError::Full(error.to_string()),
-                    other => PortError::Other(other.to_string()),
-                })
-            }
+        let (result, conflicts) = (self.commit_unit().await, &self.queue_state.conflicts);
+        match &result {
+            Ok(()) => conflicts.store(0, Ordering::Relaxed),
+            Err(CommitError::Conflict(_)) => drop(conflicts.fetch_add(1, Ordering::Relaxed)),
+            Err(error @ CommitError::TooLarge { .. }) => Box::pin(self.fail_oversized(error)).await,
+            Err(_) => {}
         }
+        result
     }
 }
 
@@ -74,7 +70,8 @@ pub async fn end(session: &Arc<TaskSession>, mut report: CallReport) {
     }
     if let Err(error) = session.commit_rest().await {
         let outcome = match error {
-            PortError::Conflict(_) => Outcome::StateConflict,
+            CommitError::TooLarge { .. } => return,
+            CommitError::Conflict(_) => Outcome::StateConflict,
             _ => Outcome::Released,
         };
         session

@@ -5,6 +5,7 @@ use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_manager::contract::port::PortError;
 use oncue_manager::tasks::TaskSession;
 use oncue_manager::tasks::state::MAX_KEYS;
+use oncue_store::CommitError;
 
 use crate::rig::Rig;
 use crate::values::{Pairs, plain};
@@ -102,4 +103,37 @@ fn a_depth_task_that_runs_out_of_time_is_followed_by_another() {
         ];
         assert_eq!(cut_off_after(1, &queue).waiting(), 1, "{rearm}");
     }
+}
+
+const TOO_LARGE: CommitError = CommitError::TooLarge { bytes: 2, max: 1 };
+
+#[test]
+fn a_unit_that_is_too_large_for_the_store_is_a_failed_attempt_of_its_message_alone() {
+    for (pipelines, batch, refusals) in [(false, "1", 1), (true, "1", 1), (false, "2", 2)] {
+        let (mut rig, store) = Rig::faulty();
+        store.set_pipelines(pipelines);
+        let queue = [("backout-threshold", "1")];
+        rig.plugin("large", &[("batch", batch)], &[("in", &queue)]);
+        rig.put_all(vec![plain("in", "large"), plain("in", "small")])
+            .unwrap();
+        (0..refusals).for_each(|_| store.refuse_commit(TOO_LARGE));
+        rig.run_all();
+        assert_eq!(rig.bodies("oncue.dead-letter"), ["large"]);
+        assert_eq!(rig.depth("in"), 0);
+    }
+}
+
+#[test]
+fn a_trigger_style_unit_that_is_too_large_for_the_store_is_a_failed_attempt() {
+    let (mut rig, store) = Rig::faulty();
+    rig.trigger_plugin("large", &[], &[("in", &[("backout-threshold", "1")])]);
+    rig.put("in", "large");
+    let task = rig.next_task();
+    rig.got(&task);
+    store.refuse_commit(TOO_LARGE);
+    rig.end(&task, CallEnd::Ok);
+    let dead_letters = crate::values::name("oncue.dead-letter");
+    let page = rig.handle.browse(&dead_letters, None, 1, false).unwrap();
+    let record = page.messages[0].message.dead_letter.as_ref().unwrap();
+    assert_eq!(record.reason.words().1, Some("output-limit"));
 }
