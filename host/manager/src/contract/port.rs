@@ -7,6 +7,7 @@ use bytes::Bytes;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_core::time::Millis;
+use oncue_store::StoreError;
 use serde::{Deserialize, Serialize};
 
 use super::task::Delivered;
@@ -113,4 +114,10 @@ pub enum PortError {
     /// The host is stopping: the guest is ended, nothing is charged.
     #[error("the queue manager is stopping")]
     Stopping,
+}
+
+impl From<StoreError> for PortError {
+    fn from(error: StoreError) -> Self {
+        Self::Other(error.to_string())
+    }
 }

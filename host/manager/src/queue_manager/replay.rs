@@ -42,8 +42,8 @@ pub fn replay(recording: Recording, host: Arc<dyn TaskHost>) -> Result<Replayed,
         component: recording.component.clone(),
         trigger: recording.trigger.clone(),
     };
-    let session = TaskSession::new(Arc::clone(&manager.shared), queue_state, spec);
-    let result = session.play(recording);
+    let shared = Arc::clone(&manager.shared);
+    let (session, result) = TaskSession::replay(shared, queue_state, spec, recording);
     let ended = host.start(session).map(|()| pollster::block_on(result));
     // Until then, store and manager keep each other alive.
     manager.shared.store.close();

@@ -107,7 +107,7 @@ pub struct ManagerState {
     pub(crate) begins_in: Duration,
     /// Tasks in process, of all queues.
     pub(crate) running: AtomicUsize,
-    /// Those of them that are about to poll ([`crate::tasks::about_to_poll`]).
+    /// Those of them that are about to poll ([`crate::tasks::live::polling`]).
     pub(crate) about_to_poll: AtomicUsize,
     /// Bytes that tasks hold beyond their memory grants.
     pub(crate) borrowed_bytes: AtomicU64,

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use oncue_core::quantity::format_bytes;
 
 use super::open_unit::OpenUnit;
-use super::session::TaskSession;
 use crate::contract::port::PortError;
+use crate::queues::ManagerState;
 
 /// Bytes that all tasks together may hold beyond their grants.
 const RESERVE_BYTES: u64 = 256 << 20;
@@ -26,23 +26,37 @@ const UNIT_BYTES: u64 = 256 << 20;
 const SPARE_PART: u64 = 8;
 
 /// A task's account. Only the task itself changes it.
-#[derive(Debug, Default)]
-pub(crate) struct MemoryAccount {
+#[derive(Debug)]
+pub(super) struct MemoryAccount {
+    /// The `memory` attribute of the task's process, in bytes.
+    grant: u64,
     /// Bytes in the sandbox, as last reported.
-    sandbox: AtomicU64,
+    pub(super) sandbox: AtomicU64,
     /// Its part of the reserve, in bytes.
     borrowed: AtomicU64,
 }
 
-impl TaskSession {
+impl MemoryAccount {
+    pub(super) fn new(grant: u64) -> Self {
+        Self {
+            grant,
+            sandbox: AtomicU64::new(0),
+            borrowed: AtomicU64::new(0),
+        }
+    }
+
     /// The limit in bytes of what one unit writes, of what it gets, and of what handles hold.
-    #[must_use]
-    pub fn byte_limit(&self) -> u64 {
-        UNIT_BYTES.max(self.spec.attributes.memory)
+    pub(super) fn byte_limit(&self) -> u64 {
+        UNIT_BYTES.max(self.grant)
     }
 
     /// Accounts for `more` bytes of puts or state that are about to join the unit.
-    pub(crate) fn admit_output(&self, unit: &OpenUnit, more: u64) -> Result<(), PortError> {
+    pub(super) fn admit_output(
+        &self,
+        shared: &ManagerState,
+        unit: &OpenUnit,
+        more: u64,
+    ) -> Result<(), PortError> {
         let (output, limit) = (unit.output_bytes + more, self.byte_limit());
         if output > limit {
             return Err(PortError::OutputLimit(format!(
@@ -50,25 +64,15 @@ impl TaskSession {
                  less for one message, or commit earlier [output-limit]"
             )));
         }
-        self.account(unit.bytes() + more)
-    }
-
-    /// The sandbox reports the bytes of the guest's memory and behind its handles.
-    ///
-    /// # Errors
-    /// [`PortError::Cancelled`] when that exceeds the grant and other tasks have the reserve.
-    pub fn sandbox_holds(&self, bytes: u64) -> Result<(), PortError> {
-        self.memory.sandbox.store(bytes, Ordering::Relaxed);
-        let unit = self.unit.lock().bytes();
-        self.account(unit)
+        self.cover(shared, unit.bytes() + more)
     }
 
     /// Borrows or returns so much that an open unit of that size is covered.
-    pub(crate) fn account(&self, unit_bytes: u64) -> Result<(), PortError> {
-        let grant = self.spec.attributes.memory;
-        let held = self.memory.sandbox.load(Ordering::Relaxed) + unit_bytes;
+    pub(super) fn cover(&self, shared: &ManagerState, unit_bytes: u64) -> Result<(), PortError> {
+        let grant = self.grant;
+        let held = self.sandbox.load(Ordering::Relaxed) + unit_bytes;
         let wanted = held.saturating_sub(grant + grant / SPARE_PART);
-        let mine = self.memory.borrowed.load(Ordering::Relaxed);
+        let mine = self.borrowed.load(Ordering::Relaxed);
         if wanted == mine {
             return Ok(());
         }
@@ -77,7 +81,7 @@ impl TaskSession {
             let fits = wanted < mine || others == 0 || others + wanted <= RESERVE_BYTES;
             fits.then_some(others + wanted)
         };
-        let reserve = &self.shared.borrowed_bytes;
+        let reserve = &shared.borrowed_bytes;
         let changed = reserve.fetch_update(Ordering::Relaxed, Ordering::Relaxed, change);
         if changed.is_err() {
             return Err(PortError::Cancelled(format!(
@@ -88,17 +92,15 @@ impl TaskSession {
                 format_bytes(grant)
             )));
         }
-        self.memory.borrowed.store(wanted, Ordering::Relaxed);
+        self.borrowed.store(wanted, Ordering::Relaxed);
         Ok(())
     }
 
     /// A unit has ended. What the task still needs it borrows again with its next call or report.
-    pub(crate) fn return_borrowed(&self) {
-        if self.memory.borrowed.load(Ordering::Relaxed) > 0 {
-            let mine = self.memory.borrowed.swap(0, Ordering::Relaxed);
-            self.shared
-                .borrowed_bytes
-                .fetch_sub(mine, Ordering::Relaxed);
+    pub(super) fn return_borrowed(&self, shared: &ManagerState) {
+        if self.borrowed.load(Ordering::Relaxed) > 0 {
+            let mine = self.borrowed.swap(0, Ordering::Relaxed);
+            shared.borrowed_bytes.fetch_sub(mine, Ordering::Relaxed);
         }
     }
 }

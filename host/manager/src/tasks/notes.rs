@@ -1,10 +1,16 @@
 //! Notes in a task's record: what the sandbox did not have, where a handler sees only a default or
 //! a misleading error.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 
-use super::session::TaskSession;
-use crate::observe::masking::Secrets;
+use parking_lot::Mutex;
+
+use crate::contract::task::{Refusal, TaskSpec};
+use crate::observe::masking::{MIN_HIDDEN, Secrets};
+
+/// Different refusals kept in one task record.
+const MAX_REFUSALS: usize = 32;
 
 /// Names of unset configuration values that one task notes.
 const MAX_NAMES: usize = 16;
@@ -30,22 +36,62 @@ pub(super) struct Noticed {
     pub(super) exit_status: Option<i32>,
 }
 
-impl TaskSession {
-    /// The handler asked for a configuration value that is not set.
-    pub fn config_is_unset(&self, name: &str) {
+/// Collects refusals and hints for a task's record, with the task's secrets masked.
+#[derive(Default)]
+pub(super) struct Notes {
+    secrets: OnceLock<Vec<(String, String)>>,
+    /// How often each operation was refused for lack of a grant.
+    pub(super) refusals: Mutex<BTreeMap<String, u64>>,
+    pub(super) noticed: Mutex<Noticed>,
+}
+
+impl Notes {
+    pub(super) fn set_secrets(&self, texts: Vec<(String, String)>) {
+        if !texts.is_empty() {
+            // A task is given its secrets once, when it starts.
+            let _ = self.secrets.set(texts);
+        }
+    }
+
+    /// The task's secrets: names and values.
+    pub(super) fn secrets(&self) -> &[(String, String)] {
+        self.secrets.get().map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn refused(&self, what: &str, times: u64) {
+        let mut plain = std::borrow::Cow::Borrowed(what);
+        for (name, text) in self.secrets.get().into_iter().flatten() {
+            if text.len() >= MIN_HIDDEN && plain.contains(text.as_str()) {
+                plain = plain
+                    .replace(text.as_str(), &format!("[secret {name}]"))
+                    .into();
+            }
+        }
+        let what = &*plain;
+        let mut refusals = self.refusals.lock();
+        if refusals.len() < MAX_REFUSALS || refusals.contains_key(what) {
+            let count = refusals.entry(what.to_owned()).or_default();
+            *count = count.saturating_add(times);
+        }
+    }
+
+    pub(super) fn refusals(&self) -> Vec<Refusal> {
+        let refusal = |(what, times): (&String, &u64)| Refusal {
+            what: what.clone(),
+            times: *times,
+        };
+        self.refusals.lock().iter().map(refusal).collect()
+    }
+
+    pub(super) fn config_is_unset(&self, name: &str) {
         let unset = &mut self.noticed.lock().unset;
         if unset.len() < MAX_NAMES && name.len() <= MAX_NAME && !unset.contains(name) {
             unset.insert(name.to_owned());
         }
     }
 
-    /// A program ended with a failure status.
-    pub fn exited(&self, status: i32) {
-        self.noticed.lock().exit_status = Some(status);
-    }
-
     /// The notes for a record with this detail and log.
-    pub(super) fn notes(&self, detail: Option<&str>, log: &str) -> Vec<String> {
+    pub(super) fn hints(&self, spec: &TaskSpec, detail: Option<&str>, log: &str) -> Vec<String> {
         let noticed = self.noticed.lock();
         let mut notes = Vec::new();
         notes.extend(noticed.exit_status.map(|status| {
@@ -79,7 +125,7 @@ impl TaskSession {
                     .to_owned(),
             );
         }
-        let zone = self.spec.attributes.grants.environment.get("TZ");
+        let zone = spec.attributes.grants.environment.get("TZ");
         if zone.is_some_and(|zone| !UTC.contains(&zone.as_str())) {
             notes.push(
                 "TZ is granted, but the sandbox has no time zone data and local time stays UTC; \

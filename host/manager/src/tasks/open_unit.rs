@@ -15,31 +15,30 @@ use oncue_core::unit_of_work::{
     Disposition, OwnerId, Put, Revision, Settle, StateRead, StateWrite, Unit,
 };
 
-use super::seen::CallReads;
+use super::reads::CallReads;
 use crate::contract::put::property_bytes;
 use crate::contract::task::Delivered;
 use crate::observe::traces::call::CallTrace;
 
 /// A taken message, and what was decided about it.
 #[derive(Clone, Debug)]
-pub struct TakenMessage {
-    pub delivered: Arc<Delivered>,
+pub(crate) struct TakenMessage {
+    pub(crate) delivered: Arc<Delivered>,
     /// What becomes of it; `None` while undecided.
-    pub disposition: Option<Disposition>,
+    pub(crate) disposition: Option<Disposition>,
     /// Its slot in the in-flight file.
-    pub in_flight: Option<u32>,
+    pub(crate) in_flight: Option<u32>,
     /// It answers a request of this unit.
-    pub is_reply: bool,
+    pub(crate) is_reply: bool,
     /// Its call ended well: once the unit is durable it counts as committed.
-    pub is_done: bool,
+    pub(crate) is_done: bool,
     /// The trace of its call, to be told once the unit is durable.
-    pub trace: Option<Box<CallTrace>>,
+    pub(crate) trace: Option<Box<CallTrace>>,
 }
 
 impl TakenMessage {
     /// Where it is, for a release.
-    #[must_use]
-    pub fn place(&self) -> (QueueName, Sequence) {
+    pub(crate) fn place(&self) -> (QueueName, Sequence) {
         (
             self.delivered.queue.clone(),
             self.delivered.message.header.id.sequence,
@@ -49,37 +48,37 @@ impl TakenMessage {
 
 /// An open unit of work.
 #[derive(Debug)]
-pub struct OpenUnit {
+pub(crate) struct OpenUnit {
     /// Who holds the messages.
-    pub owner: OwnerId,
+    pub(crate) owner: OwnerId,
     /// Messages taken, in order.
-    pub taken: Vec<TakenMessage>,
+    pub(crate) taken: Vec<TakenMessage>,
     /// Puts, in order.
-    pub puts: Vec<Put>,
+    pub(crate) puts: Vec<Put>,
     /// Bytes of those puts' bodies and properties, and of `writes`.
-    pub output_bytes: u64,
+    pub(crate) output_bytes: u64,
     /// Bytes of the taken messages that are in memory.
-    pub input_bytes: u64,
+    pub(crate) input_bytes: u64,
     /// Revisions seen, by state key.
-    pub reads: BTreeMap<String, Option<Revision>>,
+    pub(crate) reads: BTreeMap<String, Option<Revision>>,
     /// Values written, by state key; `None` deletes.
-    pub writes: BTreeMap<String, Option<Bytes>>,
+    pub(crate) writes: BTreeMap<String, Option<Bytes>>,
     /// Hop count of a put: the highest hop got since the savepoint, plus one.
-    pub hop: u8,
+    pub(crate) hop: u8,
     /// The message that the handler works on: delivered to the call, or got last (trigger style).
-    pub input: Option<MessageId>,
+    pub(crate) input: Option<MessageId>,
     /// Requests made since that message was in flight.
-    pub requests: u32,
+    pub(crate) requests: u32,
     /// What the call has read, for the record of its failure.
-    pub seen: CallReads,
+    pub(crate) seen: CallReads,
     /// The trace of the call, or of the unit in trigger style.
-    pub trace: Option<Box<CallTrace>>,
+    pub(crate) trace: Option<Box<CallTrace>>,
 }
 
 /// A point to go back to: everything after it can be undone alone.
 #[derive(Clone, Debug)]
-pub struct Savepoint {
-    taken: usize,
+pub(crate) struct Savepoint {
+    pub(crate) taken: usize,
     puts: usize,
     output_bytes: u64,
     input_bytes: u64,
@@ -88,8 +87,7 @@ pub struct Savepoint {
 
 impl OpenUnit {
     /// An empty unit.
-    #[must_use]
-    pub fn new(owner: OwnerId) -> Self {
+    pub(crate) fn new(owner: OwnerId) -> Self {
         Self {
             owner,
             taken: Vec::new(),
@@ -106,21 +104,19 @@ impl OpenUnit {
         }
     }
 
-    /// True when a commit would do nothing.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.taken.is_empty() && self.puts.is_empty() && self.writes.is_empty()
-    }
-
     /// Bytes that it keeps in memory.
-    #[must_use]
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.input_bytes + self.output_bytes
     }
 
+    /// Returns the first message that the unit took from `queue`.
+    pub(crate) fn first_from(&self, queue: &QueueName) -> Option<&Delivered> {
+        let mut taken = self.taken.iter().map(|taken| &*taken.delivered);
+        taken.find(|delivered| delivered.queue == *queue)
+    }
+
     /// Marks the present point.
-    #[must_use]
-    pub fn savepoint(&self) -> Savepoint {
+    pub(crate) fn savepoint(&self) -> Savepoint {
         Savepoint {
             taken: self.taken.len(),
             puts: self.puts.len(),
@@ -133,7 +129,7 @@ impl OpenUnit {
     /// Undoes puts, writes and takes since `savepoint`; answers the messages taken since, for
     /// release. Reads stay: what was done before may rest on them.
     #[must_use]
-    pub fn roll_back(&mut self, savepoint: &Savepoint) -> Vec<TakenMessage> {
+    pub(crate) fn roll_back(&mut self, savepoint: &Savepoint) -> Vec<TakenMessage> {
         if !canary("failed-call-keeps-puts") {
             self.puts.truncate(savepoint.puts);
         }
@@ -146,21 +142,14 @@ impl OpenUnit {
     }
 
     /// What was taken and put since `savepoint`.
-    #[must_use]
-    pub fn since(&self, savepoint: &Savepoint) -> (&[TakenMessage], &[Put]) {
+    pub(crate) fn since(&self, savepoint: &Savepoint) -> (&[TakenMessage], &[Put]) {
         let taken = self.taken.get(savepoint.taken..).unwrap_or_default();
         let puts = self.puts.get(savepoint.puts..).unwrap_or_default();
         (taken, puts)
     }
 
-    /// How many messages were taken at `savepoint`.
-    #[must_use]
-    pub fn savepoint_taken(&self, savepoint: &Savepoint) -> usize {
-        savepoint.taken
-    }
-
     /// Notes that a message was got.
-    pub fn got(&mut self, delivered: Arc<Delivered>, in_flight: Option<u32>) {
+    pub(crate) fn got(&mut self, delivered: Arc<Delivered>, in_flight: Option<u32>) {
         self.hop = self.hop.max(delivered.message.header.hop_count);
         self.input_bytes += delivered.bytes_in_memory();
         if self.taken.is_empty() {
@@ -178,7 +167,7 @@ impl OpenUnit {
     }
 
     /// Adds a put.
-    pub fn put(&mut self, put: Put) {
+    pub(crate) fn put(&mut self, put: Put) {
         if self.puts.is_empty() {
             // As above; one takes some hundred bytes.
             self.puts.reserve_exact(1);
@@ -188,7 +177,7 @@ impl OpenUnit {
     }
 
     /// Notes the answer to a request to `asked`.
-    pub fn got_reply(&mut self, asked: &QueueName, delivered: Arc<Delivered>) {
+    pub(crate) fn got_reply(&mut self, asked: &QueueName, delivered: Arc<Delivered>) {
         self.seen
             .replies
             .push((asked.clone(), Arc::clone(&delivered)));
@@ -199,7 +188,7 @@ impl OpenUnit {
     }
 
     /// Decides about one message; `None` gives it back as it was.
-    pub fn decide(&mut self, delivered: &Delivered, disposition: Option<Disposition>) {
+    pub(crate) fn decide(&mut self, delivered: &Delivered, disposition: Option<Disposition>) {
         let id = delivered.message.header.id;
         if let Some(taken) = self
             .taken
@@ -211,7 +200,7 @@ impl OpenUnit {
     }
 
     /// Keeps the trace of a message's call until the unit is durable.
-    pub fn keep_trace(&mut self, delivered: &Delivered, trace: Option<Box<CallTrace>>) {
+    pub(crate) fn keep_trace(&mut self, delivered: &Delivered, trace: Option<Box<CallTrace>>) {
         let id = delivered.message.header.id;
         let mut taken = self.taken.iter_mut();
         if let Some(taken) = taken.find(|taken| taken.delivered.message.header.id == id) {
@@ -220,7 +209,7 @@ impl OpenUnit {
     }
 
     /// Decides about every message that has no decision yet: all of them are done.
-    pub fn settle_rest(&mut self, disposition: &Disposition) {
+    pub(crate) fn settle_rest(&mut self, disposition: &Disposition) {
         for taken in &mut self.taken {
             taken.disposition.get_or_insert_with(|| disposition.clone());
             taken.is_done = true;
@@ -231,8 +220,7 @@ impl OpenUnit {
     /// follows it then sees the same whether or not it is durable yet. A suspect's unit is awaited,
     /// so that a crash finds one of them in flight; one that put under a key, so that the next unit
     /// meets it.
-    #[must_use]
-    pub fn is_plain(&self, count: usize) -> bool {
+    pub(crate) fn is_plain(&self, count: usize) -> bool {
         let is_suspect =
             |taken: &TakenMessage| taken.delivered.message.attempts.interrupted_count > 0;
         self.taken.len() == count
@@ -248,7 +236,7 @@ impl OpenUnit {
     /// The unit as a commit asks for it. Puts, reads and writes are moved out; messages that have
     /// no decision are not in it.
     #[must_use]
-    pub fn to_commit(&mut self, namespace: &str) -> Unit {
+    pub(crate) fn to_commit(&mut self, namespace: &str) -> Unit {
         let mut settles = Vec::with_capacity(self.taken.len());
         for taken in &self.taken {
             if let Some(disposition) = &taken.disposition {

@@ -7,41 +7,41 @@ use std::collections::HashSet;
 
 use oncue_core::message::{MessageId, Sequence};
 use oncue_core::names::{QueueName, WorkerName};
-use oncue_core::outcome::Outcome;
+use oncue_core::outcome::{CallEnd, Failure, Outcome};
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Put;
 
-use crate::contract::task::{TaskCost, TaskSpec};
+use crate::contract::task::{CallReport, TaskCost, TaskSpec};
 use crate::contract::task_record::{MessageOutcome, PutCount, TaskRecord};
 use crate::observe::stored_recordings::StoredRecordings;
 use crate::queues::event::TaskEnd;
 
 /// Message outcomes kept one by one in a record; later ones are only counted.
-pub const MAX_MESSAGE_OUTCOMES: usize = 32;
+pub(crate) const MAX_MESSAGE_OUTCOMES: usize = 32;
 
 /// Queues of a task's puts that are counted one by one; puts to others are counted nowhere.
-pub const MAX_PUT_QUEUES: usize = 32;
+pub(crate) const MAX_PUT_QUEUES: usize = 32;
 
 /// Messages that a task remembers having had, to tell fresh ones.
 const MAX_SEEN: usize = 65_536;
 
 /// What a task has done so far. Lives in the session.
 #[derive(Debug, Default)]
-pub struct Progress {
+pub(crate) struct Progress {
     /// Messages settled well.
-    pub committed: u64,
+    pub(crate) committed: u64,
     /// Messages that failed.
-    pub failed: u64,
+    pub(crate) failed: u64,
     /// A message left the counted set durably.
-    pub moved_on: bool,
+    pub(crate) moved_on: bool,
     /// State conflicts in a row.
-    pub conflicts: u32,
+    pub(crate) conflicts: u32,
     /// The last thing that went wrong.
-    pub outcome: Option<Outcome>,
+    pub(crate) outcome: Option<Outcome>,
     /// It is not yet in a durable record.
     pub(crate) unrecorded: bool,
     /// The end of what the failed call wrote to its log.
-    pub log_tail: String,
+    pub(crate) log_tail: String,
     /// Recordings that are stored with the record.
     pub(crate) recordings: StoredRecordings,
     pub(super) worker: Option<WorkerName>,
@@ -56,7 +56,7 @@ pub struct Progress {
 
 impl Progress {
     /// Notes that the task has a message; true when it had not had it before.
-    pub fn seen(&mut self, id: MessageId) -> bool {
+    pub(crate) fn seen(&mut self, id: MessageId) -> bool {
         if self.had.len() >= MAX_SEEN {
             self.had.clear();
         }
@@ -64,7 +64,7 @@ impl Progress {
     }
 
     /// Notes how a message ended.
-    pub fn note(&mut self, id: MessageId, outcome: Outcome, detail: Option<String>) {
+    pub(crate) fn note(&mut self, id: MessageId, outcome: Outcome, detail: Option<String>) {
         if outcome == Outcome::Committed {
             self.committed += 1;
         } else {
@@ -97,7 +97,7 @@ impl Progress {
     }
 
     /// Notes puts that were committed.
-    pub fn put(&mut self, puts: &[PutCount]) {
+    pub(crate) fn put(&mut self, puts: &[PutCount]) {
         for put in puts {
             add(&mut self.puts, &put.queue, put.messages);
         }
@@ -105,7 +105,7 @@ impl Progress {
 
     /// Notes that something went wrong: the latest is the task's outcome, but a deferral does not
     /// hide a failure.
-    pub fn fail(
+    pub(crate) fn fail(
         &mut self,
         id: Option<MessageId>,
         outcome: Outcome,
@@ -125,8 +125,7 @@ impl Progress {
     }
 
     /// The record as far as it goes, without the end.
-    #[must_use]
-    pub fn record(&self, spec: &TaskSpec, started: Timestamp) -> TaskRecord {
+    pub(crate) fn record(&self, spec: &TaskSpec, started: Timestamp) -> TaskRecord {
         TaskRecord {
             id: spec.id,
             queue: spec.queue.clone(),
@@ -152,8 +151,7 @@ impl Progress {
 }
 
 /// The puts of a unit, by queue.
-#[must_use]
-pub fn count_puts(puts: &[Put]) -> Vec<PutCount> {
+pub(crate) fn count_puts(puts: &[Put]) -> Vec<PutCount> {
     let mut counts: Vec<PutCount> = Vec::new();
     for put in puts {
         add(&mut counts, &put.queue, 1);
@@ -172,8 +170,7 @@ fn add(counts: &mut Vec<PutCount>, queue: &QueueName, messages: u64) {
 
 impl TaskEnd {
     /// The end of a task; `tried` when it has looked for a message at least once.
-    #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         spec: &TaskSpec,
         started: Timestamp,
         ended: Timestamp,
@@ -199,5 +196,62 @@ impl TaskEnd {
             trigger: None,
             recordings: progress.recordings,
         }
+    }
+}
+
+/// True when the guest is to blame.
+pub(crate) fn is_blamed(end: &CallEnd) -> bool {
+    match end {
+        CallEnd::Ok | CallEnd::HostFailed(_) => false,
+        CallEnd::Failed(_) => true,
+        CallEnd::Stopped { outcome, .. } => outcome.is_charged(),
+    }
+}
+
+/// The outcome of a call's end.
+pub(crate) fn outcome(end: &CallEnd) -> Outcome {
+    match end {
+        CallEnd::Ok => Outcome::Committed,
+        CallEnd::Failed(Failure::Retry { .. }) => Outcome::Retry,
+        CallEnd::Failed(Failure::Reject(_)) => Outcome::Rejected,
+        CallEnd::Failed(Failure::Defer(_)) => Outcome::Deferred,
+        CallEnd::Stopped { outcome, .. } => *outcome,
+        CallEnd::HostFailed(_) => Outcome::Released,
+    }
+}
+
+/// A call's end in a sentence.
+pub(crate) fn detail(end: &CallEnd) -> String {
+    match end {
+        CallEnd::Ok => String::new(),
+        CallEnd::Failed(Failure::Retry { reason, .. } | Failure::Reject(reason)) => reason.clone(),
+        CallEnd::Failed(Failure::Defer(after)) => format!("deferred for {after} ms"),
+        CallEnd::Stopped { detail, .. } => detail.clone(),
+        CallEnd::HostFailed(why) => why.clone(),
+    }
+}
+
+pub(crate) fn backtrace(end: &CallEnd) -> Option<String> {
+    match end {
+        CallEnd::Stopped { backtrace, .. } => backtrace.clone(),
+        _ => None,
+    }
+}
+
+/// Returns the end of a unit that its handler has backed out.
+pub(crate) fn backed_out() -> CallEnd {
+    CallEnd::Stopped {
+        outcome: Outcome::BackedOut,
+        detail: "the handler backed its unit of work out".to_owned(),
+        backtrace: None,
+    }
+}
+
+/// Returns a report without fuel or log, for a failure that the sandbox has not reported.
+pub(crate) fn bare_report(end: CallEnd) -> CallReport {
+    CallReport {
+        end,
+        fuel: 0,
+        log_tail: String::new(),
     }
 }

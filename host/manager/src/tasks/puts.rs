@@ -4,6 +4,7 @@
 //! What a putter may say of a message is checked in [`crate::contract::put`], for handlers and
 //! applications alike.
 
+use bytes::Bytes;
 use oncue_core::canary::canary;
 use oncue_core::definition::QueueAttributes;
 use oncue_core::message::{DeadLetter, DeadLetterReason, Header, MessageId};
@@ -12,13 +13,11 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{IdempotencyKey, Put};
 
 use super::open_unit::OpenUnit;
-use super::session::TaskSession;
-use crate::contract::error::ApiError;
+use super::task::Task;
 use crate::contract::idempotency::key_for;
-use crate::contract::port::{PortError, PutRequest};
-use crate::contract::probe::SessionCall;
+use crate::contract::port::{PortError, PutOptions, PutRequest};
 use crate::contract::put::{MAX_TEXT, is_refused_by, property_bytes};
-use crate::contract::reply::{REPLY_LIFETIME, is_reply_queue};
+use crate::contract::reply::{self, NO_REQUEST, REPLY_LIFETIME, is_reply_queue};
 use crate::contract::task::Delivered;
 use crate::observe::traces::Sending;
 use crate::queues::route::Route;
@@ -31,7 +30,7 @@ pub struct OutputRoom {
     pub most: u64,
 }
 
-impl TaskSession {
+impl Task {
     /// Puts need a grant, to the task's own queue too. Only the definition's `output` needs none,
     /// and a manager's own reply queue while a message that wants its answer there is in flight.
     pub(crate) fn may_put(&self, queue: &QueueName) -> Result<Route, PortError> {
@@ -49,21 +48,16 @@ impl TaskSession {
         }
         self.shared
             .route(queue)
-            .or_else(|error| self.without_route(queue, *error))
-    }
-
-    /// A replay has every queue.
-    #[cold]
-    fn without_route(&self, queue: &QueueName, error: ApiError) -> Result<Route, PortError> {
-        self.replay_queue(queue)
-            .map(Route::onto)
-            .ok_or(PortError::UnknownQueue(error.message))
+            .map_err(|error| PortError::UnknownQueue(error.message))
     }
 
     /// Checks a put and adds it to the open unit; answers its id.
-    pub(super) fn add_put(&self, request: PutRequest) -> Result<MessageId, PortError> {
-        self.probe(SessionCall::Put(&request.queue))?;
-        let route = self.may_put(&request.queue)?;
+    pub(super) fn add_put(
+        &self,
+        route: &Route,
+        request: PutRequest,
+        next_id: impl FnOnce() -> MessageId,
+    ) -> Result<MessageId, PortError> {
         let (queue_state, attributes) = (&route.queue, &route.attributes);
         if self.stop_requested() {
             return Err(PortError::Stopping);
@@ -90,8 +84,9 @@ impl TaskSession {
         {
             return Ok(known);
         }
-        takes(&route, attributes, size)?;
-        self.admit_output(&unit, size + property_bytes(&request.options.properties))?;
+        takes(route, attributes, size)?;
+        let bytes = size + property_bytes(&request.options.properties);
+        self.memory.admit_output(&self.shared, &unit, bytes)?;
         if depth >= attributes.max_depth {
             self.shared.refused_for_room(&queue_state.name);
             return Err(queue_full(
@@ -101,7 +96,7 @@ impl TaskSession {
                 attributes.max_depth,
             ));
         }
-        let (mut put, sending) = self.build_put(&unit, &route, request, false)?;
+        let (mut put, sending) = self.build_put(&unit, route, request, false, next_id)?;
         if put.queue == queue_state.name {
             // The depth above is without what other tasks and this one have under way: the store
             // has the last word. A dead letter past the hop limit is always taken.
@@ -114,7 +109,7 @@ impl TaskSession {
         }
         let id = put.header.id;
         if let Some(trace) = &mut unit.trace {
-            trace.sent(sending, &put, self.trace_time());
+            trace.sent(sending, &put, self.shared.trace_time());
         }
         unit.put(put);
         Ok(id)
@@ -127,6 +122,7 @@ impl TaskSession {
         route: &Route,
         mut request: PutRequest,
         is_request: bool,
+        next_id: impl FnOnce() -> MessageId,
     ) -> Result<(Put, Option<Sending>), PortError> {
         let attributes = &route.attributes;
         let trace = unit.trace.as_ref();
@@ -134,7 +130,7 @@ impl TaskSession {
         let (kind, name) = ("process/", self.spec.process.as_str());
         let putter = String::with_capacity(kind.len() + name.len()) + kind + name;
         let now = self.shared.now();
-        let id = self.next_put_id();
+        let id = next_id();
         if request.options.correlation_id.is_some() || request.options.reply_to.is_some() {
             self.link_to_request(unit, route, &mut request, is_request.then_some(id));
         }
@@ -143,7 +139,11 @@ impl TaskSession {
             .map_err(|error| PortError::Other(error.message))?;
         put.header.hop_count = hop;
         self.shared.history.put(&put.queue, &put.header, unit.input);
-        if hop > attributes.hop_limit && may_loop(route) && !canary("hop-limit-ignored") {
+        let mut is_past_limit = hop > attributes.hop_limit && may_loop(route);
+        if canary("hop-limit-ignored") {
+            is_past_limit = false;
+        }
+        if is_past_limit {
             put.dead_letter = Some(Box::new(self.hop_limit_record(route, &put.header, now)));
             put.queue = QueueName::dead_letter();
             put.key = None;
@@ -152,6 +152,46 @@ impl TaskSession {
             route.address(&mut put);
         }
         Ok((put, sending))
+    }
+
+    /// Records on a put which request it descends from, if it is a reply or asks for one on
+    /// `oncue.replies`. `own_id` is given for the request itself.
+    fn link_to_request(
+        &self,
+        unit: &OpenUnit,
+        route: &Route,
+        put: &mut PutRequest,
+        own_id: Option<MessageId>,
+    ) {
+        let PutRequest { queue, options, .. } = put;
+        let is_reply = is_reply_queue(queue);
+        let reply_queue = match &options.reply_to {
+            _ if is_reply => &*queue,
+            Some(reply_to) if is_reply_queue(reply_to) => reply_to,
+            _ => return,
+        };
+        if let Some(longest) = route.attributes.default_expiry.filter(|_| is_reply) {
+            options.expiry = options.expiry.map(|expiry| expiry.min(longest));
+        }
+        if let Some(id) = own_id {
+            return reply::set_request(&mut options.properties, Some(&id.to_string()));
+        }
+        let inputs = unit.taken.iter().filter(|taken| !taken.is_reply);
+        let source = inputs
+            .map(|taken| &taken.delivered.message.header)
+            .filter(|header| header.reply_to.as_ref() == Some(reply_queue))
+            .map(|header| (options.correlation_id == Some(correlation(header)), header))
+            .max_by_key(|(correlates, header)| (*correlates, unit.input == Some(header.id)));
+        let process = &self.spec.attributes;
+        let has_grant = process.output.as_ref() == Some(&*queue) || process.grants.may_put(queue);
+        let request = match source {
+            Some((true, header)) => reply::request_of(header),
+            // With a grant, a handler may answer a request that it has seen earlier.
+            _ if is_reply && has_grant => None,
+            Some((false, header)) => reply::request_of(header).or(Some(NO_REQUEST)),
+            None => Some(NO_REQUEST),
+        };
+        reply::set_request(&mut options.properties, request);
     }
 
     fn hop_limit_record(&self, route: &Route, header: &Header, now: Timestamp) -> DeadLetter {
@@ -200,35 +240,15 @@ impl TaskSession {
             let digest = other.key.as_ref().and_then(|k| k.body_digest);
             return same(&digest, other.header.id);
         }
-        let known = self
-            .shared
-            .store
-            .key(queue, &key.key, self.shared.now())
-            .map_err(|error| PortError::Other(error.to_string()))?;
+        let known = self.shared.store.key(queue, &key.key, self.shared.now())?;
         known.map_or(Ok(None), |known| same(&known.body_digest, known.id))
-    }
-
-    /// Puts what a handler of a style without puts made of `message`: to the definition's `output`,
-    /// else to where the message wants its reply. It correlates to the message: by its correlation
-    /// id, else by its id. `None` when nobody wants it.
-    ///
-    /// # Errors
-    /// See [`PortError`].
-    pub fn put_output(
-        &self,
-        message: &Delivered,
-        body: bytes::Bytes,
-        options: crate::contract::port::PutOptions,
-    ) -> Result<Option<MessageId>, PortError> {
-        let request = self.output_request(message, body, options);
-        request.map(|request| self.put(request)).transpose()
     }
 
     pub(super) fn output_request(
         &self,
         message: &Delivered,
-        body: bytes::Bytes,
-        mut options: crate::contract::port::PutOptions,
+        body: Bytes,
+        mut options: PutOptions,
     ) -> Option<PutRequest> {
         let queue = self.output_queue(message)?;
         options.correlation_id = Some(correlation(&message.message.header));
@@ -251,43 +271,33 @@ impl TaskSession {
         wanted.or(message.message.header.reply_to.as_ref()).cloned()
     }
 
-    /// How much the queue takes that [`Self::put_output`] would put to; `None` when nobody wants an
-    /// output.
-    #[must_use]
-    pub fn output_room(&self, message: &Delivered) -> Option<OutputRoom> {
+    /// Returns the output queue of a message and its size limit. `fallback` returns the limit of a
+    /// queue that is not defined here.
+    pub(super) fn room_for_output(
+        &self,
+        message: &Delivered,
+        fallback: impl FnOnce() -> Option<u64>,
+    ) -> Option<OutputRoom> {
         let queue = self.output_queue(message)?;
-        // One that is not defined refuses the put, with its reason.
+        // An undefined queue is no error yet, because the put will report it.
         let most = match self.shared.route(&queue) {
             Ok(route) => route.attributes.max_message_length,
-            Err(_) => {
-                let recorded = self.player().and_then(|player| player.max_output());
-                let told = recorded.or_else(|| self.shadow.get()?.max_output());
-                told.unwrap_or(QueueAttributes::default().max_message_length)
-            }
+            Err(_) => fallback().unwrap_or(QueueAttributes::default().max_message_length),
         };
         Some(OutputRoom { queue, most })
-    }
-
-    /// Puts a copy of a message to another queue, properties and all; the body never enters the
-    /// guest.
-    ///
-    /// # Errors
-    /// See [`PortError`].
-    pub fn forward(&self, message: &Delivered, queue: &QueueName) -> Result<MessageId, PortError> {
-        self.put(self.forward_request(message, queue)?)
     }
 
     pub(super) fn forward_request(
         &self,
         message: &Delivered,
+        body: Bytes,
         queue: &QueueName,
-    ) -> Result<PutRequest, PortError> {
+    ) -> PutRequest {
         let header = &message.message.header;
-        let body = self.read_body(message, 0, header.size)?;
         let now = message.skew.to_wall(self.shared.now());
         // The copy has another id, and the waiting request is found by the original's.
         let is_awaited = header.reply_to.as_ref().is_some_and(is_reply_queue);
-        let options = crate::contract::port::PutOptions {
+        let options = PutOptions {
             correlation_id: match is_awaited {
                 true => Some(correlation(header)),
                 false => header.correlation_id.clone(),
@@ -306,11 +316,11 @@ impl TaskSession {
                 .map(|at| at.since(now)),
             idempotency_key: None,
         };
-        Ok(PutRequest {
+        PutRequest {
             queue: queue.clone(),
             body,
             options,
-        })
+        }
     }
 }
 

@@ -6,60 +6,14 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use oncue_core::code::Code;
-use oncue_core::names::WorkerName;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use super::{TaskHost, TaskSession};
+use super::host::TaskHost;
+pub(crate) use super::worker_session::{Seat, SeatId, Terms};
 use crate::contract::error::ApiError;
 use crate::contract::worker::{MAX_WORKERS, Offer, Orders, WorkerRights};
 use crate::queues::ManagerState;
-
-/// Identity of a seat. A worker that joins again has another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SeatId(u64);
-
-/// What a worker and its token said last.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Terms {
-    pub(crate) offer: Offer,
-    pub(crate) rights: WorkerRights,
-}
-
-/// One worker, as its seat, its tasks and the loop share it.
-#[derive(Debug)]
-pub(crate) struct Seat {
-    pub(crate) id: SeatId,
-    pub(crate) name: WorkerName,
-    pub(crate) terms: ArcSwap<Terms>,
-    /// Why it is gone.
-    pub(crate) closed: OnceLock<String>,
-    /// A queue waits for room on it: ends its tasks' quanta.
-    pub(crate) starved: AtomicBool,
-    pub(crate) exchanges: AtomicU64,
-    pub(crate) messages: AtomicU64,
-    /// When it was heard last, in steady time.
-    pub(crate) heard: AtomicU64,
-    /// When another last asked for its name, in steady time; 0 if none has.
-    pub(crate) contested: AtomicU64,
-    pub(crate) orders: ArcSwap<Orders>,
-    has_unread_orders: AtomicBool,
-    new_orders: Notify,
-}
-
-impl Seat {
-    pub(crate) fn is_open(&self) -> bool {
-        self.closed.get().is_none()
-    }
-
-    pub(crate) fn order(&self, orders: Orders) {
-        if **self.orders.load() != orders {
-            self.orders.store(Arc::new(orders));
-            self.has_unread_orders.store(true, Ordering::SeqCst);
-            self.new_orders.notify_waiters();
-        }
-    }
-}
 
 /// A seat that the loop has not seen yet, and who runs its tasks.
 type Arrival = (Arc<Seat>, Arc<dyn TaskHost>);
@@ -244,21 +198,5 @@ impl Drop for WorkerSeat {
 impl std::fmt::Debug for WorkerSeat {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_tuple("WorkerSeat").field(&self.seat.name).finish()
-    }
-}
-
-impl TaskSession {
-    /// The task is about to start on that worker.
-    pub(crate) fn place_on(&self, seat: &Arc<Seat>) {
-        self.seat.get_or_init(|| Arc::clone(seat));
-        self.progress.lock().worker = Some(seat.name.clone());
-    }
-
-    /// Whether a queue waits for room on the task's machine.
-    #[inline]
-    pub(super) fn is_room_wanted(&self) -> bool {
-        let seat = self.seat.get();
-        let starved = seat.map_or(&self.shared.starved, |seat| &seat.starved);
-        starved.load(Ordering::Relaxed)
     }
 }

@@ -1,438 +1,207 @@
-//! A running task as its host sees it: the open unit of work, gets and puts on the guest's behalf,
-//! and the end.
-//!
-//! Everything a handler does goes through here and into one unit of work, which [`super::settle`]
-//! commits or undoes. [`super::grants`] says what it may use.
+//! The session that a sandbox is given. It passes each call to a live session, a replay or a
+//! worker's proxy, and has no queueing rules of its own.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use oncue_core::message::{Body, Message};
+use oncue_core::message::MessageId;
+use oncue_core::names::QueueName;
 use oncue_core::outcome::Outcome;
-use oncue_core::time::Timestamp;
-use oncue_core::unit_of_work::OwnerId;
-use oncue_store::{Select, Take};
-use parking_lot::Mutex;
-use tokio::sync::{Notify, OwnedRwLockWriteGuard};
+use oncue_core::time::Millis;
+use oncue_store::Page;
+use tokio::sync::oneshot;
 
-use super::about_to_poll::AboutToPoll;
-use super::memory::MemoryAccount;
-use super::notes::Noticed;
-use super::open_unit::OpenUnit;
-use super::pipeline::{Pipeline, may_pipeline};
-use super::progress::Progress;
-use super::remote::PromisedId;
-use super::replay::{Player, Recorder};
-use super::rollout::Rollout;
-use super::seats::Seat;
-use super::shadow::Shadow;
-use super::target::SharedTarget;
-use crate::contract::port::{GetOptions, Got, MAX_WAIT, PortError};
-use crate::contract::probe::SessionCall;
-use crate::contract::task::{Delivered, Refusal, TaskCost, TaskSpec};
-use crate::observe::traces::call::TriggerTrace;
-use crate::queues::event::{Event, TaskEnd};
-use crate::queues::{ManagerState, Moment, Phase, QueueState};
+use super::live::session::LiveSession;
+use super::mode::Mode as _;
+use super::proxy::ProxySession;
+use super::puts::OutputRoom;
+use super::replay::session::ReplaySession;
+use super::round_trips::RoundTrips;
+use super::state::{KeyPage, incremented};
+use super::task::Task;
+use super::worker_session::Seat;
+use crate::contract::port::{GetOptions, Got, PortError, PutOptions, PutRequest};
+use crate::contract::recording::{Answer, Call, GuestClock, Recording};
+use crate::contract::replay::Replayed;
+use crate::contract::task::{Delivered, TaskCost, TaskSpec};
+use crate::queues::{ManagerState, QueueState};
 
-/// Messages of one browse page for a guest.
-pub const MAX_BROWSE: u32 = 100;
-
-/// A running task. Shared between its host and the manager; the unit of work inside belongs to the
-/// one task.
+/// A running task, shared between its sandbox and the manager.
+///
+/// It dereferences to [`Task`], which has the methods that are the same for every kind of session.
 pub struct TaskSession {
-    pub(crate) shared: Arc<ManagerState>,
-    pub(crate) spec: TaskSpec,
-    pub(crate) queue_state: Arc<QueueState>,
-    pub(crate) unit: Mutex<OpenUnit>,
-    /// Units under way and messages fetched ahead. Locked after `unit`, never before it.
-    pub(crate) pipeline: Mutex<Pipeline>,
-    /// Units may be submitted before the last one is durable.
-    pub(crate) pipelines: bool,
-    pub(crate) progress: Mutex<Progress>,
-    pub(crate) started: Timestamp,
-    /// When the change came that triggered, by
-    /// the stopwatch; 0 once the guest was entered, or for
-    /// none.
-    event_micros: AtomicU64,
-    /// The same, kept for its trace.
-    pub(crate) event_began: AtomicU64,
-    /// The trigger in the trace of the task's first recorded message.
-    pub(crate) traced: Mutex<Option<TriggerTrace>>,
-    /// Set by the manager: end at the next unit boundary.
-    boundary_stop: AtomicBool,
-    boundary: Notify,
-    /// The lease of a shared store lapsed while it ran.
-    pub(crate) met_lapse: AtomicBool,
-    first_answered: AtomicBool,
-    /// It has looked for a message at least once.
-    tried: AtomicBool,
-    /// Messages settled by units that this task has submitted, for the quantum.
-    pub(crate) served: AtomicU32,
-    /// Fuel burnt so far, for fairness.
-    pub(crate) fuel: AtomicU64,
-    /// Held while this task's unit runs alone in its namespace.
-    pub(crate) alone: Mutex<Option<OwnedRwLockWriteGuard<()>>>,
-    /// Requests made with no message in flight: their ordinals, over all units of the task.
-    pub(crate) requests: AtomicU32,
-    /// Set by the manager: the queue that a request waits for cannot start beside this task.
-    giving_way: AtomicBool,
-    pub(super) refusals: Mutex<BTreeMap<String, u64>>,
-    /// Texts that must not stand in the record, by their names.
-    pub(super) hidden: OnceLock<Vec<(String, String)>>,
-    /// Its queue's target, if that has one; set before the task starts.
-    pub(crate) target: OnceLock<SharedTarget>,
-    /// The worker that it runs on; set before it starts.
-    pub(super) seat: OnceLock<Arc<Seat>>,
-    /// The rollout that it takes part in; set before it starts.
-    pub(crate) rollout: OnceLock<Arc<Rollout>>,
+    pub(super) kind: Kind,
     finished: AtomicBool,
-    pub(crate) about_to_poll: AboutToPoll,
-    pub(crate) memory: MemoryAccount,
-    pub(super) noticed: Mutex<Noticed>,
-    /// The inputs of the running call. Nothing else is locked while it is.
-    pub(super) recorder: Mutex<Recorder>,
-    /// Set in a replay.
-    pub(super) player: OnceLock<Box<Mutex<Player>>>,
-    /// Set on a worker.
-    pub(super) shadow: OnceLock<Arc<Shadow>>,
-    /// Set at the owner of a task that runs on a worker.
-    pub(super) promised_id: PromisedId,
+}
+
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would add an allocation to each task's start"
+)]
+pub(super) enum Kind {
+    Live(LiveSession),
+    Replay(Box<ReplaySession>),
+    Proxy(Box<ProxySession>),
+}
+
+/// Calls a method of `Mode`. The futures of the two rare kinds are boxed, so that they do not
+/// enlarge the future of a live task.
+macro_rules! dispatch {
+    ($session:expr, $method:ident($($argument:expr),*).await) => {{
+        use $crate::tasks::session::Kind;
+        match &$session.kind {
+            Kind::Live(live) => live.$method($($argument),*).await,
+            Kind::Replay(replay) => Box::pin(replay.$method($($argument),*)).await,
+            Kind::Proxy(proxy) => Box::pin(proxy.$method($($argument),*)).await,
+        }
+    }};
+    ($session:expr, $method:ident($($argument:expr),*)) => {
+        match &$session.kind {
+            Kind::Live(live) => live.$method($($argument),*),
+            Kind::Replay(replay) => replay.$method($($argument),*),
+            Kind::Proxy(proxy) => proxy.$method($($argument),*),
+        }
+    };
+}
+pub(super) use dispatch;
+
+impl Deref for TaskSession {
+    type Target = Task;
+
+    #[inline]
+    fn deref(&self) -> &Task {
+        dispatch!(self, task())
+    }
 }
 
 impl std::fmt::Debug for TaskSession {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("TaskSession")
-            .field("task", &self.spec.id)
-            .finish_non_exhaustive()
+        f.debug_tuple("TaskSession").field(&self.spec.id).finish()
     }
 }
 
-/// Messages after which a task gives way to queues that are held for want of resources.
-pub const QUANTUM_MESSAGES: u32 = 256;
-
-/// Milliseconds after which it does.
-pub const QUANTUM_MILLIS: u64 = 100;
-
 impl TaskSession {
-    /// A session for a task that is about to start.
+    /// Creates the session of a task that is about to start and works on the store.
     #[must_use]
     pub fn new(
         shared: Arc<ManagerState>,
         queue_state: Arc<QueueState>,
-        mut spec: TaskSpec,
+        spec: TaskSpec,
     ) -> Arc<Self> {
-        // Each message that it has bears the name.
-        spec.queue = spec.queue.apart();
-        shared.shift_to_wall(&mut spec.trigger);
-        let owner = shared.new_owner();
-        let started = shared.now();
-        shared.running.fetch_add(1, Ordering::SeqCst);
-        Arc::new(Self {
-            unit: Mutex::new(OpenUnit::new(owner)),
-            pipeline: Mutex::new(Pipeline::new(owner)),
-            pipelines: may_pipeline(&shared, &spec),
-            progress: Mutex::new(Progress::default()),
-            noticed: Mutex::default(),
-            recorder: Mutex::new(Recorder::new(spec.attributes.recordings)),
-            player: OnceLock::new(),
-            shadow: OnceLock::new(),
-            promised_id: OnceLock::new(),
-            shared,
-            spec,
-            queue_state,
-            started,
-            event_micros: AtomicU64::new(0),
-            event_began: AtomicU64::new(0),
-            traced: Mutex::new(None),
-            boundary_stop: AtomicBool::new(false),
-            boundary: Notify::new(),
-            met_lapse: AtomicBool::new(false),
-            first_answered: AtomicBool::new(false),
-            tried: AtomicBool::new(false),
-            served: AtomicU32::new(0),
-            fuel: AtomicU64::new(0),
-            alone: Mutex::new(None),
-            requests: AtomicU32::new(0),
-            giving_way: AtomicBool::new(false),
-            refusals: Mutex::new(BTreeMap::new()),
-            hidden: OnceLock::new(),
-            target: OnceLock::new(),
-            seat: OnceLock::new(),
-            rollout: OnceLock::new(),
-            finished: AtomicBool::new(false),
-            about_to_poll: AboutToPoll::default(),
-            memory: MemoryAccount::default(),
-        })
+        let task = Task::new(shared, queue_state, spec);
+        Self::of(Kind::Live(LiveSession::new(task)))
     }
 
-    /// What is run.
-    #[must_use]
-    pub fn spec(&self) -> &TaskSpec {
-        &self.spec
+    /// Creates a session that replays a recording, and returns it with the receiver of its result.
+    pub(crate) fn replay(
+        shared: Arc<ManagerState>,
+        queue_state: Arc<QueueState>,
+        spec: TaskSpec,
+        recording: Recording,
+    ) -> (Arc<Self>, oneshot::Receiver<Replayed>) {
+        let (done, result) = oneshot::channel();
+        let replay = ReplaySession::new(Task::new(shared, queue_state, spec), recording, done);
+        (Self::of(Kind::Replay(Box::new(replay))), result)
     }
 
-    /// The change that triggered came then.
-    pub(crate) fn begun_by(&self, event: Moment) {
-        self.event_micros.store(event.micros, Ordering::Relaxed);
-        self.event_began.store(event.micros, Ordering::Relaxed);
+    pub(crate) fn proxy(proxy: ProxySession) -> Arc<Self> {
+        Self::of(Kind::Proxy(Box::new(proxy)))
     }
 
-    /// The guest is about to be entered: its instance is made, its handler not yet called.
-    pub fn guest_begins(&self) {
-        // Only the task itself asks, so it sees its own change.
-        let event = self.event_micros.load(Ordering::Relaxed);
-        if event > 0 {
-            self.event_micros.store(0, Ordering::Relaxed);
-            let waited = self.shared.micros().saturating_sub(event);
-            self.shared.metrics.start_times.record_micros(waited);
+    #[inline]
+    fn of(kind: Kind) -> Arc<Self> {
+        let finished = AtomicBool::new(false);
+        Arc::new(Self { kind, finished })
+    }
+
+    pub(super) fn live(&self) -> Option<&LiveSession> {
+        match &self.kind {
+            Kind::Live(live) => Some(live),
+            _ => None,
         }
     }
 
-    /// Whose state the task reads and writes.
-    #[must_use]
-    pub(crate) fn namespace(&self) -> &str {
-        self.spec.component.plugin.as_str()
+    /// Records that the task is about to start on a worker.
+    pub(crate) fn place_on(&self, seat: &Arc<Seat>) {
+        if let Some(live) = self.live() {
+            live.seat.get_or_init(|| Arc::clone(seat));
+            live.progress.lock().worker = Some(seat.name.clone());
+        }
     }
 
-    /// Asks the task to end at its next unit boundary, and wakes a get that waits to begin one.
-    pub fn stop_at_boundary(&self) {
-        self.boundary_stop.store(true, Ordering::SeqCst);
-        self.boundary.notify_waiters();
-    }
-
-    /// Has a get that waits look again whether the task should end: the quantum may be spent.
-    pub(crate) fn look_again(&self) {
-        self.boundary.notify_waiters();
-    }
-
-    /// Ends a request that waits: what it waits for cannot start beside this task.
-    pub(crate) fn give_way(&self) {
-        self.giving_way.store(true, Ordering::SeqCst);
-        self.boundary.notify_waiters();
-    }
-
-    /// True when a request of this task was ended so.
-    pub(crate) fn is_giving_way(&self) -> bool {
-        self.giving_way.load(Ordering::SeqCst)
-    }
-
-    /// Woken by [`Self::stop_at_boundary`], [`Self::look_again`] and [`Self::give_way`].
-    pub(crate) fn boundary(&self) -> &Notify {
-        &self.boundary
-    }
-
-    /// True when no further unit should begin: the manager asked, the host is stopping or may
-    /// have lost the store, the task deadline is over, or the quantum is spent while another queue
-    /// is held for want of resources.
+    /// Returns whether the task should end instead of beginning another unit of work.
     #[must_use]
     pub fn should_end(&self) -> bool {
-        if self.boundary_stop.load(Ordering::SeqCst) || self.shared.phase() != Phase::Running {
-            return true;
-        }
-        let ran = self.shared.now().since(self.started);
-        if ran >= self.spec.attributes.task_deadline || self.shared.is_lease_lapsed() {
-            return true;
-        }
-        let served = self.served.load(Ordering::Relaxed);
-        // The first look for a message is never cut off: on a busy host a task may wait longer for
-        // its worker than its quantum lasts, and would else end with nothing done, again and again.
-        let tried = self.tried.load(Ordering::Relaxed);
-        let spent = served >= QUANTUM_MESSAGES || (tried && ran >= QUANTUM_MILLIS);
-        spent && self.is_room_wanted() && !self.has_sent_ahead()
+        self.live().is_some_and(LiveSession::should_end)
     }
 
-    /// True when the host cuts running tasks off now.
-    #[must_use]
-    pub fn stop_requested(&self) -> bool {
-        self.shared.phase() == Phase::Cancelling
+    /// Records that the guest yields to other tasks at a tick of the timer.
+    pub fn gives_way(&self) {
+        if let Some(live) = self.live() {
+            live.polling.guest_yields(live);
+        }
     }
 
     /// Resolves when the host cuts running tasks off: the guest is ended, nothing is charged.
     pub async fn stopped(&self) {
-        match self.shadow.get() {
-            Some(shadow) => Box::pin(shadow.stopped()).await,
-            None => self.shared.reached(Phase::Cancelling).await,
-        }
+        dispatch!(self, stopped().await);
     }
 
-    /// [`Self::get`] on a host.
-    pub(super) async fn get_live(&self, options: GetOptions) -> Result<Got, PortError> {
-        let queue = options
-            .queue
-            .clone()
-            .unwrap_or_else(|| self.spec.queue.clone());
-        self.probe(SessionCall::Get(&queue))?;
-        let queue_state = self.may_get(&queue)?;
-        self.guest_catches_up().await?;
-        if self.spec.component.style.works_the_queue() && self.unit.lock().taken.is_empty() {
-            let conflicts = self.queue_state.conflicts.load(Ordering::Relaxed);
-            self.run_alone_after(conflicts).await;
-        }
-        let wait = options.wait.unwrap_or(0).min(MAX_WAIT);
-        let limit = std::time::Duration::from_millis(wait);
-        let answer = if wait == 0 {
-            self.try_get(&queue_state, &options)
-        } else {
-            self.shared
-                .clock
-                .timeout(limit, self.get_waiting(&queue_state, &options))
-                .await
-                .unwrap_or(Ok(Got::Empty))
-        };
-        self.first_get_answered();
-        answer
+    /// Gets a message under syncpoint.
+    ///
+    /// # Errors
+    /// See [`PortError`].
+    pub async fn get(&self, options: GetOptions) -> Result<Got, PortError> {
+        dispatch!(self, get(options).await)
     }
 
-    async fn get_waiting(
+    /// Looks at committed messages.
+    ///
+    /// # Errors
+    /// See [`PortError`].
+    pub async fn browse(
         &self,
-        queue_state: &Arc<QueueState>,
-        options: &GetOptions,
-    ) -> Result<Got, PortError> {
-        loop {
-            let mut arrival = std::pin::pin!(queue_state.arrivals.notified());
-            let mut boundary = std::pin::pin!(self.boundary.notified());
-            let mut stop = std::pin::pin!(self.shared.stop.notified());
-            arrival.as_mut().enable();
-            boundary.as_mut().enable();
-            stop.as_mut().enable();
-            match self.try_get(queue_state, options)? {
-                Got::Empty => {}
-                answer => return Ok(answer),
-            }
-            tokio::select! {
-                biased;
-                () = arrival => {}
-                () = boundary => {}
-                () = stop => {}
-            }
-        }
+        queue: &QueueName,
+        cursor: Option<String>,
+        max: u32,
+    ) -> Result<Page, PortError> {
+        dispatch!(self, browse(queue, cursor, max).await)
     }
 
-    fn try_get(
+    /// Committed messages on a queue.
+    ///
+    /// # Errors
+    /// See [`PortError`].
+    pub async fn depth(&self, queue: &QueueName) -> Result<u64, PortError> {
+        dispatch!(self, depth(queue).await)
+    }
+
+    /// Puts a request at once and waits for its reply.
+    ///
+    /// # Errors
+    /// See [`PortError`].
+    pub async fn request(
         &self,
-        queue_state: &Arc<QueueState>,
-        options: &GetOptions,
-    ) -> Result<Got, PortError> {
-        if self.stop_requested() {
-            return Err(PortError::Stopping);
-        }
-        let mut unit = self.unit.lock();
-        if unit.taken.is_empty() && self.should_end() {
-            return Ok(Got::Stop);
-        }
-        let bound = if self.queue_state.is_limited() {
-            1
-        } else {
-            self.spec.attributes.max_unit
-        };
-        if unit.taken.len() >= bound as usize || unit.input_bytes >= self.byte_limit() {
-            return Ok(Got::Stop);
-        }
-        self.account(unit.bytes())?;
-        if !queue_state.attributes.load().get {
-            return Err(PortError::Other(format!(
-                "get is disabled for queue \"{}\" [get-disabled]",
-                queue_state.name
-            )));
-        }
-        let select = match (&options.id, &options.correlation_id) {
-            (Some(id), _) => Select::Id(*id),
-            (None, Some(correlation)) => Select::Correlation(correlation.clone()),
-            (None, None) => Select::Next,
-        };
-        let Some(mut taken) = self.take_for_get(&unit, queue_state, select)? else {
-            return Ok(Got::Stop);
-        };
-        let Some(message) = taken.pop() else {
-            return Ok(Got::Empty);
-        };
-        let delivered = self.deliver(queue_state, message);
-        self.shared.metrics.handlers.got.add(1);
-        let slot = self.mark(&delivered);
-        unit.got(Arc::clone(&delivered), slot);
-        if self.spec.component.style.works_the_queue() {
-            match &mut unit.trace {
-                Some(trace) => trace.also(&delivered.message.header),
-                None => unit.trace = self.trace_of(&delivered),
-            }
-            unit.input = Some(delivered.message.header.id);
-            unit.requests = 0;
-        }
-        Ok(Got::Message(delivered))
+        request: PutRequest,
+        wait: Millis,
+    ) -> Result<Arc<Delivered>, PortError> {
+        dispatch!(self, request(request, wait).await)
     }
 
-    pub(crate) fn take(
-        &self,
-        owner: OwnerId,
-        queue_state: &QueueState,
-        select: Select,
-        max: usize,
-    ) -> Result<Vec<Message>, PortError> {
-        let take = self.what_to_take(owner, queue_state, select, max);
-        self.shared
-            .store
-            .take(&take)
-            .map_err(|error| PortError::Other(error.to_string()))
+    /// The handler commits its unit of work and begins another.
+    ///
+    /// # Errors
+    /// [`PortError::Conflict`] when a state key changed meanwhile: the unit is undone, uncharged.
+    /// Another error when the store does not write; then too the unit is undone.
+    pub async fn commit(&self) -> Result<(), PortError> {
+        dispatch!(self, commit().await)
     }
 
-    /// As [`Self::take`] of the next messages of its own queue, those among them that are not yet
-    /// durable.
-    pub(crate) fn take_uncommitted(&self, max: usize) -> Result<Vec<Message>, PortError> {
-        let (owner, chain) = self.owner_and_chain();
-        let take = self.what_to_take(owner, &self.queue_state, Select::Next, max);
-        self.shared
-            .store
-            .take_uncommitted(&take, &chain)
-            .map_err(|error| PortError::Other(error.to_string()))
-    }
-
-    fn what_to_take(
-        &self,
-        owner: OwnerId,
-        queue_state: &QueueState,
-        select: Select,
-        max: usize,
-    ) -> Take {
-        self.tried.store(true, Ordering::Relaxed);
-        Take {
-            queue: queue_state.name.clone(),
-            owner,
-            select,
-            max,
-            fifo: queue_state.attributes.load().delivery == oncue_core::definition::Delivery::Fifo,
-            skip_suspects: false,
-            now: self.shared.now(),
-        }
-    }
-
-    pub(crate) fn deliver(&self, queue_state: &QueueState, mut message: Message) -> Arc<Delivered> {
-        let skew = self.shared.shift_to_wall(&mut message);
-        let threshold = queue_state.attributes.load().backout_threshold;
-        let mut progress = self.progress.lock();
-        let fresh = progress.seen(message.header.id);
-        Arc::new(Delivered {
-            queue: queue_state.name.clone(),
-            attempts_left: threshold
-                .saturating_sub(message.attempts.backout_count)
-                .max(1),
-            message,
-            skew,
-            fresh,
-        })
-    }
-
-    pub(crate) fn first_get_answered(&self) {
-        if !self.first_answered.swap(true, Ordering::SeqCst) {
-            let begun = Event::FirstGet(self.spec.id);
-            // Where no second task may run beside this one, nothing can follow from it.
-            if self.spec.queue_attributes.max_tasks == 1 {
-                self.shared.inbox.push_quietly(begun);
-            } else {
-                self.shared.inbox.push(begun);
-            }
-        }
+    /// The handler undoes its unit of work and begins another: a failed unit, with blame.
+    pub async fn backout(&self) {
+        dispatch!(self, backout().await);
     }
 
     /// Reads a part of a body; less at its end.
@@ -445,44 +214,243 @@ impl TaskSession {
         offset: u64,
         length: u64,
     ) -> Result<Bytes, PortError> {
-        if matches!(message.message.body, Body::Stored { .. }) && self.is_replay() {
-            let id = message.message.header.id;
-            return Err(self.diverge(&format!("the body of message {id}")));
+        dispatch!(self, read_body(message, offset, length))
+    }
+
+    /// Puts a message as part of the unit of work; answers its id. It becomes visible with the
+    /// commit.
+    ///
+    /// # Errors
+    /// See [`PortError`].
+    pub fn put(&self, request: PutRequest) -> Result<MessageId, PortError> {
+        dispatch!(self, put(request))
+    }
+
+    /// [`Self::put`], on a worker too.
+    pub async fn put_async(&self, request: PutRequest) -> Result<MessageId, PortError> {
+        match &self.kind {
+            Kind::Proxy(proxy) => Box::pin(proxy.send_put(request)).await,
+            _ => self.put(request),
         }
-        self.shared
-            .store
-            .read_body(&message.message.body, offset, length)
-            .map_err(|error| PortError::Other(error.to_string()))
+    }
+
+    /// Puts what a handler of a style without puts made of `message`: to the definition's `output`,
+    /// else to where the message wants its reply. It correlates to the message: by its correlation
+    /// id, else by its id. `None` when nobody wants it.
+    ///
+    /// # Errors
+    /// See [`PortError`].
+    pub fn put_output(
+        &self,
+        message: &Delivered,
+        body: Bytes,
+        options: PutOptions,
+    ) -> Result<Option<MessageId>, PortError> {
+        let request = self.output_request(message, body, options);
+        request.map(|request| self.put(request)).transpose()
+    }
+
+    /// [`Self::put_output`], on a worker too.
+    pub async fn put_output_async(
+        &self,
+        message: &Delivered,
+        body: Bytes,
+        options: PutOptions,
+    ) -> Result<Option<MessageId>, PortError> {
+        let Some(request) = self.output_request(message, body, options) else {
+            return Ok(None);
+        };
+        self.put_async(request).await.map(Some)
+    }
+
+    /// How much the queue takes that [`Self::put_output`] would put to; `None` when nobody wants an
+    /// output.
+    #[must_use]
+    pub fn output_room(&self, message: &Delivered) -> Option<OutputRoom> {
+        self.room_for_output(message, || dispatch!(self, max_output()))
+    }
+
+    /// Puts a copy of a message to another queue, properties and all; the body never enters the
+    /// guest.
+    ///
+    /// # Errors
+    /// See [`PortError`].
+    pub fn forward(&self, message: &Delivered, queue: &QueueName) -> Result<MessageId, PortError> {
+        let body = self.read_body(message, 0, message.message.header.size)?;
+        self.put(self.forward_request(message, body, queue))
+    }
+
+    /// [`Self::forward`], on a worker too.
+    pub async fn forward_async(
+        &self,
+        message: &Delivered,
+        queue: &QueueName,
+    ) -> Result<MessageId, PortError> {
+        let body = self.read_body(message, 0, message.message.header.size)?;
+        self.put_async(self.forward_request(message, body, queue))
+            .await
+    }
+
+    /// The value of a key, as this unit sees it.
+    ///
+    /// # Errors
+    /// A bad key, or a failed read.
+    pub fn state_get(&self, bucket: &str, key: &str) -> Result<Option<Bytes>, PortError> {
+        dispatch!(self, state_get(bucket, key))
+    }
+
+    /// [`Self::state_get`], on a worker too.
+    pub async fn state_get_async(
+        &self,
+        bucket: &str,
+        key: &str,
+    ) -> Result<Option<Bytes>, PortError> {
+        match &self.kind {
+            Kind::Proxy(proxy) => Box::pin(proxy.read(bucket, key)).await,
+            _ => self.state_get(bucket, key),
+        }
+    }
+
+    /// Writes a key.
+    ///
+    /// # Errors
+    /// A bad key, too large a value, or a unit that holds too much.
+    pub fn state_set(&self, bucket: &str, key: &str, value: Bytes) -> Result<(), PortError> {
+        dispatch!(self, state_write(bucket, key, Some(value)))
+    }
+
+    /// [`Self::state_set`], on a worker too.
+    pub async fn state_set_async(
+        &self,
+        bucket: &str,
+        key: &str,
+        value: Bytes,
+    ) -> Result<(), PortError> {
+        match &self.kind {
+            Kind::Proxy(proxy) => Box::pin(proxy.write(bucket, key, Some(value))).await,
+            _ => self.state_set(bucket, key, value),
+        }
+    }
+
+    /// Deletes a state key. A key that does not exist is no error.
+    pub async fn state_delete_async(&self, bucket: &str, key: &str) -> Result<(), PortError> {
+        match &self.kind {
+            Kind::Proxy(proxy) => Box::pin(proxy.write(bucket, key, None)).await,
+            _ => dispatch!(self, state_write(bucket, key, None)),
+        }
+    }
+
+    /// Adds to a decimal number and answers the sum; an absent key counts as 0. Read, add and write
+    /// are one step, since the unit's commit rests on the revision read.
+    ///
+    /// # Errors
+    /// A bad key, or a value that is not a decimal 64-bit number.
+    pub fn state_increment(&self, bucket: &str, key: &str, delta: i64) -> Result<i64, PortError> {
+        let after = incremented(key, self.state_get(bucket, key)?, delta)?;
+        self.state_set(bucket, key, Bytes::from(after.to_string()))?;
+        Ok(after)
+    }
+
+    /// [`Self::state_increment`], on a worker too.
+    pub async fn state_increment_async(
+        &self,
+        bucket: &str,
+        key: &str,
+        delta: i64,
+    ) -> Result<i64, PortError> {
+        let after = incremented(key, self.state_get_async(bucket, key).await?, delta)?;
+        self.state_set_async(bucket, key, Bytes::from(after.to_string()))
+            .await?;
+        Ok(after)
+    }
+
+    /// A page of the keys of a bucket, in order, with this unit's own writes; and where the next
+    /// page starts.
+    ///
+    /// # Errors
+    /// A failed read.
+    pub fn state_keys(&self, bucket: &str, cursor: Option<&str>) -> Result<KeyPage, PortError> {
+        dispatch!(self, state_keys(bucket, cursor))
+    }
+
+    /// [`Self::state_keys`], on a worker too.
+    pub async fn state_keys_async(
+        &self,
+        bucket: &str,
+        cursor: Option<&str>,
+    ) -> Result<KeyPage, PortError> {
+        match &self.kind {
+            Kind::Proxy(proxy) => Box::pin(proxy.list(bucket, cursor)).await,
+            _ => self.state_keys(bucket, cursor),
+        }
+    }
+
+    /// Returns the reading that the guest gets from a clock that shows `real`.
+    pub fn read_clock(&self, clock: GuestClock, real: u64) -> u64 {
+        dispatch!(self, read_clock(clock, real))
+    }
+
+    /// Records random bytes that the guest is about to get. A replay overwrites them instead.
+    pub fn pass_random(&self, bytes: &mut [u8]) {
+        dispatch!(self, pass_random(bytes));
+    }
+
+    /// Returns whether the inputs come from a recording. Such a task must reach nothing outside.
+    #[must_use]
+    pub fn is_replay(&self) -> bool {
+        matches!(self.kind, Kind::Replay(_))
+    }
+
+    /// Returns the next recorded result of an equal call, if this is a replay.
+    pub fn recorded_answer(&self, call: &Call) -> Option<Answer> {
+        match &self.kind {
+            Kind::Replay(replay) => replay.recorded_answer(call),
+            _ => None,
+        }
+    }
+
+    /// Ends a replay at a call for which no result was recorded.
+    pub fn unanswered(&self, call: &Call) {
+        if let Kind::Replay(replay) = &self.kind {
+            replay.unanswered(call);
+        }
+    }
+
+    /// Ends a replay because the guest needs `what`, which the recording lacks.
+    pub fn diverge(&self, what: &str) {
+        if let Kind::Replay(replay) = &self.kind {
+            replay.diverge(what);
+        }
+    }
+
+    /// Returns the secrets that the owner sent, on a worker. The task must be given no others.
+    #[must_use]
+    pub fn sent_secrets(&self) -> Option<&[(String, String)]> {
+        matches!(self.kind, Kind::Proxy(_)).then(|| self.notes.secrets())
+    }
+
+    /// Returns the timer of the guest's waits for the owner, on a worker.
+    #[must_use]
+    pub fn round_trips(&self) -> Option<Arc<RoundTrips>> {
+        match &self.kind {
+            Kind::Proxy(proxy) => Some(Arc::clone(&proxy.round_trips)),
+            _ => None,
+        }
     }
 
     /// The task has ended. Called once, last; what is still open is undone, uncharged.
-    pub fn finish(&self, mut cost: TaskCost) {
-        if self.mark_finished() {
-            return;
+    pub fn finish(&self, cost: TaskCost) {
+        if !self.mark_finished() {
+            dispatch!(self, finish(cost));
         }
-        if let Some(shadow) = self.shadow.get() {
-            return shadow.finish(self, cost);
-        }
-        cost.refused = self
-            .refusals
+    }
+
+    /// Finishes a task that its host has accepted and cannot begin. No message is charged.
+    pub fn fail_start(&self, why: String) {
+        self.progress
             .lock()
-            .iter()
-            .map(|(what, times)| Refusal {
-                what: what.clone(),
-                times: *times,
-            })
-            .collect();
-        if self.is_replay() {
-            return self.finish_replay(cost);
-        }
-        self.hand_over();
-        self.release_all();
-        let progress = std::mem::take(&mut *self.progress.lock());
-        cost.notes = self.notes(progress.detail.as_deref(), &cost.log_tail);
-        let (now, tried) = (self.shared.now(), self.tried.load(Ordering::Relaxed));
-        let mut end = TaskEnd::new(&self.spec, self.started, now, progress, tried, cost);
-        end.trigger = self.traced.lock().take();
-        self.shared.inbox.push(Event::TaskEnded(Box::new(end)));
+            .fail(None, Outcome::StartFailed, why, None);
+        self.finish(TaskCost::default());
     }
 
     /// The host could not start the task: there is no end to report.
@@ -503,15 +471,8 @@ impl TaskSession {
 impl Drop for TaskSession {
     fn drop(&mut self) {
         if !self.finished.load(Ordering::SeqCst) {
-            // The host lost the task (a panic, a worker's end): its unit is undone and the manager
-            // is told.
-            self.progress.lock().fail(
-                None,
-                Outcome::StartFailed,
-                "the host lost the task".to_owned(),
-                None,
-            );
-            self.finish(TaskCost::default());
+            // After a panic or the end of a worker, the unit must be undone and the loop notified.
+            self.fail_start("the host lost the task".to_owned());
         }
     }
 }

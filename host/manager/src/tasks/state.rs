@@ -6,9 +6,10 @@
 
 use bytes::Bytes;
 
-use super::session::TaskSession;
+use super::task::Task;
 use crate::contract::port::PortError;
 use crate::contract::probe::SessionCall;
+use crate::contract::recording::{Answer, Blob, Call};
 
 /// Stands between bucket and key in the stored key.
 const SEPARATOR: char = '\u{1f}';
@@ -23,7 +24,10 @@ pub const MAX_VALUE: usize = 4 << 20;
 pub const MAX_KEYS: usize = 10_000;
 
 /// Keys of one page.
-const KEY_PAGE: usize = 1000;
+pub(super) const KEY_PAGE: usize = 1000;
+
+/// A page of keys, and the cursor of the next page.
+pub type KeyPage = (Vec<String>, Option<String>);
 
 /// Bucket and key of a stored key.
 pub(crate) fn split_key(stored: &str) -> (String, String) {
@@ -50,7 +54,7 @@ pub(super) fn incremented(key: &str, value: Option<Bytes>, delta: i64) -> Result
     })
 }
 
-impl TaskSession {
+impl Task {
     fn state_key(&self, bucket: &str, key: &str) -> Result<String, PortError> {
         if bucket.contains(SEPARATOR) || bucket.len() + key.len() > MAX_KEY || key.is_empty() {
             return Err(PortError::Other(format!(
@@ -74,118 +78,77 @@ impl TaskSession {
         Ok(format!("{bucket}{SEPARATOR}{key}"))
     }
 
-    /// The value of a key, as this unit sees it.
-    ///
-    /// # Errors
-    /// A bad key, or a failed read.
-    pub fn state_get(&self, bucket: &str, key: &str) -> Result<Option<Bytes>, PortError> {
+    /// Returns the value of a key as the open unit sees it. If the unit has not written the key,
+    /// `read` is called with the stored form of the key.
+    pub(super) fn read_state(
+        &self,
+        bucket: &str,
+        key: &str,
+        read: impl FnOnce(String) -> Result<Option<Bytes>, PortError>,
+    ) -> Result<Option<Bytes>, PortError> {
         self.probe(SessionCall::StateRead(key))?;
-        let (name, key) = (key, self.state_key(bucket, key)?);
-        {
-            let mut unit = self.unit.lock();
-            if let Some(written) = unit.writes.get(&key).cloned() {
-                if unit.seen.is_inherited(&key) {
-                    self.record_state(name, written.as_ref());
-                }
-                unit.seen.looked_at_written(&key, written.as_ref());
-                return Ok(written);
-            }
-        }
-        if self.is_replay() {
-            self.unit.lock().reads.insert(key.clone(), None);
-            return self.replay_state(name, key);
-        }
-        let found = self
-            .shared
-            .store
-            .state(self.namespace(), &key)
-            .map_err(|error| PortError::Other(error.to_string()))?;
-        self.record_state(name, found.as_ref().map(|(value, _)| value));
+        let stored = self.state_key(bucket, key)?;
         let mut unit = self.unit.lock();
-        unit.seen
-            .looked(&key, found.as_ref().map(|(value, _)| value));
-        // The first look counts: a later one that saw another revision must fail the commit.
-        unit.reads
-            .entry(key)
-            .or_insert(found.as_ref().map(|(_, revision)| *revision));
-        Ok(found.map(|(value, _)| value))
+        let Some(written) = unit.writes.get(&stored).cloned() else {
+            drop(unit);
+            return read(stored);
+        };
+        if unit.seen.is_inherited(&stored) {
+            self.record_state(key, written.as_ref());
+        }
+        unit.seen.looked_at_written(&stored, written.as_ref());
+        Ok(written)
     }
 
-    /// Writes a key.
-    ///
-    /// # Errors
-    /// A bad key, too large a value, or a unit that holds too much.
-    pub fn state_set(&self, bucket: &str, key: &str, value: Bytes) -> Result<(), PortError> {
+    /// Notes a state value that the running call has not written itself.
+    pub(super) fn record_state(&self, key: &str, value: Option<&Bytes>) {
+        let call = Call::State {
+            key: key.to_owned(),
+        };
+        self.recorder
+            .lock()
+            .add(call, Answer::Value(value.cloned().map(Blob)));
+    }
+
+    /// Sets a key in the open unit, or deletes it if `value` is `None`.
+    pub(super) fn write_state(
+        &self,
+        bucket: &str,
+        key: &str,
+        value: Option<Bytes>,
+    ) -> Result<(), PortError> {
         self.probe(SessionCall::StateWrite(key))?;
-        if value.len() > MAX_VALUE {
+        let size = value.as_ref().map_or(0, Bytes::len);
+        if size > MAX_VALUE {
             return Err(PortError::TooLarge(format!(
-                "the value of state key \"{key}\" has {} bytes of {MAX_VALUE} [too-large]",
-                value.len()
+                "the value of state key \"{key}\" has {size} bytes of {MAX_VALUE} [too-large]"
             )));
         }
-        self.state_write(bucket, key, Some(value))
-    }
-
-    /// Deletes a key; one that is not there stays not there.
-    ///
-    /// # Errors
-    /// A bad key.
-    pub fn state_delete(&self, bucket: &str, key: &str) -> Result<(), PortError> {
-        self.probe(SessionCall::StateWrite(key))?;
-        self.state_write(bucket, key, None)
-    }
-
-    fn state_write(&self, bucket: &str, key: &str, value: Option<Bytes>) -> Result<(), PortError> {
         let key = self.state_key(bucket, key)?;
         let mut unit = self.unit.lock();
         let bytes =
             |value: &Option<Bytes>| (key.len() + value.as_ref().map_or(0, Bytes::len)) as u64;
         let (before, after) = (unit.writes.get(&key).map_or(0, bytes), bytes(&value));
-        self.admit_output(&unit, after.saturating_sub(before))?;
+        self.memory
+            .admit_output(&self.shared, &unit, after.saturating_sub(before))?;
         unit.output_bytes = unit.output_bytes - before + after;
         unit.seen.wrote(&key);
         unit.writes.insert(key, value);
         Ok(())
     }
 
-    /// True when the key has a value.
-    ///
-    /// # Errors
-    /// As [`TaskSession::state_get`].
-    pub fn state_exists(&self, bucket: &str, key: &str) -> Result<bool, PortError> {
-        Ok(self.state_get(bucket, key)?.is_some())
-    }
-
-    /// Adds to a decimal number and answers the sum; an absent key counts as 0. Read, add and write
-    /// are one step, since the unit's commit rests on the revision read.
-    ///
-    /// # Errors
-    /// A bad key, or a value that is not a decimal 64-bit number.
-    pub fn state_increment(&self, bucket: &str, key: &str, delta: i64) -> Result<i64, PortError> {
-        let after = incremented(key, self.state_get(bucket, key)?, delta)?;
-        self.state_set(bucket, key, Bytes::from(after.to_string()))?;
-        Ok(after)
-    }
-
-    /// A page of the keys of a bucket, in order, with this unit's own writes; and where the next
-    /// page starts.
-    ///
-    /// # Errors
-    /// A failed read.
-    pub fn state_keys(
+    /// Returns a page of a bucket's keys, merged with the open unit's writes. `read` returns the
+    /// stored keys that follow the key that it is given.
+    pub(super) fn list_state(
         &self,
         bucket: &str,
         cursor: Option<&str>,
-    ) -> Result<(Vec<String>, Option<String>), PortError> {
+        read: impl FnOnce(&str) -> Result<Vec<String>, PortError>,
+    ) -> Result<KeyPage, PortError> {
         self.probe(SessionCall::StateList)?;
         let prefix = format!("{bucket}{SEPARATOR}");
         let after = format!("{prefix}{}", cursor.unwrap_or_default());
-        let stored = self.stored_keys(cursor, || {
-            self.shared
-                .store
-                .state_keys(self.namespace(), Some(&after), KEY_PAGE)
-                .map_err(|error| PortError::Other(error.to_string()))
-        })?;
+        let stored = read(&after)?;
         let full = stored.len() == KEY_PAGE;
         let last = stored.last().cloned();
         let mut keys: std::collections::BTreeSet<String> = stored.into_iter().collect();

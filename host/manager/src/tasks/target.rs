@@ -12,85 +12,78 @@ use oncue_store::Select;
 use parking_lot::Mutex;
 
 use super::open_unit::OpenUnit;
-use super::session::TaskSession;
+use super::task::Task;
 use crate::contract::port::PortError;
 use crate::contract::task::Delivered;
-use crate::queues::QueueState;
 use crate::queues::event::Event;
 
 /// Shared by the loop and the target's tasks. Never held over a call to the store.
 pub(crate) type SharedTarget = Arc<Mutex<Target>>;
 
-impl TaskSession {
-    /// Takes the messages of a message-style unit.
-    pub(crate) fn take_next(&self, most: usize) -> Result<Vec<Message>, PortError> {
-        let owner = self.owner();
-        let Some(target) = self.target.get() else {
-            return self.take(owner, &self.queue_state, Select::Next, most);
-        };
-        let taken = self.take_allowed(target, owner, Select::Next, Wanted::NewUnit(most))?;
-        Ok(taken.unwrap_or_default())
+/// A task's access to the target of its queue.
+#[derive(Clone, Copy)]
+pub(super) struct TargetGate<'a> {
+    task: &'a Task,
+    target: &'a Mutex<Target>,
+}
+
+impl<'a> TargetGate<'a> {
+    /// Returns `None` if the task's queue has no target.
+    #[inline]
+    pub(super) fn of(task: &'a Task) -> Option<Self> {
+        task.target.get().map(|target| Self { task, target })
     }
 
-    /// Takes a message for a guest's get; `None` when the target allows none. It has a say only
-    /// where the handler works its own queue.
-    pub(crate) fn take_for_get(
-        &self,
+    /// Takes a message of the task's own queue for a trigger-style handler. Returns `None` if the
+    /// target allows no more.
+    pub(super) fn take_for_get(
+        self,
         unit: &OpenUnit,
-        from: &QueueState,
         select: Select,
     ) -> Result<Option<Vec<Message>>, PortError> {
-        let is_input =
-            || self.spec.component.style.works_the_queue() && from.name == self.spec.queue;
-        let Some(target) = self.target.get().filter(|_| is_input()) else {
-            return self.take(unit.owner, from, select, 1).map(Some);
-        };
-        let wanted = match self.first_input(unit) {
+        let wanted = match unit.first_from(&self.task.spec.queue) {
             None => Wanted::NewUnit(1),
             Some(_) if self.has_whole_units() => Wanted::RestOfUnit,
             Some(_) => Wanted::OneMore,
         };
-        self.take_allowed(target, unit.owner, select, wanted)
+        self.take_allowed(unit.owner, select, wanted)
     }
 
-    fn has_whole_units(&self) -> bool {
-        self.spec.component.style.works_the_queue()
-            && self.spec.queue_attributes.trigger == TriggerType::Depth
+    fn has_whole_units(self) -> bool {
+        self.task.spec.component.style.works_the_queue()
+            && self.task.spec.queue_attributes.trigger == TriggerType::Depth
     }
 
-    /// The unit's first message of the task's own queue.
-    pub(crate) fn first_input<'a>(&self, unit: &'a OpenUnit) -> Option<&'a Delivered> {
-        let mut got = unit.taken.iter().map(|taken| &*taken.delivered);
-        got.find(|delivered| delivered.queue == self.spec.queue)
-    }
-
-    fn take_allowed(
-        &self,
-        target: &SharedTarget,
+    /// Takes as many of the wanted messages as the target allows. Returns `None` if it allows none,
+    /// and then asks the task to end.
+    pub(super) fn take_allowed(
+        self,
         owner: OwnerId,
         select: Select,
         wanted: Wanted,
     ) -> Result<Option<Vec<Message>>, PortError> {
+        let target = self.target;
         let (allowed, candidates) = {
             let mut target = target.lock();
-            let chooses = target.circuit.chooses_message(self.spec.id) && !self.has_whole_units();
+            let chooses =
+                target.circuit.chooses_message(self.task.spec.id) && !self.has_whole_units();
             let wanted = match wanted {
                 Wanted::NewUnit(_) if chooses => Wanted::NewUnit(1),
                 wanted => wanted,
             };
             let candidates = chooses.then(|| target.circuit.candidates());
             (
-                target.allow(self.spec.id, wanted, self.shared.now()),
+                target.allow(self.task.spec.id, wanted, self.task.shared.now()),
                 candidates,
             )
         };
         if allowed == 0 {
-            self.stop_at_boundary();
+            self.task.stop_at_boundary();
             return Ok(None);
         }
-        let mut taken = self.take(
+        let mut taken = self.task.take(
             owner,
-            &self.queue_state,
+            &self.task.queue_state,
             select,
             candidates.unwrap_or(allowed),
         )?;
@@ -98,42 +91,40 @@ impl TaskSession {
         if taken.len() > allowed {
             let chosen = target.lock().circuit.choose_probe(&taken);
             let probe = taken.remove(chosen.unwrap_or(0));
-            let place = |other: &Message| (self.spec.queue.clone(), other.header.id.sequence);
+            let place = |other: &Message| (self.task.spec.queue.clone(), other.header.id.sequence);
             let others: Vec<_> = taken.iter().map(place).collect();
-            self.shared.store.release(owner, &others);
+            self.task.shared.store.release(owner, &others);
             taken = vec![probe];
         }
         Ok(Some(taken))
     }
 
-    /// Whether the queue has a target whose circuit is open.
-    pub(crate) fn is_circuit_open(&self) -> bool {
-        self.target
-            .get()
-            .is_some_and(|target| target.lock().circuit.outage().is_some())
+    pub(super) fn is_circuit_open(self) -> bool {
+        self.target.lock().circuit.outage().is_some()
     }
 
     /// The handler has succeeded with a message.
-    #[inline]
-    pub(crate) fn tell_success(&self, delivered: &Delivered) {
-        self.tell(|target| target.succeeded(self.spec.id, delivered.message.header.id.sequence));
+    pub(super) fn succeeded(self, delivered: &Delivered) {
+        self.report(|target| {
+            target.succeeded(self.task.spec.id, delivered.message.header.id.sequence)
+        });
     }
 
     /// The handler has failed on these messages. Answers where they go if they are not to blame.
-    pub(crate) fn tell_failure(
-        &self,
+    pub(super) fn failed(
+        self,
         members: &[Arc<Delivered>],
         case: &Case<'_>,
         trouble: &Trouble,
         outcome: Outcome,
     ) -> Option<Vec<Option<Disposition>>> {
         let call = FailedCall {
-            task: self.spec.id,
+            task: self.task.spec.id,
             message: Some(members.first()?.message.header.id.sequence),
             outcome,
             is_last: members.iter().any(|member| member.attempts_left <= 1),
         };
-        let pause = self.tell(|target| target.failed(call, case.now))??;
+        let pause = self.report(|target| target.failed(call, case.now))?;
         let attempts = members.iter().map(|member| member.message.attempts);
         Some(
             attempts
@@ -143,22 +134,23 @@ impl TaskSession {
     }
 
     /// Reports that the handler failed without holding a message.
-    pub(crate) fn tell_failure_without_message(&self, outcome: Outcome) {
-        self.tell(|target| {
-            target.failed_before_first_get(self.spec.id, outcome, self.shared.now())
+    pub(super) fn failed_without_message(self, outcome: Outcome) {
+        self.report(|target| {
+            target.failed_before_first_get(self.task.spec.id, outcome, self.task.shared.now())
         });
     }
 
     /// Tells the target, if there is one, and the loop if that opens or closes its circuit.
-    fn tell<T>(&self, news: impl FnOnce(&mut Target) -> T) -> Option<T> {
-        let mut target = self.target.get()?.lock();
+    fn report<T>(self, news: impl FnOnce(&mut Target) -> T) -> T {
+        let mut target = self.target.lock();
         let was_open = target.circuit.outage().is_some();
         let answer = news(&mut target);
         if was_open != target.circuit.outage().is_some() {
-            self.shared
+            self.task
+                .shared
                 .inbox
                 .push(Event::CircuitChanged(target.name().clone()));
         }
-        Some(answer)
+        answer
     }
 }

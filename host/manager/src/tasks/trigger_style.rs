@@ -1,82 +1,11 @@
-//! The trigger style: the handler works the queue itself. Its unit of work ends when it says so, or
-//! with its call.
+//! The trigger style: the handler gets its messages itself, and may commit during its call.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
-
-use oncue_core::outcome::{CallEnd, Outcome};
-use oncue_core::unit_of_work::Disposition;
-use oncue_store::CommitError;
-
-use super::session::TaskSession;
-use crate::contract::port::PortError;
-use crate::contract::probe::SessionCall;
+use super::mode::Mode as _;
+use super::session::{TaskSession, dispatch};
 use crate::contract::task::CallReport;
 
-impl TaskSession {
-    /// [`Self::commit`] on a host.
-    pub(super) async fn commit_live(&self) -> Result<(), PortError> {
-        self.probe(SessionCall::Commit)?;
-        self.commit_rest().await.map_err(|error| match error {
-            CommitError::Conflict(_) => PortError::Conflict(error.to_string()),
-            CommitError::QueueFull { .. } => PortError::Full(error.to_string()),
-            _ => PortError::Other(error.to_string()),
-        })
-    }
-
-    /// Commits what is open, with all that is still undecided.
-    async fn commit_rest(&self) -> Result<(), CommitError> {
-        {
-            let mut unit = self.unit.lock();
-            if let Some(input) = self.first_input(&unit) {
-                self.tell_success(input);
-            }
-            unit.settle_rest(&Disposition::Remove);
-            if let Some(trace) = &mut unit.trace {
-                trace.end(self.trace_time(), Outcome::Committed, None, 0);
-            }
-        }
-        let (result, conflicts) = (self.commit_unit().await, &self.queue_state.conflicts);
-        match &result {
-            Ok(()) => conflicts.store(0, Ordering::Relaxed),
-            Err(CommitError::Conflict(_)) => drop(conflicts.fetch_add(1, Ordering::Relaxed)),
-            Err(error @ CommitError::TooLarge { .. }) => Box::pin(self.fail_oversized(error)).await,
-            Err(_) => {}
-        }
-        result
-    }
-}
-
-/// Ends the unit of work of a trigger-style call: committed when it returned ok, else undone. The
-/// caller then finishes the session.
-pub async fn end(session: &Arc<TaskSession>, mut report: CallReport) {
-    if let Some(mut player) = session.player() {
-        return player.ended(&report.end);
-    }
-    if let Some(shadow) = session.shadow.get() {
-        return shadow.report(session, report, 0);
-    }
-    session.first_get_answered();
-    session.fuel.fetch_add(report.fuel, Ordering::Relaxed);
-    let time = session.shared.now().since(session.started);
-    session.called(&report, Duration::from_millis(time));
-    if report.end != CallEnd::Ok {
-        if let Some(why) = session.used_up_by_others(0, &report) {
-            report.end = CallEnd::HostFailed(why.to_owned());
-        }
-        session.undo_unit(&report).await;
-        return;
-    }
-    if let Err(error) = session.commit_rest().await {
-        let outcome = match error {
-            CommitError::TooLarge { .. } => return,
-            CommitError::Conflict(_) => Outcome::StateConflict,
-            _ => Outcome::Released,
-        };
-        session
-            .progress
-            .lock()
-            .fail(None, outcome, error.to_string(), None);
-    }
+/// Ends the open unit of work when the handler's call has ended: commits it after a success, and
+/// backs it out otherwise. The caller then finishes the session.
+pub async fn end(session: &TaskSession, report: CallReport) {
+    dispatch!(session, end_call(report).await);
 }

@@ -19,7 +19,6 @@ use crate::queues::channel::Channels;
 use crate::queues::in_flight::InFlight;
 use crate::queues::{ManagerState, StateParts};
 use crate::tasks::TaskHost;
-use crate::tasks::shadow::AsyncOnly;
 
 mod term;
 
@@ -83,7 +82,7 @@ impl Worker {
             channels: Channels::over(None),
             record_bytes: 0,
             tracer: None,
-            probe: Some(Arc::new(AsyncOnly)),
+            probe: None,
             workers: host.workers(),
             begins_in: host.begins_in(),
         });

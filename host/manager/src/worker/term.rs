@@ -15,7 +15,8 @@ use crate::contract::exchange::stream::{FIRST_SEGMENT_BYTES, SEGMENT_BYTES, Viol
 use crate::contract::exchange::{Poll, Request, Response, Segment, longest_hold};
 use crate::contract::link::LinkError;
 use crate::contract::task::TaskId;
-use crate::tasks::shadow::{Shadow, Uplink};
+use crate::tasks::TaskSession;
+use crate::tasks::proxy::{Inbox, ProxySession, Uplink};
 
 /// Requests that are open at a time: one that the owner holds, and one that relieves it.
 const MAX_OPEN: usize = 2;
@@ -58,7 +59,7 @@ pub(super) struct Term<'a> {
     seat: u64,
     timeout: Millis,
     uplink: Arc<Uplink>,
-    tasks: BTreeMap<TaskId, Arc<Shadow>>,
+    tasks: BTreeMap<TaskId, Arc<Inbox>>,
     open: Vec<Open<'a>>,
     number: u64,
     /// When to send even with nothing to say; `None` while the latest request is open.
@@ -248,16 +249,18 @@ impl<'a> Term<'a> {
         match frame {
             Down::Orders(orders) => drop(worker.orders.send_replace(orders)),
             Down::Start(task, start) => {
-                let (session, shadow) = Shadow::open(&worker.shared, &self.uplink, task, *start);
-                self.tasks.insert(task, shadow);
+                let inbox = Arc::new(Inbox::default());
+                self.tasks.insert(task, Arc::clone(&inbox));
+                let proxy = ProxySession::new(&worker.shared, &self.uplink, inbox, task, *start);
+                let session = TaskSession::proxy(proxy);
                 if let Err(error) = worker.host.start(Arc::clone(&session)) {
                     session.fail_start(error.0);
                 }
             }
             Down::Task(task, order) => {
                 let is_last = matches!(order, Order::End);
-                if let Some(shadow) = self.tasks.get(&task) {
-                    shadow.receive(order, worker.shared.now());
+                if let Some(inbox) = self.tasks.get(&task) {
+                    inbox.receive(order, worker.shared.now());
                 }
                 if is_last {
                     self.tasks.remove(&task);
@@ -269,8 +272,8 @@ impl<'a> Term<'a> {
 
 impl Drop for Term<'_> {
     fn drop(&mut self) {
-        for shadow in self.tasks.values() {
-            shadow.receive(Order::End, self.worker.shared.now());
+        for inbox in self.tasks.values() {
+            inbox.receive(Order::End, self.worker.shared.now());
         }
     }
 }

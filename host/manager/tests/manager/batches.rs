@@ -52,7 +52,7 @@ fn in_a_batch_of_ten_two_failures_undo_only_their_own() {
     let task = rig.next_task();
     rig.run_session(&task, |task, _| {
         for number in 0..10 {
-            let done = task.state_exists("", &number.to_string()).unwrap();
+            let done = task.state_get("", &number.to_string()).unwrap().is_some();
             assert_eq!(done, number != 3 && number != 7, "state of {number}");
         }
         CallEnd::Ok

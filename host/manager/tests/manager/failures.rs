@@ -10,8 +10,8 @@ use oncue_manager::api::Failure;
 use oncue_manager::contract::port::PutOptions;
 use oncue_manager::contract::task::TaskId;
 use oncue_manager::observe::failed_units::KeptState;
+use oncue_manager::tasks::MAX_BODY_BYTES;
 use oncue_manager::tasks::TaskSession;
-use oncue_manager::tasks::failures::MAX_BODY_BYTES;
 use oncue_manager::{ApiError, ManagerConfig};
 
 use crate::rig::Rig;

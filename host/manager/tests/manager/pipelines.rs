@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_manager::contract::port::{GetOptions, Got, PutOptions};
+use oncue_manager::tasks::PIPELINE_UNITS;
 use oncue_manager::tasks::TaskSession;
-use oncue_manager::tasks::pipeline::PIPELINE_UNITS;
 use oncue_store::{CommitError, MessageState};
 use parking_lot::Mutex;
 

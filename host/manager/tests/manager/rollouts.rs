@@ -31,7 +31,7 @@ impl<F: FnMut(Side, &str) -> CallEnd + Send> Handler for Versions<F> {
             text(session, message),
             message.message.header.id.to_string(),
         );
-        assert!(!session.state_exists("", &key).expect("state"));
+        assert!(session.state_get("", &key).expect("state").is_none());
         session
             .state_set("", &key, Bytes::from_static(b"1"))
             .expect("state");

@@ -47,8 +47,8 @@ fn a_trap_undoes_gets_puts_and_state_and_charges_that_message_only() {
     rig.advance(2_000);
     let task = rig.next_task();
     rig.run_session(&task, |task, _| {
-        assert!(!task.state_exists("seen", "bad").unwrap());
-        assert!(task.state_exists("seen", "good").unwrap());
+        assert!(task.state_get("seen", "bad").unwrap().is_none());
+        assert!(task.state_get("seen", "good").unwrap().is_some());
         CallEnd::Ok
     });
     rig.assert_ledger_empty();

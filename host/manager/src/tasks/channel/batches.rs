@@ -172,15 +172,19 @@ impl Sender<'_> {
 
     /// Takes what fits one batch. By arrival: a priority would reorder a group.
     pub(super) fn take(&self) -> Result<Vec<Message>, ApiError> {
-        let mut taken = self.shared.store.take(&Take {
+        let mut take = Take {
             queue: self.channel.queue.clone(),
             owner: self.channel.owner,
             select: Select::Next,
             max: self.limit(),
-            fifo: !canary("channel-sends-by-priority"),
+            fifo: true,
             skip_suspects: false,
             now: self.shared.now(),
-        })?;
+        };
+        if canary("channel-sends-by-priority") {
+            take.fifo = false;
+        }
+        let mut taken = self.shared.store.take(&take)?;
         let mut bytes = 0;
         let beyond = taken.iter().position(|Message { header, .. }| {
             bytes += header.size + property_bytes(&header.properties);

@@ -247,11 +247,13 @@ impl<'a> Sender<'a> {
                 self.advance(held, Some(theirs)).await?;
                 self.recovered();
             }
-            Finding::Mismatch(_) if canary("channel-ignores-mismatch") => {
-                progress.accept(channel.origin(), theirs);
-                self.resume(held, progress).await?;
-            }
             Finding::Mismatch(cause) => {
+                if canary("channel-ignores-mismatch") {
+                    progress.accept(channel.origin(), theirs);
+                    self.resume(held, progress).await?;
+                    channel.status.lock().wants_check = false;
+                    return Ok(finding);
+                }
                 let detail = progress.describe(cause, &channel.name, theirs);
                 let mut stop = Stop::new(cause, detail, self.shared.now());
                 stop.seen = Some(*theirs);

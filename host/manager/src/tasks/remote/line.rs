@@ -20,7 +20,9 @@ use crate::contract::task::TaskId;
 use crate::contract::waiting::{FutureSet, until};
 use crate::contract::worker::WorkerRights;
 use crate::queues::{ManagerState, Phase};
-use crate::tasks::{StartError, TaskHost, TaskSession, WorkerSeat};
+use crate::tasks::host::{StartError, TaskHost};
+use crate::tasks::seats::WorkerSeat;
+use crate::tasks::session::TaskSession;
 
 /// Why a worker's tasks are given up.
 #[derive(Clone, Copy, PartialEq, Eq)]

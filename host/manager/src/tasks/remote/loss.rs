@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use oncue_core::backout::{self, Case, Culprit, Decision, Trouble};
+use oncue_core::backout::{self, Decision, Trouble};
 use oncue_core::canary::canary;
 use oncue_core::outcome::Outcome;
 use oncue_core::unit_of_work::Disposition;
@@ -12,7 +12,7 @@ use oncue_core::unit_of_work::Disposition;
 use super::RemoteTask;
 use super::line::Loss;
 use crate::contract::task::Delivered;
-use crate::queues::{Phase, dead_letters};
+use crate::queues::Phase;
 use crate::tasks::open_unit::OpenUnit;
 
 impl RemoteTask<'_> {
@@ -26,12 +26,14 @@ impl RemoteTask<'_> {
         let is_owners_fault = session.shared.phase() != Phase::Running
             || session.shared.is_lease_lapsed()
             || session.met_lapse.load(Ordering::SeqCst);
-        if session.caught_up().await.is_err()
-            || session.in_flight_is_durable().await.is_err()
+        if session.pipeline.flush(session).await.is_err()
+            || session.pipeline.wait_for_inputs(session).await.is_err()
             || loss == Loss::Survived
             || is_owners_fault
-            || canary("lost-worker-suspects-nothing")
         {
+            return;
+        }
+        if canary("lost-worker-suspects-nothing") {
             return;
         }
         let suspects = self.undo_all();
@@ -47,7 +49,7 @@ impl RemoteTask<'_> {
             let disposition = self.interrupted(suspect, charged && self.has_asked);
             session.unit.lock().decide(suspect, disposition);
         }
-        if let Err(error) = session.commit_unit().await {
+        if let Err(error) = session.pipeline.commit(session).await {
             tracing::warn!(task = %session.spec.id, %error, "a lost worker could not be recorded");
         }
     }
@@ -59,7 +61,7 @@ impl RemoteTask<'_> {
         let taken = std::mem::take(&mut unit.taken);
         *unit = OpenUnit::new(unit.owner);
         unit.taken = taken;
-        while let Some(message) = session.next_fetched() {
+        while let Some(message) = session.pipeline.next_prefetched(session) {
             unit.got(session.deliver_first(message), None);
         }
         let mut suspects = Vec::new();
@@ -75,22 +77,10 @@ impl RemoteTask<'_> {
     }
 
     fn interrupted(&self, suspect: &Delivered, charged: bool) -> Option<Disposition> {
-        let (shared, spec) = (&self.session.shared, &self.session.spec);
+        let shared = &self.session.shared;
         let attributes = shared.queue_state(&suspect.queue)?.attributes.load_full();
-        let case = Case {
-            queue: &suspect.queue,
-            attributes: &attributes,
-            attempts: suspect.message.attempts,
-            culprit: &Culprit {
-                process: Some(spec.process.clone()),
-                digest: Some(spec.component.digest.clone()),
-                task: Some(spec.id),
-                log_tail: None,
-            },
-            room: dead_letters::room(shared, &attributes),
-            now: shared.now(),
-            random: shared.random.fork().u64(..),
-        };
+        let culprit = self.session.culprit("");
+        let case = self.session.case(suspect, &attributes, &culprit);
         let decision = backout::after_failure(&case, &Trouble::Interrupted { charged });
         let Decision::Settle(mut disposition) = decision else {
             return None;

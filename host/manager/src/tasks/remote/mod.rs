@@ -11,19 +11,20 @@
 //! | `loss` | what becomes of the messages of a lost worker |
 
 use std::future::pending;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use oncue_core::definition::limits::MAX_FUEL;
-use oncue_core::message::MessageId;
 use oncue_core::outcome::Outcome;
 use oncue_core::time::Millis;
 use tokio::sync::Notify;
 
 use self::mailbox::Mailbox;
 use self::window::Ahead;
-use super::{TaskSession, drain, trigger_style};
+use super::live::session::LiveSession;
+use super::mode::Mode as _;
+use super::session::TaskSession;
 use crate::contract::exchange::frames::{Down, Order, Start, Step};
 use crate::contract::exchange::stream::Violation;
 use crate::contract::task::{TaskCost, TaskId};
@@ -42,7 +43,7 @@ const MAX_TEXT: u64 = 64 << 10;
 
 /// A task on a worker.
 struct RemoteTask<'a> {
-    session: &'a Arc<TaskSession>,
+    session: &'a LiveSession,
     line: &'a Line,
     mailbox: &'a Mailbox,
     /// Told when the worker ends the task in the midst of a call.
@@ -64,9 +65,6 @@ struct RemoteTask<'a> {
     cost: TaskCost,
 }
 
-/// The id that a worker has told its guest for the next put. Set up for remote tasks only.
-pub(super) type PromisedId = OnceLock<Box<parking_lot::Mutex<Option<MessageId>>>>;
-
 /// Takes a task off its line, also after a panic.
 struct OnLine<'a>(&'a Line, TaskId);
 
@@ -82,10 +80,12 @@ impl Drop for OnLine<'_> {
 /// Runs a task to its end and finishes its session.
 async fn run(session: Arc<TaskSession>, line: Arc<Line>, mailbox: Arc<Mailbox>) {
     let _on_line = OnLine(&line, session.spec.id);
-    session.promised_id.get_or_init(Box::default);
+    // The loop places only live sessions on workers.
+    let Some(live) = session.live() else { return };
+    live.promised_id.get_or_init(Box::default);
     let broken_off = Notify::new();
     let mut task = RemoteTask {
-        session: &session,
+        session: live,
         line: &line,
         mailbox: &mailbox,
         broken_off: &broken_off,
@@ -121,7 +121,7 @@ impl RemoteTask<'_> {
             (loss, why) = line.lost() => self.give_up(loss, why).await,
             () = broken_off.notified() => {
                 self.send(Order::End);
-                while self.session.oldest_answered().await {}
+                while self.session.pipeline.wait_for_oldest(self.session).await {}
             }
             () = self.work() => {}
         }
@@ -140,7 +140,7 @@ impl RemoteTask<'_> {
             component: spec.component.clone(),
             next: session.next_version().cloned(),
             trigger: spec.trigger.clone(),
-            secrets: session.secrets().to_vec(),
+            secrets: session.notes.secrets().to_vec(),
         });
         self.line.send(&Down::Start(spec.id, start));
         session.guest_begins();
@@ -152,17 +152,17 @@ impl RemoteTask<'_> {
             self.start();
             // It is given no ids, so it has no guess to be wrong about.
             if let Some((report, _)) = self.play_call().await {
-                trigger_style::end(session, report).await;
+                session.end_call(report).await;
             }
         } else {
-            drain::drain(session, self).await;
+            session.drain(self).await;
         }
         if !self.has_started {
             return;
         }
         // As after any start that fails, the next task goes to another machine.
         if let Some(why) = &self.inability
-            && session.served.load(Ordering::Relaxed) == 0
+            && session.pipeline.served.load(Ordering::Relaxed) == 0
         {
             self.fail(Outcome::StartFailed, why);
         }
@@ -241,18 +241,4 @@ impl RemoteTask<'_> {
 fn shorten(text: &mut String, max_bytes: u64) {
     text.truncate(text.floor_char_boundary(max_bytes as usize));
     text.shrink_to_fit();
-}
-
-impl TaskSession {
-    /// The id of the put that is being built.
-    #[inline]
-    pub(super) fn next_put_id(&self) -> MessageId {
-        let promised = self.promised_id.get().and_then(|id| id.lock().take());
-        promised.unwrap_or_else(|| self.shared.store.next_id())
-    }
-
-    /// A worker is busy with messages whose turn has not come. To end now would waste its work.
-    pub(super) fn has_sent_ahead(&self) -> bool {
-        self.promised_id.get().is_some() && self.count_fetched() > 0
-    }
 }

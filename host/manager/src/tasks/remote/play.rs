@@ -12,6 +12,7 @@ use super::{MAX_TEXT, RemoteTask, shorten};
 use crate::contract::exchange::frames::{Answer, Observed, Operation, Order, Step, Value};
 use crate::contract::port::{Got, PortError};
 use crate::contract::task::{CallReport, Delivered};
+use crate::tasks::mode::Mode as _;
 
 /// HTTP requests whose place in a recording is kept; it has no room for more.
 const MAX_REQUESTS: usize = 8192;
@@ -28,6 +29,10 @@ impl RemoteTask<'_> {
         (self.was_cancelled, self.inability) = (false, None);
         loop {
             let (call, step) = self.next_step().await;
+            let mut is_void = call < self.call;
+            if canary("void-result-accepted") {
+                is_void = false;
+            }
             match step {
                 Step::Finished(cost, failure) => {
                     self.fail(Outcome::Released, "the task ended before its call did");
@@ -35,7 +40,7 @@ impl RemoteTask<'_> {
                     self.broken_off.notify_one();
                     return pending().await;
                 }
-                _ if call < self.call && !canary("void-result-accepted") => {}
+                _ if is_void => {}
                 _ if call > self.call => return self.expel("it made a call out of turn").await,
                 Step::Ask {
                     question,
@@ -48,7 +53,11 @@ impl RemoteTask<'_> {
                     self.answer(question, *operation).await;
                 }
                 Step::Guess(operation, told) => {
-                    if !self.verify(*operation, told).await && !canary("wrong-guess-accepted") {
+                    let is_right = self.verify(*operation, told).await;
+                    if canary("wrong-guess-accepted") {
+                        continue;
+                    }
+                    if !is_right {
                         return None;
                     }
                 }
@@ -150,10 +159,9 @@ impl RemoteTask<'_> {
                 session.put(request).map(Value::Id)
             }
             Operation::Read((bucket, key)) => session.state_get(&bucket, &key).map(Value::State),
-            Operation::Write((bucket, key), Some(value)) => {
-                session.state_set(&bucket, &key, value).map(done)
+            Operation::Write((bucket, key), value) => {
+                session.state_write(&bucket, &key, value).map(done)
             }
-            Operation::Write((bucket, key), None) => session.state_delete(&bucket, &key).map(done),
             Operation::Keys(bucket, cursor) => {
                 let (keys, next) = session.state_keys(&bucket, cursor.as_deref())?;
                 Ok(Value::Keys(keys, next))
@@ -189,7 +197,7 @@ impl RemoteTask<'_> {
         let session = self.session;
         for (mut what, times) in observed.refusals {
             shorten(&mut what, MAX_REFUSAL);
-            session.refused_times(&what, times);
+            session.notes.refused(&what, times);
         }
         for name in &observed.unset {
             session.config_is_unset(name);

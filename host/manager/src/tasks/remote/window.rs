@@ -16,8 +16,9 @@ use crate::contract::exchange::stream::SEGMENT_BYTES;
 use crate::contract::port::PortError;
 use crate::contract::put::property_bytes;
 use crate::contract::task::{CallReport, Delivered};
-use crate::tasks::Handler;
-use crate::tasks::drain::{begin_call, undo_call};
+use crate::tasks::handler::Handler;
+use crate::tasks::live::call::{begin_call, undo_call};
+use crate::tasks::progress::bare_report;
 
 /// How long the calls of a window should take: so long other tasks are kept from its messages.
 const WINDOW_MICROS: u64 = 50_000;
@@ -95,7 +96,7 @@ impl Handler for RemoteTask<'_> {
             let unit = session.unit.lock();
             (unit.savepoint(), unit.trace.clone())
         };
-        let refusals = session.refusals.lock().clone();
+        let refusals = session.notes.refusals.lock().clone();
         self.ahead.current = Some(id);
         let report = loop {
             (self.has_asked, self.ahead.is_final) = (false, false);
@@ -113,7 +114,7 @@ impl Handler for RemoteTask<'_> {
                 break report;
             }
             undo_call(session, &savepoint, &not_made(String::new()));
-            session.refusals.lock().clone_from(&refusals);
+            session.notes.refusals.lock().clone_from(&refusals);
             let mut unit = session.unit.lock();
             begin_call(session, &mut unit, message);
             unit.trace.clone_from(&trace);
@@ -154,11 +155,7 @@ impl Handler for RemoteTask<'_> {
 }
 
 fn not_made(why: String) -> CallReport {
-    CallReport {
-        end: CallEnd::HostFailed(why),
-        fuel: 0,
-        log_tail: String::new(),
-    }
+    bare_report(CallEnd::HostFailed(why))
 }
 
 /// Bytes of all in a message that may be long.
@@ -174,7 +171,7 @@ impl RemoteTask<'_> {
     /// During a rollout each call depends on how the last one ended.
     fn max_window(&self) -> usize {
         let session = self.session;
-        match session.pipelines && session.rollout.get().is_none() {
+        match session.pipeline.is_enabled && session.rollout.get().is_none() {
             true => session.spec.attributes.prefetch.max(1) as usize,
             false => 1,
         }
@@ -195,7 +192,7 @@ impl RemoteTask<'_> {
         if report.end != CallEnd::Ok {
             ahead.cut();
         } else if ahead.played_micros > OVERDUE_MICROS {
-            self.session.give_back_fetched();
+            self.session.pipeline.release_prefetched(self.session);
         }
     }
 
@@ -244,7 +241,7 @@ impl RemoteTask<'_> {
             .filter(|taken| taken.disposition.is_none());
         let batch = batch.map(|taken| &taken.delivered);
         let rest = batch.skip_while(|one| one.message.header.id != first.message.header.id);
-        let fetched = session.peek_fetched(most).into_iter();
+        let fetched = session.pipeline.peek_prefetched(most).into_iter();
         let fetched = fetched.map(|message| session.deliver_first(message));
         rest.skip(1).cloned().chain(fetched).take(most).collect()
     }
@@ -255,11 +252,11 @@ impl RemoteTask<'_> {
         let size = message.body.len();
         let mut body = None;
         if size <= PIECE_BYTES {
-            body = Some(session.read_body(delivered, 0, size)?);
+            body = Some(session.read_stored_body(delivered, 0, size)?);
         } else {
             for offset in (0..size).step_by(PIECE_BYTES as usize) {
                 self.line.room().await;
-                let bytes = session.read_body(delivered, offset, PIECE_BYTES)?;
+                let bytes = session.read_stored_body(delivered, offset, PIECE_BYTES)?;
                 self.send(Order::Piece { offset, bytes });
             }
         }
@@ -271,7 +268,9 @@ impl RemoteTask<'_> {
             body,
             attempts_left: delivered.attempts_left,
             fresh: delivered.fresh,
-            max_output: session.output_room(delivered).map(|room| room.most),
+            max_output: session
+                .room_for_output(delivered, || None)
+                .map(|room| room.most),
             sent: delivered.skew.to_wall(session.shared.now()),
             arrived: Default::default(),
         })
@@ -281,14 +280,14 @@ impl RemoteTask<'_> {
     /// after all that its put can follow from: the window's messages, and the last answer.
     pub(super) fn draw_ids(&mut self, expected: usize) -> Option<Ids> {
         let (spec, ahead) = (&self.session.spec, &mut self.ahead);
-        let left = ahead
-            .ids
-            .take()
-            .filter(|_| canary("worker-ids-drawn-early"));
+        let left = ahead.ids.take();
         ahead.recent_puts = 0;
-        let reaches_out =
+        let mut reaches_out =
             !spec.attributes.grants.http.is_empty() || spec.queue_attributes.target.is_set();
-        if (reaches_out && !canary("network-call-guessed"))
+        if canary("network-call-guessed") {
+            reaches_out = false;
+        }
+        if reaches_out
             || spec.component.style.works_the_queue()
             || ahead.is_final
             || ahead.is_repeat
@@ -296,7 +295,10 @@ impl RemoteTask<'_> {
         {
             return None;
         }
-        let mut ids = left.unwrap_or_default();
+        let mut ids = Ids::default();
+        if canary("worker-ids-drawn-early") {
+            ids = left.unwrap_or_default();
+        }
         while ids.sequences.len() < MAX_IDS.min(expected + SPARE_IDS) {
             let id = self.session.shared.store.next_id();
             ids.origin = id.origin;

@@ -6,23 +6,17 @@
 //! shifted or skipped are reported with the result, since they can turn a failure into a success.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use oncue_core::names::QueueName;
 use oncue_core::outcome::{CallEnd, Outcome};
-use oncue_core::time::Millis;
-use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
-use crate::contract::port::{PortError, PutRequest};
+use crate::contract::port::PutRequest;
 use crate::contract::recording::{Answer, Call, GuestClock, Recording};
 use crate::contract::replay::{AlteredInput, Difference, ReplayEnd, Replayed};
 use crate::contract::task::TaskCost;
-use crate::queues::Phase;
-use crate::tasks::open_unit::OpenUnit;
-use crate::tasks::settle::{backtrace, detail, outcome};
-use crate::tasks::{Handler, TaskSession};
+use crate::tasks::progress::{backtrace, detail, outcome};
 
 /// Puts that a replay reports.
 const MAX_PUTS: usize = 100;
@@ -42,8 +36,8 @@ struct ClockPosition {
     is_overrun: bool,
 }
 
-pub(crate) struct Player {
-    recording: Recording,
+pub(super) struct Player {
+    pub(super) recording: Recording,
     used: Vec<bool>,
     first_unused: usize,
     clocks: [ClockPosition; 3],
@@ -51,16 +45,47 @@ pub(crate) struct Player {
     /// Random bytes that the handler has drawn.
     drawn: usize,
     /// A call that may have waited was answered at once.
-    has_skipped_wait: bool,
+    pub(super) has_skipped_wait: bool,
     /// The state as the replay has seen or committed it, by stored key.
     pub(super) state: BTreeMap<String, Option<Bytes>>,
     puts: Vec<(QueueName, Bytes)>,
     difference: Option<Difference>,
-    end: Option<ReplayEnd>,
+    pub(super) end: Option<ReplayEnd>,
     done: Option<oneshot::Sender<Replayed>>,
 }
 
 impl Player {
+    pub(super) fn new(recording: Recording, done: oneshot::Sender<Replayed>) -> Self {
+        Self {
+            used: vec![false; recording.calls.len()],
+            more_random: fastrand::Rng::with_seed(recording.time.0),
+            recording,
+            first_unused: 0,
+            drawn: 0,
+            has_skipped_wait: false,
+            clocks: Default::default(),
+            state: BTreeMap::new(),
+            puts: Vec::new(),
+            difference: None,
+            end: None,
+            done: Some(done),
+        }
+    }
+
+    /// Reports the result of the replay. A task that was lost has none.
+    pub(super) fn finish(&mut self, cost: TaskCost) {
+        if let (Some(done), Some(end)) = (self.done.take(), self.end.take()) {
+            // The caller may have stopped waiting.
+            let _ = done.send(Replayed {
+                end,
+                difference: self.difference.take(),
+                altered_inputs: self.altered_inputs(),
+                puts: std::mem::take(&mut self.puts),
+                cost,
+            });
+        }
+    }
+
     /// The place of the first unused answer to an equal call.
     pub(super) fn find(&self, call: &Call) -> Option<usize> {
         (self.first_unused..self.used.len())
@@ -113,10 +138,6 @@ impl Player {
                 replayed: replayed.cloned(),
             });
         }
-    }
-
-    pub(crate) fn max_output(&self) -> Option<u64> {
-        self.recording.max_output
     }
 
     /// The next reading; past the last one the clock runs on from there, at the pace of `real`.
@@ -173,7 +194,7 @@ impl Player {
     }
 
     /// The call has ended. A success that never got a message of the failed unit proves nothing.
-    pub(crate) fn ended(&mut self, end: &CallEnd) {
+    pub(super) fn ended(&mut self, end: &CallEnd) {
         self.differs(None);
         let entries = || self.recording.calls.iter().zip(&self.used);
         let was_got = |id| {
@@ -194,102 +215,5 @@ impl Player {
             },
         };
         self.end.get_or_insert(end);
-    }
-}
-
-impl TaskSession {
-    /// Makes this new session a replay.
-    pub(crate) fn play(&self, recording: Recording) -> oneshot::Receiver<Replayed> {
-        let (done, result) = oneshot::channel();
-        let player = Player {
-            used: vec![false; recording.calls.len()],
-            more_random: fastrand::Rng::with_seed(recording.time.0),
-            recording,
-            first_unused: 0,
-            drawn: 0,
-            has_skipped_wait: false,
-            clocks: Default::default(),
-            state: BTreeMap::new(),
-            puts: Vec::new(),
-            difference: None,
-            end: None,
-            done: Some(done),
-        };
-        self.player.get_or_init(|| Box::new(Mutex::new(player)));
-        result
-    }
-
-    /// Whether its inputs come from a recording. Such a task must reach nothing outside.
-    #[must_use]
-    pub fn is_replay(&self) -> bool {
-        self.player.get().is_some()
-    }
-
-    pub(crate) fn player(&self) -> Option<MutexGuard<'_, Player>> {
-        self.player.get().map(|player| player.lock())
-    }
-
-    /// Notes that a replayed call, which was allowed to wait for `wait`, does not.
-    pub(super) fn skip_wait(&self, wait: Millis) {
-        if let Some(mut player) = self.player() {
-            player.has_skipped_wait |= wait > 0;
-        }
-    }
-
-    /// Ends a replay whose guest needs `what`, which the recording lacks.
-    pub fn diverge(&self, what: &str) -> PortError {
-        let reason = format!("the recording does not have {what}");
-        if let Some(mut player) = self.player() {
-            player
-                .end
-                .get_or_insert(ReplayEnd::Diverged(reason.clone()));
-            self.shared.enter(Phase::Cancelling);
-        }
-        PortError::Cut(reason)
-    }
-
-    /// Calls the handler for the recorded message, in place of a drain.
-    pub(crate) async fn replay_message(&self, handler: &mut impl Handler) {
-        let Some(message) = self
-            .player()
-            .and_then(|player| player.recording.message.clone())
-        else {
-            self.diverge("the message that the handler was called for");
-            return;
-        };
-        self.unit.lock().got(Arc::clone(&message.0), None);
-        let report = handler.call(&message.0).await;
-        if let Some(mut player) = self.player() {
-            player.ended(&report.end);
-        }
-    }
-
-    /// Takes the open unit of a replay away: no store ever sees it.
-    pub(super) fn take_unit(&self) -> OpenUnit {
-        let mut unit = self.unit.lock();
-        let next = OpenUnit::new(unit.owner);
-        std::mem::replace(&mut *unit, next)
-    }
-
-    /// Reports the result of a replay. Of a task that was lost there is none.
-    pub(crate) fn finish_replay(&self, mut cost: TaskCost) {
-        let Some(mut player) = self.player() else {
-            return;
-        };
-        let (Some(done), Some(end)) = (player.done.take(), player.end.take()) else {
-            return;
-        };
-        if let ReplayEnd::Ended { detail, .. } = &end {
-            cost.notes = self.notes(Some(detail), &cost.log_tail);
-        }
-        let (difference, puts) = (player.difference.take(), std::mem::take(&mut player.puts));
-        // Whoever started it may have stopped waiting.
-        let _ = done.send(Replayed {
-            end,
-            difference,
-            altered_inputs: player.altered_inputs(),
-            puts,
-            cost,
-        });
     }
 }

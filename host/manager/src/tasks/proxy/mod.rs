@@ -16,36 +16,40 @@ use oncue_core::time::{Millis, Skew, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use self::questions::Guesses;
+use self::speculation::Speculation;
 use super::rollout::Rollout;
-use super::{RoundTrips, TaskSession};
+use super::round_trips::RoundTrips;
+use super::task::Task;
 use crate::contract::exchange::frames::{Answer, Order, Parcel, Start, Step, Up, Value, Window};
 use crate::contract::task::{Delivered, TaskId, TaskSpec};
-use crate::contract::waiting::until;
 use crate::queues::{ManagerState, QueueState};
 
 mod calls;
-mod questions;
 mod run;
+mod speculation;
 mod uplink;
 
-pub(crate) use calls::AsyncOnly;
 pub(crate) use uplink::Uplink;
 
-/// What a task on a worker shares with the exchange.
-pub(crate) struct Shadow {
-    task: TaskId,
+/// A task on a worker.
+pub(crate) struct ProxySession {
+    task: Task,
     uplink: Arc<Uplink>,
-    inbox: Mutex<Inbox>,
-    /// Something is in the inbox.
-    arrived: Notify,
+    inbox: Arc<Inbox>,
     running: Mutex<Running>,
-    round_trips: Arc<RoundTrips>,
+    pub(super) round_trips: Arc<RoundTrips>,
+}
+
+/// Where the worker's connection leaves the owner's commands for one task.
+#[derive(Default)]
+pub(crate) struct Inbox {
+    received: Mutex<Received>,
+    arrived: Notify,
 }
 
 /// What has come from the owner.
 #[derive(Default)]
-struct Inbox {
+struct Received {
     pieces: Vec<u8>,
     window: Option<Window>,
     answer: Option<Answer>,
@@ -59,56 +63,16 @@ struct Running {
     question: u64,
     /// The calls after this one.
     window: Window,
-    guesses: Guesses,
+    speculation: Speculation,
     max_output: Option<u64>,
     /// For how long the guest had waited on a silent link when it was ended.
     unanswered: Millis,
 }
 
-impl Shadow {
-    /// A task's session on a worker, and the way to it.
-    pub(crate) fn open(
-        shared: &Arc<ManagerState>,
-        uplink: &Arc<Uplink>,
-        task: TaskId,
-        start: Start,
-    ) -> (Arc<TaskSession>, Arc<Self>) {
-        let (queue, attributes) = (start.trigger.queue.clone(), Arc::new(start.queue));
-        let state = QueueState::new(queue.clone(), Arc::clone(&attributes), &Counts::default());
-        let spec = TaskSpec {
-            id: task,
-            queue,
-            queue_attributes: attributes,
-            process: start.trigger.process.clone(),
-            attributes: Arc::new(start.process),
-            component: start.component,
-            trigger: start.trigger,
-        };
-        let session = TaskSession::new(Arc::clone(shared), state, spec);
-        session.hide(start.secrets);
-        if let Some(next) = start.next {
-            session.rollout.get_or_init(|| {
-                Arc::new(Rollout {
-                    next,
-                    standing: Mutex::default(),
-                })
-            });
-        }
-        let shadow = Arc::new(Self {
-            task,
-            uplink: Arc::clone(uplink),
-            inbox: Mutex::default(),
-            arrived: Notify::new(),
-            running: Mutex::default(),
-            round_trips: Arc::new(RoundTrips::new(Arc::clone(&uplink.clock))),
-        });
-        session.shadow.get_or_init(|| Arc::clone(&shadow));
-        (session, shadow)
-    }
-
+impl Inbox {
     /// Takes an order that came at `now`.
     pub(crate) fn receive(&self, order: Order, now: Timestamp) {
-        let mut inbox = self.inbox.lock();
+        let mut inbox = self.received.lock();
         let mut complete = |parcel: &mut Parcel| {
             let pieces = std::mem::take(&mut inbox.pieces);
             parcel.body.get_or_insert_with(|| pieces.into());
@@ -135,24 +99,49 @@ impl Shadow {
         drop(inbox);
         self.arrived.notify_waiters();
     }
+}
+
+impl ProxySession {
+    pub(crate) fn new(
+        shared: &Arc<ManagerState>,
+        uplink: &Arc<Uplink>,
+        inbox: Arc<Inbox>,
+        id: TaskId,
+        start: Start,
+    ) -> Self {
+        let (queue, attributes) = (start.trigger.queue.clone(), Arc::new(start.queue));
+        let state = QueueState::new(queue.clone(), Arc::clone(&attributes), &Counts::default());
+        let spec = TaskSpec {
+            id,
+            queue,
+            queue_attributes: attributes,
+            process: start.trigger.process.clone(),
+            attributes: Arc::new(start.process),
+            component: start.component,
+            trigger: start.trigger,
+        };
+        let mut task = Task::new(Arc::clone(shared), state, spec);
+        task.hide(start.secrets);
+        if let Some(next) = start.next {
+            let standing = Mutex::default();
+            task.rollout = Arc::new(Rollout { next, standing }).into();
+        }
+        Self {
+            task,
+            uplink: Arc::clone(uplink),
+            inbox,
+            running: Mutex::default(),
+            round_trips: Arc::new(RoundTrips::new(Arc::clone(&uplink.clock))),
+        }
+    }
 
     /// It asks the clock, since a process that was frozen runs on before the exchange has noticed.
     fn is_stopped(&self) -> bool {
-        self.inbox.lock().has_ended || self.uplink.has_lapsed()
-    }
-
-    /// Resolves when the guest is to be ended.
-    pub(super) async fn stopped(&self) {
-        until(&self.arrived, || self.is_stopped().then_some(())).await;
-    }
-
-    /// The longest output that the queue takes to which this call's goes, in bytes.
-    pub(super) fn max_output(&self) -> Option<u64> {
-        self.running.lock().max_output
+        self.inbox.received.lock().has_ended || self.uplink.has_lapsed()
     }
 
     fn send(&self, step: Step, is_urgent: bool) {
-        let (task, call) = (self.task, self.running.lock().call);
+        let (task, call) = (self.task.spec.id, self.running.lock().call);
         self.uplink.send(&Up::Step { task, call, step }, is_urgent);
     }
 }

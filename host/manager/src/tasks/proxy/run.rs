@@ -6,13 +6,14 @@ use oncue_core::outcome::{CallEnd, Outcome};
 use oncue_core::quantity::format_millis;
 use oncue_core::rollout::Side;
 
-use super::questions::Guesses;
-use super::{Shadow, unpack};
+use super::speculation::Speculation;
+use super::{ProxySession, unpack};
 use crate::contract::exchange::frames::{Observed, Operation, Step};
-use crate::contract::task::{CallReport, Delivered, TaskCost};
+use crate::contract::task::{CallReport, Delivered};
 use crate::contract::waiting::until;
-use crate::tasks::about_to_poll::give_way;
-use crate::tasks::{Handler, RoundTrips, TaskSession};
+use crate::tasks::handler::Handler;
+use crate::tasks::live::polling::yield_now;
+use crate::tasks::task::Task;
 
 struct NextCall {
     message: Arc<Delivered>,
@@ -20,15 +21,16 @@ struct NextCall {
     needs_new_instance: bool,
 }
 
-impl Shadow {
+impl ProxySession {
     /// Makes calls until the owner ends the task.
-    pub(crate) async fn drain(&self, session: &TaskSession, handler: &mut impl Handler) {
+    pub(super) async fn run_calls(&self, handler: &mut impl Handler) {
         let next = || match self.is_stopped() {
             true => Some(None),
             false => self.next_call().map(Some),
         };
-        let is_void = || (self.is_stopped() || self.inbox.lock().window.is_some()).then_some(());
-        while let Some(call) = until(&self.arrived, next).await {
+        let is_void =
+            || (self.is_stopped() || self.inbox.received.lock().window.is_some()).then_some(());
+        while let Some(call) = until(&self.inbox.arrived, next).await {
             if call.needs_new_instance {
                 handler.discard_instance();
             }
@@ -37,19 +39,19 @@ impl Shadow {
             }
             tokio::select! {
                 biased;
-                () = until(&self.arrived, is_void) => drop(observed(session, false)),
-                () = self.call(session, handler, &call.message) => {}
+                () = until(&self.inbox.arrived, is_void) => drop(observed(&self.task, false)),
+                () = self.call(handler, &call.message) => {}
             }
-            give_way().await;
+            yield_now().await;
         }
     }
 
     fn next_call(&self) -> Option<NextCall> {
-        let window = self.inbox.lock().window.take();
+        let window = self.inbox.received.lock().window.take();
         let mut running = self.running.lock();
         if let Some(mut window) = window {
-            running.guesses = Guesses::default();
-            running.guesses.allow(window.ids.take());
+            running.speculation = Speculation::default();
+            running.speculation.allow(window.ids.take());
             running.window = window;
         }
         let parcel = running.window.messages.pop_front()?;
@@ -63,30 +65,21 @@ impl Shadow {
         })
     }
 
-    async fn call(
-        &self,
-        session: &TaskSession,
-        handler: &mut impl Handler,
-        message: &Arc<Delivered>,
-    ) {
-        session.recorder.lock().restart();
+    async fn call(&self, handler: &mut impl Handler, message: &Arc<Delivered>) {
+        self.task.recorder.lock().restart();
         // So the owner can tell a worker that dies of a suspect from one that never had it.
         let is_suspect = message.message.attempts.interrupted_count > 0;
-        if is_suspect && self.ask(session, Operation::Begin).await.is_err() {
+        if is_suspect && self.ask(Operation::Begin).await.is_err() {
             return;
         }
         self.running.lock().unanswered = 0;
-        let begun = session.shared.micros();
+        let begun = self.task.shared.micros();
         let report = handler.call(message).await;
-        self.report(
-            session,
-            report,
-            session.shared.micros().saturating_sub(begun),
-        );
+        self.report(report, self.task.shared.micros().saturating_sub(begun));
     }
 
     /// Reports the end of a call. After a failure the owner takes the rest of the window back.
-    pub(crate) fn report(&self, session: &TaskSession, mut report: CallReport, micros: u64) {
+    pub(super) fn report(&self, mut report: CallReport, micros: u64) {
         let has_failed = report.end != CallEnd::Ok;
         let mut running = self.running.lock();
         if has_failed {
@@ -94,9 +87,9 @@ impl Shadow {
         }
         let (is_last, delay) = (running.window.messages.is_empty(), running.unanswered);
         drop(running);
-        let is_late = session.outcome(&report.end) == Outcome::PastDeadline;
+        let is_late = self.task.outcome(&report.end) == Outcome::PastDeadline;
         // A link that is only slow is no excuse: its handler may be what floods it.
-        if is_late && delay > session.spec.attributes.task_deadline / 2 {
+        if is_late && delay > self.task.spec.attributes.task_deadline / 2 {
             report.end = CallEnd::HostFailed(format!(
                 "ran past task-deadline while a worker waited {} for the host; not charged; check \
                  the network, or raise task-deadline",
@@ -106,53 +99,31 @@ impl Shadow {
         let waited = self.round_trips.millis();
         if let CallEnd::Stopped { detail, .. } = &mut report.end
             && is_late
-            && waited > session.spec.attributes.task_deadline / 2
+            && waited > self.task.spec.attributes.task_deadline / 2
         {
             let waited = format_millis(waited);
             *detail += &format!(", or set runs-on = [\"host\"]: round trips took {waited}");
         }
-        self.send_observed(session, has_failed);
+        self.send_observed(has_failed);
         self.send(Step::Report(report, micros), is_last);
     }
 
-    pub(super) fn send_observed(&self, session: &TaskSession, with_inputs: bool) {
-        if let Some(observed) = observed(session, with_inputs) {
+    pub(super) fn send_observed(&self, with_inputs: bool) {
+        if let Some(observed) = observed(&self.task, with_inputs) {
             self.send(Step::Observed(Box::new(observed)), false);
         }
-    }
-
-    /// Reports the end of the task.
-    pub(crate) fn finish(&self, session: &TaskSession, cost: TaskCost) {
-        let failure = session.progress.lock().detail.take();
-        self.send(Step::Finished(Box::new(cost), failure), true);
     }
 }
 
 /// Takes what the sandbox has told the session, if anything.
-fn observed(session: &TaskSession, with_inputs: bool) -> Option<Observed> {
-    let refusals = std::mem::take(&mut *session.refusals.lock());
-    let noticed = std::mem::take(&mut *session.noticed.lock());
+fn observed(task: &Task, with_inputs: bool) -> Option<Observed> {
+    let refusals = std::mem::take(&mut *task.notes.refusals.lock());
+    let noticed = std::mem::take(&mut *task.notes.noticed.lock());
     let is_empty = refusals.is_empty() && noticed.unset.is_empty() && noticed.exit_status.is_none();
     (with_inputs || !is_empty).then(|| Observed {
         refusals,
         unset: noticed.unset,
         exit_status: noticed.exit_status,
-        inputs: with_inputs.then(|| session.recorder.lock().take_inputs()),
+        inputs: with_inputs.then(|| task.recorder.lock().take_inputs()),
     })
-}
-
-impl TaskSession {
-    /// On a worker: the guest's waits for the owner.
-    #[must_use]
-    pub fn round_trips(&self) -> Option<Arc<RoundTrips>> {
-        Some(Arc::clone(&self.shadow.get()?.round_trips))
-    }
-
-    /// Finishes a task that its host has accepted and cannot begin. No message is charged.
-    pub fn fail_start(&self, why: String) {
-        self.progress
-            .lock()
-            .fail(None, Outcome::StartFailed, why, None);
-        self.finish(TaskCost::default());
-    }
 }

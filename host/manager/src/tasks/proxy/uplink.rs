@@ -61,10 +61,10 @@ impl Uplink {
     /// The owner has answered a request that left at `sent`. The last fifth of its timeout is for
     /// calls to stop in.
     pub(crate) fn renew(&self, sent: Millis, timeout: Millis) {
-        let length = match canary("worker-outlives-lease") {
-            true => timeout * 100,
-            false => timeout - timeout / 5,
-        };
+        let mut length = timeout - timeout / 5;
+        if canary("worker-outlives-lease") {
+            length = timeout * 100;
+        }
         self.lease
             .fetch_max(sent.saturating_add(length), Ordering::SeqCst);
         self.heard.store(self.clock.ran(), Ordering::Relaxed);

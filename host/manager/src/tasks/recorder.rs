@@ -1,8 +1,10 @@
 //! The inputs of the running call. Nobody knows yet whether it will fail, so this must be cheap:
 //! messages and values are shared, nothing is encoded, and the buffers serve the next call.
 
+use bytes::Bytes;
 use oncue_core::definition::Recordings;
 use oncue_core::message::Body;
+use oncue_core::time::Millis;
 
 use crate::contract::exchange::frames::Inputs;
 use crate::contract::recording::{
@@ -13,7 +15,7 @@ use crate::contract::recording::{
 pub(super) const MAX_BYTES: usize = 1 << 20;
 
 /// What an entry, a message or a piece of a response counts beside its content, in bytes.
-pub(super) const OVERHEAD: usize = 128;
+const OVERHEAD: usize = 128;
 
 /// The longest message body in a recording, in bytes. A longer one is read from its queue later.
 pub(super) const MAX_BODY: u64 = 32 << 10;
@@ -154,7 +156,7 @@ impl Recorder {
     }
 
     /// Takes so many bytes of the room, if they are left.
-    pub(super) fn reserve(&mut self, bytes: usize) -> bool {
+    fn reserve(&mut self, bytes: usize) -> bool {
         let fits = bytes <= MAX_BYTES - self.bytes;
         self.bytes += if fits { bytes } else { 0 };
         self.is_cut |= !fits;
@@ -186,13 +188,37 @@ impl Recorder {
         }
     }
 
-    pub(super) fn answer_mut(&mut self, slot: Slot) -> Option<&mut Answer> {
+    fn answer_mut(&mut self, slot: Slot) -> Option<&mut Answer> {
         let entry = match slot.index {
             _ if slot.generation != self.generation => None,
             0 => self.first.as_mut(),
             index => self.rest.get_mut(index - 1),
         };
         entry.map(|entry| &mut entry.answer)
+    }
+
+    /// Notes more of a response's body. After false nothing more of it may be noted.
+    pub(super) fn add_body(
+        &mut self,
+        slot: Slot,
+        piece: Option<(Millis, &[u8])>,
+        end: BodyEnd,
+    ) -> bool {
+        let fits = self.reserve(match &end {
+            BodyEnd::Trailers(trailers) => header_bytes(trailers),
+            _ => piece.map_or(0, |(_, bytes)| OVERHEAD + bytes.len()),
+        });
+        let Some(Answer::Response(response)) = self.answer_mut(slot) else {
+            return false;
+        };
+        response.end = if fits { end } else { BodyEnd::Unknown };
+        if let Some((after, bytes)) = piece.filter(|_| fits) {
+            // A copy, because a piece keeps the connection's whole buffer alive.
+            response
+                .body
+                .push((after, Blob(Bytes::copy_from_slice(bytes))));
+        }
+        fits
     }
 
     fn fitted(&mut self, answer: Answer) -> Answer {
@@ -269,7 +295,7 @@ fn response_bytes(response: &HttpResponse) -> usize {
     header_bytes(&response.headers) + pieces.sum::<usize>() + end
 }
 
-pub(super) fn header_bytes(headers: &[(String, Blob)]) -> usize {
+fn header_bytes(headers: &[(String, Blob)]) -> usize {
     headers
         .iter()
         .map(|(name, value)| OVERHEAD + name.len() + value.0.len())

@@ -15,13 +15,13 @@ use std::time::Duration;
 use oncue_core::definition::TriggerType;
 use oncue_core::message::Message;
 
-use super::session::TaskSession;
+use crate::tasks::task::Task;
 
 /// What a session knows of it. Changed by the one task only.
 #[derive(Debug, Default)]
-pub(crate) struct AboutToPoll {
+pub(crate) struct Polling {
     /// It is counted on its queue as about to poll.
-    is: AtomicBool,
+    is_polling: AtomicBool,
     /// It waits for its turn, or for a message: it looks for one as soon as it goes on.
     stands_by: AtomicBool,
     /// When its last call began, by the stopwatch.
@@ -30,25 +30,26 @@ pub(crate) struct AboutToPoll {
     call_nanos: AtomicU64,
 }
 
-impl TaskSession {
+impl Polling {
     /// Runs `drain`, which stays where it is, so that the task's future has it once. The task is
     /// about to poll only while it is on a worker, or stands by.
-    pub(crate) async fn about_to_poll_in<T>(
+    pub(crate) async fn run<T>(
         &self,
+        task: &Task,
         mut drain: Pin<&mut impl Future<Output = T>>,
     ) -> T {
         /// The drain is over, or was dropped.
-        struct Over<'a>(&'a TaskSession);
+        struct Over<'a>(&'a Polling, &'a Task);
         impl Drop for Over<'_> {
             fn drop(&mut self) {
-                self.0.leaves();
+                self.0.stop(self.1);
             }
         }
-        let _over = Over(self);
+        let _over = Over(self, task);
         poll_fn(|context| {
             let polled = drain.as_mut().poll(context);
-            if polled.is_pending() && !self.about_to_poll.stands_by.swap(false, Ordering::Relaxed) {
-                self.leaves();
+            if polled.is_pending() && !self.stands_by.swap(false, Ordering::Relaxed) {
+                self.stop(task);
             }
             polled
         })
@@ -61,9 +62,7 @@ impl TaskSession {
         poll_fn(|context| {
             let polled = wait.as_mut().poll(context);
             let stands_by = polled.is_pending();
-            self.about_to_poll
-                .stands_by
-                .store(stands_by, Ordering::Relaxed);
+            self.stands_by.store(stands_by, Ordering::Relaxed);
             polled
         })
         .await
@@ -72,117 +71,98 @@ impl TaskSession {
     /// A call begins now.
     pub(crate) fn call_begins(&self, now: Duration) {
         let micros = crate::queues::micros_of(now);
-        self.about_to_poll
-            .call_began
-            .store(micros, Ordering::Relaxed);
+        self.call_began.store(micros, Ordering::Relaxed);
     }
 
     /// The guest gives way to others, and goes on with the task's next turn: a tick has come. The
     /// task stays about to poll unless the call has lasted longer than another task would need to
     /// begin; most calls that a tick meets have just begun.
-    pub fn gives_way(&self) {
-        let began = self.about_to_poll.call_began.load(Ordering::Relaxed);
-        let lasts = self.shared.micros().saturating_sub(began);
-        if u128::from(lasts) < self.shared.begins_in.as_micros() {
-            self.about_to_poll.stands_by.store(true, Ordering::Relaxed);
+    pub(crate) fn guest_yields(&self, task: &Task) {
+        let began = self.call_began.load(Ordering::Relaxed);
+        let lasts = task.shared.micros().saturating_sub(began);
+        if u128::from(lasts) < task.shared.begins_in.as_micros() {
+            self.stands_by.store(true, Ordering::Relaxed);
         }
     }
 
     /// A call took so long, and the next one is thought to be like it. Only a task that would be
     /// started for one message is left any.
-    pub(crate) fn call_took(&self, time: Duration) {
+    pub(crate) fn call_took(&self, task: &Task, time: Duration) {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-        self.about_to_poll
-            .call_nanos
-            .store(nanos, Ordering::Relaxed);
-        if time >= self.shared.begins_in || self.spec.queue_attributes.trigger != TriggerType::First
+        self.call_nanos.store(nanos, Ordering::Relaxed);
+        if time >= task.shared.begins_in || task.spec.queue_attributes.trigger != TriggerType::First
         {
-            self.leaves();
-        } else if !self.about_to_poll.is.swap(true, Ordering::Relaxed) {
-            self.shared.about_to_poll.fetch_add(1, Ordering::SeqCst);
-            self.queue_state.wakeups().start_polling();
+            self.stop(task);
+        } else if !self.is_polling.swap(true, Ordering::Relaxed) {
+            task.shared.about_to_poll.fetch_add(1, Ordering::SeqCst);
+            task.queue_state.wakeups().start_polling();
         }
     }
 
     /// The task is not about to poll any more; the loop is woken for what was left to it.
-    fn leaves(&self) {
-        if self.about_to_poll.is.swap(false, Ordering::Relaxed) {
-            self.shared.about_to_poll.fetch_sub(1, Ordering::SeqCst);
-            if self.queue_state.wakeups().stop_polling() {
-                self.shared.mark(&self.queue_state);
+    fn stop(&self, task: &Task) {
+        if self.is_polling.swap(false, Ordering::Relaxed) {
+            task.shared.about_to_poll.fetch_sub(1, Ordering::SeqCst);
+            if task.queue_state.wakeups().stop_polling() {
+                task.shared.mark(&task.queue_state);
             }
         }
     }
 
-    /// Whether a task that is about to wait for a message, and will be told of those that come, is
-    /// to look for one again instead: what came since its last look was perhaps left to it. Once
-    /// after each message that it was given; where what is ready cannot be taken it waits, and the
-    /// loop is woken for what was left.
-    pub(crate) fn looks_again(&self, looked_again: &mut bool) -> bool {
-        if self.queue_state.wakeups().ready() <= 0 {
-            return false;
-        }
-        let again = !std::mem::replace(looked_again, true);
-        if !again && self.queue_state.wakeups().take_left() {
-            self.shared.mark(&self.queue_state);
-        }
-        again
-    }
-
     /// Takes messages by `take`, and wakes the loop when too much of what was left to tasks that
     /// are about to poll is still there.
-    pub(crate) fn take_of_what_is_left<E>(
+    pub(crate) fn take<E>(
         &self,
+        task: &Task,
         take: impl FnOnce() -> Result<Vec<Message>, E>,
     ) -> Result<Vec<Message>, E> {
-        let was_left = self.takes_note();
+        let was_left = self.claim_backlog(task);
         let taken = take();
-        self.leave_the_rest(was_left, taken.as_ref().map_or(0, Vec::len));
+        self.wake_for_backlog(task, was_left, taken.as_ref().map_or(0, Vec::len));
         taken
     }
 
     /// The same before the next of so many messages that it has taken.
-    pub(crate) fn look_at_what_is_left(&self, taken: usize) {
-        self.leave_the_rest(self.takes_note(), taken);
+    pub(crate) fn check_backlog(&self, task: &Task, taken: usize) {
+        self.wake_for_backlog(task, self.claim_backlog(task), taken);
     }
 
     /// Whether something was left. The note falls first: what comes from now on sets it again. One
     /// that is not about to poll leaves it to those that are.
-    fn takes_note(&self) -> bool {
-        self.about_to_poll.is.load(Ordering::Relaxed)
-            && self.queue_state.wakeups().is_left()
-            && self.queue_state.wakeups().take_left()
+    fn claim_backlog(&self, task: &Task) -> bool {
+        self.is_polling.load(Ordering::Relaxed)
+            && task.queue_state.wakeups().is_left()
+            && task.queue_state.wakeups().take_left()
     }
 
-    fn leave_the_rest(&self, was_left: bool, taken: usize) {
-        let stays = |about_to_poll| self.is_worked_off_soon(about_to_poll, taken);
+    fn wake_for_backlog(&self, task: &Task, was_left: bool, taken: usize) {
+        let stays = |about_to_poll| self.will_drain_soon(task, about_to_poll, taken);
         if was_left
-            && self.queue_state.wakeups().ready() > 0
-            && !self.queue_state.wakeups().leave(stays)
+            && task.queue_state.wakeups().ready() > 0
+            && !task.queue_state.wakeups().leave(stays)
         {
-            self.shared.mark(&self.queue_state);
+            task.shared.mark(&task.queue_state);
         }
     }
 
     /// Whether another task would come too late for what is there: so many tasks that are about to
     /// poll work it off soon, this one after what it has `taken`, or they keep all workers busy.
     /// The message whose turn it is does not count: another task would not call its handler before.
-    fn is_worked_off_soon(&self, about_to_poll: u32, taken: usize) -> bool {
-        let ready = u128::try_from(self.queue_state.wakeups().ready()).unwrap_or(0);
+    fn will_drain_soon(&self, task: &Task, about_to_poll: u32, taken: usize) -> bool {
+        let ready = u128::try_from(task.queue_state.wakeups().ready()).unwrap_or(0);
         let before = taken.saturating_sub(1) as u128;
-        let nanos =
-            (ready + before) * u128::from(self.about_to_poll.call_nanos.load(Ordering::Relaxed));
+        let nanos = (ready + before) * u128::from(self.call_nanos.load(Ordering::Relaxed));
         about_to_poll > 0
-            && (nanos <= self.shared.begins_in.as_nanos() * u128::from(about_to_poll)
-                || about_to_poll as usize >= self.shared.workers.load(Ordering::Relaxed))
+            && (nanos <= task.shared.begins_in.as_nanos() * u128::from(about_to_poll)
+                || about_to_poll as usize >= task.shared.workers.load(Ordering::Relaxed))
     }
 }
 
 /// Lets whoever else waits for this thread go first, once.
-pub(crate) async fn give_way() {
-    let mut gave = false;
+pub(crate) async fn yield_now() {
+    let mut has_yielded = false;
     poll_fn(|context| {
-        if std::mem::replace(&mut gave, true) {
+        if std::mem::replace(&mut has_yielded, true) {
             return Poll::Ready(());
         }
         context.waker().wake_by_ref();

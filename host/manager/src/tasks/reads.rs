@@ -13,11 +13,11 @@ use oncue_core::names::QueueName;
 use crate::contract::task::Delivered;
 
 /// Bytes of state values that are held for one call; of later values only the length is noted.
-pub const MAX_BYTES: usize = 1 << 20;
+pub(crate) const MAX_BYTES: usize = 1 << 20;
 
 /// One look at a state key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum KeyRead {
+pub(crate) enum KeyRead {
     /// The value; `None` when the key was absent.
     Value(Option<Bytes>),
     /// A value of so many bytes, too many to be held.
@@ -28,15 +28,15 @@ pub enum KeyRead {
 
 /// What one call has read.
 #[derive(Clone, Debug, Default)]
-pub struct CallReads {
+pub(crate) struct CallReads {
     /// The first look at each key.
-    pub state: BTreeMap<String, KeyRead>,
+    pub(crate) state: BTreeMap<String, KeyRead>,
     /// Answers to requests, with the queue that was asked.
-    pub replies: Vec<(QueueName, Arc<Delivered>)>,
+    pub(crate) replies: Vec<(QueueName, Arc<Delivered>)>,
     /// It listed the keys of its state.
-    pub listed_keys: bool,
+    pub(crate) listed_keys: bool,
     /// It browsed a queue or asked for a depth.
-    pub browsed: bool,
+    pub(crate) browsed: bool,
     bytes: usize,
     /// Other calls wrote in this unit before: what is in its writes may be theirs.
     is_later: bool,
@@ -44,8 +44,7 @@ pub struct CallReads {
 
 impl CallReads {
     /// Of a call that has read nothing; `is_later` when its unit has writes of earlier calls.
-    #[must_use]
-    pub fn new(is_later: bool) -> Self {
+    pub(crate) fn new(is_later: bool) -> Self {
         Self {
             is_later,
             ..Self::default()
@@ -53,7 +52,7 @@ impl CallReads {
     }
 
     /// Notes a look at a key that the unit has not written.
-    pub fn looked(&mut self, key: &str, value: Option<&Bytes>) {
+    pub(crate) fn looked(&mut self, key: &str, value: Option<&Bytes>) {
         if self.state.contains_key(key) {
             return;
         }
@@ -68,13 +67,12 @@ impl CallReads {
     }
 
     /// Whether a key that the unit has written is an earlier call's, and new to this one.
-    #[must_use]
-    pub fn is_inherited(&self, key: &str) -> bool {
+    pub(crate) fn is_inherited(&self, key: &str) -> bool {
         self.is_later && !self.state.contains_key(key)
     }
 
     /// Notes a look at a key that the unit has written: by this call, or by one before.
-    pub fn looked_at_written(&mut self, key: &str, value: Option<&Bytes>) {
+    pub(crate) fn looked_at_written(&mut self, key: &str, value: Option<&Bytes>) {
         if self.is_later {
             self.looked(key, value);
         }
@@ -82,7 +80,7 @@ impl CallReads {
 
     /// Notes that the call wrote a key. Of a unit's only call it need not be noted: it looks at
     /// what it wrote through [`Self::looked_at_written`].
-    pub fn wrote(&mut self, key: &str) {
+    pub(crate) fn wrote(&mut self, key: &str) {
         if self.is_later && !self.state.contains_key(key) {
             self.state.insert(key.to_owned(), KeyRead::Own);
         }

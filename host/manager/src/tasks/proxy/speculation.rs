@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use oncue_core::names::QueueName;
 
-use super::Shadow;
+use super::ProxySession;
 use crate::contract::exchange::frames::{
     FRAME_OVERHEAD, Ids, Operation, StateKey, Step, Value, WINDOW_BYTES,
 };
 use crate::contract::port::PortError;
 use crate::contract::waiting::until;
-use crate::tasks::TaskSession;
+use crate::tasks::task::Task;
 
 /// State keys that are remembered, and the bytes of each with its value.
 const MAX_KNOWN: usize = 256;
@@ -19,7 +19,7 @@ const MAX_KNOWN_BYTES: usize = 4096;
 
 /// What guesses are made of, during one window.
 #[derive(Default)]
-pub(super) struct Guesses {
+pub(super) struct Speculation {
     ids: Option<Ids>,
     /// What may yet be sent without waiting for the owner.
     bytes_left: u64,
@@ -27,7 +27,7 @@ pub(super) struct Guesses {
     known: BTreeMap<StateKey, Option<Bytes>>,
 }
 
-impl Guesses {
+impl Speculation {
     pub(super) fn allow(&mut self, ids: Option<Ids>) {
         (self.ids, self.bytes_left) = (ids, WINDOW_BYTES);
     }
@@ -40,8 +40,8 @@ impl Guesses {
         }
     }
 
-    fn guess(&mut self, session: &TaskSession, operation: &Operation) -> Option<Value> {
-        let (ids, process) = (self.ids.as_mut()?, &session.spec.attributes);
+    fn predict(&mut self, task: &Task, operation: &Operation) -> Option<Value> {
+        let (ids, process) = (self.ids.as_mut()?, &task.spec.attributes);
         let seems_granted = |queue: &QueueName| {
             process.grants.may_put(queue)
                 || process.output.as_ref() == Some(queue)
@@ -64,7 +64,7 @@ impl Guesses {
 }
 
 /// Ends a wait, also when the guest is ended in its midst.
-struct Wait<'a>(&'a Shadow);
+struct Wait<'a>(&'a ProxySession);
 
 impl Drop for Wait<'_> {
     fn drop(&mut self) {
@@ -73,14 +73,10 @@ impl Drop for Wait<'_> {
     }
 }
 
-impl Shadow {
+impl ProxySession {
     /// What the real session answers, or is thought to.
-    pub(super) async fn ask(
-        &self,
-        session: &TaskSession,
-        operation: Operation,
-    ) -> Result<Value, PortError> {
-        let (bytes, limit) = (operation.bytes(), session.byte_limit());
+    pub(super) async fn ask(&self, operation: Operation) -> Result<Value, PortError> {
+        let (bytes, limit) = (operation.bytes(), self.task.byte_limit());
         if bytes > limit + WINDOW_BYTES {
             return Err(PortError::OutputLimit(format!(
                 "one call would add {bytes} bytes to a unit of work that holds {limit}; write \
@@ -88,8 +84,12 @@ impl Shadow {
             )));
         }
         let operation = Box::new(operation);
-        let guess = self.running.lock().guesses.guess(session, &operation);
-        if let Some(value) = guess {
+        let predicted = self
+            .running
+            .lock()
+            .speculation
+            .predict(&self.task, &operation);
+        if let Some(value) = predicted {
             self.send(Step::Guess(operation, value.clone()), false);
             return Ok(value);
         }
@@ -98,13 +98,13 @@ impl Shadow {
             if operation.ends_window() {
                 running.window.messages.clear();
             }
-            running.guesses.allow(None);
+            running.speculation.allow(None);
             running.question += 1;
             running.question
         };
         self.round_trips.begin(operation.wait());
         let _wait = Wait(self);
-        let requests = session.recorder.lock().count();
+        let requests = self.task.recorder.lock().count();
         self.send(
             Step::Ask {
                 question,
@@ -117,14 +117,15 @@ impl Shadow {
             true => Some(Err(PortError::Stopping)),
             false => self
                 .inbox
+                .received
                 .lock()
                 .answer
                 .take_if(|it| it.question == question)
                 .map(Ok),
         };
-        let answer = until(&self.arrived, answered).await?;
+        let answer = until(&self.inbox.arrived, answered).await?;
         self.round_trips.end();
-        self.running.lock().guesses.allow(answer.ids);
+        self.running.lock().speculation.allow(answer.ids);
         answer.result
     }
 }

@@ -16,17 +16,17 @@ use oncue_core::unit_of_work::{IdempotencyKey, Put, Unit};
 use oncue_store::{CommitError, Select};
 use tokio::sync::oneshot;
 
-use super::open_unit::OpenUnit;
-use super::puts::{correlation, takes};
-use super::session::TaskSession;
+use super::session::LiveSession;
 use crate::contract::port::{MAX_WAIT, PortError, PutRequest};
 use crate::contract::probe::SessionCall;
-use crate::contract::reply::{self, NO_REQUEST, is_reply_queue};
+use crate::contract::reply;
 use crate::contract::task::Delivered;
-use crate::observe::traces::Sending;
-use crate::queues::QueueState;
+use crate::observe::traces::{Sending, Span, What};
 use crate::queues::event::Event;
 use crate::queues::route::Route;
+use crate::queues::{Phase, QueueState};
+use crate::tasks::puts::takes;
+use crate::tasks::task::Task;
 
 /// How long a request's key is remembered: far beyond any retry of its input, in milliseconds (7
 /// days).
@@ -60,10 +60,10 @@ enum Question {
 
 /// A slot lent to others while a request waits. Dropped before the task has it back (the call was
 /// ended), it asks for it without waiting.
-struct LentSlot<'a>(Option<&'a TaskSession>);
+struct LentSlot<'a>(Option<&'a LiveSession>);
 
 impl<'a> LentSlot<'a> {
-    fn new(session: &'a TaskSession, target: &QueueName) -> Self {
+    fn new(session: &'a LiveSession, target: &QueueName) -> Self {
         let event = Event::TaskWaits(session.spec.id, target.clone());
         session.shared.inbox.push(event);
         Self(Some(session))
@@ -80,7 +80,7 @@ impl<'a> LentSlot<'a> {
         tokio::select! {
             biased;
             answer = wait => answer.map_err(|_| PortError::Stopping),
-            () = session.stopped() => Err(PortError::Stopping),
+            () = session.shared.reached(Phase::Cancelling) => Err(PortError::Stopping),
         }
     }
 }
@@ -94,7 +94,7 @@ impl Drop for LentSlot<'_> {
     }
 }
 
-impl TaskSession {
+impl LiveSession {
     /// Puts a request at once and waits for the message that answers it on the manager's own reply
     /// queue: the one that carries the request's correlation id, else its id. While it waits, the
     /// task gives its slot back.
@@ -110,7 +110,7 @@ impl TaskSession {
     ) -> Result<Arc<Delivered>, PortError> {
         self.probe(SessionCall::Request(&request.queue))?;
         self.may_put(&request.queue)?;
-        self.guest_catches_up().await?;
+        self.pipeline.flush_for_guest(self).await?;
         // After the wait, in which the queue may have been altered.
         let (route, target) = (self.may_put(&request.queue)?, request.queue.clone());
         let replies = QueueName::replies();
@@ -132,7 +132,7 @@ impl TaskSession {
             return Ok(found);
         }
         // Others may have to commit before the answer can come.
-        *self.alone.lock() = None;
+        *self.pipeline.exclusive.lock() = None;
         let lent = LentSlot::new(self, route.target());
         let limit = Duration::from_millis(wait.min(MAX_WAIT));
         let reply = self.wait_for_reply(&awaited);
@@ -158,7 +158,7 @@ impl TaskSession {
             Question::Put(put, sending) => (*put, sending),
             Question::Known(id) => return Ok(id),
         };
-        let span = sending.map(|sending| self.asking(sending, &put));
+        let span = sending.map(|sending| request_span(self, sending, &put));
         let unit = Unit {
             puts: vec![put],
             ..Unit::default()
@@ -182,7 +182,7 @@ impl TaskSession {
             .map(|answer| answer.id)
             .ok_or(PortError::Stopping)?;
         self.shared.history.confirm(id);
-        self.emit_request_span(span, id);
+        emit_request_span(self, span, id);
         Ok(id)
     }
 
@@ -201,7 +201,8 @@ impl TaskSession {
                 unit.input_bytes
             )));
         }
-        let (mut put, sending) = self.build_put(&unit, route, request, true)?;
+        let (mut put, sending) =
+            self.build_put(&unit, route, request, true, || self.next_put_id())?;
         let key = match unit.input {
             Some(input) => {
                 unit.requests += 1;
@@ -216,7 +217,7 @@ impl TaskSession {
         let target = route.target().local();
         if self.shared.homes.is_used() && self.shared.has_home(&target) {
             let known = self.shared.key_on_any_way(&target, &key);
-            if let Some(id) = known.map_err(|error| PortError::Other(error.to_string()))? {
+            if let Some(id) = known? {
                 return Ok(Question::Known(id));
             }
         }
@@ -234,46 +235,6 @@ impl TaskSession {
         // Past the hop limit it is a dead letter, for which there is always room.
         put.max_depth = (put.queue == queue_state.name).then_some(attributes.max_depth);
         Ok(Question::Put(Box::new(put), sending))
-    }
-
-    /// Records on a put which request it descends from, if it is a reply or asks for one on
-    /// `oncue.replies`. `own_id` is given for the request itself.
-    pub(super) fn link_to_request(
-        &self,
-        unit: &OpenUnit,
-        route: &Route,
-        put: &mut PutRequest,
-        own_id: Option<MessageId>,
-    ) {
-        let PutRequest { queue, options, .. } = put;
-        let is_reply = is_reply_queue(queue);
-        let reply_queue = match &options.reply_to {
-            _ if is_reply => &*queue,
-            Some(reply_to) if is_reply_queue(reply_to) => reply_to,
-            _ => return,
-        };
-        if let Some(longest) = route.attributes.default_expiry.filter(|_| is_reply) {
-            options.expiry = options.expiry.map(|expiry| expiry.min(longest));
-        }
-        if let Some(id) = own_id {
-            return reply::set_request(&mut options.properties, Some(&id.to_string()));
-        }
-        let inputs = unit.taken.iter().filter(|taken| !taken.is_reply);
-        let source = inputs
-            .map(|taken| &taken.delivered.message.header)
-            .filter(|header| header.reply_to.as_ref() == Some(reply_queue))
-            .map(|header| (options.correlation_id == Some(correlation(header)), header))
-            .max_by_key(|(correlates, header)| (*correlates, unit.input == Some(header.id)));
-        let process = &self.spec.attributes;
-        let has_grant = process.output.as_ref() == Some(&*queue) || process.grants.may_put(queue);
-        let request = match source {
-            Some((true, header)) => reply::request_of(header),
-            // With a grant, a handler may answer a request that it has seen earlier.
-            _ if is_reply && has_grant => None,
-            Some((false, header)) => reply::request_of(header).or(Some(NO_REQUEST)),
-            None => Some(NO_REQUEST),
-        };
-        reply::set_request(&mut options.properties, request);
     }
 
     fn take_reply(&self, awaited: &Awaited<'_>) -> Result<Search, PortError> {
@@ -313,7 +274,7 @@ impl TaskSession {
     async fn wait_for_reply(&self, awaited: &Awaited<'_>) -> Result<Arc<Delivered>, PortError> {
         loop {
             let mut arrival = std::pin::pin!(awaited.queue.arrivals.notified());
-            let mut way = std::pin::pin!(self.boundary().notified());
+            let mut way = std::pin::pin!(self.signals.changed.notified());
             let mut stop = std::pin::pin!(self.shared.stop.notified());
             let mut moved = std::pin::pin!(self.shared.homes.changed.notified());
             moved.as_mut().enable();
@@ -360,5 +321,37 @@ impl TaskSession {
                 () = stop => {}
             }
         }
+    }
+}
+
+/// A request that is about to be put: at once, outside of the unit of work.
+fn request_span(task: &Task, sending: Sending, put: &Put) -> Span {
+    let now = task.shared.trace_time();
+    Span {
+        context: sending.context,
+        parent: sending.parent,
+        state: sending.state,
+        began: now,
+        ended: now,
+        what: What::Send {
+            queue: put.queue.clone(),
+            message: None,
+            size: put.header.size,
+            by: Some(task.spec.process.clone()),
+            error: None,
+        },
+        links: Vec::new(),
+        more_links: 0,
+    }
+}
+
+/// Reports that request, now that it is put.
+fn emit_request_span(task: &Task, asked: Option<Span>, id: MessageId) {
+    if let (Some(tracer), Some(mut span)) = (&task.shared.tracer, asked) {
+        span.ended = task.shared.trace_time();
+        if let What::Send { message, .. } = &mut span.what {
+            *message = Some(id);
+        }
+        tracer.emit(span);
     }
 }

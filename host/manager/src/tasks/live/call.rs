@@ -1,0 +1,36 @@
+//! The start and the undoing of one handler call within a unit of work.
+
+use super::session::LiveSession;
+use crate::contract::task::{CallReport, Delivered};
+use crate::observe::traces::call::CallTrace;
+use crate::tasks::open_unit::{OpenUnit, Savepoint};
+use crate::tasks::reads::CallReads;
+
+/// Resets what the unit keeps of one call.
+#[inline]
+pub(crate) fn begin_call(session: &LiveSession, unit: &mut OpenUnit, delivered: &Delivered) {
+    let header = &delivered.message.header;
+    unit.hop = header.hop_count;
+    unit.input = Some(header.id);
+    unit.requests = 0;
+    unit.seen = CallReads::new(!unit.writes.is_empty());
+    session.recorder.lock().restart();
+    unit.trace = session.traces.of(&session.shared, &session.spec, delivered);
+}
+
+/// Undoes the gets, puts and writes of a failed call; answers its trace.
+pub(crate) fn undo_call(
+    session: &LiveSession,
+    savepoint: &Savepoint,
+    report: &CallReport,
+) -> Option<Box<CallTrace>> {
+    let (extra, owner, mut trace) = {
+        let mut unit = session.unit.lock();
+        (unit.roll_back(savepoint), unit.owner, unit.trace.take())
+    };
+    if let Some(trace) = &mut trace {
+        session.trace_failed(trace, report);
+    }
+    session.release(owner, &extra);
+    trace
+}

@@ -1,0 +1,474 @@
+//! The message style: the manager drains the queue on the handler's behalf. Get one, call, settle,
+//! commit; in batches, one savepoint around each call and one durable write for all.
+//!
+//! Where the store allows it ([`super::pipeline`]) the next message is called while the last units
+//! wait for their sync, and some are fetched ahead. A unit that did more than handle its message
+//! and put others is awaited before the next call, and so is everything after a failed call.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use oncue_core::definition::TriggerType;
+use oncue_core::outcome::{CallEnd, Outcome};
+use oncue_core::time::Millis;
+use oncue_core::unit_of_work::Disposition;
+use oncue_store::CommitError;
+
+use super::call::{begin_call, undo_call};
+use super::failures::keep_failure;
+use super::idle_wait::IdleWait;
+use super::polling::yield_now;
+use super::session::LiveSession;
+use super::shared_limits::{is_batch_full, used_up_by_others};
+use crate::contract::port::PortError;
+use crate::contract::task::{CallReport, Delivered};
+use crate::tasks::handler::Handler;
+use crate::tasks::open_unit::Savepoint;
+use crate::tasks::progress::{detail, is_blamed};
+use crate::tasks::target::TargetGate;
+
+/// Messages of one fetch, at most.
+const FETCH_MAX: usize = 16;
+
+/// How long the messages of one fetch should take, in milliseconds: so long other tasks of the
+/// queue are kept from them.
+const FETCH_MILLIS: Millis = 1;
+
+/// How often in a row a unit runs again because other tasks filled a queue before it. A full queue
+/// is then told to the handler; only a race can refuse the unit once more.
+const FULL_AGAIN_MAX: u32 = 8;
+
+/// What the drain does next.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Next {
+    /// Another unit.
+    Go,
+    /// The same messages once more: their unit was undone, uncharged.
+    Again,
+    /// No message is there: the task waits a moment for the next, or ends.
+    Empty,
+    /// The task ends.
+    End,
+}
+
+/// Calls the handler for each message until the queue is empty or the task should end.
+pub(super) async fn run<H: Handler>(session: &LiveSession, handler: &mut H) {
+    let mut drain = Drain {
+        session,
+        handler,
+        // One start of `every` takes one message: its count of starts owed is the count of
+        // messages.
+        single: session.spec.queue_attributes.trigger == TriggerType::Every,
+        serial: false,
+        full: 0,
+        idle: IdleWait::default(),
+        pace: Pace::default(),
+    };
+    loop {
+        match drain.step().await {
+            Next::Again => {}
+            Next::Go if !drain.single => {}
+            Next::Empty if drain.another_comes().await => {}
+            Next::Go | Next::Empty | Next::End => break,
+        }
+    }
+    session.pipeline.release_prefetched(session);
+    if let Err(error) = session.pipeline.flush(session).await {
+        // What was refused is back, and the rule is asked about it.
+        drain.refused(error).await;
+    }
+}
+
+/// How many messages to fetch at once: twice as many as came the last time when those took no
+/// longer than they should, else half as many.
+#[derive(Default)]
+struct Pace {
+    came: usize,
+    /// When they were fetched, by [`Clock::ran`](crate::contract::clock::Clock::ran).
+    began: Millis,
+}
+
+impl Pace {
+    fn fetch(&mut self, session: &LiveSession) -> usize {
+        let ran = session.shared.clock.ran();
+        let took = ran.saturating_sub(std::mem::replace(&mut self.began, ran));
+        let most = if took <= FETCH_MILLIS {
+            self.came * 2
+        } else {
+            self.came / 2
+        };
+        most.clamp(1, FETCH_MAX).min(share(session))
+    }
+}
+
+/// What one task may fetch of its queue, so that something is left for the others. All that is
+/// there when nothing is durable yet: others look for that only while they run.
+fn share(session: &LiveSession) -> usize {
+    let depth = session.queue_state.depth();
+    if depth == 0 {
+        return usize::MAX;
+    }
+    let tasks = u64::from(session.spec.queue_attributes.max_tasks);
+    usize::try_from(depth.div_ceil(tasks.max(1))).unwrap_or(usize::MAX)
+}
+
+/// A drain in progress.
+struct Drain<'a, H> {
+    session: &'a LiveSession,
+    handler: &'a mut H,
+    /// It ends after one unit.
+    single: bool,
+    /// The next unit begins with nothing under way and is awaited: the last chain was refused for
+    /// what it may have done to itself.
+    serial: bool,
+    /// Refusals in a row because a queue was full.
+    full: u32,
+    idle: IdleWait,
+    pace: Pace,
+}
+
+/// How the calls of one unit ended.
+#[derive(Default)]
+struct Calls {
+    /// One of them did not end well, or was not made.
+    failed: bool,
+    /// The task ends after this unit.
+    ended: bool,
+}
+
+impl<H: Handler> Drain<'_, H> {
+    async fn step(&mut self) -> Next {
+        let session = self.session;
+        if session.should_end() {
+            session.first_get_answered();
+            return Next::End;
+        }
+        let conflicts = session.progress.lock().conflicts;
+        session
+            .pipeline
+            .lock_namespace_after(session, conflicts)
+            .await;
+        let one_by_one = self.single || self.serial || conflicts > 0;
+        let batch = if one_by_one || session.queue_state.is_limited() {
+            1
+        } else {
+            session.spec.attributes.batch as usize
+        };
+        match self.fetch(batch, one_by_one).await {
+            Ok(true) => {}
+            Ok(false) => return self.nothing_there().await,
+            Err(error) => {
+                let mut progress = session.progress.lock();
+                progress.fail(None, Outcome::Released, error.to_string(), None);
+                return Next::End;
+            }
+        }
+        let count = self.begin(batch);
+        if count == 0 {
+            return Next::Again;
+        }
+        match self.call_all(count).await {
+            Ok(calls) => self.end_unit(count, &calls, one_by_one).await,
+            Err(error) => self.refused(error).await,
+        }
+    }
+
+    /// True when a message is there, from the last fetch or a new one.
+    async fn fetch(&mut self, batch: usize, one_by_one: bool) -> Result<bool, PortError> {
+        let session = self.session;
+        if !session.queue_state.attributes.load().get {
+            session.pipeline.release_prefetched(session);
+            session.first_get_answered();
+            return Ok(false);
+        }
+        let fetched = session.pipeline.prefetched_count();
+        if fetched > 0 {
+            session.polling.check_backlog(session, fetched);
+            return Ok(true);
+        }
+        let (mut most, wanted) = (batch, self.handler.before_fetch());
+        if session.pipeline.is_enabled {
+            // A task that never waits must let others of its worker run.
+            session.polling.stand_by(pin!(yield_now())).await;
+            if batch == 1 && !one_by_one && !session.queue_state.is_limited() {
+                most = match wanted {
+                    Some(wanted) => wanted.min(share(session)),
+                    None => self.pace.fetch(session),
+                };
+            }
+        }
+        let taken = session.polling.take(session, || {
+            match one_by_one || !session.pipeline.may_take_uncommitted(session) {
+                true => session.take_next(most),
+                false => session.take_uncommitted(most),
+            }
+        });
+        session.first_get_answered();
+        let taken = taken?;
+        self.pace.came = taken.len();
+        session.pipeline.add_prefetched(taken);
+        let came = self.pace.came > 0;
+        if came {
+            self.idle = IdleWait::default();
+        }
+        Ok(came)
+    }
+
+    /// Waits a moment for the next message; false when the task is to end.
+    async fn another_comes(&mut self) -> bool {
+        let idle_timeout = self.handler.idle_timeout();
+        self.idle.wait_for_message(self.session, idle_timeout).await
+    }
+
+    /// No message can be taken now: perhaps because those under way hold their groups.
+    async fn nothing_there(&mut self) -> Next {
+        let session = self.session;
+        let answered = if self.single || !session.pipeline.may_take_uncommitted(session) {
+            session.pipeline.wait_for_oldest(session).await
+        } else {
+            let either = async {
+                tokio::select! {
+                    biased;
+                    answered = session.pipeline.wait_for_oldest(session) => Some(answered),
+                    () = self.idle.wait_for_put(session) => None,
+                }
+            };
+            match session.polling.stand_by(pin!(either)).await {
+                Some(answered) => answered,
+                None => return Next::Go,
+            }
+        };
+        if !answered {
+            return Next::Empty;
+        }
+        session.pipeline.collect_results(session);
+        self.after_answers().await
+    }
+
+    /// Puts the next fetched messages into the open unit; answers how many.
+    fn begin(&self, batch: usize) -> usize {
+        let session = self.session;
+        let mut count = 0;
+        while count < batch
+            && let Some(message) = session.pipeline.next_prefetched(session)
+        {
+            let delivered = session.deliver_first(message);
+            session.unit.lock().got(delivered, None);
+            count += 1;
+        }
+        session.shared.metrics.handlers.got.add(count as u64);
+        count
+    }
+
+    /// Calls the handler for each message of the unit. An error: the whole unit is undone, because
+    /// one before it was.
+    async fn call_all(&mut self, count: usize) -> Result<Calls, CommitError> {
+        let (mut calls, target) = (Calls::default(), TargetGate::of(self.session));
+        for index in 0..count {
+            if index > 0 {
+                if is_batch_full(self.session, index) {
+                    calls.failed = true;
+                    break;
+                }
+                self.session
+                    .polling
+                    .check_backlog(self.session, count - index);
+            }
+            match self.one_message(index).await? {
+                Settled::Well => continue,
+                Settled::Failed if !target.is_some_and(TargetGate::is_circuit_open) => {
+                    calls.failed = true;
+                }
+                // The instance or the target is gone and the rest of the batch has not been tried:
+                // it goes back uncharged.
+                Settled::Failed | Settled::Trapped => {
+                    calls.failed = true;
+                    break;
+                }
+                Settled::NotTried => {
+                    calls.failed = true;
+                    calls.ended = true;
+                    break;
+                }
+            }
+        }
+        Ok(calls)
+    }
+
+    async fn end_unit(&mut self, count: usize, calls: &Calls, one_by_one: bool) -> Next {
+        let session = self.session;
+        let waits = calls.failed || one_by_one || !session.unit.lock().is_plain(count);
+        if session.pipeline.is_enabled && !waits {
+            session.pipeline.submit(session).await;
+            session.pipeline.collect_results(session);
+            while session.pipeline.is_full() {
+                session.pipeline.wait_for_oldest(session).await;
+                session.pipeline.collect_results(session);
+            }
+            return self.after_answers().await;
+        }
+        if calls.failed {
+            session.pipeline.release_prefetched(session);
+        }
+        let next = match session.pipeline.commit(session).await {
+            Ok(()) => {
+                self.serial = false;
+                self.full = 0;
+                Next::Go
+            }
+            Err(error) => self.refused(error).await,
+        };
+        if calls.ended { Next::End } else { next }
+    }
+
+    /// After answers were taken: one of them may have been a refusal.
+    async fn after_answers(&mut self) -> Next {
+        if !self.session.pipeline.was_refused() {
+            return Next::Go;
+        }
+        match self.session.pipeline.flush(self.session).await {
+            Ok(()) => Next::Go,
+            Err(error) => self.refused(error).await,
+        }
+    }
+
+    /// A unit was refused, and everything in flight is back.
+    async fn refused(&mut self, error: CommitError) -> Next {
+        let session = self.session;
+        if matches!(error, CommitError::TooLarge { .. }) {
+            Box::pin(session.fail_oversized(&error)).await;
+            return Next::Go;
+        }
+        let mut progress = session.progress.lock();
+        match error {
+            CommitError::Conflict(what) => {
+                progress.conflicts += 1;
+                tracing::debug!(
+                    task = %session.spec.id, %what,
+                    "state conflict: the unit runs again"
+                );
+                Next::Again
+            }
+            // The put saw a depth without what was under way. Next time it sees all of this task's,
+            // and the handler is told; other tasks may be quicker once more.
+            CommitError::QueueFull { .. } if self.full < FULL_AGAIN_MAX => {
+                self.full += 1;
+                self.serial = true;
+                Next::Again
+            }
+            error => {
+                progress.fail(None, Outcome::Released, error.to_string(), None);
+                Next::End
+            }
+        }
+    }
+
+    async fn one_message(&mut self, index: usize) -> Result<Settled, CommitError> {
+        let session = self.session;
+        if session.shared.in_flight.is_full() {
+            // What is under way has slots, too.
+            session.pipeline.flush(session).await?;
+        }
+        if session.shared.is_lease_lapsed() {
+            return Ok(Settled::NotTried);
+        }
+        let Some((delivered, savepoint)) = mark_in_flight(session, index) else {
+            return Ok(Settled::NotTried);
+        };
+        let begun = session.shared.clock.stopwatch();
+        session.polling.call_begins(begun);
+        let report = match session.rollout.get() {
+            None => self.handler.call(&delivered).await,
+            // Boxed, so that other tasks do not carry its state.
+            Some(rollout) => {
+                Box::pin(rollout.call(session, self.handler, &delivered, &savepoint)).await?
+            }
+        };
+        let took = session.shared.clock.stopwatch().saturating_sub(begun);
+        session.polling.call_took(session, took);
+        session.called(&report, self.handler.last_call_time().unwrap_or(took));
+        session.fuel.fetch_add(report.fuel, Ordering::Relaxed);
+        if report.end == CallEnd::Ok {
+            if let Some(target) = TargetGate::of(session) {
+                target.succeeded(&delivered);
+            }
+            let mut unit = session.unit.lock();
+            // What the handler itself got in this call is part of the unit that it says is done.
+            for taken in unit.taken.iter_mut().skip(savepoint.taken) {
+                taken.disposition = Some(Disposition::Remove);
+            }
+            let mut trace = unit.trace.take();
+            if let Some(trace) = &mut trace {
+                let now = session.shared.trace_time();
+                trace.end(now, Outcome::Committed, None, report.fuel);
+            }
+            if let Some(taken) = unit.taken.get_mut(index) {
+                taken.disposition = Some(Disposition::Remove);
+                taken.is_done = true;
+                taken.trace = trace;
+            }
+            return Ok(Settled::Well);
+        }
+        let used_up = used_up_by_others(session, index, &report);
+        // It failed after units that are not yet durable: only if they are does it count, and only
+        // if its message is.
+        session.pipeline.flush(session).await?;
+        if is_blamed(&report.end) {
+            session.pipeline.wait_for_inputs(session).await?;
+        }
+        let mut report = session.excused(&report).unwrap_or(report);
+        if let Some(why) = used_up {
+            report.end = CallEnd::HostFailed(why.to_owned());
+        }
+        Ok(failed_call(session, &delivered, &savepoint, &report))
+    }
+}
+
+enum Settled {
+    Well,
+    Failed,
+    Trapped,
+    NotTried,
+}
+
+/// Marks a message of the open unit as in flight; from here on the call can be undone alone.
+fn mark_in_flight(session: &LiveSession, index: usize) -> Option<(Arc<Delivered>, Savepoint)> {
+    let mut unit = session.unit.lock();
+    let taken = unit.taken.get_mut(index)?;
+    let delivered = Arc::clone(&taken.delivered);
+    taken.in_flight = session.mark(&delivered);
+    begin_call(session, &mut unit, &delivered);
+    let savepoint = unit.savepoint();
+    Some((delivered, savepoint))
+}
+
+/// Undoes what a failed call did, and decides what becomes of its message.
+fn failed_call(
+    session: &LiveSession,
+    delivered: &Arc<Delivered>,
+    savepoint: &Savepoint,
+    report: &CallReport,
+) -> Settled {
+    let call = Some((delivered, savepoint));
+    keep_failure(session, &session.spec.component, report, call);
+    let trace = undo_call(session, savepoint, report);
+    if !is_blamed(&report.end) {
+        let detail = detail(&report.end);
+        let outcome = session.outcome(&report.end);
+        session.progress.lock().fail(None, outcome, detail, None);
+        return Settled::NotTried;
+    }
+    session.note_failure(delivered, &report.end);
+    let disposition = session.after_failure(std::slice::from_ref(delivered), report);
+    {
+        let mut unit = session.unit.lock();
+        unit.decide(delivered, disposition.into_iter().next().flatten());
+        // Told with the failure's own commit.
+        unit.keep_trace(delivered, trace);
+    }
+    match report.end {
+        CallEnd::Stopped { .. } => Settled::Trapped,
+        _ => Settled::Failed,
+    }
+}

@@ -1,0 +1,187 @@
+//! Copies a failed unit of work, within bounds, for [`crate::observe::failed_units`]. Nothing is
+//! kept of a unit that commits.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use oncue_core::names::QueueName;
+use oncue_core::outcome::{CallEnd, Outcome};
+use oncue_core::unit_of_work::Put;
+
+use super::recording::record_failure;
+use crate::contract::task::{CallReport, ComponentVersion, Delivered};
+use crate::observe::failed_units::{FailedUnit, KeptBody, KeptMessage, KeptPut, KeptState};
+use crate::observe::masking::Secrets;
+use crate::tasks::open_unit::Savepoint;
+use crate::tasks::progress::{detail, outcome};
+use crate::tasks::reads::{CallReads, KeyRead};
+use crate::tasks::state::split_key;
+use crate::tasks::task::Task;
+
+/// Bytes kept of one unit: bodies and state values together.
+const MAX_UNIT_BYTES: usize = 1 << 20;
+
+/// Bytes kept of one body; a longer one is looked for in the queues when it is asked for.
+pub const MAX_BODY_BYTES: usize = 256 << 10;
+
+/// Messages, answers, puts and state keys kept of one unit, of each so many.
+const MAX_PARTS: usize = 256;
+
+/// What a unit counts beside its bodies and values, and what each part counts, nearly: in bytes.
+const UNIT_OVERHEAD: usize = 1024;
+const PART_OVERHEAD: usize = 256;
+
+/// Copies what is kept, within the bounds of one unit. Copies, because a part of a large buffer
+/// would keep all of it alive.
+struct Copier {
+    left: usize,
+    not_kept: usize,
+}
+
+impl Copier {
+    fn body(&mut self, bytes: &[u8], size: u64) -> KeptBody {
+        let taken = bytes.len().min(self.left).min(MAX_BODY_BYTES);
+        self.left -= taken;
+        KeptBody {
+            bytes: Bytes::copy_from_slice(&bytes[..taken]),
+            size,
+        }
+    }
+
+    /// The first of many, the others counted.
+    fn first<'a, T>(&mut self, all: &'a [T]) -> std::slice::Iter<'a, T> {
+        let taken = all.len().min(MAX_PARTS);
+        self.not_kept += all.len() - taken;
+        all[..taken].iter()
+    }
+
+    fn message(&mut self, task: &Task, queue: &QueueName, delivered: &Delivered) -> KeptMessage {
+        let wanted = self.left.min(MAX_BODY_BYTES) as u64;
+        // One that cannot be read any more is kept without its body.
+        let read = task
+            .read_stored_body(delivered, 0, wanted)
+            .unwrap_or_default();
+        KeptMessage {
+            queue: queue.clone(),
+            header: delivered.message.header.clone(),
+            attempts: delivered.message.attempts,
+            body: self.body(&read, delivered.message.body.len()),
+        }
+    }
+
+    fn state(&mut self, seen: &CallReads) -> Vec<KeptState> {
+        let looks: Vec<_> = seen.state.iter().collect();
+        let mut state = Vec::new();
+        for (key, look) in self.first(&looks) {
+            let value = match look {
+                KeyRead::Own => continue,
+                KeyRead::Value(None) => None,
+                KeyRead::Value(Some(value)) => Some(self.body(value, value.len() as u64)),
+                KeyRead::Long(size) => Some(self.body(&[], *size as u64)),
+            };
+            let (bucket, key) = split_key(key);
+            state.push(KeptState { bucket, key, value });
+        }
+        state
+    }
+}
+
+/// The same for a call of that version.
+pub(super) fn keep_failure(
+    task: &Task,
+    version: &ComponentVersion,
+    report: &CallReport,
+    call: Option<(&Arc<Delivered>, &Savepoint)>,
+) {
+    let outcome = outcome(&report.end);
+    if !outcome.is_failure() {
+        return;
+    }
+    let (messages, puts, seen) = {
+        let mut unit = task.unit.lock();
+        let (taken, puts) = match call {
+            Some((_, savepoint)) => unit.since(savepoint),
+            None => (&unit.taken[..], &unit.puts[..]),
+        };
+        let got = taken.iter().filter(|taken| !taken.is_reply);
+        let got = got.map(|taken| &taken.delivered);
+        let messages: Vec<Arc<Delivered>> = call
+            .map(|(delivered, _)| delivered)
+            .into_iter()
+            .chain(got)
+            .cloned()
+            .collect();
+        let puts: Vec<Put> = puts.to_vec();
+        (messages, puts, std::mem::take(&mut unit.seen))
+    };
+    let mut kept = copied(
+        task,
+        version,
+        outcome,
+        &report.end,
+        (&messages, &puts, &seen),
+    );
+    kept.recording = record_failure(task, &kept, call.map(|(delivered, _)| delivered));
+    kept.bytes += kept.recording.as_ref().map_or(0, Bytes::len);
+    task.shared.failures.add(kept);
+}
+
+fn copied(
+    task: &Task,
+    version: &ComponentVersion,
+    outcome: Outcome,
+    end: &CallEnd,
+    (messages, puts, seen): (&[Arc<Delivered>], &[Put], &CallReads),
+) -> FailedUnit {
+    let mut copier = Copier {
+        left: MAX_UNIT_BYTES,
+        not_kept: 0,
+    };
+    // The message comes first: without it nothing can be run again.
+    let messages: Vec<_> = copier
+        .first(messages)
+        .map(|delivered| copier.message(task, &delivered.queue, delivered))
+        .collect();
+    let state = copier.state(seen);
+    let replies: Vec<_> = copier
+        .first(&seen.replies)
+        .map(|(asked, delivered)| copier.message(task, asked, delivered))
+        .collect();
+    let puts: Vec<_> = copier
+        .first(puts)
+        .map(|put| KeptPut {
+            queue: put.queue.clone(),
+            header: put.header.clone(),
+            body: copier.body(&put.body, put.body.len() as u64),
+        })
+        .collect();
+    let parts = messages.len() + state.len() + replies.len() + puts.len();
+    let detail = detail(end);
+    let secrets = Secrets::new(task.notes.secrets());
+    FailedUnit {
+        task: task.spec.id,
+        queue: task.spec.queue.clone(),
+        process: task.spec.process.clone(),
+        component: version.clone(),
+        attributes: Arc::clone(&task.spec.attributes),
+        trigger: task.spec.trigger.clone(),
+        outcome,
+        time: task.shared.wall(),
+        bytes: UNIT_OVERHEAD
+            + detail.len()
+            + secrets.bytes()
+            + parts * PART_OVERHEAD
+            + (MAX_UNIT_BYTES - copier.left),
+        detail,
+        messages,
+        state,
+        replies,
+        puts,
+        listed_keys: seen.listed_keys,
+        browsed: seen.browsed,
+        not_kept: copier.not_kept,
+        masked: false,
+        secrets,
+        recording: None,
+    }
+}

@@ -1,0 +1,213 @@
+//! Gets and browses of a live session, and the delivery of taken messages to the handler.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use oncue_core::message::Message;
+use oncue_core::names::QueueName;
+use oncue_core::target::Wanted;
+use oncue_store::{Browse, Page, Select};
+
+use super::session::LiveSession;
+use crate::contract::port::{GetOptions, Got, MAX_WAIT, PortError};
+use crate::contract::probe::SessionCall;
+use crate::contract::task::Delivered;
+use crate::queues::QueueState;
+use crate::tasks::target::TargetGate;
+
+/// Messages of one browse page for a guest.
+const MAX_BROWSE: u32 = 100;
+
+impl LiveSession {
+    pub(super) async fn get_live(&self, options: GetOptions) -> Result<Got, PortError> {
+        let queue = options.queue.as_ref().unwrap_or(&self.spec.queue);
+        self.probe(SessionCall::Get(queue))?;
+        let queue_state = self.may_get(queue)?;
+        self.pipeline.flush_for_guest(self).await?;
+        if self.spec.component.style.works_the_queue() && self.unit.lock().taken.is_empty() {
+            let conflicts = self.queue_state.conflicts.load(Ordering::Relaxed);
+            self.pipeline.lock_namespace_after(self, conflicts).await;
+        }
+        let wait = options.wait.unwrap_or(0).min(MAX_WAIT);
+        let limit = std::time::Duration::from_millis(wait);
+        let answer = if wait == 0 {
+            self.try_get(&queue_state, &options)
+        } else {
+            let waiting = self.get_waiting(&queue_state, &options);
+            let got = self.shared.clock.timeout(limit, waiting).await;
+            got.unwrap_or(Ok(Got::Empty))
+        };
+        self.first_get_answered();
+        answer
+    }
+
+    async fn get_waiting(
+        &self,
+        queue_state: &Arc<QueueState>,
+        options: &GetOptions,
+    ) -> Result<Got, PortError> {
+        loop {
+            let mut arrival = std::pin::pin!(queue_state.arrivals.notified());
+            let mut boundary = std::pin::pin!(self.signals.changed.notified());
+            let mut stop = std::pin::pin!(self.shared.stop.notified());
+            arrival.as_mut().enable();
+            boundary.as_mut().enable();
+            stop.as_mut().enable();
+            match self.try_get(queue_state, options)? {
+                Got::Empty => {}
+                answer => return Ok(answer),
+            }
+            tokio::select! {
+                biased;
+                () = arrival => {}
+                () = boundary => {}
+                () = stop => {}
+            }
+        }
+    }
+
+    fn try_get(
+        &self,
+        queue_state: &Arc<QueueState>,
+        options: &GetOptions,
+    ) -> Result<Got, PortError> {
+        if self.stop_requested() {
+            return Err(PortError::Stopping);
+        }
+        let mut unit = self.unit.lock();
+        if unit.taken.is_empty() && self.should_end() {
+            return Ok(Got::Stop);
+        }
+        let bound = if self.queue_state.is_limited() {
+            1
+        } else {
+            self.spec.attributes.max_unit
+        };
+        if unit.taken.len() >= bound as usize || unit.input_bytes >= self.byte_limit() {
+            return Ok(Got::Stop);
+        }
+        self.memory.cover(&self.shared, unit.bytes())?;
+        if !queue_state.attributes.load().get {
+            return Err(PortError::Other(format!(
+                "get is disabled for queue \"{}\" [get-disabled]",
+                queue_state.name
+            )));
+        }
+        let select = match (&options.id, &options.correlation_id) {
+            (Some(id), _) => Select::Id(*id),
+            (None, Some(correlation)) => Select::Correlation(correlation.clone()),
+            (None, None) => Select::Next,
+        };
+        // A target limits only a handler that gets from its own queue itself.
+        let is_input =
+            || self.spec.component.style.works_the_queue() && queue_state.name == self.spec.queue;
+        let taken = match TargetGate::of(self).filter(|_| is_input()) {
+            Some(target) => target.take_for_get(&unit, select)?,
+            None => Some(self.take(unit.owner, queue_state, select, 1)?),
+        };
+        let Some(mut taken) = taken else {
+            return Ok(Got::Stop);
+        };
+        let Some(message) = taken.pop() else {
+            return Ok(Got::Empty);
+        };
+        let delivered = self.deliver(queue_state, message);
+        self.shared.metrics.handlers.got.add(1);
+        let slot = self.mark(&delivered);
+        unit.got(Arc::clone(&delivered), slot);
+        if self.spec.component.style.works_the_queue() {
+            match &mut unit.trace {
+                Some(trace) => trace.also(&delivered.message.header),
+                None => unit.trace = self.traces.of(&self.shared, &self.spec, &delivered),
+            }
+            unit.input = Some(delivered.message.header.id);
+            unit.requests = 0;
+        }
+        Ok(Got::Message(delivered))
+    }
+
+    /// Takes the messages of a message-style unit.
+    pub(crate) fn take_next(&self, most: usize) -> Result<Vec<Message>, PortError> {
+        let owner = self.pipeline.owner();
+        let Some(target) = TargetGate::of(self) else {
+            return self.take(owner, &self.queue_state, Select::Next, most);
+        };
+        let taken = target.take_allowed(owner, Select::Next, Wanted::NewUnit(most))?;
+        Ok(taken.unwrap_or_default())
+    }
+
+    /// As [`Self::take`] of the next messages of its own queue, those among them that are not yet
+    /// durable.
+    pub(crate) fn take_uncommitted(&self, max: usize) -> Result<Vec<Message>, PortError> {
+        let (owner, chain) = self.pipeline.owner_and_chain();
+        let take = self.what_to_take(owner, &self.queue_state, Select::Next, max);
+        Ok(self.shared.store.take_uncommitted(&take, &chain)?)
+    }
+
+    pub(crate) fn deliver(&self, queue_state: &QueueState, message: Message) -> Arc<Delivered> {
+        let fresh = self.progress.lock().seen(message.header.id);
+        self.delivered(queue_state, &queue_state.name, message, fresh)
+    }
+
+    /// A message as the drain hands it to its call. Message style asks of none whether the task
+    /// had it before.
+    #[inline]
+    pub(crate) fn deliver_first(&self, message: Message) -> Arc<Delivered> {
+        self.delivered(&self.queue_state, &self.spec.queue, message, true)
+    }
+
+    #[inline]
+    fn delivered(
+        &self,
+        from: &QueueState,
+        name: &QueueName,
+        mut message: Message,
+        fresh: bool,
+    ) -> Arc<Delivered> {
+        let threshold = from.attributes.load().backout_threshold;
+        let failed = message.attempts.backout_count;
+        Arc::new(Delivered {
+            skew: self.shared.shift_to_wall(&mut message),
+            queue: name.clone(),
+            attempts_left: threshold.saturating_sub(failed).max(1),
+            message,
+            fresh,
+        })
+    }
+
+    /// Marks a message as in flight; answers its slot.
+    #[inline]
+    pub(super) fn mark(&self, delivered: &Delivered) -> Option<u32> {
+        let Delivered { queue, message, .. } = delivered;
+        let (id, count) = (message.header.id, message.attempts.interrupted_count);
+        self.shared.in_flight.mark(queue, id, count, self.spec.id)
+    }
+
+    pub(super) async fn browse_live(
+        &self,
+        queue: &QueueName,
+        cursor: Option<String>,
+        max: u32,
+    ) -> Result<Page, PortError> {
+        self.probe(SessionCall::Browse(queue))?;
+        self.may_browse(queue)?;
+        self.pipeline.flush_for_guest(self).await?;
+        self.unit.lock().seen.browsed = true;
+        let browse = Browse {
+            queue: queue.clone(),
+            cursor,
+            max: max.min(MAX_BROWSE) as usize,
+            now: self.shared.now(),
+            ready_only: true,
+        };
+        Ok(self.shared.to_wall(self.shared.store.browse(&browse)?))
+    }
+
+    pub(super) async fn depth_live(&self, queue: &QueueName) -> Result<u64, PortError> {
+        self.probe(SessionCall::Depth(queue))?;
+        let queue_state = self.may_count(queue)?;
+        self.pipeline.flush_for_guest(self).await?;
+        self.unit.lock().seen.browsed = true;
+        Ok(queue_state.depth())
+    }
+}

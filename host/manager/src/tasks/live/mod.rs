@@ -1,0 +1,18 @@
+//! A session that works on the store. Everything that its handler does goes into a unit of work,
+//! which is then committed or backed out.
+
+pub(super) mod call;
+mod drain;
+pub(super) mod failures;
+mod gets;
+mod idle_wait;
+mod mode;
+pub(super) mod pipeline;
+pub(super) mod polling;
+mod recording;
+mod requests;
+mod rollout;
+pub(super) mod session;
+mod settle;
+mod shared_limits;
+mod trigger_style;

@@ -1,0 +1,185 @@
+//! A guest's calls on a live session. Each result is recorded, in case the handler then fails.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use oncue_core::message::{Message, MessageId};
+use oncue_core::names::QueueName;
+use oncue_core::time::{Millis, Skew};
+use oncue_store::Page;
+
+use super::recording::left_out;
+use super::session::LiveSession;
+use super::{drain, trigger_style};
+use crate::contract::port::{GetOptions, Got, PortError, PutRequest};
+use crate::contract::probe::SessionCall;
+use crate::contract::recording::{Answer, Call, RecordedMessage};
+use crate::contract::task::{CallReport, Delivered, TaskCost};
+use crate::queues::event::{Event, TaskEnd};
+use crate::tasks::handler::Handler;
+use crate::tasks::mode::{Mode, get_call};
+use crate::tasks::progress::{backed_out, bare_report};
+use crate::tasks::state::{KEY_PAGE, KeyPage};
+use crate::tasks::task::Task;
+
+impl Mode for LiveSession {
+    fn task(&self) -> &Task {
+        self
+    }
+
+    async fn drain(&self, handler: &mut impl Handler) {
+        self.polling
+            .run(self, pin!(drain::run(self, handler)))
+            .await;
+    }
+
+    async fn end_call(&self, report: CallReport) {
+        trigger_style::end(self, report).await;
+    }
+
+    async fn get(&self, options: GetOptions) -> Result<Got, PortError> {
+        let call = get_call(self, &options);
+        let answer = |got: &Got| match got {
+            Got::Message(message) => Answer::Message(RecordedMessage(Arc::clone(message))),
+            Got::Empty => Answer::Empty,
+            Got::Stop => Answer::Stop,
+        };
+        recorded(self, call, self.get_live(options), answer).await
+    }
+
+    async fn browse(
+        &self,
+        queue: &QueueName,
+        cursor: Option<String>,
+        max: u32,
+    ) -> Result<Page, PortError> {
+        let call = Call::Browse {
+            queue: queue.clone(),
+        };
+        let answer = |page: &Page| Answer::Page {
+            messages: Vec::from_iter(page.messages.iter().map(|it| browsed(queue, &it.message))),
+            next: page.next.clone(),
+        };
+        recorded(self, call, self.browse_live(queue, cursor, max), answer).await
+    }
+
+    async fn depth(&self, queue: &QueueName) -> Result<u64, PortError> {
+        let call = Call::Depth {
+            queue: queue.clone(),
+        };
+        recorded(self, call, self.depth_live(queue), |it| Answer::Depth(*it)).await
+    }
+
+    async fn request(
+        &self,
+        request: PutRequest,
+        wait: Millis,
+    ) -> Result<Arc<Delivered>, PortError> {
+        let call = Call::Request {
+            queue: request.queue.clone(),
+        };
+        let answer = |reply: &Arc<Delivered>| Answer::Message(RecordedMessage(Arc::clone(reply)));
+        recorded(self, call, self.request_live(request, wait), answer).await
+    }
+
+    async fn commit(&self) -> Result<(), PortError> {
+        let result = recorded(self, Call::Commit, self.commit_live(), |()| Answer::Done).await;
+        self.recorder.lock().unit_ended();
+        result
+    }
+
+    async fn backout(&self) {
+        self.undo_unit(&bare_report(backed_out())).await;
+        let mut recorder = self.recorder.lock();
+        recorder.add(Call::Backout, Answer::Done);
+        recorder.unit_ended();
+    }
+
+    fn put(&self, request: PutRequest) -> Result<MessageId, PortError> {
+        let queue = request.queue.clone();
+        let result = self
+            .probe(SessionCall::Put(&queue))
+            .and_then(|()| self.add_put(&self.may_put(&queue)?, request, || self.next_put_id()));
+        let answer = answer_of(&result, |id| Answer::Id(*id));
+        self.recorder.lock().add(Call::Put { queue }, answer);
+        result
+    }
+
+    fn state_get(&self, bucket: &str, key: &str) -> Result<Option<Bytes>, PortError> {
+        self.read_state(bucket, key, |stored| {
+            let found = self.shared.store.state(self.namespace(), &stored)?;
+            let (value, revision) = found.unzip();
+            self.record_state(key, value.as_ref());
+            let mut unit = self.unit.lock();
+            unit.seen.looked(&stored, value.as_ref());
+            // The first revision is kept, so the commit fails if a later read saw another one.
+            unit.reads.entry(stored).or_insert(revision);
+            Ok(value)
+        })
+    }
+
+    fn state_keys(&self, bucket: &str, cursor: Option<&str>) -> Result<KeyPage, PortError> {
+        self.list_state(bucket, cursor, |after| {
+            let (store, namespace) = (&self.shared.store, self.namespace());
+            let keys = store.state_keys(namespace, Some(after), KEY_PAGE)?;
+            let after = cursor.map(str::to_owned);
+            let answer = Answer::Keys(keys.clone());
+            self.recorder.lock().add(Call::StateKeys { after }, answer);
+            Ok(keys)
+        })
+    }
+
+    fn finish(&self, mut cost: TaskCost) {
+        cost.refused = self.notes.refusals();
+        self.pipeline.hand_over(self);
+        self.pipeline.release_all(self);
+        let progress = std::mem::take(&mut *self.progress.lock());
+        cost.notes = self
+            .notes
+            .hints(&self.spec, progress.detail.as_deref(), &cost.log_tail);
+        let tried = self.signals.tried.load(Ordering::Relaxed);
+        let now = self.shared.now();
+        let mut end = TaskEnd::new(&self.spec, self.started, now, progress, tried, cost);
+        end.trigger = self.traces.trigger.lock().take();
+        self.shared.inbox.push(Event::TaskEnded(Box::new(end)));
+    }
+}
+
+/// Notes a call before it is made, since the deadline may end the guest while it waits.
+async fn recorded<T>(
+    task: &Task,
+    call: Call,
+    live: impl Future<Output = Result<T, PortError>>,
+    answer: impl FnOnce(&T) -> Answer,
+) -> Result<T, PortError> {
+    let slot = task.record_call(call);
+    let result = live.await;
+    if let Some(slot) = slot {
+        task.record_answer(slot, answer_of(&result, answer));
+    }
+    result
+}
+
+fn answer_of<T>(result: &Result<T, PortError>, answer: impl FnOnce(&T) -> Answer) -> Answer {
+    result
+        .as_ref()
+        .map_or_else(|error| Answer::Refused(error.clone()), answer)
+}
+
+/// What a guest learns of a message by browsing: not its body.
+fn browsed(queue: &QueueName, message: &Message) -> RecordedMessage {
+    RecordedMessage(Arc::new(Delivered {
+        queue: queue.clone(),
+        message: Message {
+            header: message.header.clone(),
+            attempts: message.attempts,
+            body: left_out(message),
+            dead_letter: None,
+        },
+        skew: Skew::default(),
+        attempts_left: 0,
+        fresh: false,
+    }))
+}

@@ -1,0 +1,83 @@
+//! Makes a recording of a call that has failed.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use oncue_core::definition::{ProcessAttributes, Recordings};
+use oncue_core::message::{Body, Message};
+
+use crate::contract::recording::{Blob, FORMAT, RecordedMessage, Recording};
+use crate::contract::task::Delivered;
+use crate::observe::failed_units::FailedUnit;
+use crate::observe::masking::Secrets;
+use crate::tasks::recorder::{MAX_BODY, MAX_BYTES};
+use crate::tasks::task::Task;
+
+const REUSED: &str = "the instance had handled other messages before (reuse, batch, or a long task \
+    in trigger style); a replay starts with a fresh one and may differ";
+
+/// A body that a recording does not hold.
+pub(super) fn left_out(message: &Message) -> Body {
+    Body::Stored {
+        sequence: message.header.id.sequence,
+        size: message.body.len(),
+    }
+}
+
+/// The masked recording as JSON. Where it may be stored, it also joins the task's record.
+pub(super) fn record_failure(
+    task: &Task,
+    unit: &FailedUnit,
+    message: Option<&Arc<Delivered>>,
+) -> Option<Bytes> {
+    let mut is_stored = match task.spec.attributes.recordings {
+        Recordings::Off => return None,
+        Recordings::Memory => false,
+        Recordings::Stored => true,
+    };
+    let mut recording = recording(task, unit, message);
+    for delivered in recording.messages_mut() {
+        // Its putter was promised that it stays off the disk.
+        is_stored &= delivered.message.header.persistent;
+        let size = Some(delivered.message.body.len()).filter(|size| *size <= MAX_BODY);
+        let body = size.and_then(|size| task.read_stored_body(delivered, 0, size).ok());
+        delivered.message.body = body.map_or(left_out(&delivered.message), Body::Whole);
+    }
+    Secrets::with_placeholders(task.notes.secrets()).mask_recording(&mut recording);
+    let json = Bytes::from(serde_json::to_vec(&recording).ok()?.into_boxed_slice());
+    if is_stored {
+        task.progress.lock().recordings.add(json.clone());
+    }
+    Some(json)
+}
+
+fn recording(task: &Task, unit: &FailedUnit, message: Option<&Arc<Delivered>>) -> Recording {
+    let room = message.and_then(|message| task.room_for_output(message, || None));
+    let recorder = task.recorder.lock();
+    let mut notes = Vec::new();
+    notes.extend(recorder.is_reused.then(|| REUSED.to_owned()));
+    notes.extend(recorder.is_cut.then(|| {
+        format!(
+            "the handler took in more than a recording holds ({} MiB of answers, some \
+             thousand clock readings and random numbers); a replay may differ from there on",
+            MAX_BYTES >> 20
+        )
+    }));
+    Recording {
+        oncue_recording: FORMAT,
+        task: unit.task,
+        component: unit.component.clone(),
+        time: unit.time,
+        outcome: unit.outcome,
+        detail: unit.detail.clone(),
+        failed_on: unit.messages.iter().map(|kept| kept.header.id).collect(),
+        notes,
+        process: ProcessAttributes::clone(&unit.attributes),
+        trigger: unit.trigger.clone(),
+        message: message.cloned().map(RecordedMessage),
+        max_output: room.map(|room| room.most),
+        calls: recorder.entries().cloned().collect(),
+        clocks: recorder.clocks.clone(),
+        random: Blob(Bytes::copy_from_slice(&recorder.random)),
+    }
+}

@@ -1,0 +1,147 @@
+//! Calls during a rollout. The task belongs to the current version and lends some calls to the next
+//! one. A failure there is undone like any other, but the message is neither charged nor delayed:
+//! the current version is called for it in the same unit of work, and that call decides.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use oncue_core::outcome::{CallEnd, Outcome};
+use oncue_core::rollout::{Regression, Side, Ticket};
+use oncue_store::CommitError;
+
+use super::call::{begin_call, undo_call};
+use super::failures::keep_failure;
+use super::session::LiveSession;
+use crate::contract::task::{CallReport, Delivered};
+use crate::queues::micros_of;
+use crate::tasks::handler::Handler;
+use crate::tasks::open_unit::Savepoint;
+use crate::tasks::progress::{backtrace, detail, is_blamed};
+use crate::tasks::rollout::Rollout;
+
+impl Rollout {
+    /// Calls one version for a message, or both; answers the call that decides about it.
+    ///
+    /// # Errors
+    /// The whole unit is undone, because one before it was.
+    pub(super) async fn call<H: Handler>(
+        &self,
+        session: &LiveSession,
+        handler: &mut H,
+        delivered: &Arc<Delivered>,
+        savepoint: &Savepoint,
+    ) -> Result<CallReport, CommitError> {
+        let header = &delivered.message.header;
+        let ticket = Ticket::new(&self.next.digest, header.group.as_deref(), header.id);
+        let mut failure = None;
+        if self.side(ticket, delivered) == Side::Next && handler.choose(Side::Next) {
+            if let Some(trace) = &mut session.unit.lock().trace {
+                trace.ran_version(&self.next.digest);
+            }
+            let (report, micros) = timed_call(session, handler, delivered).await;
+            if report.end == CallEnd::Ok {
+                self.standing
+                    .lock()
+                    .tally
+                    .next
+                    .add(true, report.fuel, micros);
+                let remark = || format!("by {}", self.name());
+                session.progress.lock().remark(header.id, remark);
+                return Ok(report);
+            }
+            session.pipeline.flush(session).await?;
+            session.pipeline.wait_for_inputs(session).await?;
+            if let Some(excused) = session.excused(&report) {
+                return Ok(excused);
+            }
+            let outcome = session.outcome(&report.end);
+            if matches!(outcome, Outcome::Cancelled | Outcome::StateConflict) {
+                return Ok(report);
+            }
+            session.called(&report, Duration::from_micros(micros));
+            self.standing
+                .lock()
+                .tally
+                .next
+                .add(false, report.fuel, micros);
+            self.undo(session, delivered, savepoint, &report);
+            failure = Some(outcome);
+        }
+        handler.choose(Side::Current);
+        let (report, micros) = timed_call(session, handler, delivered).await;
+        let is_ok = report.end == CallEnd::Ok;
+        let mut standing = self.standing.lock();
+        match failure {
+            Some(outcome) if is_ok => {
+                let task = session.spec.id;
+                standing
+                    .tally
+                    .regressed(ticket, Regression { task, outcome });
+                standing.judge();
+            }
+            None if is_ok || is_blamed(&report.end) => {
+                standing.tally.current.add(is_ok, report.fuel, micros);
+            }
+            // Second calls get only what has failed once, and would spoil the comparison.
+            _ => {}
+        }
+        Ok(report)
+    }
+
+    fn side(&self, ticket: Ticket, delivered: &Delivered) -> Side {
+        let mut standing = self.standing.lock();
+        let side = standing.tally.side(standing.share(), ticket);
+        // The next version may be what ended the host, and a second crash would be charged.
+        if side == Side::Next && delivered.message.attempts.interrupted_count > 0 {
+            standing.tally.return_group(ticket);
+            return Side::Current;
+        }
+        side
+    }
+
+    /// Records a failed call of the next version, and leaves the unit as it was before it.
+    fn undo(
+        &self,
+        session: &LiveSession,
+        delivered: &Arc<Delivered>,
+        savepoint: &Savepoint,
+        report: &CallReport,
+    ) {
+        session.fuel.fetch_add(report.fuel, Ordering::Relaxed);
+        keep_failure(session, &self.next, report, Some((delivered, savepoint)));
+        if let Some(trace) = undo_call(session, savepoint, report) {
+            session.emit_trace(*trace);
+        }
+        begin_call(session, &mut session.unit.lock(), delivered);
+        let outcome = session.outcome(&report.end);
+        if outcome.is_failure() {
+            let why = format!(
+                "{} failed, and message {} went to the current version: {}",
+                self.name(),
+                delivered.message.header.id,
+                detail(&report.end)
+            );
+            session
+                .progress
+                .lock()
+                .fail(None, outcome, why, backtrace(&report.end));
+        }
+    }
+
+    fn name(&self) -> String {
+        format!("next version {:.12}", self.next.digest)
+    }
+}
+
+/// A call, and its microseconds.
+async fn timed_call<H: Handler>(
+    session: &LiveSession,
+    handler: &mut H,
+    delivered: &Arc<Delivered>,
+) -> (CallReport, u64) {
+    let begun = session.shared.clock.stopwatch();
+    let report = handler.call(delivered).await;
+    let took = session.shared.clock.stopwatch().saturating_sub(begun);
+    (report, micros_of(took))
+}

@@ -1,0 +1,113 @@
+//! The state of a live session, and the rule for when its task ends.
+
+use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use oncue_core::message::MessageId;
+use parking_lot::Mutex;
+
+use super::pipeline::Pipeline;
+use super::polling::Polling;
+use crate::queues::Phase;
+use crate::queues::event::Event;
+use crate::tasks::task::Task;
+use crate::tasks::worker_session::Seat;
+
+/// Messages after which a task gives way to queues that are held for want of resources.
+const QUANTUM_MESSAGES: u32 = 256;
+
+/// Milliseconds after which it does.
+const QUANTUM_MILLIS: u64 = 100;
+
+/// A task whose gets, puts and state go to the store.
+pub(crate) struct LiveSession {
+    task: Task,
+    pub(crate) pipeline: Pipeline,
+    pub(crate) polling: Polling,
+    /// Whether the loop has been notified of the task's first get.
+    first_answered: AtomicBool,
+    /// Counts the requests that the task made with no message in flight, over all its units.
+    pub(super) requests: AtomicU32,
+    /// The worker that runs the guest, if the host does not. Set before the task starts.
+    pub(crate) seat: OnceLock<Arc<Seat>>,
+    /// The id that this worker has already given its guest for the next put.
+    pub(crate) promised_id: OnceLock<Box<Mutex<Option<MessageId>>>>,
+}
+
+impl Deref for LiveSession {
+    type Target = Task;
+
+    fn deref(&self) -> &Task {
+        &self.task
+    }
+}
+
+impl LiveSession {
+    #[inline]
+    pub(crate) fn new(mut task: Task) -> Self {
+        let owner = task.unit.get_mut().owner;
+        Self {
+            pipeline: Pipeline::new(&task, owner),
+            task,
+            polling: Polling::default(),
+            first_answered: AtomicBool::new(false),
+            requests: AtomicU32::new(0),
+            seat: OnceLock::new(),
+            promised_id: OnceLock::new(),
+        }
+    }
+
+    /// True when no further unit should begin: the manager asked, the host is stopping or may
+    /// have lost the store, the task deadline is over, or the quantum is spent while another queue
+    /// is held for want of resources.
+    pub(crate) fn should_end(&self) -> bool {
+        if self.signals.stop_at_boundary.load(Ordering::SeqCst)
+            || self.shared.phase() != Phase::Running
+        {
+            return true;
+        }
+        let ran = self.shared.now().since(self.started);
+        if ran >= self.spec.attributes.task_deadline || self.shared.is_lease_lapsed() {
+            return true;
+        }
+        let served = self.pipeline.served.load(Ordering::Relaxed);
+        // The first look for a message is never cut off: on a busy host a task may wait longer for
+        // its worker than its quantum lasts, and would else end with nothing done, again and again.
+        let tried = self.signals.tried.load(Ordering::Relaxed);
+        let spent = served >= QUANTUM_MESSAGES || (tried && ran >= QUANTUM_MILLIS);
+        spent && self.is_room_wanted() && !self.has_sent_ahead()
+    }
+
+    /// Whether a queue waits for room on the task's machine.
+    #[inline]
+    pub(super) fn is_room_wanted(&self) -> bool {
+        let seat = self.seat.get();
+        let starved = seat.map_or(&self.shared.starved, |seat| &seat.starved);
+        starved.load(Ordering::Relaxed)
+    }
+
+    /// A worker is busy with messages whose turn has not come. To end now would waste its work.
+    fn has_sent_ahead(&self) -> bool {
+        self.promised_id.get().is_some() && self.pipeline.prefetched_count() > 0
+    }
+
+    /// The id of the put that is being built.
+    #[inline]
+    pub(super) fn next_put_id(&self) -> MessageId {
+        let promised = self.promised_id.get().and_then(|id| id.lock().take());
+        promised.unwrap_or_else(|| self.shared.store.next_id())
+    }
+
+    pub(crate) fn first_get_answered(&self) {
+        if !self.first_answered.swap(true, Ordering::SeqCst) {
+            let begun = Event::FirstGet(self.spec.id);
+            // Where no second task may run beside this one, nothing can follow from it.
+            if self.spec.queue_attributes.max_tasks == 1 {
+                self.shared.inbox.push_quietly(begun);
+            } else {
+                self.shared.inbox.push(begun);
+            }
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! The calls of a batch share the limits of one unit, and the units of a task its `task-deadline`.
+//! No message is charged for what those before it have used.
+
+use std::sync::atomic::Ordering;
+
+use oncue_core::outcome::Outcome;
+
+use super::session::LiveSession;
+use crate::contract::task::CallReport;
+use crate::tasks::state::MAX_KEYS;
+
+/// Bytes of puts and state at which a batch is committed early; the rest is taken again.
+const BATCH_BYTES: u64 = 16 << 20;
+
+/// Whether the open unit lacks room for one more call like the `calls` that it holds.
+pub(super) fn is_batch_full(session: &LiveSession, calls: usize) -> bool {
+    let unit = session.unit.lock();
+    let would_pass = |used: usize, max: usize| used + used / calls > max;
+    unit.output_bytes >= BATCH_BYTES
+        || would_pass(unit.puts.len(), session.spec.attributes.max_puts as usize)
+        || would_pass(unit.reads.len() + unit.writes.len(), MAX_KEYS)
+}
+
+/// Why the failed call at `index` of its batch may have failed for others. As the first of the
+/// next task it has all limits to itself. Asked before the call is undone.
+#[cold]
+pub(super) fn used_up_by_others(
+    session: &LiveSession,
+    index: usize,
+    report: &CallReport,
+) -> Option<&'static str> {
+    let outcome = session.outcome(&report.end);
+    if outcome == Outcome::PastDeadline
+        && (index > 0 || session.pipeline.served.load(Ordering::Relaxed) > 0)
+        && session.shared.now().since(session.started) >= session.spec.attributes.task_deadline
+    {
+        return Some("task-deadline was over in the midst of a call; not charged");
+    }
+    let unit = session.unit.lock();
+    let is_at_a_limit =
+        outcome == Outcome::OutputLimit || unit.reads.len() + unit.writes.len() >= MAX_KEYS;
+    (index > 0 && is_at_a_limit)
+        .then_some("the batch reached a limit of its unit in the midst of a call; not charged")
+}

@@ -1,0 +1,304 @@
+//! A guest's calls to queues and state: made and recorded on a host, looked up in a replay.
+//!
+//! Only the world's part of an answer is replayed. Grants, limits and the unit's own writes are
+//! worked out anew, so that another version or manifest meets the rules that a host would apply.
+
+use std::future::pending;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use oncue_core::code::Code;
+use oncue_core::definition::QueueAttributes;
+use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
+use oncue_core::message::{Body, MessageId};
+use oncue_core::names::QueueName;
+use oncue_core::queue::Counts;
+use oncue_core::time::Millis;
+use oncue_store::{Browsed, MessageState, Page};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use super::player::Player;
+use crate::contract::port::{GetOptions, Got, PortError, PutRequest};
+use crate::contract::recording::{Answer, Call, GuestClock, RecordedMessage, Recording};
+use crate::contract::replay::{ReplayEnd, Replayed};
+use crate::contract::task::{CallReport, Delivered, TaskCost};
+use crate::observe::masking::Secrets;
+use crate::queues::route::Route;
+use crate::queues::{Phase, QueueState};
+use crate::tasks::handler::Handler;
+use crate::tasks::mode::{Mode, get_call};
+use crate::tasks::open_unit::OpenUnit;
+use crate::tasks::progress::backed_out;
+use crate::tasks::state::KeyPage;
+use crate::tasks::task::Task;
+
+/// A task whose inputs come from a recording.
+pub(crate) struct ReplaySession {
+    task: Task,
+    player: Mutex<Player>,
+}
+
+impl ReplaySession {
+    pub(crate) fn new(task: Task, recording: Recording, done: oneshot::Sender<Replayed>) -> Self {
+        let player = Mutex::new(Player::new(recording, done));
+        Self { task, player }
+    }
+
+    /// In a replay: the next recorded answer to such a call.
+    pub(crate) fn recorded_answer(&self, call: &Call) -> Option<Answer> {
+        let mut call = call.clone();
+        if let Call::Http { url, .. } = &mut call {
+            // Spelled as in the recording; the replay's own secrets are their placeholders.
+            Secrets::with_placeholders(self.task.notes.secrets()).mask_url(url);
+        }
+        self.player.lock().take(&call)
+    }
+
+    /// Ends a replay at a call to which it has no answer.
+    pub(crate) fn unanswered(&self, call: &Call) -> PortError {
+        let hint = if matches!(call, Call::State { .. }) {
+            "; give one with --state KEY=VALUE"
+        } else {
+            ""
+        };
+        self.diverge(&format!("an answer to this {call}{hint}"))
+    }
+
+    /// Ends the replay because the guest needs `what`, which the recording lacks.
+    pub(crate) fn diverge(&self, what: &str) -> PortError {
+        let reason = format!("the recording does not have {what}");
+        let end = ReplayEnd::Diverged(reason.clone());
+        self.player.lock().end.get_or_insert(end);
+        self.task.shared.enter(Phase::Cancelling);
+        PortError::Cut(reason)
+    }
+
+    /// Returns the recorded result of a call, unless `access` shows that its grant is missing.
+    async fn replayed(
+        &self,
+        call: &Call,
+        access: Result<(), PortError>,
+    ) -> Result<Option<Answer>, PortError> {
+        let answer = self.recorded_answer(call);
+        // The store of a replay is empty, so every queue is assumed to exist.
+        if !matches!(access, Err(PortError::UnknownQueue(_))) {
+            access?;
+        }
+        match answer {
+            Some(Answer::Refused(PortError::NotGranted(_))) => Ok(None),
+            Some(Answer::Refused(error)) => Err(error),
+            Some(Answer::Pending) => pending().await,
+            answer => Ok(answer),
+        }
+    }
+
+    /// Takes the open unit of a replay away: no store ever sees it.
+    fn take_unit(&self) -> OpenUnit {
+        let mut unit = self.task.unit.lock();
+        let next = OpenUnit::new(unit.owner);
+        std::mem::replace(&mut *unit, next)
+    }
+}
+
+impl Mode for ReplaySession {
+    fn task(&self) -> &Task {
+        &self.task
+    }
+
+    async fn drain(&self, handler: &mut impl Handler) {
+        let Some(message) = self.player.lock().recording.message.clone() else {
+            self.diverge("the message that the handler was called for");
+            return;
+        };
+        self.task.unit.lock().got(Arc::clone(&message.0), None);
+        self.end_call(handler.call(&message.0).await).await;
+    }
+
+    async fn end_call(&self, report: CallReport) {
+        self.player.lock().ended(&report.end);
+    }
+
+    async fn get(&self, options: GetOptions) -> Result<Got, PortError> {
+        let (call, own) = (get_call(&self.task, &options), &self.task.spec.queue);
+        let queue = options.queue.as_ref().unwrap_or(own);
+        let is_next = matches!(call, Call::Get { select: None, .. }) && queue == own;
+        self.player.lock().has_skipped_wait |= options.wait.unwrap_or(0) > 0;
+        let access = self.task.may_get(queue).map(drop);
+        match self.replayed(&call, access).await? {
+            Some(Answer::Message(RecordedMessage(message))) => {
+                self.task.unit.lock().got(Arc::clone(&message), None);
+                Ok(Got::Message(message))
+            }
+            Some(Answer::Empty) => Ok(Got::Empty),
+            Some(Answer::Stop) => Ok(Got::Stop),
+            // A fixed handler asks for more messages, and a host may always reply with stop.
+            None if is_next => Ok(Got::Stop),
+            _ => Err(self.unanswered(&call)),
+        }
+    }
+
+    async fn browse(
+        &self,
+        queue: &QueueName,
+        _: Option<String>,
+        _: u32,
+    ) -> Result<Page, PortError> {
+        let call = Call::Browse {
+            queue: queue.clone(),
+        };
+        let access = self.task.may_browse(queue).map(drop);
+        let Some(Answer::Page { messages, next }) = self.replayed(&call, access).await? else {
+            return Err(self.unanswered(&call));
+        };
+        let messages = Vec::from_iter(messages.iter().map(|found| Browsed {
+            message: found.0.message.clone(),
+            state: MessageState::Ready,
+        }));
+        Ok(Page { messages, next })
+    }
+
+    async fn depth(&self, queue: &QueueName) -> Result<u64, PortError> {
+        let access = self.task.may_count(queue).map(drop);
+        let call = Call::Depth {
+            queue: queue.clone(),
+        };
+        match self.replayed(&call, access).await? {
+            Some(Answer::Depth(depth)) => Ok(depth),
+            _ => Err(self.unanswered(&call)),
+        }
+    }
+
+    async fn request(
+        &self,
+        request: PutRequest,
+        wait: Millis,
+    ) -> Result<Arc<Delivered>, PortError> {
+        self.player.lock().has_skipped_wait |= wait > 0;
+        let queue = request.queue;
+        let (access, call) = (self.task.may_put(&queue).map(drop), Call::Request { queue });
+        match self.replayed(&call, access).await? {
+            Some(Answer::Message(reply)) => Ok(reply.0),
+            _ => Err(self.unanswered(&call)),
+        }
+    }
+
+    async fn commit(&self) -> Result<(), PortError> {
+        let (unit, mut player) = (self.take_unit(), self.player.lock());
+        if let Some(Answer::Refused(error)) = player.take(&Call::Commit) {
+            return Err(error);
+        }
+        player.state.extend(unit.writes);
+        Ok(())
+    }
+
+    async fn backout(&self) {
+        self.take_unit();
+        // A recorded backout came before the failure. Any other backout is the failure.
+        if self.player.lock().find(&Call::Backout).is_some() {
+            self.player.lock().take(&Call::Backout);
+            return;
+        }
+        self.player.lock().ended(&backed_out());
+        self.task.shared.enter(Phase::Cancelling);
+        pending().await
+    }
+
+    fn put(&self, request: PutRequest) -> Result<MessageId, PortError> {
+        let recorded_id = match self.player.lock().take_put(&request) {
+            Some(Answer::Refused(error)) if is_of_the_queue(&error) => return Err(error),
+            Some(Answer::Id(id)) => Some(id),
+            _ => None,
+        };
+        let route = match self.task.may_put(&request.queue) {
+            Err(PortError::UnknownQueue(_)) => Route::onto(assumed_queue(&request.queue)),
+            route => route?,
+        };
+        let next_id = || self.task.shared.store.next_id();
+        let id = self.task.add_put(&route, request, next_id)?;
+        Ok(recorded_id.unwrap_or(id))
+    }
+
+    fn state_get(&self, bucket: &str, key: &str) -> Result<Option<Bytes>, PortError> {
+        self.task.read_state(bucket, key, |stored| {
+            self.task.unit.lock().reads.insert(stored.clone(), None);
+            let call = Call::State {
+                key: key.to_owned(),
+            };
+            let mut player = self.player.lock();
+            // A key that is read more often than in the recording keeps its last value.
+            if let (None, Some(known)) = (player.find(&call), player.state.get(&stored)) {
+                return Ok(known.clone());
+            }
+            let Some(Answer::Value(value)) = player.take(&call) else {
+                drop(player);
+                return Err(self.unanswered(&call));
+            };
+            let value = value.map(|value| value.0);
+            player.state.insert(stored, value.clone());
+            Ok(value)
+        })
+    }
+
+    fn state_keys(&self, bucket: &str, cursor: Option<&str>) -> Result<KeyPage, PortError> {
+        let after = cursor.map(str::to_owned);
+        let call = Call::StateKeys { after };
+        self.task
+            .list_state(bucket, cursor, |_| match self.recorded_answer(&call) {
+                Some(Answer::Keys(keys)) => Ok(keys),
+                _ => Err(self.unanswered(&call)),
+            })
+    }
+
+    fn finish(&self, mut cost: TaskCost) {
+        let (Task { notes, spec, .. }, mut player) = (&self.task, self.player.lock());
+        cost.refused = notes.refusals();
+        if let Some(ReplayEnd::Ended { detail, .. }) = &player.end {
+            cost.notes = notes.hints(spec, Some(detail), &cost.log_tail);
+        }
+        player.finish(cost);
+    }
+
+    fn read_body(&self, message: &Delivered, offset: u64, length: u64) -> Result<Bytes, PortError> {
+        if matches!(message.message.body, Body::Stored { .. }) {
+            let id = message.message.header.id;
+            return Err(self.diverge(&format!("the body of message {id}")));
+        }
+        self.task.read_stored_body(message, offset, length)
+    }
+
+    fn max_output(&self) -> Option<u64> {
+        self.player.lock().recording.max_output
+    }
+
+    fn read_clock(&self, clock: GuestClock, real: u64) -> u64 {
+        self.player.lock().read(clock, real)
+    }
+
+    fn pass_random(&self, bytes: &mut [u8]) {
+        self.player.lock().draw(bytes);
+    }
+}
+
+/// Returns an empty queue that accepts messages of any size.
+fn assumed_queue(queue: &QueueName) -> Arc<QueueState> {
+    let attributes = QueueAttributes {
+        max_message_length: MAX_MESSAGE_LENGTH,
+        ..QueueAttributes::default()
+    };
+    QueueState::new(queue.clone(), Arc::new(attributes), &Counts::default())
+}
+
+/// Whether a put was refused for the state or the attributes of its queue.
+fn is_of_the_queue(error: &PortError) -> bool {
+    match error {
+        PortError::Full(_) | PortError::UnknownQueue(_) | PortError::TooLarge(_) => true,
+        PortError::Other(text) => {
+            matches!(
+                Code::split(text).1,
+                Some(Code::PutDisabled | Code::DuplicateKey)
+            )
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,297 @@
+//! The state that every kind of session has, and through which the loop controls a running task.
+//!
+//! Nothing here commits or waits. The checks on a guest's calls are in `grants`, `puts` and
+//! `state`, so that a replay applies the same rules as a live task.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use oncue_core::message::Message;
+use oncue_core::outcome::{CallEnd, Outcome};
+use oncue_core::target::Target;
+use oncue_core::time::{Millis, Timestamp};
+use oncue_core::unit_of_work::OwnerId;
+use oncue_store::{Select, Take};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::memory::MemoryAccount;
+use super::notes::Notes;
+use super::open_unit::{OpenUnit, TakenMessage};
+use super::progress::{Progress, outcome};
+use super::recorder::{Recorder, Slot};
+use super::rollout::Rollout;
+use super::traces::TaskTraces;
+use crate::contract::port::PortError;
+use crate::contract::probe::SessionCall;
+use crate::contract::recording::{Answer, BodyEnd, Call};
+use crate::contract::task::{ComponentVersion, Delivered, TaskSpec};
+use crate::observe::traces::call::CallTrace;
+use crate::queues::{ManagerState, Moment, Phase, QueueState};
+
+/// The part of a [`TaskSession`](super::TaskSession) that is the same for every kind of session.
+pub struct Task {
+    pub(crate) shared: Arc<ManagerState>,
+    pub(crate) spec: TaskSpec,
+    pub(crate) queue_state: Arc<QueueState>,
+    pub(crate) started: Timestamp,
+    pub(crate) unit: Mutex<OpenUnit>,
+    pub(crate) progress: Mutex<Progress>,
+    /// Fuel consumed so far, for fair scheduling.
+    pub(crate) fuel: AtomicU64,
+    /// Whether the lease on a shared store lapsed while the task ran.
+    pub(crate) met_lapse: AtomicBool,
+    /// The target of the task's queue, if it has one. Set before the task starts.
+    pub(crate) target: OnceLock<Arc<Mutex<Target>>>,
+    /// The rollout that the task takes part in. Set before the task starts.
+    pub(crate) rollout: OnceLock<Arc<Rollout>>,
+    pub(super) signals: Signals,
+    pub(super) memory: MemoryAccount,
+    pub(super) notes: Notes,
+    pub(super) traces: TaskTraces,
+    /// The inputs of the running call. No other lock is taken while this one is held.
+    pub(super) recorder: Mutex<Recorder>,
+}
+
+/// The flags that decide when a task ends.
+#[derive(Default)]
+pub(super) struct Signals {
+    /// The loop has asked the task to end at its next unit boundary.
+    pub(super) stop_at_boundary: AtomicBool,
+    /// The queue that a request waits for cannot start while this task runs.
+    giving_way: AtomicBool,
+    /// The task has tried to take a message at least once.
+    pub(super) tried: AtomicBool,
+    /// Wakes a waiting task, so that it checks again whether it should end.
+    pub(super) changed: Notify,
+}
+
+impl Task {
+    #[inline]
+    pub(super) fn new(
+        shared: Arc<ManagerState>,
+        queue_state: Arc<QueueState>,
+        mut spec: TaskSpec,
+    ) -> Self {
+        // Every delivered message clones this name, so it gets a reference count of its own.
+        spec.queue = spec.queue.apart();
+        shared.shift_to_wall(&mut spec.trigger);
+        shared.running.fetch_add(1, Ordering::SeqCst);
+        Self {
+            unit: Mutex::new(OpenUnit::new(shared.new_owner())),
+            started: shared.now(),
+            progress: Mutex::default(),
+            fuel: AtomicU64::new(0),
+            met_lapse: AtomicBool::new(false),
+            target: OnceLock::new(),
+            rollout: OnceLock::new(),
+            signals: Signals::default(),
+            memory: MemoryAccount::new(spec.attributes.memory),
+            notes: Notes::default(),
+            traces: TaskTraces::default(),
+            recorder: Mutex::new(Recorder::new(spec.attributes.recordings)),
+            shared,
+            spec,
+            queue_state,
+        }
+    }
+
+    /// What is run.
+    #[must_use]
+    pub fn spec(&self) -> &TaskSpec {
+        &self.spec
+    }
+
+    /// The version that gets a share of this task's messages, during a rollout.
+    #[must_use]
+    pub fn next_version(&self) -> Option<&ComponentVersion> {
+        self.rollout.get().map(|rollout| &rollout.next)
+    }
+
+    /// Whose state the task reads and writes.
+    #[must_use]
+    pub(crate) fn namespace(&self) -> &str {
+        self.spec.component.plugin.as_str()
+    }
+
+    /// Records when the change happened that triggered the task.
+    pub(crate) fn begun_by(&self, event: Moment) {
+        self.traces.triggered_at(event);
+    }
+
+    /// Records the task's start latency. Call it between instantiating the guest and calling it.
+    pub fn guest_begins(&self) {
+        self.traces.guest_begins(&self.shared);
+    }
+
+    /// The guest is entered for a message: the probe is told, if there is one.
+    pub fn entered(&self, message: &Delivered) {
+        self.guest_begins();
+        if let Some(probe) = &self.shared.probe {
+            probe.entered(message);
+        }
+    }
+
+    /// Tells the probe, if there is one.
+    pub(crate) fn probe(&self, call: SessionCall<'_>) -> Result<(), PortError> {
+        match &self.shared.probe {
+            None => Ok(()),
+            Some(probe) => probe.before(call),
+        }
+    }
+
+    /// Asks the task to end at its next unit boundary, and wakes a get that waits to begin one.
+    pub fn stop_at_boundary(&self) {
+        self.signals.stop_at_boundary.store(true, Ordering::SeqCst);
+        self.signals.changed.notify_waiters();
+    }
+
+    /// Has a get that waits look again whether the task should end: the quantum may be spent.
+    pub(crate) fn look_again(&self) {
+        self.signals.changed.notify_waiters();
+    }
+
+    /// Ends a request that waits: what it waits for cannot start beside this task.
+    pub(crate) fn give_way(&self) {
+        self.signals.giving_way.store(true, Ordering::SeqCst);
+        self.signals.changed.notify_waiters();
+    }
+
+    /// True when a request of this task was ended so.
+    pub(crate) fn is_giving_way(&self) -> bool {
+        self.signals.giving_way.load(Ordering::SeqCst)
+    }
+
+    /// True when the host cuts running tasks off now.
+    #[must_use]
+    pub fn stop_requested(&self) -> bool {
+        self.shared.phase() == Phase::Cancelling
+    }
+
+    /// The outcome of a call's end, as far as the session knows more than the call.
+    pub(crate) fn outcome(&self, end: &CallEnd) -> Outcome {
+        let cut_off = self.is_giving_way() || self.stop_requested();
+        match end {
+            CallEnd::HostFailed(_) if cut_off => Outcome::Cancelled,
+            end => outcome(end),
+        }
+    }
+
+    pub(super) fn take(
+        &self,
+        owner: OwnerId,
+        queue_state: &QueueState,
+        select: Select,
+        max: usize,
+    ) -> Result<Vec<Message>, PortError> {
+        let take = self.what_to_take(owner, queue_state, select, max);
+        Ok(self.shared.store.take(&take)?)
+    }
+
+    pub(super) fn what_to_take(
+        &self,
+        owner: OwnerId,
+        queue_state: &QueueState,
+        select: Select,
+        max: usize,
+    ) -> Take {
+        self.signals.tried.store(true, Ordering::Relaxed);
+        Take {
+            queue: queue_state.name.clone(),
+            owner,
+            select,
+            max,
+            fifo: queue_state.attributes.load().delivery == oncue_core::definition::Delivery::Fifo,
+            skip_suspects: false,
+            now: self.shared.now(),
+        }
+    }
+
+    /// Frees the in-flight slots of messages, and returns the messages to their queues.
+    pub(super) fn release(&self, owner: OwnerId, messages: &[TakenMessage]) {
+        for taken in messages {
+            self.shared.in_flight.clear(taken.in_flight);
+        }
+        if !messages.is_empty() {
+            let places = Vec::from_iter(messages.iter().map(TakenMessage::place));
+            self.shared.store.release(owner, &places);
+        }
+    }
+
+    pub(super) fn read_stored_body(
+        &self,
+        message: &Delivered,
+        offset: u64,
+        length: u64,
+    ) -> Result<Bytes, PortError> {
+        Ok(self
+            .shared
+            .store
+            .read_body(&message.message.body, offset, length)?)
+    }
+
+    /// The limit in bytes of what one unit writes, of what it gets, and of what handles hold.
+    #[must_use]
+    pub fn byte_limit(&self) -> u64 {
+        self.memory.byte_limit()
+    }
+
+    /// The sandbox reports the bytes of the guest's memory and behind its handles.
+    ///
+    /// # Errors
+    /// [`PortError::Cancelled`] when that exceeds the grant and other tasks have the reserve.
+    pub fn sandbox_holds(&self, bytes: u64) -> Result<(), PortError> {
+        self.memory.sandbox.store(bytes, Ordering::Relaxed);
+        let unit = self.unit.lock().bytes();
+        self.memory.cover(&self.shared, unit)
+    }
+
+    /// Gives the task its secrets, as names and values. They are masked in its record.
+    pub fn hide(&self, secrets: Vec<(String, String)>) {
+        self.notes.set_secrets(secrets);
+    }
+
+    /// Records that the guest tried something for which it has no grant.
+    pub fn refused(&self, what: &str) {
+        self.notes.refused(what, 1);
+    }
+
+    /// Records that the handler asked for a configuration value that is not set.
+    pub fn config_is_unset(&self, name: &str) {
+        self.notes.config_is_unset(name);
+    }
+
+    /// A program ended with a failure status.
+    pub fn exited(&self, status: i32) {
+        self.notes.noticed.lock().exit_status = Some(status);
+    }
+
+    /// The instance of the call that has just failed had served earlier calls.
+    pub fn instance_was_reused(&self) {
+        self.recorder.lock().is_reused = true;
+    }
+
+    /// Notes a call whose answer comes later; `None` if it is not recorded.
+    pub fn record_call(&self, call: Call) -> Option<Slot> {
+        self.recorder.lock().add(call, Answer::Pending)
+    }
+
+    /// Notes that answer.
+    pub fn record_answer(&self, slot: Slot, answer: Answer) {
+        self.recorder.lock().answer(slot, answer);
+    }
+
+    /// Records the next part of a response's body. Returns false if no more may be recorded.
+    pub fn record_body(&self, slot: Slot, piece: Option<(Millis, &[u8])>, end: BodyEnd) -> bool {
+        self.recorder.lock().add_body(slot, piece, end)
+    }
+
+    /// Reports work, now that what became of it is durable.
+    pub(super) fn emit_trace(&self, trace: CallTrace) {
+        if let Some(tracer) = &self.shared.tracer {
+            let spans = trace.spans(&self.spec);
+            spans.into_iter().for_each(|span| tracer.emit(span));
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! The state of one connected worker, which its connection, its tasks and the loop share.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use arc_swap::ArcSwap;
+use oncue_core::names::WorkerName;
+use tokio::sync::Notify;
+
+use crate::contract::worker::{Offer, Orders, WorkerRights};
+
+/// Identity of a seat. A worker that joins again has another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SeatId(pub(super) u64);
+
+/// What a worker and its token said last.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Terms {
+    pub(crate) offer: Offer,
+    pub(crate) rights: WorkerRights,
+}
+
+/// One worker, as its seat, its tasks and the loop share it.
+#[derive(Debug)]
+pub(crate) struct Seat {
+    pub(crate) id: SeatId,
+    pub(crate) name: WorkerName,
+    pub(crate) terms: ArcSwap<Terms>,
+    /// Why it is gone.
+    pub(crate) closed: OnceLock<String>,
+    /// A queue waits for room on it: ends its tasks' quanta.
+    pub(crate) starved: AtomicBool,
+    pub(crate) exchanges: AtomicU64,
+    pub(crate) messages: AtomicU64,
+    /// When it was heard last, in steady time.
+    pub(crate) heard: AtomicU64,
+    /// When another last asked for its name, in steady time; 0 if none has.
+    pub(crate) contested: AtomicU64,
+    pub(crate) orders: ArcSwap<Orders>,
+    pub(super) has_unread_orders: AtomicBool,
+    pub(super) new_orders: Notify,
+}
+
+impl Seat {
+    pub(crate) fn is_open(&self) -> bool {
+        self.closed.get().is_none()
+    }
+
+    pub(crate) fn order(&self, orders: Orders) {
+        if **self.orders.load() != orders {
+            self.orders.store(Arc::new(orders));
+            self.has_unread_orders.store(true, Ordering::SeqCst);
+            self.new_orders.notify_waiters();
+        }
+    }
+}
