@@ -12,53 +12,58 @@ use std::path::{Path, PathBuf};
 
 use oncue_terminal::exit::{Exit, Failure};
 
-/// A file of the repository's `wit/`, with its path there.
+/// Embeds files of the repository, each with its path below the given folder.
 macro_rules! files {
-    ($($path:literal),* $(,)?) => {
-        &[$(($path, include_str!(concat!("../../../wit/", $path)))),*]
+    ($($folder:literal => [$($path:literal),* $(,)?]),* $(,)?) => {
+        &[$($(($path, include_str!(concat!("../../../", $folder, "/", $path)))),*),*]
     };
 }
 
-/// Every file: where it goes, relative, and its text.
+/// The path and text of each file in a project's `wit/` folder. The authors' guides are included,
+/// so that they can be read offline and match the installed version.
 pub(crate) const FILES: &[(&str, &str)] = files![
-    "README.md",
-    "handlers.wit",
-    "kits.md",
-    "languages.md",
-    "queues.wit",
-    "replay.md",
-    "testing.md",
-    "toolchains.md",
-    "types.wit",
-    "what-a-call-costs.md",
-    "why-was-my-handler-stopped.md",
-    "worlds.wit",
-    "deps/LICENSE",
-    "deps/LICENSE-note",
-    "deps/cli/cli.wit",
-    "deps/clocks/clocks.wit",
-    "deps/config/store.wit",
-    "deps/config/world.wit",
-    "deps/filesystem/filesystem.wit",
-    "deps/http/http.wit",
-    "deps/io/io.wit",
-    "deps/keyvalue/atomic.wit",
-    "deps/keyvalue/batch.wit",
-    "deps/keyvalue/store.wit",
-    "deps/keyvalue/watch.wit",
-    "deps/keyvalue/world.wit",
-    "deps/logging/logging.wit",
-    "deps/logging/world.wit",
-    "deps/random/random.wit",
-    "deps/sockets/sockets.wit",
-    "styles/README.md",
-    "styles/command.md",
-    "styles/message.md",
-    "styles/spin-sqs.md",
-    "styles/trigger.md",
-    "styles/wasi-http.md",
-    "styles/wasi-messaging.md",
-    "styles/wasmcloud-messaging.md",
+    "host/docs/handlers" => [
+        "README.md",
+        "kits.md",
+        "languages.md",
+        "replay.md",
+        "testing.md",
+        "toolchains.md",
+        "what-a-call-costs.md",
+        "why-was-my-handler-stopped.md",
+        "styles/README.md",
+        "styles/command.md",
+        "styles/message.md",
+        "styles/spin-sqs.md",
+        "styles/trigger.md",
+        "styles/wasi-http.md",
+        "styles/wasi-messaging.md",
+        "styles/wasmcloud-messaging.md",
+    ],
+    "wit" => [
+        "handlers.wit",
+        "queues.wit",
+        "types.wit",
+        "worlds.wit",
+        "deps/LICENSE",
+        "deps/LICENSE-note",
+        "deps/cli/cli.wit",
+        "deps/clocks/clocks.wit",
+        "deps/config/store.wit",
+        "deps/config/world.wit",
+        "deps/filesystem/filesystem.wit",
+        "deps/http/http.wit",
+        "deps/io/io.wit",
+        "deps/keyvalue/atomic.wit",
+        "deps/keyvalue/batch.wit",
+        "deps/keyvalue/store.wit",
+        "deps/keyvalue/watch.wit",
+        "deps/keyvalue/world.wit",
+        "deps/logging/logging.wit",
+        "deps/logging/world.wit",
+        "deps/random/random.wit",
+        "deps/sockets/sockets.wit",
+    ],
 ];
 
 /// Writes every file under a folder, which is made if it is not there. A file of the same name is
@@ -140,9 +145,11 @@ mod tests {
 
     #[test]
     fn the_table_has_every_file_that_an_author_needs() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../wit");
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let mut there = BTreeSet::new();
-        files_under(&folder, Path::new(""), &mut there);
+        for folder in ["wit", "host/docs/handlers"] {
+            files_under(&root.join(folder), Path::new(""), &mut there);
+        }
         let table: BTreeSet<String> = FILES.iter().map(|(path, _)| (*path).to_owned()).collect();
         // Those of other hosts come with what is built for them.
         let ours = |path: &&String| !path.starts_with("borrowed/");

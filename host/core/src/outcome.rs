@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn every_outcome_has_its_section_in_the_authors_page() {
-        let page = include_str!("../../../wit/why-was-my-handler-stopped.md");
+        let page = include_str!("../../docs/handlers/why-was-my-handler-stopped.md");
         let sections: Vec<&str> = page
             .lines()
             .filter_map(|line| line.strip_prefix("## `")?.strip_suffix('`'))

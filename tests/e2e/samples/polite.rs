@@ -234,7 +234,7 @@ pub(super) fn call_costs() {
     assert_eq!(lists[0].len(), 20, "{lists:#?}");
     // Fuel is exact: what is written in the authors' page stays true from run to run.
     assert_eq!(lists[0], lists[1]);
-    let page = include_str!("../../../wit/what-a-call-costs.md");
+    let page = include_str!("../../../host/docs/handlers/what-a-call-costs.md");
     for (call, fuel) in &lists[0] {
         let dearest = if call.contains("65536") {
             200_000
