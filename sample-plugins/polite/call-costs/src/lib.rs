@@ -1,5 +1,5 @@
 //! What each kind of call to the host costs, as a handler sees it: fuel and time, a line for each
-//! kind on standard error. The figures of `host/docs/handlers/what-a-call-costs.md` are made with it:
+//! kind on standard error. The manual's figures for host calls are measured with it:
 //!
 //! ```sh
 //! head -c 65536 /dev/zero | tr '\0' x | oncue run call-costs.wasm --message -
