@@ -124,7 +124,8 @@ impl<'a> Arrivals<'a> {
         overflowing: &mut Overflowing,
     ) -> Result<Option<MessageId>, ApiError> {
         for carried in &batch.messages {
-            if carried.expiry == Some(0) {
+            // The expiry sweep decides whether an expired dead letter is kept.
+            if carried.expiry == Some(0) && carried.dead_letter.is_none() {
                 self.expired += 1;
                 continue;
             }
@@ -236,6 +237,12 @@ impl<'a> Arrivals<'a> {
             self.check_key(put)?;
         }
         let is_relayed = route.remote().is_some();
+        let has_expired = put.dead_letter.as_ref().is_some_and(|it| it.expired);
+        if has_expired && !is_relayed && route.attributes.process.is_some() {
+            // It has lost its expiry on the way, and a handler must not take it for work.
+            (put.queue, put.due, put.key) = (QueueName::dead_letter(), None, None);
+            return Ok(());
+        }
         if is_stray
             && !is_relayed
             && self.shared.homes.shipped_to.read().get(target) == Some(self.from)
@@ -348,12 +355,12 @@ impl<'a> Arrivals<'a> {
             self.groups.block(group, Blocker { id, reason })?;
         }
         let target = std::mem::replace(&mut put.queue, QueueName::dead_letter());
-        put.dead_letter = Some(DeadLetter::of_channel(
-            reason,
-            target,
-            why,
-            self.shared.now(),
-        ));
+        let mut record = DeadLetter::of_channel(reason, target, why, self.shared.now());
+        if let Some(earlier) = &put.dead_letter {
+            // Without its marks, the next redrive would deliver it.
+            (record.expired, record.resent) = (earlier.expired, earlier.resent);
+        }
+        put.dead_letter = Some(record);
         (put.due, put.key) = (None, None);
         self.dead_letters.push(reason);
         Ok(())

@@ -1,5 +1,7 @@
 //! Where a dead letter that came over a channel can be redriven.
 
+use std::time::Instant;
+
 use oncue_core::code::Code;
 use oncue_core::message::{DeadLetter, DeadLetterReason};
 use oncue_core::time::Timestamp;
@@ -8,7 +10,8 @@ use oncue_manager::contract::link::{decode, encode};
 use oncue_manager::contract::status::VisibleQueues;
 use oncue_manager::contract::transfer::Transfer;
 
-use super::{URL, define, pair};
+use super::{DEAD, URL, define, pair};
+use crate::rig::Rig;
 use crate::values::name;
 
 #[test]
@@ -54,4 +57,38 @@ fn a_token_that_names_a_manager_sends_under_no_other_name() {
     let answer = handle.receive_batch(berlin.rights.clone(), paris.cut());
     let error = berlin.rig.drive(answer).unwrap_err();
     assert_eq!(error.code, Code::NotPermitted);
+}
+
+#[test]
+fn a_dead_letter_that_expires_on_the_way_is_kept_and_reaches_no_handler() {
+    for (target, is_marked, holder) in [
+        ("orders", false, "orders"),
+        ("handled", false, DEAD),
+        ("handled", true, DEAD),
+        ("unknown", true, DEAD),
+    ] {
+        let (mut paris, mut berlin) = pair();
+        berlin.rig.plugin("handled", &[], &[("handled", &[])]);
+        paris.order("first", &mut berlin);
+        paris.rig.put(&format!("{target}@berlin"), "m");
+        let mut transfer: Transfer = decode(&paris.cut()).unwrap();
+        let reason = DeadLetterReason::Rejected;
+        let mut record = DeadLetter::of_channel(reason, name("pay"), String::new(), Timestamp(0));
+        record.expired = is_marked;
+        let carried = &mut transfer.batch.as_mut().unwrap().messages[0];
+        carried.dead_letter = Some((record, 1));
+        carried.expiry = (!is_marked).then_some(0);
+        berlin.receive(encode(&transfer).unwrap());
+        let is_kept = |rig: &Rig| {
+            let mut letters = rig.browse(holder).into_iter();
+            letters.any(|it| it.message.dead_letter.is_some_and(|it| it.expired))
+        };
+        // The store commits the mark on a thread of its own.
+        let begun = Instant::now();
+        while !is_kept(&berlin.rig) {
+            assert!(begun.elapsed().as_secs() < 60, "{target}, {is_marked}");
+            berlin.rig.advance(100);
+            std::thread::yield_now();
+        }
+    }
 }
