@@ -29,7 +29,7 @@ fn queues_in_the_errors_of_a_handler_can_be_redacted() {
     let mut rig = Rig::new();
     rig.define("secret.full", &[("max-depth", "1")]);
     rig.define("secret.off", &[("put", "disabled")]);
-    rig.define("secret.small", &[("max-message-length", "1KiB")]);
+    rig.define("secret.small", &[("max-message-length", "1 KiB")]);
     rig.put("secret.full", "m");
     rig.plugin("p", &[("grants.put", "secret.*")], &[("in", &[])]);
     rig.put("in", "m");
