@@ -6,12 +6,12 @@ use std::thread::JoinHandle;
 
 use parking_lot::Mutex;
 
-use super::base::BaseWriter;
-use super::committer::Committer;
-use super::copy::Merging;
-use super::disk_guard::DiskGuard;
-use super::plan::Progress;
-use super::shared::StoreState;
+use super::batch::Progress;
+use super::commit::committer::Committer;
+use super::maintenance::disk_guard::DiskGuard;
+use super::replica::base_snapshot::BaseWriter;
+use super::replica::copy::Merging;
+use super::state::StoreState;
 
 pub(super) enum Drivers {
     /// The committer, and the others.

@@ -6,9 +6,9 @@ use std::path::Path;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::body_row::BodyRow;
-use super::changes::{self, Change};
-use super::codec::{self, Record, Row};
+use super::format::body_row::BodyRow;
+use super::format::changes::{self, Change};
+use super::format::codec::{self, Record, Row};
 use super::legacy::journal_check;
 use crate::StoreError;
 use crate::log::Frame;

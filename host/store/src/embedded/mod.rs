@@ -27,67 +27,24 @@
 //! Refuses to do: decide anything about messages. Neighbour: `oncue_core::queue::model`, whose
 //! rules it follows.
 
-mod adoption;
-mod apply;
-mod archive;
-mod base;
-mod body_row;
-mod browse;
-mod cached;
-mod census;
-mod changes;
-mod check;
-mod codec;
-mod committer;
-mod copy;
-mod data_dir;
-mod disk_guard;
+mod batch;
+mod commit;
+mod directory;
 mod drivers;
-mod due;
-mod encoded;
 mod engine;
-mod facts;
-mod fill;
-mod finish;
-mod fold;
-mod follower;
-mod forget;
+mod format;
 #[doc(hidden)]
 pub mod fuzzing;
-mod group;
-mod group_plan;
-mod growth;
 mod index;
-mod layers;
-mod layout;
 mod legacy;
-mod loading;
-mod look;
-mod losses;
-mod message_plan;
-mod opening;
+mod maintenance;
+mod open;
 mod options;
-mod overlay;
-mod owning;
-mod plan;
-mod prepared;
-mod rebuild;
-mod recent;
-mod reclaim;
-mod recovery;
-mod restore;
-mod salvaged_copy;
-mod select;
-mod shared;
-mod snapshot;
+mod repair;
+mod replica;
+mod state;
 mod store;
-mod stored_counts;
-mod task_plan;
-mod uncommitted;
-mod upkeep;
-mod verify;
-mod view;
-mod window;
+mod transfer;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -97,24 +54,27 @@ use oncue_core::message::Message;
 use oncue_core::unit_of_work::{Chain, OwnerId};
 use parking_lot::{Mutex, MutexGuard};
 
-pub use self::follower::{Follower, Step};
 pub use self::legacy::copy::OlderCopy;
 pub use self::options::{EmbeddedOptions, OpenError};
-pub use self::salvaged_copy::SalvagedCopy;
-pub use self::verify::Verdict;
+pub use self::repair::verify::Verdict;
+pub use self::replica::follower::{Follower, Step};
+pub use self::replica::salvaged_copy::SalvagedCopy;
 
-use self::committer::Committer;
-use self::copy::Merging;
-use self::data_dir::{DataDir, Marker};
+use self::batch::{Batch, Progress};
+use self::commit::committer::Committer;
+use self::directory::{DataDir, Marker};
 use self::drivers::{Drivers, Stepped};
+use self::engine::layers::Extent;
 use self::engine::{Engine, WriteFault};
-use self::facts::Facts;
+use self::format::layout::QueueNo;
 use self::index::Index;
-use self::layers::Extent;
-use self::layout::QueueNo;
-use self::look::read_message;
-use self::plan::{Batch, Progress};
-use self::shared::StoreState;
+use self::index::lookup::read_message;
+use self::index::message::Facts;
+use self::index::select::Chosen;
+use self::open::recovery;
+use self::open::trees::open_tables;
+use self::replica::copy::Merging;
+use self::state::StoreState;
 use crate::cluster::SharedLog;
 use crate::disk::Disk;
 use crate::tables::Tables;
@@ -137,7 +97,7 @@ impl EmbeddedStore {
     /// [`OpenError`]; the directory is then as it was.
     pub fn open(path: &Path, options: EmbeddedOptions) -> Result<Self, OpenError> {
         let dir = DataDir::enter(path, &options)?;
-        let tables = opening::open_tables(&dir, &options)?;
+        let tables = open_tables(&dir, &options)?;
         Self::start(dir, tables, options)
     }
 
@@ -370,7 +330,7 @@ impl EmbeddedStore {
         engine: &Engine,
         owner: OwnerId,
         number: QueueNo,
-        chosen: Vec<select::Chosen>,
+        chosen: Vec<Chosen>,
     ) -> Result<Vec<Message>, StoreError> {
         if chosen.iter().all(|one| one.message.is_some()) {
             // Collecting would shrink the old list in place, which costs more than a new one.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use super::layers::LAYERS_TO_WAIT;
+use super::engine::layers::LAYERS_TO_WAIT;
 use crate::clock::{Clock, SystemClock};
 use crate::random::Random;
 

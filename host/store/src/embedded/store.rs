@@ -9,14 +9,16 @@ use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, Revision, Unit, UsedKey};
 
-use super::codec::{self, Address};
-use super::committer::{QueuedUnit, weight};
+use super::commit::encode;
+use super::commit::inbox::{QueuedUnit, weight};
 use super::engine::{Engine, WriteFault};
+use super::format::codec::{self, Address};
+use super::format::layout::{self, Space};
 use super::index::Index;
-use super::layout::{self, Space};
-use super::look::read_parts;
-use super::snapshot::Frozen;
-use super::{EmbeddedStore, check, closed, encoded};
+use super::index::lookup::read_parts;
+use super::replica::owner::oversize_refusal;
+use super::transfer::backup::Frozen;
+use super::{EmbeddedStore, closed};
 use crate::backup::Snapshot;
 use crate::{
     Browse, Browsed, ChangeSink, Commit, Due, KnownKey, Page, Recovered, StopReason, Store,
@@ -80,13 +82,13 @@ impl Store for EmbeddedStore {
 
     fn commit(&self, mut unit: Unit) -> Commit {
         if let Some(log) = &self.shared.shared_log
-            && let Some(refusal) = super::owning::oversize_refusal(log, &unit)
+            && let Some(refusal) = oversize_refusal(log, &unit)
         {
             return Commit::refused(&unit, refusal);
         }
         let rows = self.shared.encode_bodies(&mut unit);
         let (answer, commit) = Commit::pending(&unit);
-        let bytes = weight(&unit) + encoded::weight(&rows);
+        let bytes = weight(&unit) + encode::weight(&rows);
         let mut inbox = self.shared.inbox.lock();
         if inbox.closing {
             return Commit::refused(&unit, self.shared.closed_refusal());
@@ -284,7 +286,7 @@ impl Store for EmbeddedStore {
             let Some(record) = engine.get(&index.view, Space::State, &key)? else {
                 return Ok(None);
             };
-            let (revision, value) = check::split_state(&key, record.payload())?;
+            let (revision, value) = codec::split_state(&key, record.payload())?;
             let end = record.payload().len();
             let start = end - value.len();
             Ok(Some((record.share(start..end), revision)))

@@ -1,4 +1,4 @@
-//! The keyspaces, one for each purpose. `embedded/layout.rs` has their keys.
+//! The keyspaces, one for each purpose. `embedded/format/layout.rs` has their keys.
 
 /// A keyspace. Its number stands in the log and in checksums; a fold writes them in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::disk::{entries, unless_missing};
-use crate::embedded::data_dir::{
+use crate::embedded::directory::{
     DataDir, ENGINE_FOLDER, NEW_TABLES_FOLDER, SMALL_FILES, TABLES_FOLDER,
 };
 use crate::embedded::{EmbeddedOptions, OpenError};

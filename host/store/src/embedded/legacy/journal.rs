@@ -16,7 +16,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use super::journal_reader::is_zero;
-use crate::embedded::archive::Archive;
+use crate::embedded::directory::archive::Archive;
 use crate::tables::files::name;
 
 /// Bytes copied at once.

@@ -16,7 +16,7 @@ use std::path::Path;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::marks::{MARK_KEY, MetaMarkRow};
-use crate::embedded::codec::Record;
+use crate::embedded::format::codec::Record;
 use crate::tables::Space;
 
 const START: u8 = 1;

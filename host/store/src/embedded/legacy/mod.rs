@@ -21,11 +21,11 @@ use serde::de::DeserializeOwned;
 
 use self::journal::JournalBackup;
 use self::marks::{MARK_KEY, MarkRow, MetaMarkRow};
-use super::codec::{BoundsRow, FormatRow, ProgressRow, Record, encode};
-use super::data_dir::{DataDir, ENGINE_FOLDER, Marker};
-use super::layout::{self, FORMAT_KEY, OPENING_KEY, PROGRESS_KEY};
+use super::directory::{DataDir, ENGINE_FOLDER, Marker};
+use super::engine::memtable::Item;
+use super::format::codec::{BoundsRow, FormatRow, ProgressRow, Record, encode};
+use super::format::layout::{self, FORMAT_KEY, OPENING_KEY, PROGRESS_KEY};
 use super::options::{EmbeddedOptions, OpenError};
-use super::overlay::Item;
 use crate::disk::{entries, is_damage, sync_folder, unless_missing};
 use crate::fail_point;
 use crate::log::{HIGH_WATER_FILE, HighWater};

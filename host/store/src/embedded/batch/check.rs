@@ -1,0 +1,317 @@
+//! What the checks of a unit (`oncue_core::queue::checks`) see of this store, and whether it has
+//! room. Nothing is changed, except that groups are brought into memory.
+
+use std::collections::BTreeSet;
+
+use oncue_core::canary::canary;
+use oncue_core::message::Sequence;
+use oncue_core::names::QueueName;
+use oncue_core::queue::checks::{KnownKey, Lookup, PutView, check_unit};
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{
+    Disposition, OwnerId, PutAnswer, RecordKind, Revision, Settle, StateRead, Unit,
+};
+
+use super::groups::GroupWork;
+use super::{Batch, Deferred, stopped};
+use crate::embedded::engine::Engine;
+use crate::embedded::format::codec::{DedupRow, split_state};
+use crate::embedded::format::layout::{self, QueueNo, Space};
+use crate::embedded::index::Index;
+use crate::embedded::index::message::HeldMessage;
+use crate::{CommitError, StoreError};
+
+/// What the checks found out.
+pub(crate) struct Checked {
+    /// The messages to settle, in the order of the settles.
+    pub(crate) held: Vec<HeldMessage>,
+    /// One answer per put.
+    pub(crate) answers: Vec<PutAnswer>,
+}
+
+/// What bounds a unit from outside.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Room {
+    /// Persistent puts are refused.
+    pub(crate) disk_full: bool,
+    /// Bytes of bodies that are not persistent.
+    pub(crate) non_persistent_bytes_max: u64,
+    /// No sequence from here on was used before this store was opened.
+    pub(crate) first_fresh: u64,
+}
+
+/// The store as it will be after the units that the batch has so far.
+struct BatchLookup<'a> {
+    batch: &'a Batch,
+    engine: &'a Engine,
+    index: &'a Index,
+    first_fresh: u64,
+    /// The messages that have passed the fence.
+    held: Vec<HeldMessage>,
+}
+
+impl Lookup for BatchLookup<'_> {
+    type Error = CommitError;
+
+    fn holds(&mut self, owner: OwnerId, settle: &Settle) -> bool {
+        let sequence = settle.sequence.0;
+        let deferred;
+        let held = match self.index.held.get(&sequence) {
+            None => {
+                deferred = self.batch.deferred.get(&sequence).map(Deferred::held);
+                deferred.as_ref()
+            }
+            held => held,
+        };
+        let held = held.filter(|held| {
+            let queue = self.index.queues.get(&held.facts.queue);
+            held.owner == owner
+                && !held.committing
+                && queue.is_some_and(|queue| queue.name == settle.queue)
+        });
+        let Some(held) = held else { return false };
+        self.held.push(held.clone());
+        true
+    }
+
+    fn revision(&self, read: &StateRead) -> Result<Option<Revision>, CommitError> {
+        let key = layout::state(&read.namespace, &read.key);
+        match self.batch.states.get(&key) {
+            Some(revision) if !canary("batch-blind-to-own-state") => Ok(*revision),
+            _ => read_revision(self.engine, self.index, &key).map_err(stopped),
+        }
+    }
+
+    fn has_queue(&self, queue: &QueueName) -> bool {
+        self.batch.number(self.index, queue).is_some()
+    }
+
+    fn depth(&self, queue: &QueueName) -> u64 {
+        let Some(number) = self.batch.number(self.index, queue) else {
+            return 0;
+        };
+        let queue = self.index.queues.get(&number);
+        let before = queue.map_or(0, |queue| queue.counts.depth());
+        let planned = self.batch.depths.get(&number).copied().unwrap_or(0);
+        u64::try_from(before + planned).unwrap_or(0)
+    }
+
+    fn known_key(
+        &self,
+        queue: &QueueName,
+        key: &str,
+        now: Timestamp,
+    ) -> Result<Option<KnownKey>, CommitError> {
+        let Self {
+            batch,
+            engine,
+            index,
+            ..
+        } = self;
+        let Some(number) = batch.number(index, queue) else {
+            return Ok(None);
+        };
+        let row = match batch.keys.get(&layout::dedup(number, key)) {
+            Some(row) => Some(*row),
+            None => index.stored_key(engine, number, key).map_err(stopped)?,
+        };
+        let row = row.filter(|row| index.remembers(row.until, now));
+        Ok(row.map(|row| (row.id, row.digest)))
+    }
+
+    fn is_used(&self, _: &QueueName, Sequence(sequence): Sequence) -> Result<bool, CommitError> {
+        let index = self.index;
+        if self.batch.ids.contains(&sequence)
+            || index.non_persistent.messages.contains_key(&sequence)
+        {
+            return Ok(true);
+        }
+        // What was put since the store was opened is at most the highest put, and the latest are
+        // remembered; a fresh id needs no look.
+        if sequence >= self.first_fresh
+            && (sequence > index.highest_put || index.recent.is_new(sequence))
+        {
+            return Ok(false);
+        }
+        let body = self
+            .engine
+            .get(&index.view, Space::Body, &layout::body(sequence));
+        Ok(body.map_err(stopped)?.is_some())
+    }
+}
+
+impl Batch {
+    /// Checks a unit against memory and against the batch so far.
+    ///
+    /// # Errors
+    /// The first fault.
+    pub(crate) fn check(
+        &mut self,
+        engine: &Engine,
+        index: &mut Index,
+        unit: &Unit,
+        room: Room,
+    ) -> Result<Checked, CommitError> {
+        let mut lookup = BatchLookup {
+            batch: self,
+            engine,
+            index,
+            first_fresh: room.first_fresh,
+            held: Vec::with_capacity(unit.settles.len()),
+        };
+        let mut answers = Vec::with_capacity(unit.puts.len());
+        check_unit(
+            &mut lookup,
+            unit,
+            unit.puts.iter().map(PutView::from),
+            &mut answers,
+        )?;
+        let held = lookup.held;
+        self.check_room(index, unit, &answers, room)?;
+        self.load_groups(engine, index, unit, &held)
+            .map_err(stopped)?;
+        Ok(Checked { held, answers })
+    }
+
+    fn check_room(
+        &self,
+        index: &Index,
+        unit: &Unit,
+        answers: &[PutAnswer],
+        room: Room,
+    ) -> Result<(), CommitError> {
+        let mut non_persistent_bytes = 0_u64;
+        for (put, answer) in unit.puts.iter().zip(answers) {
+            if answer.repeated {
+                continue;
+            }
+            if put.header.persistent {
+                if room.disk_full {
+                    return Err(CommitError::Full);
+                }
+            } else {
+                non_persistent_bytes = non_persistent_bytes.saturating_add(put.body.len() as u64);
+            }
+        }
+        let present = index
+            .non_persistent
+            .bytes
+            .saturating_add(self.non_persistent_bytes);
+        if non_persistent_bytes > 0
+            && present.saturating_add(non_persistent_bytes) > room.non_persistent_bytes_max
+        {
+            return Err(CommitError::Full);
+        }
+        Ok(())
+    }
+
+    /// Brings every group that the unit touches into memory, and those of persistent messages into
+    /// the batch.
+    fn load_groups(
+        &mut self,
+        engine: &Engine,
+        index: &mut Index,
+        unit: &Unit,
+        held: &[HeldMessage],
+    ) -> Result<(), StoreError> {
+        let mut touched = Vec::new();
+        for (held, settle) in held.iter().zip(&unit.settles) {
+            let Some(name) = &held.facts.group else {
+                continue;
+            };
+            touched.push((held.facts.queue, name.clone(), held.facts.persistent));
+            if let Disposition::Move { to, .. } = &settle.disposition
+                && let Some(number) = self
+                    .number(index, to)
+                    .or_else(|| self.number_to_be(index, unit, to))
+            {
+                touched.push((number, name.clone(), held.facts.persistent));
+            }
+        }
+        for put in &unit.puts {
+            if let Some(name) = &put.header.group
+                && let Some(number) = self
+                    .number(index, &put.queue)
+                    .or_else(|| self.number_to_be(index, unit, &put.queue))
+            {
+                touched.push((number, name.as_str().into(), put.header.persistent));
+            }
+        }
+        for (number, name, persistent) in touched {
+            let group_counts = index.group(engine, number, &name)?.group_counts.clone();
+            if persistent {
+                let work = || GroupWork::new(number, name.clone(), group_counts);
+                self.groups
+                    .entry(layout::group_counts(number, &name))
+                    .or_insert_with(work);
+            }
+        }
+        Ok(())
+    }
+
+    /// The number that the unit will give to a queue which it makes itself.
+    fn number_to_be(&self, index: &Index, unit: &Unit, name: &QueueName) -> Option<QueueNo> {
+        let mut next = self.progress.next_queue;
+        let mut made: BTreeSet<&str> = BTreeSet::new();
+        for change in unit
+            .records
+            .iter()
+            .filter(|change| change.kind == RecordKind::Queue)
+        {
+            let exists = |text: &str| {
+                text.parse()
+                    .is_ok_and(|name| self.number(index, &name).is_some())
+            };
+            if change.value.is_none() || exists(&change.name) || !made.insert(&change.name) {
+                continue;
+            }
+            if change.name == name.as_str() {
+                return Some(next);
+            }
+            next += 1;
+        }
+        None
+    }
+}
+
+impl Index {
+    /// What a key stands for, whatever the time.
+    ///
+    /// # Errors
+    /// A failed read.
+    pub(crate) fn stored_key(
+        &self,
+        engine: &Engine,
+        number: QueueNo,
+        key: &str,
+    ) -> Result<Option<DedupRow>, StoreError> {
+        if let Some((known, until)) = self.non_persistent.keys.get(&(number, key.to_owned())) {
+            return Ok(Some(DedupRow {
+                id: known.id,
+                digest: known.body_digest,
+                until: *until,
+            }));
+        }
+        let row_key = layout::dedup(number, key);
+        let record = engine.get(&self.view, Space::Dedup, &row_key)?;
+        record
+            .map(|record| record.decode(Space::Dedup, &row_key))
+            .transpose()
+    }
+
+    /// Whether a key that ends at `until` is remembered at `now`.
+    pub(crate) fn remembers(&self, until: Timestamp, now: Timestamp) -> bool {
+        now < until && self.forgotten < until
+    }
+}
+
+fn read_revision(
+    engine: &Engine,
+    index: &Index,
+    key: &[u8],
+) -> Result<Option<Revision>, StoreError> {
+    let Some(record) = engine.get(&index.view, Space::State, key)? else {
+        return Ok(None);
+    };
+    split_state(key, record.payload()).map(|(revision, _)| Some(revision))
+}

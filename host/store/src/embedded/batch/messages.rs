@@ -1,0 +1,252 @@
+//! The rows of one persistent message: body, place, and the indexes that follow from where it
+//! stands.
+
+use bytes::Bytes;
+use oncue_core::canary::canary;
+use oncue_core::message::{DeadLetter, Header};
+
+use super::{Batch, Planned};
+use crate::embedded::engine::Engine;
+use crate::embedded::format::body_row::{BodyRow, Encoded, PART_BYTES};
+use crate::embedded::format::codec::{Location, PlaceRow, Row, encode_dead_letter, seal};
+use crate::embedded::format::layout::{self, QueueNo, Space};
+use crate::embedded::index::Index;
+use crate::embedded::index::lookup::read_body_row;
+use crate::embedded::index::message::{Facts, Placement, own_counts};
+
+impl Batch {
+    /// Rows of a persistent message that changes its place. `dead_record` is set when its
+    /// dead-letter record changes.
+    pub(crate) fn plan_move(
+        &mut self,
+        facts: &Facts,
+        placement: &Placement,
+        to: Option<(QueueNo, Placement)>,
+        dead_record: Option<Option<&DeadLetter>>,
+    ) {
+        self.plan_leave(facts, placement);
+        let Some((queue, new)) = to else {
+            self.plan_removal(facts, placement);
+            return;
+        };
+        let mut moved = Facts {
+            queue,
+            ..facts.clone()
+        };
+        if dead_record.flatten().is_some_and(|record| record.expired) {
+            moved.expires = None;
+        }
+        if queue != facts.queue
+            && let Some(id) = &facts.correlation
+        {
+            let Facts {
+                priority, sequence, ..
+            } = *facts;
+            self.delete(
+                Space::Correlation,
+                layout::correlation(facts.queue, id, priority, sequence),
+            );
+            self.set(
+                Space::Correlation,
+                layout::correlation(queue, id, priority, sequence),
+                Planned::Bare,
+            );
+        }
+        self.plan_enter(&moved, &new);
+        self.plan_dead_letter(facts.sequence, dead_record, placement.dead);
+    }
+
+    /// Rewrites the header of a held message without its expiry. Returns false if the row cannot
+    /// be read; the message then stays due, and the next claim reports the error.
+    #[cold]
+    pub(crate) fn plan_no_expiry(&mut self, engine: &Engine, index: &Index, facts: &Facts) -> bool {
+        if !facts.persistent || facts.expires.is_none() {
+            return true;
+        }
+        let Ok(Some(row)) = read_body_row(engine, &index.view, facts.sequence) else {
+            return false;
+        };
+        let (queue, parts) = (row.queue, row.parts);
+        let (mut header, inline) = row.into_parts();
+        header.expires = None;
+        let key = layout::body(facts.sequence);
+        let row = BodyRow::seal(&key, queue, &header, parts, &inline);
+        // The overlay assumes that a new body row has no predecessor in the tables, and drops it
+        // without a tombstone. Deleting first tells the overlay that there may be one.
+        self.set_own(Space::Body, key, Planned::Delete);
+        self.set_own(Space::Body, key, Planned::Encoded(row));
+        true
+    }
+
+    pub(crate) fn plan_dead_letter(
+        &mut self,
+        sequence: u64,
+        dead_record: Option<Option<&DeadLetter>>,
+        had_one: bool,
+    ) {
+        match dead_record {
+            Some(Some(record)) => {
+                let key = layout::dead_letter(sequence);
+                let row = encode_dead_letter(&key, record);
+                self.set(Space::Place, key, Planned::Encoded(row));
+            }
+            Some(None) if had_one => self.delete(Space::Place, layout::dead_letter(sequence)),
+            _ => {}
+        }
+    }
+
+    fn plan_removal(&mut self, facts: &Facts, placement: &Placement) {
+        let Facts {
+            queue,
+            priority,
+            sequence,
+            parts,
+            ..
+        } = *facts;
+        self.set_own(Space::Body, layout::body(sequence), Planned::Delete);
+        for part in 0..parts {
+            let key = layout::body_part(sequence, part);
+            self.set_own(Space::Body, key, Planned::Delete);
+        }
+        if let Some(id) = &facts.correlation {
+            let key = layout::correlation(queue, id, priority, sequence);
+            self.set_own(Space::Correlation, key, Planned::Delete);
+        }
+        self.plan_dead_letter(sequence, Some(None), placement.dead);
+    }
+
+    /// Out of the indexes that say where the message stands.
+    fn plan_leave(&mut self, facts: &Facts, placement: &Placement) {
+        let Facts {
+            queue,
+            priority,
+            sequence,
+            ..
+        } = *facts;
+        *self.queues.entry(queue).or_default() -= &own_counts(facts, Some(placement.location));
+        if let Some((space, (time, sequence))) = placement.due(facts) {
+            self.delete(space, layout::timed(time, sequence));
+        }
+        match placement.location {
+            Location::Free if facts.group.is_none() => {
+                let key = layout::ordered(queue, priority, sequence);
+                match placement.placed {
+                    true => self.delete(Space::Requeued, key.to_vec()),
+                    false => self.set_own(Space::Ready, key, Planned::Delete),
+                }
+            }
+            Location::Leased { token, .. } => self.delete(Space::Place, layout::token(token.0)),
+            Location::Parked => {
+                let key = layout::ordered(queue, priority, sequence);
+                self.delete(Space::Parked, key.to_vec());
+            }
+            Location::Free | Location::Waiting(..) => {}
+        }
+        if let Some(name) = &facts.group {
+            let work = self
+                .groups
+                .get_mut(&layout::group_counts(queue, name))
+                .expect("the check has loaded it");
+            let rows = work.leave(facts, placement.location);
+            for (key, row) in rows {
+                self.rows.insert(key, row);
+            }
+        }
+        if placement.placed {
+            self.delete(Space::Place, layout::place(queue, priority, sequence));
+        }
+    }
+
+    /// Into the indexes that say where the message stands.
+    pub(crate) fn plan_enter(&mut self, facts: &Facts, placement: &Placement) {
+        let Facts {
+            queue,
+            priority,
+            sequence,
+            ..
+        } = *facts;
+        *self.queues.entry(queue).or_default() += &own_counts(facts, Some(placement.location));
+        if let Some((space, (time, sequence))) = placement.due(facts) {
+            self.set(
+                space,
+                layout::timed(time, sequence),
+                Planned::Timed(facts.address()),
+            );
+        }
+        match placement.location {
+            Location::Free if facts.group.is_none() => {
+                let row = Planned::Index(placement.index_row(facts));
+                let key = layout::ordered(queue, priority, sequence);
+                match placement.placed {
+                    true => self.set(Space::Requeued, key.to_vec(), row),
+                    // Only a put brings a message that no place row knows.
+                    false => self.set_own(Space::Ready, key, row),
+                }
+            }
+            Location::Leased { .. } if canary("lease-token-not-written") => {}
+            Location::Leased { token, .. } => {
+                self.put_row(Space::Place, layout::token(token.0), &facts.address());
+            }
+            Location::Parked => {
+                let key = layout::ordered(queue, priority, sequence);
+                self.set(Space::Parked, key.to_vec(), Planned::Bare);
+            }
+            Location::Free | Location::Waiting(..) => {}
+        }
+        if let Some(name) = &facts.group {
+            let work = self
+                .groups
+                .get_mut(&layout::group_counts(queue, name))
+                .expect("the check has loaded it");
+            let rows = work.enter(facts, placement);
+            for (key, row) in rows {
+                self.rows.insert(key, row);
+            }
+        }
+        if placement.placed {
+            let Placement {
+                location,
+                attempts,
+                dead,
+                ..
+            } = *placement;
+            self.put_row(
+                Space::Place,
+                layout::place(queue, priority, sequence),
+                &PlaceRow {
+                    location,
+                    attempts,
+                    dead,
+                },
+            );
+        }
+    }
+
+    /// The rows of a body. Gives the first, which has the header and, without parts, the body.
+    pub(crate) fn plan_body(
+        &mut self,
+        number: QueueNo,
+        header: &Header,
+        body: &Bytes,
+        parts: u32,
+        encoded: Option<Encoded>,
+    ) -> Row {
+        let sequence = header.id.sequence.0;
+        let key = layout::body(sequence);
+        let inline: &[u8] = if parts == 0 { body } else { &[] };
+        let row = match encoded {
+            Some(Encoded { queue, row }) if queue == number => row,
+            _ => BodyRow::seal(&key, number, header, parts, inline),
+        };
+        self.set_own(Space::Body, key, Planned::Encoded(row.clone()));
+        if parts > 0 {
+            let length = usize::try_from(PART_BYTES).expect("a part fits into memory");
+            for (part, bytes) in (0..).zip(body.chunks(length)) {
+                let key = layout::body_part(sequence, part);
+                let row = seal(Space::Body, &key, &[bytes]);
+                self.set_own(Space::Body, key, Planned::Encoded(row));
+            }
+        }
+        row
+    }
+}

@@ -1,0 +1,347 @@
+//! The one thread that writes: takes all units that wait, makes one batch of them, syncs once,
+//! applies, answers.
+//!
+//! No delay is needed to form batches: while one batch is written the next one gathers. A batch is
+//! planned against memory, so no engine transaction is needed; see `plan.rs`.
+//!
+//! A batch that finds the disk full is surely not in the log, and the answer is
+//! [`CommitError::Full`]. When a *sync* fails nothing is tried again: the kernel may have dropped
+//! the pages while the page cache still shows them.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use oncue_core::quick_hash::QuickMap;
+use oncue_core::unit_of_work::OwnerId;
+use parking_lot::MutexGuard;
+
+use super::inbox::{BATCH_UNITS_MAX, QueuedUnit};
+use super::prepared::Prepared;
+use crate::embedded::batch::check::Room;
+use crate::embedded::batch::{Progress, stopped};
+use crate::embedded::engine::{Engine, WriteFault};
+use crate::embedded::index::Index;
+use crate::embedded::state::StoreState;
+use crate::{CommitError, StopReason};
+
+/// Puts and settles that are planned before takes and releases get their turn, about a microsecond
+/// each: whole units, so that a large one is planned alone.
+const PLANNED_TOGETHER: usize = 16;
+
+/// Bytes of bodies and values in one batch, about: a larger batch would delay everybody in it.
+const BATCH_BYTES_MAX: u64 = 16 * 1024 * 1024;
+
+pub(crate) struct Committer {
+    shared: Arc<StoreState>,
+    progress: Progress,
+    /// The last batch, of which the next one is made.
+    last: Option<Prepared>,
+    /// Changes places with what has gathered, so that neither grows anew for each batch.
+    spare: VecDeque<QueuedUnit>,
+}
+
+impl Committer {
+    pub(crate) fn new(shared: Arc<StoreState>, progress: Progress) -> Self {
+        Self {
+            shared,
+            progress,
+            last: None,
+            spare: VecDeque::new(),
+        }
+    }
+
+    /// Works until the store closes. Gives back what a clean end has to write.
+    pub(crate) fn run(mut self) -> Progress {
+        loop {
+            // Who was just answered, and workers with a message in flight, may wait for this core:
+            // what they bring at once shares the next sync.
+            std::thread::yield_now();
+            if self.step() {
+                continue;
+            }
+            let mut inbox = self.shared.inbox.lock();
+            while !inbox.has_work() {
+                if inbox.closing {
+                    return self.progress;
+                }
+                if let Some(log) = &self.shared.shared_log {
+                    self.shared
+                        .arrived
+                        .wait_for(&mut inbox, log.member.beat() / 4);
+                    break;
+                }
+                self.shared.arrived.wait(&mut inbox);
+            }
+            drop(inbox);
+            self.step();
+        }
+    }
+
+    /// Writes one batch and answers its units; false when none waited.
+    pub(crate) fn step(&mut self) -> bool {
+        self.shared.keep_lease();
+        let mut units = std::mem::take(&mut self.spare);
+        let has_work = self.gather(&mut units);
+        if has_work {
+            self.process(&mut units);
+        }
+        if units.capacity() <= BATCH_UNITS_MAX {
+            self.spare = units;
+        }
+        has_work
+    }
+
+    /// Takes what fits into one batch; false when there is nothing to do.
+    fn gather(&self, units: &mut VecDeque<QueuedUnit>) -> bool {
+        let mut inbox = self.shared.inbox.lock();
+        inbox.under_way = false;
+        if !inbox.has_work() {
+            return false;
+        }
+        inbox.under_way = true;
+        if inbox.units.len() <= BATCH_UNITS_MAX && inbox.bytes <= BATCH_BYTES_MAX {
+            std::mem::swap(units, &mut inbox.units);
+            inbox.bytes = 0;
+            return true;
+        }
+        let mut bytes = 0_u64;
+        while units.len() < BATCH_UNITS_MAX
+            && bytes < BATCH_BYTES_MAX
+            && let Some(waiting) = inbox.units.pop_front()
+        {
+            bytes += waiting.bytes;
+            inbox.bytes = inbox.bytes.saturating_sub(waiting.bytes);
+            units.push_back(waiting);
+        }
+        true
+    }
+
+    /// Does with all of them what can be done.
+    fn process(&mut self, units: &mut VecDeque<QueuedUnit>) {
+        let shared = self.shared.clone();
+        let Some(engine) = &*shared.engine.read() else {
+            return self.refuse(units, &shared.closed_refusal());
+        };
+        let has_room = shared.make_room_in_overlay(engine);
+        let stop = shared.stop_reason();
+        if stop == Some(StopReason::Moved) {
+            return self.refuse(units, &CommitError::Moved);
+        }
+        if matches!(stop, Some(StopReason::SyncFailed | StopReason::Missing)) {
+            return self.refuse(units, &shared.failure_refusal());
+        }
+        if !has_room {
+            return self.refuse(units, &CommitError::Full);
+        }
+        let Some(prepared) = self.plan(engine, units) else {
+            return;
+        };
+        if prepared.batch.is_durable() {
+            match engine.append(prepared.batch.changes(), || {
+                shared.options.clock.stopwatch()
+            }) {
+                Ok(took) => shared.sync_times.record(took),
+                Err(fault) => return self.write_failed(&fault, prepared),
+            }
+        }
+        self.finish(engine, prepared);
+    }
+
+    /// Plans all units that can be applied; refuses the others.
+    fn plan(&mut self, engine: &Engine, units: &mut VecDeque<QueuedUnit>) -> Option<Prepared> {
+        let room = Room {
+            disk_full: self.shared.stop_reason() == Some(StopReason::Full),
+            non_persistent_bytes_max: self.shared.options.volatile_bytes_max,
+            first_fresh: self.shared.first_fresh,
+        };
+        let progress = self.progress.clone();
+        let mut prepared = match self.last.take() {
+            Some(last) => last.again(progress),
+            None => Prepared::new(progress),
+        };
+        let mut can_wait = self.shared.can_wait(units.make_contiguous()).into_iter();
+        let mut next = VecDeque::new();
+        let mut index = self.shared.index.lock();
+        let mut together = 0;
+        while let Some(mut waiting) = units.pop_front() {
+            let its = waiting.unit.puts.len() + waiting.unit.settles.len();
+            together += its;
+            if together > PLANNED_TOGETHER {
+                together = its;
+                MutexGuard::unlocked(&mut index, || ());
+            }
+            let uncommitted = self.shared.uncommitted_holder(&waiting.noted);
+            if can_wait.next() == Some(true) {
+                waiting.waited = true;
+                prepared.batch.keep_room(&index, &waiting.unit);
+                next.push_back(waiting);
+                continue;
+            }
+            if prepared.batch.must_come_before(&waiting.unit) {
+                units.push_front(waiting);
+                break;
+            }
+            self.plan_unit(
+                engine,
+                &mut index,
+                &mut prepared,
+                waiting,
+                room,
+                uncommitted,
+            );
+        }
+        drop(index);
+        next.append(units);
+        self.wait_for_the_next_batch(next);
+        let mut index = self.shared.index.lock();
+        let batch = &mut prepared.batch;
+        batch.plan_deferred();
+        let finished = batch
+            .plan_forgetting(engine, &index)
+            .and_then(|()| batch.finish(engine, &index));
+        let Err(error) = finished else {
+            return Some(prepared);
+        };
+        tracing::error!(%error, "a batch cannot be planned");
+        index.unmark(batch);
+        drop(index);
+        self.shared.refuse_uncommitted(&prepared.noted);
+        let error = stopped(error);
+        for (answer, _) in prepared.answers {
+            answer.send(Err(error.clone()));
+        }
+        None
+    }
+
+    /// Plans one unit, or refuses it. `uncommitted` has taken its one put already.
+    fn plan_unit(
+        &self,
+        engine: &Engine,
+        index: &mut Index,
+        prepared: &mut Prepared,
+        waiting: QueuedUnit,
+        room: Room,
+        uncommitted: Option<OwnerId>,
+    ) {
+        let Prepared {
+            batch,
+            answers,
+            noted: all_noted,
+        } = prepared;
+        let QueuedUnit {
+            unit,
+            answer,
+            noted,
+            encoded,
+            ..
+        } = waiting;
+        let settled: Vec<u64> = unit
+            .settles
+            .iter()
+            .map(|settle| settle.sequence.0)
+            .collect();
+        let removed = batch.removed.len();
+        let planned = batch.check(engine, index, &unit, room);
+        match planned
+            .and_then(|checked| batch.plan(engine, index, unit, checked, uncommitted, encoded))
+        {
+            Ok(receipt) => {
+                for sequence in settled {
+                    index.mark_committing(sequence, true);
+                }
+                self.shared.mark_removed(batch.removed.get(removed..));
+                answers.push((answer, receipt));
+                all_noted.extend(noted);
+            }
+            // Cuts the unit's chain, so that later ones of it in this batch are refused too.
+            Err(error) => {
+                self.shared.refuse_uncommitted(&noted);
+                answer.send(Err(error));
+            }
+        }
+    }
+
+    /// The next batch begins with these units.
+    fn wait_for_the_next_batch(&self, units: VecDeque<QueuedUnit>) {
+        if units.is_empty() {
+            return;
+        }
+        let mut inbox = self.shared.inbox.lock();
+        for waiting in units.into_iter().rev() {
+            inbox.bytes += waiting.bytes;
+            inbox.units.push_front(waiting);
+        }
+    }
+
+    fn refuse(&self, units: &mut VecDeque<QueuedUnit>, error: &CommitError) {
+        for waiting in units.drain(..) {
+            self.shared.refuse_uncommitted(&waiting.noted);
+            waiting.answer.send(Err(error.clone()));
+        }
+    }
+
+    fn finish(&mut self, engine: &Engine, mut prepared: Prepared) {
+        let Prepared {
+            batch,
+            answers,
+            noted,
+        } = &mut prepared;
+        self.progress = batch.progress.clone();
+        // Before memory shows the batch: it may bring a row below those before it.
+        self.shared
+            .task_low
+            .store(self.progress.task_low, Ordering::Release);
+        if batch.is_durable() {
+            self.shared.syncs.fetch_add(1, Ordering::Relaxed);
+            self.shared
+                .durable_commit
+                .store(self.progress.commit, Ordering::Release);
+        }
+        let mut index = self.shared.index.lock();
+        // With the index locked: for whoever takes, they are in one place or in the other.
+        let held = match noted.is_empty() {
+            true => QuickMap::default(),
+            false => self.shared.uncommitted.lock().applied(noted),
+        };
+        for (queue, _) in batch.names.iter().filter(|(_, number)| number.is_none()) {
+            self.shared.uncommitted.lock().forget(queue);
+        }
+        index.apply(engine, batch, &held);
+        self.shared
+            .volatile_bytes
+            .store(index.non_persistent.bytes, Ordering::Relaxed);
+        drop(index);
+        self.shared.inbox.lock().under_way = false;
+        self.shared
+            .commits
+            .fetch_add(answers.len() as u64, Ordering::Relaxed);
+        for (answer, receipt) in answers.drain(..) {
+            answer.send(Ok(receipt));
+        }
+        self.last = Some(prepared);
+    }
+
+    fn write_failed(&self, fault: &WriteFault, prepared: Prepared) {
+        if matches!(fault, WriteFault::Write(_)) {
+            self.shared.index.lock().unmark(&prepared.batch);
+        }
+        let error = self.shared.shared_refusal(fault).unwrap_or_else(|| match fault {
+            WriteFault::Sync(_) => {
+                self.shared.stop_for_good(fault);
+                CommitError::Unknown(format!("the log failed ({fault}), so restart the host"))
+            }
+            WriteFault::Write(error) => {
+                if self.shared.stop_reason().is_none() {
+                    tracing::error!(%error, "a write failed: puts are refused until there is room");
+                }
+                self.shared.stop(StopReason::Full);
+                CommitError::Full
+            }
+        });
+        self.shared.refuse_uncommitted(&prepared.noted);
+        for (answer, _) in prepared.answers {
+            answer.send(Err(error.clone()));
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! The folder `damaged-N`, which keeps the original files and a report when a loss is accepted.
+//!
+//! The first loss of a repair creates the folder. A repair that is interrupted continues in the
+//! same folder, so that its report is complete. The store never deletes the folder.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use parking_lot::Mutex;
+
+use crate::disk::{entries, sync_folder, unless_missing};
+use crate::tables::files;
+
+pub(crate) const PREFIX: &str = "damaged-";
+
+const REPORT_FILE: &str = "report.txt";
+pub(crate) const LIST_FILE: &str = "lost.txt";
+/// Exists until the repair has ended.
+const UNFINISHED_FILE: &str = "unfinished";
+
+const MEANING: &str = "messages, state and definitions that the lost commits wrote may be gone, \
+                       and messages that they removed may be back";
+
+/// The default keeps no files.
+#[derive(Default)]
+pub(crate) struct Archive {
+    store: Option<PathBuf>,
+    folder: Mutex<Option<PathBuf>>,
+    lines: Mutex<Vec<String>>,
+}
+
+impl Archive {
+    pub(crate) fn within(store: &Path) -> Self {
+        Self {
+            store: Some(store.to_owned()),
+            ..Self::default()
+        }
+    }
+
+    /// Returns the folders of all repairs of this store.
+    pub(crate) fn folders(&self) -> io::Result<Vec<PathBuf>> {
+        let mut found = self.store.as_deref().map_or(Ok(Vec::new()), entries)?;
+        found.retain(|path| files::name(path).starts_with(PREFIX) && path.is_dir());
+        Ok(found)
+    }
+
+    /// Continues the folder and the report of an interrupted repair, if there is one.
+    pub(crate) fn resume(&self) -> io::Result<()> {
+        let mut folders = self.folders()?.into_iter();
+        let Some(folder) = folders.rfind(|folder| folder.join(UNFINISHED_FILE).exists()) else {
+            return Ok(());
+        };
+        let lines = read_lines(&folder.join(REPORT_FILE))?;
+        for line in &lines {
+            tracing::error!("{line}");
+        }
+        *self.folder.lock() = Some(folder);
+        *self.lines.lock() = lines;
+        Ok(())
+    }
+
+    /// Marks the repair as ended, so that the next one gets a folder of its own.
+    pub(crate) fn finish(&self) -> io::Result<()> {
+        let Some(folder) = self.folder() else {
+            return Ok(());
+        };
+        unless_missing(fs::remove_file(folder.join(UNFINISHED_FILE)))?;
+        sync_folder(&folder)
+    }
+
+    /// Returns the folder of this repair, once a loss has been reported.
+    pub(crate) fn folder(&self) -> Option<PathBuf> {
+        self.folder.lock().clone()
+    }
+
+    fn make_folder(&self) -> io::Result<Option<PathBuf>> {
+        let mut folder = self.folder.lock();
+        if let (None, Some(store)) = (&*folder, &self.store) {
+            *folder = Some(create_next(store)?);
+        }
+        Ok(folder.clone())
+    }
+
+    /// Writes losses to the host's log and to the report, unless the report has them already.
+    pub(crate) fn report(&self, losses: &[String]) -> io::Result<()> {
+        let mut reported = self.lines.lock();
+        let mut lines = losses.to_vec();
+        lines.retain(|line| !reported.contains(line));
+        if lines.is_empty() {
+            return Ok(());
+        }
+        let folder = self.make_folder()?;
+        if let Some(folder) = folder.as_ref().filter(|_| reported.is_empty()) {
+            let folder = folder.display();
+            let first = format!("{MEANING}; a report and the originals are in \"{folder}\"");
+            lines.insert(0, first);
+        }
+        for line in &lines {
+            tracing::error!("{line}");
+        }
+        reported.extend(lines);
+        folder.map_or(Ok(()), |it| replace(&it, REPORT_FILE, reported.iter()))
+    }
+
+    /// Adds entries to the list of what is lost, and returns the whole list.
+    pub(crate) fn list(&self, entries: Vec<String>) -> io::Result<BTreeSet<String>> {
+        let mut all = BTreeSet::from_iter(entries);
+        if !all.is_empty()
+            && let Some(folder) = self.make_folder()?
+        {
+            all.extend(read_lines(&folder.join(LIST_FILE))?);
+            replace(&folder, LIST_FILE, all.iter())?;
+        }
+        Ok(all)
+    }
+
+    /// Returns whether this repair has kept an original of that name.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.folder().is_some_and(|it| it.join(name).exists())
+    }
+
+    /// Has `place` link or move an original to the path that it is given, once a loss is reported.
+    /// An earlier original of the same name is kept too.
+    pub(crate) fn keep(
+        &self,
+        name: &str,
+        place: impl FnOnce(PathBuf) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let Some(folder) = self.folder() else {
+            return Ok(());
+        };
+        let (mut path, mut number) = (folder.join(name), 1);
+        while path.try_exists()? {
+            number += 1;
+            path = folder.join(format!("{name}.{number}"));
+        }
+        place(path)?;
+        sync_folder(&folder)
+    }
+
+    /// Returns the lines of the report.
+    pub(crate) fn lines(&self) -> Vec<String> {
+        self.lines.lock().clone()
+    }
+}
+
+fn create_next(store: &Path) -> io::Result<PathBuf> {
+    let mut number = 1_u32;
+    loop {
+        let folder = store.join(format!("{PREFIX}{number}"));
+        match fs::create_dir(&folder) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => number += 1,
+            made => {
+                made?;
+                File::create(folder.join(UNFINISHED_FILE))?;
+                return sync_folder(store).map(|()| folder);
+            }
+        }
+    }
+}
+
+fn read_lines(path: &Path) -> io::Result<Vec<String>> {
+    let bytes = unless_missing(fs::read(path))?;
+    let text = String::from_utf8_lossy(&bytes);
+    Ok(text.lines().map(str::to_owned).collect())
+}
+
+/// Replaces a file atomically, so that an interruption leaves no partial line.
+fn replace<'a>(
+    folder: &Path,
+    name: &str,
+    lines: impl Iterator<Item = &'a String>,
+) -> io::Result<()> {
+    let temporary = folder.join(name).with_extension("new");
+    let mut file = io::BufWriter::new(File::create(&temporary)?);
+    for line in lines {
+        writeln!(file, "{line}")?;
+    }
+    file.into_inner()?.sync_all()?;
+    fs::rename(temporary, folder.join(name))?;
+    sync_folder(folder)
+}

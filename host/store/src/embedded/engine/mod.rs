@@ -1,0 +1,388 @@
+//! The engine: log first, fold later. A batch is appended to the log, then published in the
+//! overlay; reads merge overlay and tables; a fold moves old rows to the tables and cuts the log.
+
+mod flush;
+pub(super) mod layers;
+pub(super) mod memtable;
+mod view;
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use oncue_core::canary::canary;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+
+use self::flush::Fold;
+use self::layers::{Extent, Layers};
+use self::memtable::{Overlay, Source};
+pub(crate) use self::view::View;
+use super::format::changes;
+pub(crate) use super::format::changes::Change;
+use super::format::codec::{FoldRow, Record};
+use super::format::layout::{Key, PAST_ALL_KEYS, Space};
+use crate::StoreError;
+use crate::disk::{is_damage, is_shortage};
+use crate::log::{Appended, Findings, Frame, Log, Position, WRITE_AGAIN};
+use crate::tables::Tables;
+
+/// How damage in a table's file is told. Unlike a bad row, it cannot have come from the log.
+pub(crate) const BAD_BLOCK: &str = "a block of";
+
+/// Room for so many rows is kept from one batch to the next.
+const STAGED_ROWS_KEPT: usize = 16 * 1024;
+
+/// How often a batch is written that turns out absent by chance.
+const WRITES_MAX: usize = 4;
+
+/// Why rows are not on disk.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum WriteFault {
+    /// The disk is full. Nothing was written, and it may be tried again.
+    #[error(transparent)]
+    Write(io::Error),
+    /// A sync failed, or the disk itself. What is on it shows only after a restart.
+    #[error(transparent)]
+    Sync(io::Error),
+}
+
+impl From<io::Error> for WriteFault {
+    fn from(error: io::Error) -> Self {
+        match is_shortage(&error) {
+            true => Self::Write(error),
+            false => Self::Sync(error),
+        }
+    }
+}
+
+impl From<WriteFault> for io::Error {
+    fn from(fault: WriteFault) -> Self {
+        let (WriteFault::Write(error) | WriteFault::Sync(error)) = fault;
+        error
+    }
+}
+
+impl From<WriteFault> for StoreError {
+    fn from(fault: WriteFault) -> Self {
+        match fault {
+            WriteFault::Sync(error) if is_damage(&error) => Self::Corrupt(error.to_string()),
+            fault => Self::Unavailable(fault.to_string()),
+        }
+    }
+}
+
+/// The first damage that a read has met.
+#[derive(Default)]
+struct Damage(Mutex<Option<String>>);
+
+impl Damage {
+    #[cold]
+    fn note(&self, error: StoreError) -> StoreError {
+        if let StoreError::Corrupt(what) = &error {
+            self.0.lock().get_or_insert_with(|| what.clone());
+        }
+        error
+    }
+
+    #[cold]
+    fn failed_read(&self, space: Space, error: &io::Error) -> StoreError {
+        if !is_damage(error) {
+            return StoreError::Unavailable(error.to_string());
+        }
+        let what = format!("{BAD_BLOCK} \"{}\" is unreadable ({error})", space.name());
+        self.note(StoreError::Corrupt(what))
+    }
+}
+
+/// The batch between its append and its publication.
+#[derive(Default)]
+struct Staged {
+    rows: Vec<Change>,
+    frame: Frame,
+    position: Option<Position>,
+}
+
+/// An open engine.
+pub(crate) struct Engine {
+    pub(crate) log: Arc<dyn Log>,
+    pub(crate) tables: Arc<dyn Tables>,
+    pub(crate) layers: Mutex<Layers>,
+    pub(crate) rows_read: Arc<AtomicU64>,
+    view: View,
+    salt: u32,
+    staged: Mutex<Staged>,
+    /// Held during a fold.
+    folding: Mutex<()>,
+    /// Asking the tables would wait for the sync of a manifest.
+    table_bytes: AtomicU64,
+    damage: Arc<Damage>,
+}
+
+impl Engine {
+    /// An engine that shows the tables alone, until [`Self::replay`].
+    pub(crate) fn new(
+        log: Arc<dyn Log>,
+        tables: Arc<dyn Tables>,
+        folded: &FoldRow,
+        layer_bytes: u64,
+    ) -> Self {
+        let engine = Self {
+            log,
+            view: View::new(Overlay::default(), tables.clone()),
+            tables,
+            layers: Mutex::new(Layers::new(layer_bytes, folded.position)),
+            rows_read: Arc::default(),
+            salt: folded.salt,
+            staged: Mutex::default(),
+            folding: Mutex::default(),
+            table_bytes: AtomicU64::new(0),
+            damage: Arc::default(),
+        };
+        engine.view.overlay.write().end = folded.position;
+        engine.measure_tables();
+        engine
+    }
+
+    /// Publishes the batches of the log that the engine has not seen.
+    pub(crate) fn replay(&self) -> io::Result<Findings> {
+        self.follow(u64::MAX)
+    }
+
+    /// The same, when the tables can have no row of a batch above `maybe_folded`.
+    pub(crate) fn follow(&self, maybe_folded: u64) -> io::Result<Findings> {
+        let mut rows = Vec::new();
+        self.log.read_after(self.end(), &mut |position, batch| {
+            changes::decode(batch, &mut rows)?;
+            let source = match position.number > maybe_folded {
+                true => Source::Appended,
+                false => Source::Replayed,
+            };
+            self.show(position, batch.len(), &mut rows, source);
+            Ok(())
+        })
+    }
+
+    /// Of the last batch that is published.
+    pub(crate) fn end(&self) -> Position {
+        self.layers.lock().end.position
+    }
+
+    /// All that is published, now and later.
+    pub(crate) fn view(&self) -> View {
+        self.view.clone()
+    }
+
+    /// All that is published now, and nothing later. It copies the overlay's keys, and keeps
+    /// replaced tables on disk.
+    pub(crate) fn frozen(&self) -> View {
+        let overlay = self.view.overlay.read();
+        View::new(overlay.clone(), self.tables.snapshot())
+    }
+
+    pub(crate) fn get(
+        &self,
+        view: &View,
+        space: Space,
+        key: &[u8],
+    ) -> Result<Option<Record>, StoreError> {
+        self.rows_read.fetch_add(1, Ordering::Relaxed);
+        let row = view
+            .get(space, key)
+            .map_err(|error| self.damage.failed_read(space, &error))?;
+        row.map(|row| Record::open(space, key, row).map_err(|error| self.note(error)))
+            .transpose()
+    }
+
+    /// A row of meta, or its default when there is none.
+    pub(crate) fn meta<T: DeserializeOwned + Default>(&self, key: &[u8]) -> Result<T, StoreError> {
+        let record = self.get(&self.view, Space::Meta, key)?;
+        record.map_or_else(
+            || Ok(T::default()),
+            |record| record.decode(Space::Meta, key),
+        )
+    }
+
+    /// Rows from `start` until before `end`, in order or from the back.
+    pub(crate) fn scan(
+        &self,
+        view: &View,
+        space: Space,
+        start: &[u8],
+        end: &[u8],
+    ) -> impl DoubleEndedIterator<Item = Result<(Key, Record), StoreError>> + use<> {
+        let (rows_read, damage) = (self.rows_read.clone(), self.damage.clone());
+        view.scan(space, start, end).map(move |pair| {
+            rows_read.fetch_add(1, Ordering::Relaxed);
+            let (key, row) = pair
+                .and_then(|(key, row)| Ok((key, row?)))
+                .map_err(|error| damage.failed_read(space, &error))?;
+            let record = Record::open(space, &key, row).map_err(|error| damage.note(error))?;
+            Ok((key.to_vec(), record))
+        })
+    }
+
+    /// All keys of a keyspace, whether their rows can be read or not.
+    pub(crate) fn keys(
+        &self,
+        view: &View,
+        space: Space,
+    ) -> impl Iterator<Item = Result<Key, StoreError>> {
+        view.scan(space, &[], PAST_ALL_KEYS)
+            .map(move |pair| match pair {
+                Ok((key, _)) => Ok(key.to_vec()),
+                Err(error) => Err(self.damage.failed_read(space, &error)),
+            })
+    }
+
+    /// Makes rows durable, all or none; one row per key. They are not seen until
+    /// [`Self::publish`]. Answers how long the log took.
+    pub(crate) fn append(
+        &self,
+        changes: impl IntoIterator<Item = Change>,
+        stopwatch: impl Fn() -> Duration,
+    ) -> Result<Duration, WriteFault> {
+        let Staged {
+            rows,
+            frame,
+            position,
+        } = &mut *self.staged.lock();
+        rows.extend(changes);
+        changes::encode(rows, frame);
+        if canary("fold-before-log-is-safe") {
+            self.view
+                .overlay
+                .write()
+                .apply(0, rows.iter().cloned(), Source::Replayed);
+        }
+        let begun = stopwatch();
+        let fault = match self.append_and_settle(frame) {
+            Appended::Durable(end) => {
+                *position = Some(end);
+                return Ok(stopwatch().saturating_sub(begun));
+            }
+            Appended::Unknown(error) if !canary("unknown-means-absent") => WriteFault::Sync(error),
+            Appended::Absent(error) | Appended::Unknown(error) => WriteFault::Write(error),
+        };
+        rows.clear();
+        frame.clear();
+        Err(fault)
+    }
+
+    fn append_and_settle(&self, frame: &mut Frame) -> Appended {
+        let mut write = || match self.log.append(frame) {
+            Appended::Unknown(_) => self.log.settle(),
+            known => known,
+        };
+        for _ in 1..WRITES_MAX {
+            match write() {
+                Appended::Absent(error) if error.kind() == WRITE_AGAIN => {}
+                appended => return appended,
+            }
+        }
+        write()
+    }
+
+    /// Shows the batch that was appended last.
+    pub(crate) fn publish(&self) {
+        let Staged {
+            rows,
+            frame,
+            position,
+        } = &mut *self.staged.lock();
+        if let Some(position) = position.take() {
+            self.show(position, frame.batch().len(), rows, Source::Appended);
+            rows.shrink_to(STAGED_ROWS_KEPT);
+            frame.clear();
+        }
+    }
+
+    fn show(&self, position: Position, bytes: usize, rows: &mut Vec<Change>, source: Source) {
+        let count = rows.len();
+        let mut overlay = self.view.overlay.write();
+        overlay.apply(position.number, rows.drain(..), source);
+        overlay.end = position;
+        drop(overlay);
+        // Only now may a fold go up to it.
+        self.layers.lock().add(position, bytes, count);
+    }
+
+    /// Appends and publishes, while no committer runs.
+    pub(crate) fn write_unfolded(
+        &self,
+        rows: impl IntoIterator<Item = Change>,
+    ) -> Result<(), WriteFault> {
+        self.append(rows, Duration::default)?;
+        self.publish();
+        Ok(())
+    }
+
+    /// [`Self::write_unfolded`] for any amount of rows: it folds and compacts as they come.
+    pub(crate) fn write(&self, rows: impl IntoIterator<Item = Change>) -> Result<(), WriteFault> {
+        self.write_unfolded(rows)?;
+        if self.fold(Extent::Old, u64::MAX)? {
+            while self.tables.compact()? {}
+        }
+        Ok(())
+    }
+
+    /// Folds within `room` bytes and cuts the log; false when there was nothing to fold.
+    pub(crate) fn fold(&self, extent: Extent, room: u64) -> Result<bool, WriteFault> {
+        let _folding = self.folding.lock();
+        let Some(boundary) = self.layers.lock().boundary(extent) else {
+            return Ok(false);
+        };
+        let position = boundary.position;
+        if canary("cut-before-fold") {
+            self.log.cut(position)?;
+        }
+        let (overlay, tables) = (self.view.overlay.as_ref(), self.tables.as_ref());
+        Fold {
+            overlay,
+            tables,
+            log: self.log.as_ref(),
+            position,
+            salt: self.salt,
+        }
+        .run(room)?;
+        self.layers.lock().mark_folded(boundary);
+        self.measure_tables();
+        self.log.cut(position)?;
+        Ok(true)
+    }
+
+    pub(crate) fn is_folding(&self) -> bool {
+        self.folding.is_locked()
+    }
+
+    /// Hands an error on, and remembers it if it is damage.
+    pub(crate) fn note(&self, error: StoreError) -> StoreError {
+        self.damage.note(error)
+    }
+
+    pub(crate) fn failed_read(&self, space: Space, error: &io::Error) -> StoreError {
+        self.damage.failed_read(space, error)
+    }
+
+    /// The first damage that was met.
+    pub(crate) fn damage(&self) -> Option<String> {
+        self.damage.0.lock().clone()
+    }
+
+    pub(crate) fn forget_damage(&self) {
+        self.damage.0.lock().take();
+    }
+
+    /// The tables have changed.
+    pub(crate) fn measure_tables(&self) {
+        let sizes = Space::ALL.map(|space| self.tables.size(space).total);
+        self.table_bytes
+            .store(sizes.iter().sum(), Ordering::Relaxed);
+    }
+
+    /// Bytes on disk.
+    pub(crate) fn disk_used(&self) -> u64 {
+        self.log.size() + self.table_bytes.load(Ordering::Relaxed)
+    }
+}

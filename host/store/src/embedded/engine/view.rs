@@ -1,0 +1,286 @@
+//! Reads: the overlay's rows in front of those of the tables.
+
+use std::cmp::Ordering;
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+
+use super::memtable::{Item, Overlay};
+use crate::embedded::format::codec::Row;
+use crate::tables::{Pair, Pairs, Rows, Space};
+
+/// Entries that a scan copies out of the overlay at once.
+const SCAN_CHUNK: usize = 32;
+
+/// Rows to read. The store's own view shows each batch as it is published, so reads that belong
+/// together are made with the index locked. A frozen one stays as it is.
+#[derive(Clone)]
+pub(crate) struct View {
+    pub(crate) overlay: Arc<RwLock<Overlay>>,
+    tables: Arc<dyn Rows>,
+}
+
+impl View {
+    pub(crate) fn new(overlay: Overlay, tables: Arc<dyn Rows>) -> Self {
+        Self {
+            overlay: Arc::new(RwLock::new(overlay)),
+            tables,
+        }
+    }
+
+    pub(crate) fn get(&self, space: Space, key: &[u8]) -> io::Result<Option<Row>> {
+        // In this order, as a row leaves the overlay only when the tables have it.
+        let found = self.overlay.read().get(space, key);
+        found.map_or_else(|| self.tables.get(space, key), Ok)
+    }
+
+    /// Rows from `start` until before `end`.
+    pub(crate) fn scan(&self, space: Space, start: &[u8], end: &[u8]) -> Scan {
+        Scan {
+            view: self.clone(),
+            space,
+            start: start.to_vec(),
+            end: end.to_vec(),
+            merge: None,
+        }
+    }
+}
+
+/// A lazy merge that holds no lock between two rows.
+pub(crate) struct Scan {
+    view: View,
+    space: Space,
+    /// What is left of the range.
+    start: Vec<u8>,
+    end: Vec<u8>,
+    merge: Option<Merge>,
+}
+
+struct Merge {
+    backward: bool,
+    chunk: VecDeque<Item>,
+    is_last_chunk: bool,
+    /// The overlay's count before `stored` was begun.
+    evictions: u64,
+    stored: Pairs,
+    next_stored: Option<Pair>,
+}
+
+impl Scan {
+    fn step(&mut self, backward: bool) -> Option<io::Result<Pair>> {
+        while self.start < self.end {
+            let (key, row) = match self.merge(backward).next() {
+                Ok(Some(found)) => found,
+                ended => {
+                    self.end.clear();
+                    return ended.err().map(Err);
+                }
+            };
+            let bound = if backward {
+                &mut self.end
+            } else {
+                &mut self.start
+            };
+            bound.clear();
+            bound.extend_from_slice(&key);
+            if !backward {
+                bound.push(0);
+            }
+            if let Some(row) = row {
+                return Some(Ok((key, row)));
+            }
+        }
+        None
+    }
+
+    /// The merge in that direction, with the overlay's next entries at hand.
+    fn merge(&mut self, backward: bool) -> &mut Merge {
+        let merge = match self.merge.take().filter(|merge| merge.backward == backward) {
+            Some(merge) if merge.is_last_chunk || !merge.chunk.is_empty() => merge,
+            spent => self.refill(spent, backward),
+        };
+        self.merge.insert(merge)
+    }
+
+    fn refill(&self, spent: Option<Merge>, backward: bool) -> Merge {
+        let (chunk, evictions): (VecDeque<Item>, _) = {
+            let overlay = self.view.overlay.read();
+            let items = overlay.range(self.space, &self.start, &self.end);
+            let chunk = match backward {
+                true => items.rev().take(SCAN_CHUNK).collect(),
+                false => items.take(SCAN_CHUNK).collect(),
+            };
+            (chunk, overlay.evictions)
+        };
+        let (stored, next_stored) = match spent {
+            Some(spent) if spent.evictions == evictions => (spent.stored, spent.next_stored),
+            _ => {
+                let stored = self.view.tables.scan(self.space, &self.start, &self.end);
+                (Box::new(stored.fuse()) as Pairs, None)
+            }
+        };
+        Merge {
+            backward,
+            is_last_chunk: chunk.len() < SCAN_CHUNK,
+            chunk,
+            evictions,
+            stored,
+            next_stored,
+        }
+    }
+}
+
+/// A key with its row, or without if that was deleted.
+type Merged = (Row, Option<io::Result<Row>>);
+
+impl Merge {
+    fn next(&mut self) -> io::Result<Option<Merged>> {
+        if self.next_stored.is_none() {
+            let next = if self.backward {
+                self.stored.next_back()
+            } else {
+                self.stored.next()
+            };
+            self.next_stored = next.transpose()?;
+        }
+        let order = match (self.chunk.front(), &self.next_stored) {
+            (Some((new, _)), Some((stored, _))) if self.backward => stored.cmp(new),
+            (Some((new, _)), Some((stored, _))) => new.cmp(stored),
+            (Some(_), None) => Ordering::Less,
+            (None, _) => Ordering::Greater,
+        };
+        let stored = self.next_stored.take_if(|_| order.is_ge());
+        Ok(match order {
+            Ordering::Greater => stored.map(|(key, row)| (key, Some(row))),
+            _ => self.chunk.pop_front().map(|(key, row)| (key, row.map(Ok))),
+        })
+    }
+}
+
+impl Iterator for Scan {
+    type Item = io::Result<Pair>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.step(false)
+    }
+}
+
+impl DoubleEndedIterator for Scan {
+    fn next_back(&mut self) -> Option<Self::Item> {
+        self.step(true)
+    }
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "a test may end at the first surprise")]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::embedded::engine::memtable::Source;
+    use crate::tables::{MapTables, Tables};
+
+    const SPACE: Space = Space::Body;
+
+    /// A view, a plain map that it must equal, and a fold that is taken step by step.
+    struct Trial {
+        random: fastrand::Rng,
+        tables: Arc<MapTables>,
+        view: View,
+        model: BTreeMap<Vec<u8>, Row>,
+        batches: u64,
+        fold_steps: u64,
+        taken: Vec<Item>,
+    }
+
+    impl Trial {
+        /// Keys that are each other's beginnings, and longer than what is compared as numbers.
+        fn key(&mut self) -> Vec<u8> {
+            let mut key = vec![self.random.u8(..60)];
+            key.resize([1, 2, 16, 17, 30][self.random.usize(..5)], 0);
+            key
+        }
+
+        fn write(&mut self) {
+            self.batches += 1;
+            let key = self.key();
+            let row = self
+                .model
+                .remove(&key)
+                .is_none()
+                .then(|| Row::from(self.batches.to_be_bytes()));
+            self.model.extend(row.clone().map(|row| (key.clone(), row)));
+            let change = [((SPACE, key.into()), row)].into_iter();
+            self.view
+                .overlay
+                .write()
+                .apply(self.batches, change, Source::Appended);
+        }
+
+        fn maybe_step_fold(&mut self) {
+            if self.random.u8(..25) > 0 {
+                return;
+            }
+            let mut overlay = self.view.overlay.write();
+            let due = self.batches.saturating_sub(self.random.u64(..300));
+            match self.fold_steps % 3 {
+                0 => drop(overlay.take(SPACE, (None, &[255].into()), due, 999, &mut self.taken)),
+                1 => self.tables.ingest(SPACE, &self.taken).unwrap(),
+                _ => overlay.evict(SPACE, &std::mem::take(&mut self.taken)),
+            }
+            self.fold_steps += 1;
+        }
+
+        fn compare(&mut self) {
+            let mut ends = [self.key(), self.key()];
+            ends.sort();
+            let [start, end] = ends;
+            assert_eq!(
+                self.view.get(SPACE, &end).unwrap().as_ref(),
+                self.model.get(&end)
+            );
+            let model = self.model.clone();
+            let mut scan = self.view.scan(SPACE, &start, &end);
+            let mut expected = model.range(start..end);
+            let mut backward = self.random.bool();
+            loop {
+                self.maybe_step_fold();
+                backward ^= self.random.u8(..60) == 0;
+                let (found, expected) = match backward {
+                    true => (scan.next_back(), expected.next_back()),
+                    false => (scan.next(), expected.next()),
+                };
+                let found = found
+                    .map(Result::unwrap)
+                    .map(|(key, row)| (key.to_vec(), row.unwrap()));
+                assert_eq!(found.as_ref().map(|(key, row)| (key, row)), expected);
+                if found.is_none() {
+                    return;
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn reads_equal_a_plain_map_whichever_step_a_fold_takes_meanwhile() {
+        let tables = Arc::new(MapTables::default());
+        let mut trial = Trial {
+            random: fastrand::Rng::with_seed(3),
+            view: View::new(Overlay::default(), tables.clone()),
+            tables,
+            model: BTreeMap::new(),
+            batches: 0,
+            fold_steps: 0,
+            taken: Vec::new(),
+        };
+        for _ in 0..300 {
+            for _ in 0..60 {
+                trial.write();
+                trial.maybe_step_fold();
+            }
+            trial.compare();
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! A message in memory, without its body: what it is, where it stands, who holds it.
+
+use std::sync::Arc;
+
+use oncue_core::canary::canary;
+use oncue_core::message::{Attempts, Header, MAX_PRIORITY};
+use oncue_core::queue::Counts;
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::{OwnerId, Wait};
+
+use crate::embedded::format::codec::{Address, IndexRow, Location};
+use crate::embedded::format::layout::{LAST_TIME, QueueNo, Space};
+
+/// What never changes about a message, except the queue by a move.
+#[derive(Clone, Debug)]
+pub(crate) struct Facts {
+    pub(crate) sequence: u64,
+    pub(crate) queue: QueueNo,
+    pub(crate) priority: u8,
+    pub(crate) group: Option<Arc<str>>,
+    pub(crate) correlation: Option<Arc<str>>,
+    pub(crate) size: u64,
+    pub(crate) put_time: Timestamp,
+    pub(crate) expires: Option<Timestamp>,
+    pub(crate) persistent: bool,
+    /// Rows that hold the body beside its first.
+    pub(crate) parts: u32,
+}
+
+impl Facts {
+    pub(crate) fn new(queue: QueueNo, header: &Header, parts: u32) -> Self {
+        Self {
+            sequence: header.id.sequence.0,
+            queue,
+            priority: header.priority.min(MAX_PRIORITY),
+            group: header
+                .group
+                .as_deref()
+                .filter(|_| !canary("group-ignored"))
+                .map(Arc::from),
+            correlation: header.correlation_id.as_deref().map(Arc::from),
+            size: header.size,
+            put_time: header.put_time,
+            expires: header.expires,
+            persistent: header.persistent,
+            parts,
+        }
+    }
+
+    pub(crate) fn address(&self) -> Address {
+        Address {
+            queue: self.queue,
+            priority: self.priority,
+            sequence: self.sequence,
+        }
+    }
+}
+
+/// Where a message stands when nobody has taken it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Placement {
+    pub(crate) location: Location,
+    pub(crate) attempts: Attempts,
+    /// A place row stands for it.
+    pub(crate) placed: bool,
+    /// A dead-letter record stands beside its body.
+    pub(crate) dead: bool,
+}
+
+impl Placement {
+    pub(crate) fn is_suspect(&self) -> bool {
+        self.attempts.interrupted_count > 0
+    }
+
+    /// What the indexes say of it.
+    pub(crate) fn index_row(&self, facts: &Facts) -> IndexRow {
+        IndexRow {
+            priority: facts.priority,
+            put_time: facts.put_time,
+            expires: facts.expires,
+            attempts: self.attempts,
+            placed: self.placed,
+            dead: self.dead,
+            group: facts.group.clone(),
+        }
+    }
+
+    /// When it is to be claimed if nobody has taken it, and the index that says so. Never later
+    /// than [`LAST_TIME`], so that it is the same here and in the index's keys.
+    pub(crate) fn due(&self, facts: &Facts) -> Option<(Space, (u64, u64))> {
+        let (space, time) = match self.location {
+            Location::Free | Location::Parked => (Space::Expiry, facts.expires?),
+            Location::Waiting(_, until) => (
+                Space::Due,
+                facts.expires.map_or(until, |time| time.min(until)),
+            ),
+            Location::Leased { until, .. } => (Space::Due, until),
+        };
+        Some((space, (time.0.min(LAST_TIME), facts.sequence)))
+    }
+}
+
+/// A message that somebody has taken.
+#[derive(Clone, Debug)]
+pub(crate) struct HeldMessage {
+    pub(crate) owner: OwnerId,
+    /// A commit that settles it is under way: it can no longer be given back.
+    pub(crate) committing: bool,
+    pub(crate) facts: Facts,
+    pub(crate) placement: Placement,
+}
+
+/// What a message adds to its queue's counts by itself; `None` is in a unit. A free member of a
+/// group is counted by its group, except for its bytes.
+pub(crate) fn own_counts(facts: &Facts, location: Option<Location>) -> Counts {
+    let bytes = i64::try_from(facts.size).expect("a body is shorter than an i64 counts");
+    let mut counts = Counts {
+        bytes,
+        ..Counts::default()
+    };
+    let field = match location {
+        None => &mut counts.in_unit,
+        Some(Location::Free) if facts.group.is_some() => return counts,
+        Some(Location::Free) => counts
+            .ready
+            .get_mut(usize::from(facts.priority))
+            .expect("priorities were bounded at the put"),
+        Some(Location::Waiting(Wait::Delay, _)) => &mut counts.delayed,
+        Some(Location::Waiting(Wait::Retry, _)) => &mut counts.retrying,
+        Some(Location::Waiting(Wait::Defer, _)) => &mut counts.deferred,
+        Some(Location::Leased { .. }) => &mut counts.leased,
+        Some(Location::Parked) => &mut counts.parked,
+    };
+    *field = 1;
+    counts.leased_open = i64::from(matches!(
+        location,
+        Some(Location::Leased {
+            selective: false,
+            ..
+        })
+    ));
+    counts
+}

@@ -1,0 +1,490 @@
+//! Which messages a take or a claim gets, in which order. The rules are those of the reference
+//! model.
+
+use oncue_core::canary::canary;
+use oncue_core::message::{Body, MAX_PRIORITY, Message, PRIORITIES};
+use oncue_core::time::Timestamp;
+
+use super::lookup::{FoundMessage, non_persistent_message};
+use super::message::{Facts, Placement};
+use super::{Index, IndexKind};
+use crate::embedded::engine::Engine;
+use crate::embedded::format::codec::{IndexRow, Location};
+use crate::embedded::format::layout::{self, Key, QueueNo, Space};
+use crate::{Select, StoreError, Take};
+
+/// Rows that a search for the oldest message passes over at most, which bounds its time.
+pub(crate) const PASSED_OVER_MAX: usize = 100_000;
+
+/// A take that has met this many rows hides the expired ones that follow from later takes, so a
+/// backlog that awaits the expiry sweep is read only once.
+const HIDE_EXPIRED_AFTER: usize = 256;
+
+/// Expired rows that a take hides before it lets other threads have the index.
+const HIDDEN_TOGETHER: usize = 10_000;
+
+/// Messages of one correlation id that are read and sorted together.
+const CORRELATED_MAX: usize = 10_000;
+
+/// A chosen message: its row, and whether its body is still to be read.
+pub(crate) struct Chosen {
+    pub(crate) sequence: u64,
+    pub(crate) placement: Placement,
+    /// Known already when it is not persistent, was put lately, or was found by id.
+    pub(crate) message: Option<Message>,
+}
+
+/// The tests on time and suspicion that every take makes.
+struct Sieve {
+    now: Timestamp,
+    skip_suspects: bool,
+    suspects: usize,
+    /// It met a suspect that has to wait for another; nothing behind that may be taken.
+    blocked: bool,
+}
+
+impl Sieve {
+    fn passes(&mut self, expires: Option<Timestamp>, is_suspect: bool) -> bool {
+        if expires.is_some_and(|time| time <= self.now) && !canary("expired-handed-out") {
+            return false;
+        }
+        if is_suspect {
+            if self.skip_suspects || self.suspects > 0 {
+                self.blocked = !self.skip_suspects;
+                return false;
+            }
+            self.suspects += 1;
+        }
+        true
+    }
+}
+
+/// Returns the sort key of a message, given its priority and sequence.
+fn delivery_order(take: &Take, &(priority, sequence): &(u8, u64)) -> (u8, u64) {
+    let inverse = if take.fifo {
+        0
+    } else {
+        MAX_PRIORITY - priority
+    };
+    (inverse, sequence)
+}
+
+impl Index {
+    /// Chooses and holds messages. Those without a message are to be read without the lock. Also
+    /// answers how many more may be taken behind them.
+    ///
+    /// # Errors
+    /// [`StoreError::UnknownQueue`], [`StoreError::Unfinished`], or a failed read; nothing is held
+    /// then.
+    pub(crate) fn take(
+        &mut self,
+        engine: &Engine,
+        take: &Take,
+    ) -> Result<(Vec<Chosen>, usize), StoreError> {
+        let number = self
+            .number(&take.queue)
+            .ok_or_else(|| StoreError::UnknownQueue(take.queue.clone()))?;
+        let mut own = self.own_firsts(engine, take.owner, number)?;
+        own.sort_unstable_by_key(|place| delivery_order(take, place));
+        self.suspects_overdue = self.suspects_overdue.min(self.suspects_in_flight);
+        let mut sieve = Sieve {
+            now: take.now,
+            skip_suspects: take.skip_suspects,
+            suspects: self.suspects_in_flight - self.suspects_overdue,
+            blocked: false,
+        };
+        let chosen: Vec<(Facts, Chosen)> = match &take.select {
+            Select::Next => self.choose_next(engine, take, number, &own, &mut sieve)?,
+            Select::Id(id) => {
+                let found = self.locate(engine, number, id.sequence.0)?;
+                let found = found.filter(|found| found.message.header.id == *id);
+                self.choose_found(engine, take, &own, &mut sieve, found)?
+            }
+            Select::Correlation(wanted) => {
+                self.choose_correlated(engine, take, (number, wanted), &own, &mut sieve)?
+            }
+        };
+        let mut done: Vec<Chosen> = Vec::with_capacity(chosen.len());
+        for (facts, one) in chosen {
+            if let Err(error) = self.hold(engine, take.owner, facts, one.placement) {
+                for one in &done {
+                    self.let_go(engine, one.sequence);
+                }
+                return Err(error);
+            }
+            done.push(one);
+        }
+        let more = if sieve.blocked {
+            0
+        } else {
+            take.max.saturating_sub(done.len())
+        };
+        Ok((done, more))
+    }
+
+    fn choose_next(
+        &mut self,
+        engine: &Engine,
+        take: &Take,
+        number: QueueNo,
+        own: &[(u8, u64)],
+        sieve: &mut Sieve,
+    ) -> Result<Vec<(Facts, Chosen)>, StoreError> {
+        let mut chosen = Vec::new();
+        let mut walk = Walk {
+            lanes: self.queue(number).lanes.each_ref().map(Option::is_some),
+            positions: [None; PRIORITIES],
+            own,
+            fifo: take.fifo,
+        };
+        let mut hidden = 0;
+        for met in 0..usize::MAX {
+            if chosen.len() >= take.max || sieve.blocked {
+                break;
+            }
+            let Some(step) = walk.next(self, engine, number)? else {
+                if met == 0 {
+                    self.check_none_ready(engine, number);
+                }
+                break;
+            };
+            let row = match step.row {
+                Some(row) => row,
+                None => match self.row_of(engine, number, step.sequence)? {
+                    Some(row) => row,
+                    None => continue,
+                },
+            };
+            if met >= HIDE_EXPIRED_AFTER && self.hide_expired(number, step.sequence, &row, take) {
+                hidden += 1;
+                if hidden < HIDDEN_TOGETHER {
+                    continue;
+                }
+                // Durable messages may follow, and no uncommitted one must overtake them.
+                sieve.blocked = true;
+                if chosen.is_empty() {
+                    return Err(StoreError::Unfinished);
+                }
+                break;
+            }
+            if self.damaged.contains(&step.sequence) {
+                continue;
+            }
+            if !step.own
+                && let Some(name) = &row.group
+                && self.group(engine, number, name)?.open() != Some(step.sequence)
+            {
+                continue;
+            }
+            if sieve.passes(row.expires, row.attempts.interrupted_count > 0) {
+                if take.max == 1 {
+                    chosen.reserve_exact(1);
+                }
+                chosen.push(self.choose_row(number, step.sequence, &row));
+            }
+        }
+        Ok(chosen)
+    }
+
+    /// Hides a row from later takes if it has expired, and returns whether it did. The expiry
+    /// sweep finds the message through its own index.
+    #[cold]
+    fn hide_expired(
+        &mut self,
+        number: QueueNo,
+        sequence: u64,
+        row: &IndexRow,
+        take: &Take,
+    ) -> bool {
+        let Some(expired) = row.expires.filter(|time| *time <= take.now) else {
+            return false;
+        };
+        let mut is_hidden = false;
+        for kind in [IndexKind::Ready, IndexKind::Requeued] {
+            self.change_window((number, row.priority, kind), |window| {
+                is_hidden |= window.hide(sequence);
+            });
+        }
+        self.expired_hidden = self.expired_hidden.max(Some(expired));
+        is_hidden
+    }
+
+    /// Returns whether messages that takes have hidden may still await the expiry sweep.
+    #[cold]
+    fn may_hide_expired(&mut self, engine: &Engine) -> bool {
+        let Some(hidden) = self.expired_hidden else {
+            return false;
+        };
+        match self.first_due(engine, None) {
+            Ok(first) => first.is_some_and(|(time, ..)| time <= hidden.0),
+            Err(_) => true,
+        }
+    }
+
+    /// Chooses among the messages with a correlation id. It reads on until it finds one, because
+    /// the first ones may all be expired, delayed or leased.
+    fn choose_correlated(
+        &mut self,
+        engine: &Engine,
+        take: &Take,
+        (number, wanted): (QueueNo, &str),
+        own: &[(u8, u64)],
+        sieve: &mut Sieve,
+    ) -> Result<Vec<(Facts, Chosen)>, StoreError> {
+        let (mut chosen, mut resume) = (Vec::new(), None);
+        loop {
+            let mut sequences = self.correlated(engine, number, wanted, &mut resume)?;
+            sequences.sort_unstable_by_key(|place| delivery_order(take, place));
+            for (_, sequence) in sequences {
+                if chosen.len() >= take.max || sieve.blocked {
+                    return Ok(chosen);
+                }
+                let found = self.locate(engine, number, sequence)?;
+                let found = found
+                    .filter(|found| found.message.header.correlation_id.as_deref() == Some(wanted));
+                chosen.extend(self.choose_found(engine, take, own, sieve, found)?);
+            }
+            if !chosen.is_empty() || resume.is_none() {
+                return Ok(chosen);
+            }
+        }
+    }
+
+    /// A queue's indexes are empty, so its count must be.
+    fn check_none_ready(&mut self, engine: &Engine, number: QueueNo) {
+        let ready = self.queue(number).counts.counted(0);
+        if ready != 0 && !self.may_hide_expired(engine) {
+            let name = &self.queue(number).name;
+            let what = format!("queue \"{name}\" counts {ready} ready, and none can be found");
+            engine.note(StoreError::Corrupt(what));
+        }
+    }
+
+    /// The row of a free message that is met out of its lane's order.
+    fn row_of(
+        &self,
+        engine: &Engine,
+        number: QueueNo,
+        sequence: u64,
+    ) -> Result<Option<IndexRow>, StoreError> {
+        let found = self.locate(engine, number, sequence)?;
+        Ok(found.map(|found| found.placement.index_row(&found.facts)))
+    }
+
+    fn choose_row(&mut self, number: QueueNo, sequence: u64, row: &IndexRow) -> (Facts, Chosen) {
+        if let Some(non_persistent) = self.non_persistent.messages.get(&sequence) {
+            let message = Some(non_persistent_message(non_persistent));
+            return (
+                non_persistent.facts.clone(),
+                Chosen {
+                    sequence,
+                    placement: non_persistent.placement,
+                    message,
+                },
+            );
+        }
+        let placement = Placement {
+            location: Location::Free,
+            attempts: row.attempts,
+            placed: row.placed,
+            dead: row.dead,
+        };
+        if !row.placed
+            && let Some((header, body)) = self.cached.take(sequence)
+        {
+            let facts = Facts::new(number, &header, 0);
+            let message = Some(Message {
+                header,
+                attempts: row.attempts,
+                body: Body::Whole(body),
+                dead_letter: None,
+            });
+            return (
+                facts,
+                Chosen {
+                    sequence,
+                    placement,
+                    message,
+                },
+            );
+        }
+        // What only the header says is filled in when the body has been read; nothing needs it
+        // before.
+        let facts = Facts {
+            sequence,
+            queue: number,
+            priority: row.priority,
+            group: row.group.clone(),
+            correlation: None,
+            size: 0,
+            put_time: row.put_time,
+            expires: row.expires,
+            persistent: true,
+            parts: 0,
+        };
+        (
+            facts,
+            Chosen {
+                sequence,
+                placement,
+                message: None,
+            },
+        )
+    }
+
+    fn choose_found(
+        &mut self,
+        engine: &Engine,
+        take: &Take,
+        own: &[(u8, u64)],
+        sieve: &mut Sieve,
+        found: Option<FoundMessage>,
+    ) -> Result<Vec<(Facts, Chosen)>, StoreError> {
+        let Some(FoundMessage {
+            facts,
+            placement,
+            holder: None,
+            message,
+        }) = found
+        else {
+            return Ok(Vec::new());
+        };
+        if placement.location != Location::Free || take.max == 0 {
+            return Ok(Vec::new());
+        }
+        if let Some(name) = &facts.group {
+            let is_open = self.group(engine, facts.queue, name)?.open() == Some(facts.sequence);
+            if !is_open && !own.contains(&(facts.priority, facts.sequence)) {
+                return Ok(Vec::new());
+            }
+        }
+        if !sieve.passes(facts.expires, placement.is_suspect()) {
+            return Ok(Vec::new());
+        }
+        let sequence = facts.sequence;
+        Ok(vec![(
+            facts,
+            Chosen {
+                sequence,
+                placement,
+                message: Some(message),
+            },
+        )])
+    }
+
+    /// Returns priorities and sequences of messages with a correlation id, whatever their state:
+    /// one page from `resume` on, which is set to the start of the next page if there is one.
+    fn correlated(
+        &self,
+        engine: &Engine,
+        number: QueueNo,
+        wanted: &str,
+        resume: &mut Option<Key>,
+    ) -> Result<Vec<(u8, u64)>, StoreError> {
+        let start = layout::correlation_prefix(number, wanted);
+        let end = layout::after_prefix(&start);
+        let mut sequences = Vec::new();
+        let from = resume.take();
+        let first = from.as_ref().unwrap_or(&start);
+        for row in engine.scan(&self.view, Space::Correlation, first, &end) {
+            let (key, _) = row?;
+            if sequences.len() == CORRELATED_MAX {
+                *resume = Some(key);
+                break;
+            }
+            let inverse = key.get(start.len()).copied().unwrap_or(0);
+            if let Some(sequence) = layout::last_number(&key) {
+                sequences.push((MAX_PRIORITY.saturating_sub(inverse), sequence));
+            }
+        }
+        for (inverse, sequence) in self
+            .queues
+            .get(&number)
+            .into_iter()
+            .flat_map(|queue| &queue.non_persistent)
+        {
+            let message = self.non_persistent.messages.get(sequence);
+            if message.is_some_and(|non_persistent| {
+                non_persistent.facts.correlation.as_deref() == Some(wanted)
+            }) {
+                sequences.push((MAX_PRIORITY - inverse, *sequence));
+            }
+        }
+        Ok(sequences)
+    }
+}
+
+/// The merged order of a queue's lanes and of what the owner may take besides.
+struct Walk<'a> {
+    /// Which priorities the queue has seen.
+    lanes: [bool; PRIORITIES],
+    /// The last sequence met in each lane.
+    positions: [Option<u64>; PRIORITIES],
+    own: &'a [(u8, u64)],
+    fifo: bool,
+}
+
+struct SelectedRow {
+    sequence: u64,
+    own: bool,
+    row: Option<IndexRow>,
+}
+
+impl Walk<'_> {
+    fn next(
+        &mut self,
+        index: &mut Index,
+        engine: &Engine,
+        number: QueueNo,
+    ) -> Result<Option<SelectedRow>, StoreError> {
+        let mut best: Option<(u8, u64, IndexRow)> = None;
+        for priority in (0..=MAX_PRIORITY).rev() {
+            if !self.lanes[usize::from(priority)] {
+                continue;
+            }
+            let position = self.position(priority);
+            let kinds = [IndexKind::Ready, IndexKind::Requeued];
+            if let Some((sequence, row)) =
+                index.peek(engine, number, priority, *position, &kinds)?
+                && best.as_ref().is_none_or(|(_, first, _)| sequence < *first)
+            {
+                best = Some((priority, sequence, row));
+                if !self.fifo && !canary("priority-ignored") {
+                    break;
+                }
+            }
+        }
+        if let Some((priority, sequence)) = self.own.first().copied() {
+            let is_first = best.as_ref().is_none_or(|(other, first, _)| {
+                let (mine, theirs) = if self.fifo {
+                    (0, 0)
+                } else {
+                    (priority, *other)
+                };
+                mine > theirs || (mine == theirs && sequence < *first)
+            });
+            if is_first {
+                self.own = self.own.get(1..).unwrap_or_default();
+                return Ok(Some(SelectedRow {
+                    sequence,
+                    own: true,
+                    row: None,
+                }));
+            }
+        }
+        Ok(best.map(|(priority, sequence, row)| {
+            *self.position(priority) = Some(sequence);
+            SelectedRow {
+                sequence,
+                own: false,
+                row: Some(row),
+            }
+        }))
+    }
+
+    fn position(&mut self, priority: u8) -> &mut Option<u64> {
+        self.positions
+            .get_mut(usize::from(priority))
+            .expect("priorities are bounded")
+    }
+}

@@ -1,0 +1,104 @@
+//! The disk guard: watches the directory and its free space, checkpoints the log, and has the store
+//! tidied.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::key_expiry;
+use super::reclaim::{GAIN_MIN, Load, Reclaim};
+use crate::disk::is_shortage;
+use crate::embedded::engine::Engine;
+use crate::embedded::state::StoreState;
+use crate::{StopReason, fail_point};
+
+/// A store is quiet that has written less than [`GAIN_MIN`] in this time.
+const QUIET_TIME: Duration = Duration::from_secs(10);
+
+pub(crate) struct DiskGuard {
+    shared: Arc<StoreState>,
+    /// That no checkpoint can be written has been logged.
+    has_warned: bool,
+    /// The time since it last asked whether the store is quiet, and the log's weight then.
+    watched: (Duration, u64),
+    reclaim: Reclaim,
+}
+
+impl DiskGuard {
+    pub(crate) fn new(shared: Arc<StoreState>) -> Self {
+        // What was replayed is not load: it leaves memory after the first quiet period.
+        let weight = |engine: &Engine| engine.layers.lock().end.weight;
+        let replayed = shared.engine.read().as_ref().map_or(0, weight);
+        Self {
+            shared,
+            has_warned: false,
+            watched: (Duration::ZERO, replayed),
+            reclaim: Reclaim::default(),
+        }
+    }
+
+    /// Steps once an interval, until the store closes.
+    pub(crate) fn run(mut self) {
+        while self.shared.rest() {
+            assert!(!fail_point::hit(fail_point::GUARD_PANIC), "a fail point");
+            self.step();
+        }
+    }
+
+    pub(crate) fn step(&mut self) {
+        let shared = self.shared.clone();
+        let Some(engine) = &*shared.engine.read() else {
+            return;
+        };
+        if shared.stop_if_missing() {
+            return;
+        }
+        shared.watch_lease(engine);
+        shared.look_at_disk();
+        self.checkpoint(engine);
+        key_expiry::continue_sweep(&shared, engine);
+        let is_full = shared.stop_reason() == Some(StopReason::Full);
+        let load = match self.written_in_period(engine) {
+            _ if is_full => Load::Full,
+            Some(written) if written < GAIN_MIN => Load::Quiet,
+            Some(written) => Load::Busy(written),
+            None => return,
+        };
+        if let Err(error) = engine.tables.delete_replaced() {
+            // The next fold tries again, and warns.
+            tracing::debug!(%error, "replaced tables cannot be deleted");
+        }
+        self.reclaim.consider(&shared, engine, load);
+        if load == Load::Quiet {
+            key_expiry::sweep(&shared, engine);
+        }
+        if matches!(load, Load::Full | Load::Quiet) {
+            let unfolded = engine.layers.lock().unfolded_bytes();
+            if unfolded >= GAIN_MIN || shared.upkeep.has_fold_failed() {
+                shared.upkeep.ask_to_fold_all();
+            }
+        }
+    }
+
+    fn checkpoint(&mut self, engine: &Engine) {
+        match engine.log.checkpoint() {
+            Ok(()) => self.has_warned = false,
+            Err(error) if !is_shortage(&error) => self.shared.stop_for_good(&error),
+            Err(error) if !self.has_warned => {
+                self.has_warned = true;
+                tracing::warn!(%error, "the high-water file cannot be written");
+            }
+            Err(_) => {}
+        }
+    }
+
+    /// The bytes written in a period of [`QUIET_TIME`], if one ends with this step.
+    fn written_in_period(&mut self, engine: &Engine) -> Option<u64> {
+        self.watched.0 += self.shared.options.guard_interval;
+        if self.watched.0 < QUIET_TIME {
+            return None;
+        }
+        let weight = engine.layers.lock().end.weight;
+        let (_, before) = std::mem::replace(&mut self.watched, (Duration::ZERO, weight));
+        Some(weight - before)
+    }
+}

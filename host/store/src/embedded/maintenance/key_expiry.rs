@@ -1,0 +1,146 @@
+//! Removes the rows of expired idempotency keys. They go with batches that are written anyway, and
+//! a quiet store sweeps the rest away with batches of their own.
+
+use oncue_core::time::Timestamp;
+use oncue_core::unit_of_work::Unit;
+
+use crate::StoreError;
+use crate::embedded::batch::{Batch, Planned};
+use crate::embedded::engine::Engine;
+use crate::embedded::format::codec::{BoundsRow, DedupRow};
+use crate::embedded::format::layout::{self, Space};
+use crate::embedded::index::Index;
+use crate::embedded::state::StoreState;
+
+/// Rows looked at by one batch, at most.
+const FORGOTTEN_PER_BATCH: usize = 512;
+
+/// The same during a sweep, which writes one batch at each step of the disk guard.
+const FORGOTTEN_PER_SWEEP: usize = 4096;
+
+/// Keys that are not durable, forgotten by one claim, at most.
+const FORGOTTEN_PER_CLAIM: usize = 1024;
+
+/// Asks for a batch if rows of forgotten keys remain, and ends the sweep otherwise.
+pub(crate) fn sweep(shared: &StoreState, engine: &Engine) {
+    let forgotten = shared.index.lock().forgotten;
+    // A failed read is remembered by the engine, and the next quiet period tries again.
+    let has_work = shared.stop_reason().is_none() && has_rows(engine, forgotten) == Ok(true);
+    shared.index.lock().sweeps_keys = has_work;
+    let mut inbox = shared.inbox.lock();
+    if has_work && !inbox.closing && inbox.units.is_empty() {
+        inbox.push(Unit::default(), Vec::new());
+        shared.arrived.notify_one();
+    }
+}
+
+/// Takes the next step of a sweep, if one is under way, and forgets more non-persistent keys.
+pub(crate) fn continue_sweep(shared: &StoreState, engine: &Engine) {
+    let mut index = shared.index.lock();
+    let (forgotten, is_sweeping) = (index.forgotten, index.sweeps_keys);
+    index.forget_keys(forgotten);
+    drop(index);
+    if is_sweeping {
+        sweep(shared, engine);
+    }
+}
+
+fn has_rows(engine: &Engine, forgotten: Timestamp) -> Result<bool, StoreError> {
+    if forgotten == Timestamp(0) {
+        return Ok(false);
+    }
+    let (low, _) = engine.meta::<BoundsRow>(&layout::bounds(Space::Dedup))?.low;
+    // In this case a batch would remove nothing.
+    if forgotten.0 <= low {
+        return Ok(false);
+    }
+    let start = layout::dedup_until(low, &[]);
+    let end = layout::dedup_until(forgotten.0.saturating_add(1), &[]);
+    let first = engine
+        .scan(&engine.view(), Space::Dedup, &start, &end)
+        .next();
+    Ok(first.transpose()?.is_some())
+}
+
+impl Batch {
+    /// Plans the end of keys that are forgotten, if the batch is written anyway or sweeps.
+    ///
+    /// # Errors
+    /// A failed read.
+    pub(crate) fn plan_forgetting(
+        &mut self,
+        engine: &Engine,
+        index: &Index,
+    ) -> Result<(), StoreError> {
+        if index.forgotten.0 <= self.progress.dedup_low || !(self.is_durable() || index.sweeps_keys)
+        {
+            return Ok(());
+        }
+        let rows_max = match self.is_durable() {
+            true => FORGOTTEN_PER_BATCH,
+            false => FORGOTTEN_PER_SWEEP,
+        };
+        let start = layout::dedup_until(self.progress.dedup_low, &[]);
+        let end = layout::dedup_until(index.forgotten.0.saturating_add(1), &[]);
+        let mut low = index.forgotten.0;
+        for (looked_at, row) in engine
+            .scan(&index.view, Space::Dedup, &start, &end)
+            .enumerate()
+        {
+            let (key, _) = row?;
+            let Some((until, dedup_key)) = layout::split_dedup_until(&key) else {
+                continue;
+            };
+            if looked_at == rows_max {
+                low = until;
+                break;
+            }
+            // The key may have been used again since: then another end stands for it.
+            let known = match self.keys.get(dedup_key) {
+                Some(row) => Some(*row),
+                None => match engine.get(&index.view, Space::Dedup, dedup_key)? {
+                    Some(record) => Some(record.decode::<DedupRow>(Space::Dedup, dedup_key)?),
+                    None => None,
+                },
+            };
+            if known.is_some_and(|row| row.until.0 == until) && !self.keys.contains_key(dedup_key) {
+                self.set(Space::Dedup, dedup_key.to_vec(), Planned::Delete);
+            }
+            let planned_anew = matches!(
+                self.rows.get(&(Space::Dedup, key.clone())),
+                Some(Planned::Bare)
+            );
+            if !planned_anew {
+                self.set(Space::Dedup, key, Planned::Delete);
+            }
+        }
+        let planned = self.keys.values().map(|row| row.until.0).min();
+        self.progress.dedup_low = planned.map_or(low, |planned| low.min(planned));
+        Ok(())
+    }
+}
+
+impl Index {
+    /// Keys that end at or before `now` stand for nothing from now on.
+    pub(crate) fn forget_keys(&mut self, now: Timestamp) {
+        self.forgotten = self.forgotten.max(now);
+        for _ in 0..FORGOTTEN_PER_CLAIM {
+            let Some((until, queue, key)) = self.non_persistent.key_ends.first().cloned() else {
+                return;
+            };
+            if until > now {
+                return;
+            }
+            self.non_persistent.key_ends.pop_first();
+            let place = (queue, key);
+            if self
+                .non_persistent
+                .keys
+                .get(&place)
+                .is_some_and(|(_, known_until)| *known_until == until)
+            {
+                self.non_persistent.keys.remove(&place);
+            }
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! What a store keeps in memory, read from its rows: as many as there are queues and definitions,
+//! never as many as there are messages.
+
+use bytes::{Bytes, BytesMut};
+use oncue_core::names::QueueName;
+use oncue_core::unit_of_work::RecordKind;
+
+use crate::embedded::batch::Progress;
+use crate::embedded::engine::{Engine, View};
+use crate::embedded::format::codec::{BoundsRow, Cursors, ProgressRow, QueueRow, corrupt};
+use crate::embedded::format::layout::{self, QueueNo, Space};
+use crate::embedded::index::window::Window;
+use crate::embedded::index::{Index, Lane, Queue};
+use crate::{Recovered, StoreError};
+
+/// Reads the index, and adds counts and definitions to `recovered`.
+pub(crate) fn load(
+    engine: &Engine,
+    window_rows: usize,
+    recovered: &mut Recovered,
+) -> Result<(Index, Progress), StoreError> {
+    let view = engine.view();
+    let mut index = Index::new(engine.view(), window_rows);
+    let ProgressRow {
+        commit,
+        mut next_queue,
+    } = engine.meta(layout::PROGRESS_KEY)?;
+    let mut numbers = Vec::new();
+    let start = layout::queues_prefix();
+    for row in engine.scan(&view, Space::Meta, &start, &layout::after_prefix(&start)) {
+        let (key, record) = row?;
+        let row: QueueRow = record.decode(Space::Meta, &key)?;
+        let number = layout::tagged_queue(&key);
+        let (Some(number), Ok(name)) = (number, row.name.parse::<QueueName>()) else {
+            return Err(corrupt(Space::Meta, &key, "names no queue"));
+        };
+        next_queue = next_queue.max(number + 1);
+        numbers.push(number);
+        add_queue(&mut index, number, name, &row);
+    }
+    // At its final size: what a growing list leaves behind stays resident for a while.
+    let queues = numbers.iter().map(|number| &index.queues[number]);
+    recovered
+        .counts
+        .extend(queues.map(|queue| (queue.name.clone(), *queue.durable)));
+    recovered.records = read_records(engine, &view)?;
+    let bounds = |space| engine.meta::<BoundsRow>(&layout::bounds(space));
+    index.due = Window::unread_from(Some(bounds(Space::Due)?.low));
+    index.expiry = Window::unread_from(Some(bounds(Space::Expiry)?.low));
+    let tasks = bounds(Space::Tasks)?;
+    let progress = Progress {
+        commit,
+        next_queue,
+        task_low: tasks.low.0,
+        task_bytes: tasks.total,
+        dedup_low: bounds(Space::Dedup)?.low.0,
+    };
+    Ok((index, progress))
+}
+
+/// Every definition row.
+fn read_records(
+    engine: &Engine,
+    view: &View,
+) -> Result<Vec<(RecordKind, String, Bytes)>, StoreError> {
+    let start = layout::records_prefix();
+    let mut found = Vec::new();
+    // All in one piece of memory, which goes in one piece when they have been read: among what
+    // stays they would leave holes of no use.
+    let mut all = BytesMut::new();
+    for row in engine.scan(view, Space::Meta, &start, &layout::after_prefix(&start)) {
+        let (key, record) = row?;
+        let Some((kind, name)) = layout::split_record(&key) else {
+            return Err(corrupt(Space::Meta, &key, "names no definition"));
+        };
+        let begin = all.len();
+        all.extend_from_slice(record.payload());
+        found.push((kind, name.to_owned(), begin..all.len()));
+    }
+    let all = all.freeze();
+    let records = found.into_iter();
+    Ok(records
+        .map(|(kind, name, place)| (kind, name, all.slice(place)))
+        .collect())
+}
+
+fn add_queue(index: &mut Index, number: QueueNo, name: QueueName, row: &QueueRow) {
+    let mut queue = Queue::new(name.clone());
+    queue.counts = row.counts.into();
+    index.stored.add(&row.counts);
+    queue.durable = row.counts.into();
+    for Cursors {
+        priority,
+        ready,
+        requeued,
+        member,
+    } in &row.cursors
+    {
+        if usize::from(*priority) < queue.lanes.len() {
+            *queue.lane(*priority) = Lane {
+                ready: Window::unread_from(*ready),
+                requeued: Window::unread_from(*requeued),
+                member: Window::unread_from(*member),
+                ..Lane::default()
+            };
+        }
+    }
+    index.numbers.insert(name, number);
+    index.queues.insert(number, Box::new(queue));
+}

@@ -1,0 +1,200 @@
+//! From a directory to its tables: they are there, or are made, or are taken over from an older
+//! format. New tables are prepared under another name, so the folder is complete or missing.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::disk::{entries, is_damage, sync_folder, unless_missing};
+use crate::embedded::directory::{
+    DataDir, ENGINE_FOLDER, Marker, NEW_TABLES_FOLDER, TABLES_FOLDER,
+};
+use crate::embedded::format::codec::is_genuine;
+use crate::embedded::legacy;
+use crate::embedded::options::{EmbeddedOptions, OpenError};
+use crate::fail_point;
+use crate::log::FileLog;
+use crate::tables::{self, LsmTables, Space, files};
+
+/// Of each keyspace so many bytes of files are checked whole at every start.
+const INSPECTED_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
+pub(crate) fn open_tables(
+    dir: &DataDir,
+    options: &EmbeddedOptions,
+) -> Result<Arc<LsmTables>, OpenError> {
+    let disk = |error| dir.disk_error(error);
+    if dir.free_bytes().is_ok_and(|free| dir.is_full(free)) {
+        dir.drop_ballast();
+    }
+    let (folder, engine) = (
+        dir.path().join(TABLES_FOLDER),
+        dir.path().join(ENGINE_FOLDER),
+    );
+    let is_unused = is_log_unused(dir)?;
+    let repairs = || {
+        let is_interrupted = dir.has(Marker::Rebuilding).map_err(disk);
+        is_interrupted.map(|it| it || options.accept_loss)
+    };
+    if repairs()? {
+        dir.archive.resume().map_err(disk)?;
+    }
+    if is_unused && !folder.try_exists().map_err(disk)? {
+        make_tables(dir, options)?;
+    }
+    if repairs()? {
+        salvage_damaged(dir, &folder)?;
+    }
+    let tables = open_checked(dir, &folder, options)?;
+    dir.write_format().map_err(disk)?;
+    if is_unused {
+        dir.disk.sync_directory().map_err(disk)?;
+        unless_missing(fs::remove_dir_all(engine)).map_err(disk)?;
+        fail_point::abort_at(fail_point::UPGRADE_ABORT);
+    }
+    Ok(Arc::new(tables))
+}
+
+pub(crate) fn is_log_unused(dir: &DataDir) -> Result<bool, OpenError> {
+    let is_unused = FileLog::is_unused(dir.disk.as_ref()).map_err(|error| dir.disk_error(error))?;
+    let engine = dir.path().join(ENGINE_FOLDER);
+    if !is_unused && engine.exists() {
+        // A copy of the older format was put over this store: neither may replace the other.
+        return Err(OpenError::Stray { path: engine });
+    }
+    Ok(is_unused)
+}
+
+pub(crate) fn open_checked(
+    dir: &DataDir,
+    folder: &Path,
+    options: &EmbeddedOptions,
+) -> Result<LsmTables, OpenError> {
+    let unreadable = |error: io::Error| match is_damage(&error) {
+        true => dir.damaged(error.to_string()),
+        false => dir.disk_error(error),
+    };
+    let refuse = |flaw| {
+        dir.describe(flaw)?
+            .map_or(Ok(()), |what| Err(dir.damaged(what)))
+    };
+    for space in Space::ALL {
+        let tree = folder.join(space.name());
+        refuse(files::check(&tree).map_err(unreadable)?)?;
+        refuse(tables::find_misplaced(&tree, space, is_genuine, 1).map_err(unreadable)?)?;
+    }
+    let tables = LsmTables::open(folder, options.cache_bytes).map_err(unreadable)?;
+    for space in Space::ALL {
+        // These are the large ones, and a row that they lack is noticed when it is needed.
+        let is_counted = matches!(space, Space::Body | Space::Ready);
+        let bytes_max = if is_counted { 0 } else { INSPECTED_BYTES_MAX };
+        refuse(
+            tables
+                .inspect(space, is_genuine, bytes_max)
+                .map_err(unreadable)?,
+        )?;
+    }
+    Ok(tables)
+}
+
+/// Replaces each damaged tree by one with its readable rows, and moves it to the archive.
+fn salvage_damaged(dir: &DataDir, folder: &Path) -> Result<(), OpenError> {
+    let disk = |error| dir.disk_error(error);
+    let mut damaged = Vec::new();
+    for space in Space::ALL {
+        let tree = folder.join(space.name());
+        let new = tree.with_extension("new");
+        if !tree.exists() && new.exists() {
+            // An earlier try has died between its two renames.
+            fs::rename(&new, &tree).map_err(disk)?;
+        }
+        let flaw = tables::inspect(&tree, space, is_genuine).map_err(disk)?;
+        damaged.extend(dir.describe(flaw)?.map(|what| (space, what)));
+    }
+    for (index, (space, what)) in damaged.iter().enumerate() {
+        // A file of this tree may be in one that is archived already, or in one that will be.
+        let archived = dir.archive.folder();
+        let archived = archived.as_deref().map_or(Ok(Vec::new()), entries);
+        let mut others = archived.map_err(disk)?;
+        others.retain(|path| path.is_dir());
+        let later = damaged[index + 1..].iter();
+        others.extend(later.map(|(space, _)| folder.join(space.name())));
+        salvage(dir, folder, *space, what, &others).map_err(disk)?;
+    }
+    Ok(())
+}
+
+fn salvage(
+    dir: &DataDir,
+    folder: &Path,
+    space: Space,
+    what: &str,
+    others: &[PathBuf],
+) -> io::Result<()> {
+    let (name, tree) = (space.name(), folder.join(space.name()));
+    let new = tree.with_extension("new");
+    unless_missing(fs::remove_dir_all(&new))?;
+    fs::create_dir_all(&tree)?;
+    let rows = tables::salvage((&tree, others), &new, space, is_genuine).inspect_err(|_| {
+        // It may have filled the disk.
+        let _ = fs::remove_dir_all(&new);
+    })?;
+    sync_folder(folder)?;
+    fail_point::abort_at(fail_point::SALVAGE_ABORT);
+    dir.archive.report(&[match risk(space) {
+        Some(risk) => format!("{what}; {rows} rows of \"{name}\" could be read; {risk}"),
+        None => format!("{what}; this index is rebuilt from the messages that can be read"),
+    }])?;
+    dir.set(Marker::Rebuilding)?;
+    dir.archive.keep(name, |to| fs::rename(&tree, to))?;
+    fail_point::abort_at(fail_point::SALVAGE_ABORT);
+    fs::rename(&new, &tree)?;
+    fail_point::abort_at(fail_point::SALVAGE_ABORT);
+    sync_folder(folder)
+}
+
+/// Returns what unreadable rows of a keyspace can cost, or `None` for an index that is rebuilt.
+fn risk(space: Space) -> Option<&'static str> {
+    Some(match space {
+        Space::Body => "messages may be missing, and removed ones may be back",
+        Space::Place => {
+            "messages may have lost their delay, lease or attempts, and dead letters may be back \
+             in the queue of their put"
+        }
+        Space::Dedup => "idempotency keys may be missing, so a repeated put may be stored twice",
+        Space::Tasks => "task records may be missing",
+        Space::State => "values in the state of plugins may be missing or outdated",
+        Space::Meta => {
+            "definitions, pauses and schedule positions may be missing or outdated, and a queue \
+             may have lost its name and its idempotency keys"
+        }
+        Space::Ready
+        | Space::Requeued
+        | Space::Group
+        | Space::Due
+        | Space::Expiry
+        | Space::Parked
+        | Space::Correlation => return None,
+    })
+}
+
+fn make_tables(dir: &DataDir, options: &EmbeddedOptions) -> Result<(), OpenError> {
+    let disk = |error| dir.disk_error(error);
+    let new = dir.path().join(NEW_TABLES_FOLDER);
+    unless_missing(fs::remove_dir_all(&new)).map_err(disk)?;
+    if legacy::is_there(dir).map_err(disk)? {
+        legacy::take_over(dir, options, &new)?;
+        // From here on an older version must not add to its engine.
+        dir.write_format().map_err(disk)?;
+    } else if dir.has_format {
+        return Err(dir.beyond_repair("its tables and its log are missing".to_owned()));
+    } else {
+        tracing::info!("there is no store yet; an empty one is made");
+        LsmTables::open(&new, 0).map_err(disk)?;
+    }
+    fail_point::abort_at(fail_point::UPGRADE_ABORT);
+    fs::rename(new, dir.path().join(TABLES_FOLDER)).map_err(disk)?;
+    fail_point::abort_at(fail_point::UPGRADE_ABORT);
+    dir.disk.sync_directory().map_err(disk)
+}

@@ -1,0 +1,205 @@
+//! Names the messages that a repair gives up, and finds their idempotency keys.
+//!
+//! A key whose message is absent usually belongs to a message that was handled, and must stay. A
+//! message counts as lost only if its body is damaged, or an index still has an entry for it. This
+//! module changes no row: the list is on disk before the rebuild destroys that evidence.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use oncue_core::message::{MessageId, Sequence};
+
+use super::scan::{self, INDEXES, Origins};
+use crate::StoreError;
+use crate::embedded::directory::archive::{Archive, LIST_FILE};
+use crate::embedded::engine::{Engine, View, WriteFault};
+use crate::embedded::format::codec::{DedupRow, FormatRow, QueueRow};
+use crate::embedded::format::layout::{self, Key, QueueNo, Space};
+
+const MESSAGE: &str = "lost-message";
+const DROPPED_KEY: &str = "dropped-key";
+const DOUBTFUL_KEY: &str = "doubtful-key";
+pub(crate) const DEFINITION: &str = "lost-definition";
+
+/// The first word of each kind of entry in the list, and its line in the report.
+const KINDS: [(&str, &str); 4] = [
+    (MESSAGE, "messages known to be lost"),
+    (
+        DROPPED_KEY,
+        "idempotency keys dropped so that their lost messages can be sent again",
+    ),
+    (
+        DOUBTFUL_KEY,
+        "idempotency keys kept although their messages may have been lost rather than handled \
+         (check each, and send a lost one again under a new key)",
+    ),
+    (DEFINITION, "queues whose definitions are lost"),
+];
+
+/// The keyspaces whose tables may disagree with the log.
+#[derive(Default)]
+pub(crate) struct Suspects {
+    /// Salvaged, or older than the other tables: rows may be missing, and removed ones be back.
+    pub(crate) stale: BTreeSet<Space>,
+    /// Newer than the log.
+    pub(crate) ahead: BTreeSet<Space>,
+}
+
+impl Suspects {
+    fn has(&self, space: Space) -> bool {
+        self.stale.contains(&space) || self.ahead.contains(&space)
+    }
+}
+
+/// The rows that a rebuild has to remove.
+#[derive(Default)]
+pub(crate) struct Losses {
+    /// The sequences of lost messages, with their queues if an index names those.
+    pub(crate) messages: BTreeMap<u64, Option<QueueNo>>,
+    /// The idempotency keys of those messages.
+    pub(crate) keys: Vec<Key>,
+    /// Above the queue number of every key, so that a new queue does not inherit keys.
+    pub(crate) next_queue: QueueNo,
+}
+
+struct Survey<'a> {
+    engine: &'a Engine,
+    view: View,
+    queues: BTreeMap<QueueNo, QueueRow>,
+    /// The sequences of intact messages, sorted.
+    intact: Vec<u64>,
+    origins: Origins,
+    losses: Losses,
+}
+
+/// Finds what is lost, and adds it to the list and the report of the archive.
+pub(crate) fn survey(
+    engine: &Engine,
+    suspects: &Suspects,
+    archive: &Archive,
+) -> Result<Losses, StoreError> {
+    let view = engine.view();
+    let mut survey = Survey {
+        engine,
+        queues: scan::read_queues(engine, &view)?,
+        view,
+        intact: Vec::new(),
+        origins: Origins::default(),
+        losses: Losses::default(),
+    };
+    survey.find_messages(suspects)?;
+    let mut entries = survey.list_messages();
+    entries.extend(survey.find_keys(survey.may_miss_messages(suspects))?);
+    record(archive, entries)?;
+    Ok(survey.losses)
+}
+
+/// Adds entries to the list, and reports the total of each kind that is among them.
+pub(crate) fn record(archive: &Archive, entries: Vec<String>) -> Result<(), StoreError> {
+    let all = archive.list(entries).map_err(WriteFault::from)?;
+    let mut lines = Vec::new();
+    for (kind, what) in KINDS {
+        let count = all.iter().filter(|entry| entry.starts_with(kind)).count();
+        if count > 0 {
+            lines.push(format!("{what}: {count}{}", list_hint()));
+        }
+    }
+    Ok(archive.report(&lines).map_err(WriteFault::from)?)
+}
+
+/// Returns the ending of the report's lines that refer to the list.
+pub(crate) fn list_hint() -> String {
+    format!(", listed in {LIST_FILE}")
+}
+
+impl Survey<'_> {
+    fn find_messages(&mut self, suspects: &Suspects) -> Result<(), StoreError> {
+        let lost = &mut self.losses.messages;
+        scan::scan_bodies(self.engine, &self.view, |sequence, body| {
+            match body {
+                Ok(body) => {
+                    self.intact.push(sequence);
+                    self.origins.learn(body.header.id);
+                }
+                Err(_) => drop(lost.insert(sequence, None)),
+            }
+            Ok(())
+        })?;
+        for space in INDEXES {
+            // If only the index is stale, an entry without a body is that of a handled message.
+            let is_evidence = !suspects.stale.contains(&space) || suspects.has(Space::Body);
+            scan::scan_entries(self.engine, &self.view, space, |queue, sequence| {
+                if self.intact.binary_search(&sequence).is_err()
+                    && (is_evidence || lost.contains_key(&sequence))
+                {
+                    lost.insert(sequence, Some(queue));
+                }
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether a message may be lost, together with its index entry, while its key is not.
+    fn may_miss_messages(&self, suspects: &Suspects) -> bool {
+        let counted: i64 = self.queues.values().map(|row| row.counts.depth()).sum();
+        let found = self.intact.len() + self.losses.messages.len();
+        let is_complete = !suspects.has(Space::Meta) && usize::try_from(counted) == Ok(found);
+        let has_stale_index = INDEXES.iter().any(|space| suspects.stale.contains(space));
+        suspects.ahead.contains(&Space::Dedup)
+            || (suspects.has(Space::Body) && has_stale_index && !is_complete)
+    }
+
+    fn queue_name(&self, number: QueueNo) -> String {
+        let row = self.queues.get(&number);
+        row.map_or_else(|| format!("recovered-{number}"), |row| row.name.clone())
+    }
+
+    fn list_messages(&self) -> Vec<String> {
+        let format = self.engine.get(&self.view, Space::Meta, layout::FORMAT_KEY);
+        let format: Option<FormatRow> = format
+            .ok()
+            .flatten()
+            .and_then(|record| record.decode(Space::Meta, layout::FORMAT_KEY).ok());
+        let entry = |(&sequence, queue): (&u64, &Option<QueueNo>)| {
+            let (id, mut line) = (self.origins.describe(sequence), MESSAGE.to_owned());
+            line += &format!(" id={id}");
+            if let (None, Some(FormatRow { origin, .. })) = (self.origins.id(sequence), format) {
+                // It is wrong if the store was restored or repaired since the put.
+                let sequence = Sequence(sequence);
+                line += &format!(" probably={}", MessageId { origin, sequence });
+            }
+            if let Some(queue) = queue {
+                line += &format!(" queue={}", self.queue_name(*queue));
+            }
+            line
+        };
+        self.losses.messages.iter().map(entry).collect()
+    }
+
+    fn find_keys(&mut self, has_doubts: bool) -> Result<Vec<String>, StoreError> {
+        let (mut entries, mut dropped, mut next_queue) = (Vec::new(), Vec::new(), 0);
+        let visit = |key: &[u8], DedupRow { id, .. }| {
+            let Some(number) = layout::tagged_queue(key) else {
+                return;
+            };
+            next_queue = next_queue.max(number + 1);
+            let sequence = id.sequence.0;
+            // A key that came with a moved queue has the id of another queue manager.
+            let is_ours = self.origins.id(sequence).is_none_or(|known| known == id);
+            let kind = if is_ours && self.losses.messages.contains_key(&sequence) {
+                dropped.push(key.to_vec());
+                DROPPED_KEY
+            } else if has_doubts && is_ours && self.intact.binary_search(&sequence).is_err() {
+                DOUBTFUL_KEY
+            } else {
+                return;
+            };
+            let text = layout::split_dedup(key).map_or("", |(_, text)| text);
+            let (queue, text) = (self.queue_name(number), serde_json::Value::from(text));
+            entries.push(format!("{kind} id={id} queue={queue} key={text}"));
+        };
+        let keys = scan::tagged(layout::DEDUP_KEY);
+        scan::scan_rows(self.engine, &self.view, Space::Dedup, keys, visit)?;
+        (self.losses.keys, self.losses.next_queue) = (dropped, next_queue);
+        Ok(entries)
+    }
+}

@@ -1,0 +1,6 @@
+//! Finds damage (`oncue verify`), and makes a store consistent after a loss (`oncue repair`).
+
+pub(super) mod losses;
+pub(super) mod rebuild;
+mod scan;
+pub(super) mod verify;

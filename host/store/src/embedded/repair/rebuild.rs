@@ -1,0 +1,332 @@
+//! After an accepted loss: every index and every count is made anew from bodies and places.
+//!
+//! A body says in which queue its message was put; a place row says where it stands when that is
+//! not simply there and ready. A message whose removal was lost with the rest comes again; one
+//! whose body was lost does not. One whose queue was lost stands in `recovered-N`. Takes time with
+//! the number of messages: nothing else in the store does.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use oncue_core::message::Attempts;
+use oncue_core::names::QueueName;
+use oncue_core::queue::Counts;
+use oncue_core::unit_of_work::RecordKind;
+
+use super::losses::{self, Losses};
+use super::scan;
+use crate::StoreError;
+use crate::embedded::batch::groups::GroupWork;
+use crate::embedded::batch::{Batch, Planned, Progress};
+use crate::embedded::directory::archive::Archive;
+use crate::embedded::engine::layers::Extent;
+use crate::embedded::engine::{Change, Engine, View, WriteFault};
+use crate::embedded::format::body_row::BodyRow;
+use crate::embedded::format::codec::{
+    BoundsRow, GroupCountsRow, Location, PlaceRow, ProgressRow, QueueRow, split_state,
+};
+use crate::embedded::format::layout::{self, Key, QueueNo, Space};
+use crate::embedded::index::message::{Facts, Placement};
+
+/// Rows or messages in one batch.
+const CHUNK: usize = 4096;
+
+/// Commit numbers that are passed over, so that no revision of a state is given twice.
+const LOST_COMMITS_MAX: u64 = 1 << 32;
+
+/// Keyspaces that hold nothing but what follows from bodies and places.
+const DERIVED: [Space; 7] = [
+    Space::Ready,
+    Space::Requeued,
+    Space::Group,
+    Space::Due,
+    Space::Expiry,
+    Space::Parked,
+    Space::Correlation,
+];
+
+struct Rebuild<'a> {
+    engine: &'a Engine,
+    /// The sequence and the queue of each place row, sorted.
+    places: Vec<(u64, QueueNo)>,
+    progress: ProgressRow,
+    queues: BTreeMap<QueueNo, QueueRow>,
+    counts_by_group: HashMap<Key, GroupCountsRow>,
+}
+
+/// Removes what is left of lost messages, and rebuilds all indexes and counts. Reports each queue
+/// whose depth has changed or whose definition is lost.
+///
+/// # Errors
+/// A failed read or write; it can be tried again.
+pub(crate) fn rebuild(engine: &Engine, lost: &Losses, archive: &Archive) -> Result<(), StoreError> {
+    remove_lost(engine, lost)?;
+    engine.fold(Extent::All, u64::MAX)?;
+    let view = engine.frozen();
+    let mut queues = scan::read_queues(engine, &view)?;
+    rename_twins(&mut queues);
+    let mut depths = BTreeMap::new();
+    for (number, row) in &mut queues {
+        depths.insert(*number, std::mem::take(&mut row.counts).depth());
+        row.cursors.clear();
+    }
+    let mut places = Vec::new();
+    scan::scan_entries(engine, &view, Space::Place, |queue, sequence| {
+        places.push((sequence, queue));
+    })?;
+    places.sort_unstable();
+    let mut progress: ProgressRow = engine.meta(layout::PROGRESS_KEY).unwrap_or_default();
+    progress.next_queue = progress.next_queue.max(lost.next_queue);
+    let mut rebuild = Rebuild {
+        engine,
+        places,
+        progress,
+        queues,
+        counts_by_group: HashMap::new(),
+    };
+    for space in DERIVED {
+        engine.tables.clear(space).map_err(WriteFault::from)?;
+    }
+    rebuild.index_messages(&view)?;
+    rebuild.drop_stale_places(&view)?;
+    rebuild.add_defined_queues(&view)?;
+    // The old counts are overwritten next, and an interrupted repair could not compare them again.
+    rebuild.report(&view, &depths, archive)?;
+    rebuild.finish(&view)?;
+    engine.fold(Extent::All, u64::MAX)?;
+    Ok(())
+}
+
+/// Removes the idempotency keys of lost messages, and then the remains of their bodies.
+fn remove_lost(engine: &Engine, lost: &Losses) -> Result<(), StoreError> {
+    let keys = lost.keys.iter();
+    let mut rows: Vec<Change> = keys
+        .map(|key| ((Space::Dedup, key.as_slice().into()), None))
+        .collect();
+    for sequence in lost.messages.keys() {
+        let start = layout::body(*sequence);
+        let end = layout::after_prefix(&start);
+        let remains = engine.view().scan(Space::Body, &start, &end).flatten();
+        rows.extend(remains.map(|(key, _)| ((Space::Body, key), None)));
+    }
+    write_in_chunks(engine, &rows)
+}
+
+fn write_in_chunks(engine: &Engine, rows: &[Change]) -> Result<(), StoreError> {
+    let mut chunks = rows.chunks(CHUNK);
+    Ok(chunks.try_for_each(|rows| engine.write(rows.to_vec()))?)
+}
+
+fn empty_queue(name: String) -> QueueRow {
+    QueueRow {
+        name,
+        counts: Counts::default(),
+        cursors: Vec::new(),
+    }
+}
+
+/// A queue whose deletion was lost has the name of the one that was defined after it.
+fn rename_twins(queues: &mut BTreeMap<QueueNo, QueueRow>) {
+    let mut names = BTreeSet::new();
+    for (number, row) in queues.iter_mut().rev() {
+        if !names.insert(row.name.clone()) {
+            row.name = format!("recovered-{number}");
+        }
+    }
+}
+
+impl Rebuild<'_> {
+    /// Returns the queue that a place row names for a message. If several do, the last one counts.
+    fn placed_in(&self, sequence: u64) -> Option<QueueNo> {
+        let behind = self.places.partition_point(|(it, _)| *it <= sequence);
+        let (found, queue) = self.places[..behind].last()?;
+        (*found == sequence).then_some(*queue)
+    }
+
+    fn index_messages(&mut self, view: &View) -> Result<(), StoreError> {
+        let new_batch = || Batch::new(Progress::default());
+        let (mut batch, mut planned) = (new_batch(), 0);
+        scan::scan_bodies(self.engine, view, |_, body| {
+            self.plan(&mut batch, view, &body.map_err(StoreError::Corrupt)?)?;
+            planned += 1;
+            if planned % CHUNK == 0 {
+                self.write(std::mem::replace(&mut batch, new_batch()))?;
+            }
+            Ok(())
+        })?;
+        self.write(batch)
+    }
+
+    /// Removes places whose messages are gone, or stand in another queue too.
+    fn drop_stale_places(&self, view: &View) -> Result<(), StoreError> {
+        let mut stale = Vec::new();
+        for key in self.engine.keys(view, Space::Place) {
+            let key = key?;
+            let Some((queue, _, sequence)) = layout::split_place(&key) else {
+                continue;
+            };
+            let body = || self.engine.get(view, Space::Body, &layout::body(sequence));
+            if self.placed_in(sequence) != Some(queue) || body()?.is_none() {
+                stale.push(((Space::Place, key.into()), None));
+            }
+        }
+        write_in_chunks(self.engine, &stale)
+    }
+
+    fn report(
+        &self,
+        view: &View,
+        depths: &BTreeMap<QueueNo, i64>,
+        archive: &Archive,
+    ) -> Result<(), StoreError> {
+        let (mut changes, mut undefined) = (Vec::new(), Vec::new());
+        for (number, row) in &self.queues {
+            let (name, depth) = (&row.name, row.counts.depth());
+            match depths.get(number) {
+                Some(counted) if *counted == depth => {}
+                Some(counted) => changes.push(format!(
+                    "queue \"{name}\" has depth {depth}; its last readable count was {counted}"
+                )),
+                None => changes.push(format!(
+                    "queue \"{name}\" has depth {depth}; its count is lost"
+                )),
+            }
+            if !scan::is_defined(self.engine, view, name)? {
+                undefined.push(format!("{} queue={name}", losses::DEFINITION));
+            }
+        }
+        archive.report(&changes).map_err(WriteFault::from)?;
+        losses::record(archive, undefined)
+    }
+
+    /// A queue whose definition has outlived its row is there, and empty.
+    fn add_defined_queues(&mut self, view: &View) -> Result<(), StoreError> {
+        let known: BTreeSet<String> = self.queues.values().map(|row| row.name.clone()).collect();
+        for key in self.engine.keys(view, Space::Meta) {
+            if let Some((RecordKind::Queue, name)) = layout::split_record(&key?)
+                && !known.contains(name)
+                && name.parse::<QueueName>().is_ok()
+            {
+                let next = self.queues.last_key_value().map_or(0, |(last, _)| last + 1);
+                self.queues.insert(
+                    next.max(self.progress.next_queue),
+                    empty_queue(name.to_owned()),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Plans the indexes of one message.
+    fn plan(&mut self, batch: &mut Batch, view: &View, body: &BodyRow) -> Result<(), StoreError> {
+        let sequence = body.header.id.sequence.0;
+        let placed_in = self.placed_in(sequence);
+        let queue = placed_in.unwrap_or(body.queue);
+        let facts = Facts::new(queue, &body.header, body.parts);
+        let key = layout::place(queue, facts.priority, sequence);
+        let place = match placed_in {
+            Some(_) => self.engine.get(view, Space::Place, &key)?,
+            None => None,
+        };
+        self.queues
+            .entry(queue)
+            .or_insert_with(|| empty_queue(format!("recovered-{queue}")));
+        let dead_record = layout::dead_letter(sequence);
+        let dead = match self.engine.get(view, Space::Place, &dead_record) {
+            Err(StoreError::Corrupt(_)) => false,
+            read => read?.is_some(),
+        };
+        let placement = match place
+            .map(|row| row.decode(Space::Place, &key))
+            .transpose()?
+        {
+            Some(PlaceRow {
+                location, attempts, ..
+            }) => Placement {
+                location,
+                attempts,
+                placed: true,
+                dead,
+            },
+            None => Placement {
+                location: Location::Free,
+                attempts: Attempts::default(),
+                placed: false,
+                dead,
+            },
+        };
+        if let Some(name) = &facts.group {
+            let key = layout::group_counts(queue, name);
+            let group_counts = || self.counts_by_group.get(&key).cloned().unwrap_or_default();
+            let work = || GroupWork::new(queue, name.clone(), group_counts());
+            batch.groups.entry(key.clone()).or_insert_with(work);
+        }
+        if let Some(id) = &facts.correlation {
+            let key = layout::correlation(queue, id, facts.priority, sequence);
+            batch.set(Space::Correlation, key, Planned::Bare);
+        }
+        batch.plan_enter(&facts, &placement);
+        Ok(())
+    }
+
+    fn write(&mut self, mut batch: Batch) -> Result<(), StoreError> {
+        batch.finish_groups(self.engine, &self.engine.view())?;
+        for (key, work) in &batch.groups {
+            self.counts_by_group
+                .insert(key.clone(), work.group_counts.clone());
+        }
+        for (number, delta) in &batch.queues {
+            if let Some(row) = self.queues.get_mut(number) {
+                row.counts += delta;
+            }
+        }
+        batch.lower_cursors(&mut self.queues);
+        self.engine.write(batch.changes())?;
+        Ok(())
+    }
+
+    fn finish(&self, view: &View) -> Result<(), StoreError> {
+        let mut batch = Batch::new(Progress::default());
+        for (number, row) in &self.queues {
+            batch.put_row(Space::Meta, layout::queue(*number), row);
+        }
+        for space in layout::BOUNDED {
+            let total = if space == Space::Tasks {
+                self.task_bytes(view)
+            } else {
+                0
+            };
+            batch.put_row(
+                Space::Meta,
+                layout::bounds(space),
+                &BoundsRow { low: (0, 0), total },
+            );
+        }
+        let progress = ProgressRow {
+            commit: self.progress.commit.max(self.last_revision(view)) + LOST_COMMITS_MAX,
+            ..self.progress
+        };
+        batch.put_row(Space::Meta, layout::PROGRESS_KEY.to_vec(), &progress);
+        self.engine.write(batch.changes())?;
+        Ok(())
+    }
+
+    /// Returns the highest revision of any state. Meta may have lost the count of commits.
+    fn last_revision(&self, view: &View) -> u64 {
+        let rows = self
+            .engine
+            .scan(view, Space::State, &[], layout::PAST_ALL_KEYS);
+        let revisions = rows.flatten().filter_map(|(key, record)| {
+            let (revision, _) = split_state(&key, record.payload()).ok()?;
+            Some(revision.0)
+        });
+        revisions.max().unwrap_or(0)
+    }
+
+    fn task_bytes(&self, view: &View) -> u64 {
+        let rows = self
+            .engine
+            .scan(view, Space::Tasks, &[], layout::PAST_ALL_KEYS)
+            .flatten();
+        rows.map(|(_, record)| record.payload().len() as u64).sum()
+    }
+}

@@ -1,0 +1,241 @@
+//! Reads a whole store that no host has open, and says what is wrong with it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use serde::Serialize;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::scan::{self, INDEXES, Origins};
+use crate::StoreError;
+use crate::embedded::EmbeddedStore;
+use crate::embedded::directory::{DataDir, FORMAT, Marker, TABLES_FOLDER};
+use crate::embedded::engine::Engine;
+use crate::embedded::format::codec::is_genuine;
+use crate::embedded::format::layout::{PAST_ALL_KEYS, QueueNo, Space};
+use crate::embedded::legacy;
+use crate::embedded::open::recovery;
+use crate::embedded::open::trees;
+use crate::embedded::options::{EmbeddedOptions, OpenError};
+use crate::tables::{self, LsmTables};
+
+/// Faults that are described.
+const FAULTS_MAX: usize = 32;
+
+const MORE_FAULTS: &str = "there are more faults than are listed here";
+
+/// Each block is read once, so a large cache would only take memory.
+const CACHE_BYTES_MAX: u64 = 1024 * 1024;
+
+/// The number of buckets of a [`Balance`].
+const BUCKETS: usize = 1 << 16;
+
+/// What was found in a store.
+#[derive(Debug, Default, Serialize)]
+pub struct Verdict {
+    /// Empty for a sound store.
+    pub faults: Vec<String>,
+    /// What is worth knowing and is no fault.
+    pub remarks: Vec<String>,
+    pub queues: usize,
+    /// Messages that were read whole.
+    pub messages: u64,
+    pub rows: u64,
+}
+
+impl EmbeddedStore {
+    /// Checks every file and row of the store in `path`, and its counts against its messages. It
+    /// changes no data; only tables that a crash has left unfinished are deleted.
+    ///
+    /// # Errors
+    /// It is in use, of a later version, or cannot be read at all. Damage is no error.
+    pub fn verify(path: &Path, options: &EmbeddedOptions) -> Result<Verdict, OpenError> {
+        let dir = DataDir::enter(path, options)?;
+        let mut verdict = Verdict::default();
+        match verdict.check(&dir, options) {
+            Err(OpenError::Damaged { what, .. } | OpenError::BeyondRepair { what, .. }) => {
+                verdict.fault(what)
+            }
+            checked => checked?,
+        }
+        let repairs = dir.archive.folders();
+        for folder in repairs.map_err(|error| dir.disk_error(error))? {
+            verdict.remarks.push(format!(
+                "a repair has left its report and the damaged files in \"{}\"",
+                folder.display()
+            ));
+        }
+        Ok(verdict)
+    }
+
+    /// What this opening has given up because a loss was accepted, in sentences.
+    #[must_use]
+    pub fn accepted_losses(&self) -> Vec<String> {
+        self.shared.dir.archive.lines()
+    }
+}
+
+impl Verdict {
+    fn fault(&mut self, what: String) {
+        let what = match self.faults.len() < FAULTS_MAX {
+            true => what,
+            false => MORE_FAULTS.to_owned(),
+        };
+        if !self.faults.contains(&what) {
+            self.faults.push(what);
+        }
+    }
+
+    /// Damage becomes a fault.
+    fn read<T>(&mut self, result: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
+        match result {
+            Err(StoreError::Corrupt(what)) => {
+                self.fault(what);
+                Ok(None)
+            }
+            other => other.map(Some),
+        }
+    }
+
+    fn check(&mut self, dir: &DataDir, options: &EmbeddedOptions) -> Result<(), OpenError> {
+        let disk = |error| dir.disk_error(error);
+        let folder = dir.path().join(TABLES_FOLDER);
+        let is_unused = trees::is_log_unused(dir)?;
+        if is_unused && !folder.exists() && legacy::is_there(dir).map_err(disk)? {
+            self.remarks.push(format!(
+                "only manifests and journals were read, as the store is older than format {FORMAT}"
+            ));
+            self.faults.extend(legacy::find_loss(dir)?);
+            return Ok(());
+        }
+        for space in Space::ALL {
+            let flaw = tables::inspect(&folder.join(space.name()), space, is_genuine);
+            self.faults.extend(dir.describe(flaw.map_err(disk)?)?);
+        }
+        if dir.has(Marker::Rebuilding).map_err(disk)? {
+            self.fault("a repair was interrupted; the next start or repair finishes it".to_owned());
+        }
+        if !self.faults.is_empty() {
+            let remark = "the log and the messages were not checked, as the tables cannot be used";
+            self.remarks.push(remark.to_owned());
+            return Ok(());
+        }
+        let cache_bytes = options.cache_bytes.min(CACHE_BYTES_MAX);
+        let tables = LsmTables::open(&folder, cache_bytes).map_err(disk)?;
+        let (engine, findings, _) = recovery::replay(dir, Arc::new(tables), options)?;
+        self.faults.extend(findings.losses);
+        self.remarks.extend(findings.remarks);
+        self.check_rows(&engine)
+            .and_then(|()| self.check_messages(&engine))
+            .map_err(|error| dir.store_error(error))
+    }
+
+    /// Checks all rows except bodies.
+    fn check_rows(&mut self, engine: &Engine) -> Result<(), StoreError> {
+        for space in Space::ALL.into_iter().filter(|it| *it != Space::Body) {
+            for row in engine.scan(&engine.view(), space, &[], PAST_ALL_KEYS) {
+                self.rows += u64::from(self.read(row)?.is_some());
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that every message is intact and has one index entry, and that the counts agree.
+    fn check_messages(&mut self, engine: &Engine) -> Result<(), StoreError> {
+        let view = engine.view();
+        let mut balance = Balance(vec![0; BUCKETS]);
+        self.rows += scan::scan_bodies(engine, &view, |sequence, body| {
+            balance.add(sequence, 1);
+            match body {
+                Ok(_) => self.messages += 1,
+                Err(what) => self.fault(what),
+            }
+            Ok(())
+        })?;
+        let mut depths: BTreeMap<QueueNo, i64> = BTreeMap::new();
+        for space in INDEXES {
+            scan::scan_entries(engine, &view, space, |queue, sequence| {
+                balance.add(sequence, -1);
+                *depths.entry(queue).or_default() += 1;
+            })?;
+        }
+        for (number, row) in scan::read_queues(engine, &view)? {
+            self.queues += 1;
+            let (name, counted) = (row.name, row.counts.depth());
+            let found = depths.remove(&number).unwrap_or(0);
+            if counted != found {
+                self.fault(format!(
+                    "queue \"{name}\" counts {counted} messages and has {found}"
+                ));
+            }
+            if !scan::is_defined(engine, &view, &name)? && self.remarks.len() < FAULTS_MAX {
+                let remark = format!("queue \"{name}\" has no definition; define it again");
+                self.remarks.push(remark);
+            }
+        }
+        if !depths.is_empty() {
+            self.fault(format!(
+                "{} messages are of queues that are gone",
+                depths.values().sum::<i64>()
+            ));
+        }
+        self.name_unmatched(engine, &balance)
+    }
+
+    /// Scans again for the messages in the first buckets that do not balance.
+    fn name_unmatched(&mut self, engine: &Engine, balance: &Balance) -> Result<(), StoreError> {
+        let uneven = (0..BUCKETS).filter(|bucket| balance.0[*bucket] != 0);
+        let uneven: BTreeSet<usize> = uneven.take(FAULTS_MAX + 1).collect();
+        if uneven.is_empty() {
+            return Ok(());
+        }
+        let (view, mut origins) = (engine.view(), Origins::default());
+        let mut tally: BTreeMap<u64, (u32, u32)> = BTreeMap::new();
+        scan::scan_bodies(engine, &view, |sequence, body| {
+            if let Ok(body) = body {
+                origins.learn(body.header.id);
+            }
+            if uneven.contains(&Balance::bucket(sequence)) {
+                tally.entry(sequence).or_default().0 += 1;
+            }
+            Ok(())
+        })?;
+        for space in INDEXES {
+            scan::scan_entries(engine, &view, space, |_, sequence| {
+                if uneven.contains(&Balance::bucket(sequence)) {
+                    tally.entry(sequence).or_default().1 += 1;
+                }
+            })?;
+        }
+        for (sequence, bodies_and_entries) in tally {
+            let what = match bodies_and_entries {
+                (1, 1) => continue,
+                (0, _) => "is in a queue's index, but its body is missing",
+                (_, 0) => "is in no queue's index",
+                _ => "is in the indexes more than once",
+            };
+            self.fault(format!("message {} {what}", origins.describe(sequence)));
+        }
+        Ok(())
+    }
+}
+
+/// Compares the sequences of bodies with those of index entries, which come in another order, in
+/// constant memory. Each bucket sums the hashes of its sequences, and is 0 if both sides agree.
+struct Balance(Vec<i64>);
+
+impl Balance {
+    fn hash(sequence: u64) -> u64 {
+        xxh3_64(&sequence.to_le_bytes())
+    }
+
+    fn bucket(sequence: u64) -> usize {
+        Self::hash(sequence) as usize % BUCKETS
+    }
+
+    fn add(&mut self, sequence: u64, sign: i64) {
+        let sum = &mut self.0[Self::bucket(sequence)];
+        *sum = sum.wrapping_add(Self::hash(sequence).cast_signed().wrapping_mul(sign));
+    }
+}

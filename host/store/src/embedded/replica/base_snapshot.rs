@@ -1,0 +1,235 @@
+//! The base of a shared store: all rows as of one position, written by the owner so that the log
+//! can be pruned. It is written when the log has outgrown the last one, so at most two bytes of
+//! bases come to a byte of log.
+
+use std::io;
+use std::sync::Arc;
+
+use oncue_core::canary::canary;
+
+use crate::cluster::{Base, Connection, Database, Member, State};
+use crate::embedded::engine::layers::LAYERS_TO_WAIT;
+use crate::embedded::engine::{Engine, View};
+use crate::embedded::format::changes;
+use crate::embedded::format::codec::{QueueRow, Record};
+use crate::embedded::format::layout::{self, FOLD_KEY, FORMAT_KEY, PAST_ALL_KEYS, Space};
+use crate::embedded::state::StoreState;
+use crate::embedded::{EmbeddedStore, closed};
+use crate::log::{Frame, Position};
+use crate::{StopReason, StoreError};
+
+const PART_BYTES_MAX: u64 = 4 * 1024 * 1024;
+
+/// What a message takes in a base beside its body, about, in bytes.
+const MESSAGE_BYTES: u64 = 96;
+
+/// Layers of the log that stay behind its end: more than a host replays after a restart.
+const LAYERS_KEPT: u64 = LAYERS_TO_WAIT as u64 + 1;
+
+/// Steps that are left out after a failure.
+const STEPS_AFTER_FAILURE: u32 = 10;
+
+/// The note by which a follower that cannot read the database asks for a base up to some entry.
+pub(crate) const WANTED: &str = "wants-base";
+
+pub(crate) struct BaseWriter {
+    shared: Arc<StoreState>,
+    member: Arc<Member>,
+    line: Box<dyn Connection>,
+    steps_left_out: u32,
+}
+
+impl BaseWriter {
+    /// `None` for a store of one host.
+    pub(crate) fn of(shared: &Arc<StoreState>) -> Option<Self> {
+        let member = shared.shared_log.as_ref()?.member.clone();
+        Some(Self {
+            shared: shared.clone(),
+            line: member.database.connect(),
+            member,
+            steps_left_out: 0,
+        })
+    }
+
+    pub(crate) fn run(mut self) {
+        while self.shared.rest() {
+            self.step();
+        }
+    }
+
+    pub(crate) fn step(&mut self) {
+        if let Some(log) = &self.shared.shared_log {
+            log.refusal.probe(&self.member, self.line.as_mut());
+        }
+        self.steps_left_out = self.steps_left_out.saturating_sub(1);
+        if self.steps_left_out > 0 || !self.member.is_confirmed() {
+            return;
+        }
+        if let Err(error) = self.shorten_log()
+            && goes_on(&self.shared)
+        {
+            tracing::warn!(%error, "the shared log cannot be shortened now, and grows");
+            self.steps_left_out = STEPS_AFTER_FAILURE;
+        }
+    }
+
+    fn shorten_log(&mut self) -> io::Result<()> {
+        let state = self.line.look()?;
+        let written = match self.is_due(&state) {
+            true => write(&self.shared, self.line.as_mut(), Some(state.end_offset)).map(drop),
+            false => Ok(()),
+        };
+        if canary("log-never-pruned") {
+            return Ok(());
+        }
+        // After a failure too: each try leaves parts behind.
+        let kept = self.shared.options.layer_bytes.saturating_mul(LAYERS_KEPT);
+        while goes_on(&self.shared) && self.line.prune(state.end_offset.saturating_sub(kept))? {}
+        written
+    }
+
+    fn is_due(&self, state: &State) -> bool {
+        let base = state.base.unwrap_or_default();
+        let grown = state.end_offset.saturating_sub(base.offset);
+        let shrunk = base
+            .message_bytes
+            .saturating_sub(message_bytes(&self.shared));
+        let enough = base.bytes.max(self.shared.options.layer_bytes);
+        state.end.number > base.position.number
+            && (grown.max(2 * shrunk) >= enough || self.wanted() > Some(base.position.number))
+    }
+
+    fn wanted(&self) -> Option<u64> {
+        let roster = self.member.roster()?;
+        let notes = roster
+            .hosts
+            .iter()
+            .map(|host| host.report.notes.get(WANTED));
+        notes.filter_map(|number| number?.parse().ok()).max()
+    }
+}
+
+impl EmbeddedStore {
+    /// Makes this store's rows those of a shared store that never had an owner, all or none.
+    pub fn upload(&self, database: &dyn Database) -> io::Result<()> {
+        let mut line = database.connect();
+        let state = line.look()?;
+        let is_unused = state.lease.epoch == 0 && state.base.is_none();
+        match is_unused && write(&self.shared, line.as_mut(), None)? {
+            true => Ok(()),
+            false => Err(io::Error::new(
+                io::ErrorKind::AlreadyExists,
+                "the database holds a store already; name an empty database, or another schema \
+                 with ?schema=NAME",
+            )),
+        }
+    }
+
+    /// Where the store ends, and a checksum of all its rows.
+    pub fn digest(&self) -> Result<(Position, u32), StoreError> {
+        digest(self.shared.engine.read().as_ref().ok_or_else(closed)?)
+    }
+}
+
+fn goes_on(shared: &StoreState) -> bool {
+    let is_closing = shared.inbox.lock().closing;
+    !is_closing && shared.stop_reason() != Some(StopReason::Moved)
+}
+
+fn message_bytes(shared: &StoreState) -> u64 {
+    let stored = &shared.index.lock().stored;
+    stored.bytes.unsigned_abs() + stored.messages.unsigned_abs() * MESSAGE_BYTES
+}
+
+/// Writes and publishes a base. Without an `offset` it is the beginning of a new log.
+fn write(shared: &StoreState, line: &mut dyn Connection, offset: Option<u64>) -> io::Result<bool> {
+    let message_bytes = message_bytes(shared);
+    let engine = shared.engine.read();
+    let engine = engine.as_ref().ok_or_else(|| io::Error::other(closed()))?;
+    let view = engine.frozen();
+    let mut base = Base {
+        id: (shared.options.random.secret() >> 65) as u64 | 1,
+        position: view.overlay.read().end,
+        offset: offset.unwrap_or(0),
+        message_bytes,
+        ..Base::default()
+    };
+    line.begin_base(base.id)?;
+    let part_bytes = (shared.options.layer_bytes / 4).min(PART_BYTES_MAX);
+    each_part(engine, &view, part_bytes, |part| {
+        if !goes_on(shared) {
+            return Err(io::Error::other(closed()));
+        }
+        line.write_part(base.id, base.parts, part)?;
+        base.parts += 1;
+        base.bytes += part.len() as u64;
+        base.checksum = crc32c::crc32c_append(base.checksum, part);
+        Ok(())
+    })?;
+    if canary("base-ahead-of-its-rows") {
+        base.position = engine.end();
+    }
+    if offset.is_none() {
+        base.position = Position {
+            number: 1,
+            checksum: base.checksum,
+        };
+    }
+    tracing::debug!(
+        entry = base.position.number,
+        bytes = base.bytes,
+        "a base is written"
+    );
+    line.publish_base(&base)
+}
+
+pub(crate) fn digest(engine: &Engine) -> Result<(Position, u32), StoreError> {
+    let (view, mut checksum) = (engine.frozen(), 0);
+    let summed = each_part(engine, &view, PART_BYTES_MAX, |part| {
+        checksum = crc32c::crc32c_append(checksum, part);
+        Ok(())
+    });
+    summed.map_err(|error| StoreError::Unavailable(error.to_string()))?;
+    let position = view.overlay.read().end;
+    Ok((position, checksum))
+}
+
+/// Gives all rows to `take`, encoded as batches. It fails unless each matches its checksum and the
+/// messages match the queues' counts: a bad base would replace the log that could mend it.
+fn each_part(
+    engine: &Engine,
+    view: &View,
+    part_bytes: u64,
+    mut take: impl FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let damaged = |error| io::Error::other(engine.note(error));
+    let (mut frame, queues) = (Frame::default(), layout::queues_prefix());
+    let (mut found, mut counted) = (0_i64, 0_i64);
+    for space in Space::ALL {
+        for pair in view.scan(space, &[], PAST_ALL_KEYS) {
+            let (key, row) = pair
+                .and_then(|(key, row)| Ok((key, row?)))
+                .map_err(|error| io::Error::other(engine.failed_read(space, &error)))?;
+            let record = Record::open(space, &key, row.clone()).map_err(damaged)?;
+            match space {
+                Space::Meta if *key == *FOLD_KEY || *key == *FORMAT_KEY => continue,
+                Space::Meta if key.starts_with(&queues) => {
+                    let queue: QueueRow = record.decode(space, &key).map_err(damaged)?;
+                    counted += queue.counts.depth();
+                }
+                Space::Body => found += i64::from(key.len() == layout::body(0).len()),
+                _ => {}
+            }
+            changes::encode(&[((space, key), Some(row))], &mut frame);
+            if frame.batch().len() as u64 >= part_bytes {
+                take(frame.batch())?;
+                frame.clear();
+            }
+        }
+    }
+    if found != counted {
+        let what = format!("the queues count {counted} messages and have {found}");
+        return Err(damaged(StoreError::Corrupt(what)));
+    }
+    take(frame.batch())
+}

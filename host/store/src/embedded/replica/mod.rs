@@ -1,0 +1,10 @@
+//! The parts of the embedded store that only a [shared store](crate::cluster) uses.
+//!
+//! Every host keeps a local copy of the tables. A follower applies the shared log to its copy, and
+//! opens the copy as a store when it wins the lease.
+
+pub(super) mod base_snapshot;
+pub(super) mod copy;
+pub(super) mod follower;
+pub(super) mod owner;
+pub(super) mod salvaged_copy;

@@ -1,0 +1,134 @@
+//! Opens a host's copy of a shared store without its database, so that it can be backed up.
+//!
+//! A copy has no log, and its tables need not agree with each other. They are therefore linked into
+//! a temporary store, which is repaired. The copy itself is not changed.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::disk::unless_missing;
+use crate::embedded::directory::{DataDir, Marker, NEW_TABLES_FOLDER, TABLES_FOLDER};
+use crate::embedded::engine::Engine;
+use crate::embedded::engine::layers::Extent;
+use crate::embedded::format::codec::FoldRow;
+use crate::embedded::format::layout::{FOLD_KEY, Space};
+use crate::embedded::legacy::copy::copy_folder;
+use crate::embedded::open::recovery;
+use crate::embedded::open::trees;
+use crate::embedded::repair::losses;
+use crate::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
+use crate::log::segment_name;
+
+/// A temporary store with the contents of a copy. It keeps the copy locked.
+pub struct SalvagedCopy {
+    store: EmbeddedStore,
+    warnings: Vec<String>,
+    _scratch: Scratch,
+    _original: DataDir,
+}
+
+/// A folder that is deleted when this is dropped.
+struct Scratch(PathBuf);
+
+impl SalvagedCopy {
+    /// Opens the copy in `path`. Only the rebuilt indexes take room.
+    ///
+    /// # Errors
+    /// The copy is in use or was never complete, or the disk fails.
+    pub fn open(path: &Path, options: &EmbeddedOptions) -> Result<Self, OpenError> {
+        let original = DataDir::enter(path, options)?;
+        original.refuse_own_log()?;
+        let disk = |error| original.disk_error(error);
+        let incomplete = || {
+            let what = "this copy was still being filled, so try that of another host";
+            original.beyond_repair(what.to_owned())
+        };
+        if !path.join(TABLES_FOLDER).exists() {
+            return Err(incomplete());
+        }
+        let scratch = Scratch(path.join(NEW_TABLES_FOLDER));
+        link_tables(path, &scratch.0).map_err(disk)?;
+        let mut is_one_moment = false;
+        let end = match read_fold_row(&scratch.0, options) {
+            Ok(Some(folded)) => {
+                // An empty log that continues the tables.
+                let number = folded.position.number;
+                File::create(scratch.0.join(segment_name(number + 1))).map_err(disk)?;
+                is_one_moment = folded.newest == number;
+                format!("entry {number}")
+            }
+            Ok(None) if original.has(Marker::Rebuilding).map_err(disk)? => return Err(incomplete()),
+            Ok(None) | Err(OpenError::Damaged { .. } | OpenError::BeyondRepair { .. }) => {
+                "an unknown entry".to_owned()
+            }
+            Err(error) => return Err(error),
+        };
+        let repairing = EmbeddedOptions {
+            accept_loss: true,
+            ..options.clone()
+        };
+        let store = EmbeddedStore::open(&scratch.0, repairing)?;
+        let mut warnings = vec![format!(
+            "this is one host's copy of a shared store, and it ends at {end} of the shared log: \
+             messages that were put later are missing, and those handled later are back; if \
+             the database still has the store, back up through a running host instead"
+        )];
+        if !is_one_moment {
+            let warning = "the copy may have parts of later entries: a handled message may be gone \
+                           while what its handler put is missing";
+            warnings.push(warning.to_owned());
+        }
+        // The report's files, which its first line names, are deleted with the temporary store.
+        let (lines, hint) = (store.accepted_losses(), losses::list_hint());
+        warnings.extend(lines.iter().skip(1).map(|line| line.replace(&hint, "")));
+        Ok(Self {
+            store,
+            warnings,
+            _scratch: scratch,
+            _original: original,
+        })
+    }
+
+    #[must_use]
+    pub fn store(&self) -> &EmbeddedStore {
+        &self.store
+    }
+
+    /// Returns what the copy lacks or may lack, in sentences.
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+}
+
+/// Writes the entries that a copy holds only in memory to its tables, before the copy is closed.
+/// The database may be gone, and the copy then has the only messages left.
+pub(crate) fn fold_before_closing(dir: &DataDir, engine: &Engine) {
+    let room = dir.free_bytes().map_or(u64::MAX, |free| free / 2);
+    if let Err(error) = engine.fold(Extent::All, room) {
+        tracing::warn!(%error, "the newest entries cannot be written to this host's copy");
+    }
+}
+
+fn link_tables(from: &Path, to: &Path) -> io::Result<()> {
+    unless_missing(fs::remove_dir_all(to))?;
+    Space::ALL.into_iter().try_for_each(|space| {
+        let tree = Path::new(TABLES_FOLDER).join(space.name());
+        copy_folder(&from.join(&tree), &to.join(&tree))
+    })
+}
+
+fn read_fold_row(store: &Path, options: &EmbeddedOptions) -> Result<Option<FoldRow>, OpenError> {
+    let dir = DataDir::enter(store, options)?;
+    let tables = trees::open_checked(&dir, &store.join(TABLES_FOLDER), options)?;
+    recovery::stored(&dir, &tables, FOLD_KEY)
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        if let Err(error) = unless_missing(fs::remove_dir_all(&self.0)) {
+            tracing::warn!(%error, "\"{}\" cannot be removed", self.0.display());
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! A new store from a backup: the two things that units of work cannot do.
+
+use std::io::BufRead;
+use std::path::Path;
+
+use oncue_core::message::MessageId;
+
+use crate::backup::{Key, Reader, RestoreError, Target, load};
+use crate::embedded::engine::Change;
+use crate::embedded::format::codec::{DedupRow, encode, seal};
+use crate::embedded::format::layout::{self, SEQUENCE_BITS, Space};
+use crate::embedded::open::recovery::opening_row;
+use crate::embedded::{EmbeddedOptions, EmbeddedStore, OpenError, closed};
+use crate::{Store as _, StoreError};
+
+impl EmbeddedStore {
+    /// Makes a store in an empty directory, fills it, and closes it. It has an origin of its own,
+    /// and its new messages stand behind the restored ones.
+    ///
+    /// # Errors
+    /// [`RestoreError`]. The directory then holds a part of the backup, as it does after a kill:
+    /// the caller must keep it from being used.
+    pub fn restore<R: BufRead>(
+        path: &Path,
+        options: &EmbeddedOptions,
+        reader: &mut Reader<R>,
+        progress: impl FnMut(&Reader<R>),
+    ) -> Result<(), RestoreError> {
+        Self::restore_into(|| Self::open_threaded(path, options), reader, progress)
+    }
+
+    /// Does what [`Self::restore`] does and fails where it would fail, but cuts every body short.
+    /// The resulting store must only be inspected and then deleted.
+    ///
+    /// # Errors
+    /// [`RestoreError`].
+    pub fn restore_without_bodies<R: BufRead>(
+        path: &Path,
+        options: &EmbeddedOptions,
+        reader: &mut Reader<R>,
+        progress: impl FnMut(&Reader<R>),
+    ) -> Result<(), RestoreError> {
+        let open = || Self::open_threaded(path, options);
+        Self::fill_new(open, reader, progress, false)
+    }
+
+    fn open_threaded(path: &Path, options: &EmbeddedOptions) -> Result<Self, OpenError> {
+        let options = EmbeddedOptions {
+            stepped: false,
+            ..options.clone()
+        };
+        Self::open(path, options)
+    }
+
+    /// The same into whichever new store `open` opens, each time that it is called.
+    #[doc(hidden)]
+    pub fn restore_into<R: BufRead>(
+        open: impl Fn() -> Result<Self, OpenError>,
+        reader: &mut Reader<R>,
+        progress: impl FnMut(&Reader<R>),
+    ) -> Result<(), RestoreError> {
+        Self::fill_new(open, reader, progress, true)
+    }
+
+    fn fill_new<R: BufRead>(
+        open: impl Fn() -> Result<Self, OpenError>,
+        reader: &mut Reader<R>,
+        progress: impl FnMut(&Reader<R>),
+        keeps_bodies: bool,
+    ) -> Result<(), RestoreError> {
+        let open = || open().map_err(RestoreError::store);
+        open()?.close_above(reader.summary().contents.next_id)?;
+        let store = open()?;
+        let target = Target {
+            store: &store,
+            add_keys: &|keys| store.add_keys(keys),
+            step: &|| while store.step_committer() {},
+            keeps_bodies,
+        };
+        load(reader, &target, progress)?;
+        store.close();
+        Ok(())
+    }
+
+    /// Closes the store so that its next opening gives only sequences above that of `id`.
+    fn close_above(self, id: MessageId) -> Result<(), RestoreError> {
+        if self.next_id().origin == id.origin {
+            return Err(RestoreError::store(
+                "the old store's origin was drawn again; try again",
+            ));
+        }
+        let opening = u32::try_from(id.sequence.0 >> SEQUENCE_BITS).map_err(RestoreError::store)?;
+        self.write_rows(vec![opening_row(opening)])?;
+        self.close();
+        Ok(())
+    }
+
+    fn add_keys(&self, keys: Vec<Key>) -> Result<(), RestoreError> {
+        let mut rows = Vec::new();
+        for Key {
+            queue,
+            key,
+            id,
+            digest,
+            until,
+        } in keys
+        {
+            let number = self.shared.index.lock().number(&queue);
+            let number =
+                number.ok_or_else(|| RestoreError::store(StoreError::UnknownQueue(queue)))?;
+            let key = layout::dedup(number, &key);
+            let row = encode(Space::Dedup, &key, &DedupRow { id, digest, until });
+            rows.push(((Space::Dedup, key.as_slice().into()), Some(row)));
+            let end = layout::dedup_until(until.0, &key);
+            let row = seal(Space::Dedup, &end, &[]);
+            rows.push(((Space::Dedup, end.as_slice().into()), Some(row)));
+        }
+        self.write_rows(rows)
+    }
+
+    fn write_rows(&self, rows: Vec<Change>) -> Result<(), RestoreError> {
+        let engine = self.shared.engine.read();
+        let engine = engine
+            .as_ref()
+            .ok_or_else(|| RestoreError::store(closed()))?;
+        engine.write(rows).map_err(RestoreError::store)
+    }
+}
