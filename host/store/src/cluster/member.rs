@@ -307,9 +307,10 @@ impl Member {
     /// The database has read its clock between `sent` and now. What this host reckons is corrected
     /// only as far as that proves it wrong: an answer may have waited while the process was frozen.
     pub(super) fn read_time(&self, state: &State, sent: Duration) {
-        let reckoned = self
-            .database_now()
-            .filter(|_| !canary("late-answer-sets-clock"));
+        let mut reckoned = self.database_now();
+        if canary("late-answer-sets-clock") {
+            reckoned = None;
+        }
         let now = self.clock.stopwatch();
         let latest = state.now.after(now.saturating_sub(sent).as_millis() as u64);
         let time = reckoned.map_or(state.now, |time| time.clamp(state.now, latest));

@@ -142,7 +142,10 @@ impl SharedLog {
         }
         agree(mark.position, state.end)?;
         // An entry is appended only when the one before it is durable.
-        let followed = end.saturating_sub(u64::from(!canary("follow-unacknowledged")));
+        let mut followed = end.saturating_sub(1);
+        if canary("follow-unacknowledged") {
+            followed = end;
+        }
         let in_base = state.base.map_or(0, |base| base.position.number);
         let readable = followed
             .max(state.lease.acknowledged)
@@ -243,7 +246,10 @@ impl SharedLog {
 }
 
 fn agree(known: Position, found: Position) -> Result<(), Mismatch> {
-    match known.number == found.number && known != found && !canary("mark-checksum-ignored") {
+    if canary("mark-checksum-ignored") {
+        return Ok(());
+    }
+    match known.number == found.number && known != found {
         true => Err(Mismatch::Lost(format!(
             "entry {} of its log is not the one that was acknowledged",
             known.number
@@ -305,10 +311,11 @@ impl Log for SharedLog {
     }
 
     fn checkpoint(&self) -> io::Result<()> {
+        if canary("mark-never-written") {
+            return Ok(());
+        }
         let mut written = self.written.lock();
-        if let Some(mark) = self.mark().filter(|mark| *written != Some(*mark))
-            && !canary("mark-never-written")
-        {
+        if let Some(mark) = self.mark().filter(|mark| *written != Some(*mark)) {
             mark.write(self.disk.as_ref())?;
             *written = Some(mark);
         }

@@ -80,7 +80,8 @@ impl Tenure {
             carried: carry.and_then(|carry| carry()),
         };
         match line.beat(&beat) {
-            Ok(is_held) if is_held || canary("lost-lease-renewed") => self.member.confirm(sent),
+            Ok(true) => self.member.confirm(sent),
+            Ok(false) if canary("lost-lease-renewed") => self.member.confirm(sent),
             // The epoch may also have been raised by a late statement of this host.
             failed => {
                 if let Err(error) = failed {
@@ -93,17 +94,16 @@ impl Tenure {
     }
 
     pub(super) fn append(&mut self, line: &mut dyn Connection, batch: &[u8]) -> Appended {
-        let entry = Entry {
+        let mut entry = Entry {
             position: position_after(self.end, batch),
             previous: self.end.checksum,
-            epoch: if canary("no-epoch-check") {
-                u64::MAX >> 1
-            } else {
-                self.epoch
-            },
+            epoch: self.epoch,
             offset: self.offset,
             batch,
         };
+        if canary("no-epoch-check") {
+            entry.epoch = u64::MAX >> 1;
+        }
         let bytes = batch.len() as u64;
         match line.append(&entry) {
             Ok(true) => self.advance(entry.position, bytes),

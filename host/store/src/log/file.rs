@@ -92,10 +92,13 @@ impl FileLog {
 
     /// Goes on in the newest file. Its last frame is written again: if that frame's sync failed,
     /// the kernel shows pages that are not on the disk, and takes them for clean.
-    fn resume(&self, first: u64, last: Range<usize>) -> io::Result<Segment> {
+    fn resume(&self, first: u64, mut last: Range<usize>) -> io::Result<Segment> {
         let mut segment = Segment::new(self.disk.open(&segment::name(first))?, last.end as u64);
         segment.truncate()?;
-        if !last.is_empty() && !canary("trust-page-cache-after-restart") {
+        if canary("trust-page-cache-after-restart") {
+            last = 0..0;
+        }
+        if !last.is_empty() {
             let mut frame = vec![0; last.len()];
             segment.file.read_at(last.start as u64, &mut frame)?;
             segment.file.write_at(last.start as u64, &frame)?;
@@ -292,7 +295,10 @@ impl Log for FileLog {
                 Ok(())
             })?;
         }
-        let needed = position.number + 1 + u64::from(canary("cut-one-batch-too-many"));
+        let mut needed = position.number + 1;
+        if canary("cut-one-batch-too-many") {
+            needed += 1;
+        }
         let mut folded: Vec<u64> = self
             .sizes
             .lock()

@@ -109,7 +109,9 @@ impl Header {
         let batch = bytes
             .get(HEADER_BYTES..self.length)?
             .strip_suffix(&[LAST_BYTE])?;
-        let is_whole = crc32c::crc32c(batch) == self.batch_checksum;
-        (is_whole || canary("ignore-frame-checksum")).then_some(batch)
+        if canary("ignore-frame-checksum") {
+            return Some(batch);
+        }
+        (crc32c::crc32c(batch) == self.batch_checksum).then_some(batch)
     }
 }

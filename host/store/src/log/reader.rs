@@ -75,9 +75,13 @@ impl Reader {
             file.read_at(0, &mut bytes)?;
             resume = Some((first, self.read_frames(first, &bytes, visit)?));
         }
-        match high_water {
-            Some(known) if !canary("ignore-high-water") => self.expect_up_to(known.number),
-            _ => self.findings.remarks.push(
+        let mut known = high_water;
+        if canary("ignore-high-water") {
+            known = None;
+        }
+        match known {
+            Some(known) => self.expect_up_to(known.number),
+            None => self.findings.remarks.push(
                 "the high-water file is missing or damaged; a loss may go unnoticed".to_owned(),
             ),
         }
@@ -135,7 +139,10 @@ impl Reader {
 
     /// Batch `number` is known to have been durable.
     fn expect_up_to(&mut self, number: u64) {
-        if number > self.accounted && !canary("ignore-gap-in-log") {
+        if canary("ignore-gap-in-log") {
+            return;
+        }
+        if number > self.accounted {
             let batches = match self.accounted + 1 {
                 from if from == number => format!("batch {number} of the log is"),
                 from => format!("batches {from} to {number} of the log are"),

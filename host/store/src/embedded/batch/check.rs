@@ -76,9 +76,13 @@ impl Lookup for BatchLookup<'_> {
 
     fn revision(&self, read: &StateRead) -> Result<Option<Revision>, CommitError> {
         let key = layout::state(&read.namespace, &read.key);
-        match self.batch.states.get(&key) {
-            Some(revision) if !canary("batch-blind-to-own-state") => Ok(*revision),
-            _ => read_revision(self.engine, self.index, &key).map_err(stopped),
+        let mut planned = self.batch.states.get(&key);
+        if canary("batch-blind-to-own-state") {
+            planned = None;
+        }
+        match planned {
+            Some(revision) => Ok(*revision),
+            None => read_revision(self.engine, self.index, &key).map_err(stopped),
         }
     }
 

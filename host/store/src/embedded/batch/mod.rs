@@ -430,9 +430,8 @@ impl Batch {
         let facts = Facts::new(number, &header, parts);
         // A delay that is over at the put is none.
         let location = match put.due {
-            Some(until) if until > header.put_time && !canary("delay-ignored") => {
-                Location::Waiting(Wait::Delay, until)
-            }
+            _ if canary("delay-ignored") => Location::Free,
+            Some(until) if until > header.put_time => Location::Waiting(Wait::Delay, until),
             _ => Location::Free,
         };
         let mut placement = Placement {
@@ -484,7 +483,7 @@ impl Batch {
         queue: QueueNo,
         key: IdempotencyKey,
         id: MessageId,
-        durable: bool,
+        mut durable: bool,
     ) {
         let row_key = layout::dedup(queue, &key.key);
         let row = DedupRow {
@@ -495,7 +494,10 @@ impl Batch {
         if !canary("batch-blind-to-own-keys") {
             self.keys.insert(row_key.clone(), row);
         }
-        if durable && !canary("key-not-durable") {
+        if canary("key-not-durable") {
+            durable = false;
+        }
+        if durable {
             self.progress.dedup_low = self.progress.dedup_low.min(key.until.0);
             self.put_row(Space::Dedup, row_key.clone(), &row);
             self.set(

@@ -96,8 +96,10 @@ impl Fold<'_> {
 
     /// Whether the tables may have a row of that key. Where rows cancel in the overlay, they do.
     fn must_delete(&self, space: Space, key: &[u8]) -> bool {
-        !canary("fold-forgets-deletes")
-            && (is_written_once(space) || !matches!(self.tables.get(space, key), Ok(None)))
+        if canary("fold-forgets-deletes") {
+            return false;
+        }
+        is_written_once(space) || !matches!(self.tables.get(space, key), Ok(None))
     }
 
     fn fold_row(&self) -> Item {

@@ -78,11 +78,14 @@ impl Overlay {
         changes: impl Iterator<Item = Change>,
         source: Source,
     ) {
-        let is_news = source == Source::Appended || canary("replayed-rows-cancel");
+        let mut is_new = source == Source::Appended;
+        if canary("replayed-rows-cancel") {
+            is_new = true;
+        }
         for ((space, key), row) in changes {
             match self.spaces[space as usize].entry(SortKey::new(key)) {
                 btree_map::Entry::Vacant(slot) => {
-                    let stage = match is_news && row.is_some() && is_written_once(space) {
+                    let stage = match is_new && row.is_some() && is_written_once(space) {
                         true => Stage::OnlyHere,
                         false => Stage::Changed,
                     };
@@ -170,8 +173,11 @@ impl Overlay {
         let mut keys = taken.iter().map(|(key, _)| key).peekable();
         self.spaces[space as usize]
             .extract_if(range, |key, entry| {
-                keys.next_if_eq(&&key.2).is_some()
-                    && (entry.stage == Stage::Taken || canary("fold-evicts-newer-rows"))
+                let was_written = keys.next_if_eq(&&key.2).is_some();
+                if canary("fold-evicts-newer-rows") {
+                    return was_written;
+                }
+                was_written && entry.stage == Stage::Taken
             })
             .for_each(drop);
     }

@@ -262,8 +262,9 @@ impl Engine {
                 *position = Some(end);
                 return Ok(stopwatch().saturating_sub(begun));
             }
-            Appended::Unknown(error) if !canary("unknown-means-absent") => WriteFault::Sync(error),
-            Appended::Absent(error) | Appended::Unknown(error) => WriteFault::Write(error),
+            Appended::Unknown(error) if canary("unknown-means-absent") => WriteFault::Write(error),
+            Appended::Unknown(error) => WriteFault::Sync(error),
+            Appended::Absent(error) => WriteFault::Write(error),
         };
         rows.clear();
         frame.clear();

@@ -29,15 +29,15 @@ pub(crate) struct Facts {
 
 impl Facts {
     pub(crate) fn new(queue: QueueNo, header: &Header, parts: u32) -> Self {
+        let mut group = header.group.as_deref();
+        if canary("group-ignored") {
+            group = None;
+        }
         Self {
             sequence: header.id.sequence.0,
             queue,
             priority: header.priority.min(MAX_PRIORITY),
-            group: header
-                .group
-                .as_deref()
-                .filter(|_| !canary("group-ignored"))
-                .map(Arc::from),
+            group: group.map(Arc::from),
             correlation: header.correlation_id.as_deref().map(Arc::from),
             size: header.size,
             put_time: header.put_time,

@@ -44,8 +44,11 @@ struct Sieve {
 }
 
 impl Sieve {
-    fn passes(&mut self, expires: Option<Timestamp>, is_suspect: bool) -> bool {
-        if expires.is_some_and(|time| time <= self.now) && !canary("expired-handed-out") {
+    fn passes(&mut self, mut expires: Option<Timestamp>, is_suspect: bool) -> bool {
+        if canary("expired-handed-out") {
+            expires = None;
+        }
+        if expires.is_some_and(|time| time <= self.now) {
             return false;
         }
         if is_suspect {
@@ -449,7 +452,10 @@ impl Walk<'_> {
                 && best.as_ref().is_none_or(|(_, first, _)| sequence < *first)
             {
                 best = Some((priority, sequence, row));
-                if !self.fifo && !canary("priority-ignored") {
+                if canary("priority-ignored") {
+                    continue;
+                }
+                if !self.fifo {
                     break;
                 }
             }

@@ -100,12 +100,12 @@ impl LocalCopy {
             }
         };
         let fits = |folded: &FoldRow| {
+            let matches_mark = folded.salt == mark.origin && folded.newest <= mark.position.number;
+            if canary("lost-table-trusted") {
+                return matches_mark;
+            }
             let mut versions = Space::ALL.into_iter().zip(&folded.versions);
-            folded.salt == mark.origin
-                && folded.newest <= mark.position.number
-                && versions.all(|(space, version)| {
-                    tables.version(space) >= *version || canary("lost-table-trusted")
-                })
+            matches_mark && versions.all(|(space, version)| tables.version(space) >= *version)
         };
         let folded = recovery::stored(dir, tables.as_ref(), FOLD_KEY)?.filter(fits);
         let folded =
