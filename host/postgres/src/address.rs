@@ -15,7 +15,7 @@ use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, Host, LoadBalanceHosts};
 
 pub(crate) use self::syntax::Parameters;
-use crate::tls::{Mode, Trust};
+use crate::tls::{Mode, TlsSettings};
 
 const FORM: &str = "write postgres://USER:PASSWORD@HOST:PORT/DATABASE, with @ / ? % in a password \
                     as %40 %2F %3F %25";
@@ -99,7 +99,7 @@ pub(crate) struct Server {
 pub(crate) struct Address {
     pub(crate) servers: Vec<Server>,
     pub(crate) schema: String,
-    pub(crate) trust: Trust,
+    pub(crate) tls: TlsSettings,
     password_file: Option<PathBuf>,
     pub(crate) shown: String,
 }
@@ -130,13 +130,13 @@ impl Address {
             parameters.default_to("sslmode", "require".to_owned());
         }
         take_unused(&mut parameters)?;
-        let trust = Trust::take(&mut parameters, variable("HOME").map(PathBuf::from))?;
+        let tls = TlsSettings::take(&mut parameters, variable("HOME").map(PathBuf::from))?;
         let common = take_config(&mut parameters)?;
         let schema = parameters.take("schema");
         let mut address = Self {
-            servers: take_servers(&mut parameters, &common, &trust)?,
+            servers: take_servers(&mut parameters, &common, &tls)?,
             schema: schema.map_or_else(|| Ok("oncue".to_owned()), schema_name)?,
-            trust,
+            tls,
             password_file: parameters.take("password_file").map(PathBuf::from),
             shown: String::new(),
         };
@@ -274,7 +274,7 @@ fn take_timeouts(parameters: &mut Parameters, config: &mut Config) -> io::Result
 fn take_servers(
     parameters: &mut Parameters,
     common: &Config,
-    trust: &Trust,
+    tls: &TlsSettings,
 ) -> io::Result<Vec<Server>> {
     let lists = ["host", "hostaddr", "port"].map(|key| parameters.take(key));
     let [hosts, addresses, ports] = lists
@@ -292,7 +292,7 @@ fn take_servers(
     let servers = (0..count).map(|index| {
         let [host, address] = [&hosts, &addresses].map(|list| list.get(index).unwrap_or(&""));
         let port = ports.get(index).or(ports.first()).unwrap_or(&"");
-        server([*host, *address, *port], common.clone(), trust)
+        server([*host, *address, *port], common.clone(), tls)
     });
     servers.collect()
 }
@@ -300,7 +300,7 @@ fn take_servers(
 fn server(
     [host, address, port]: [&str; 3],
     mut config: Config,
-    trust: &Trust,
+    tls: &TlsSettings,
 ) -> io::Result<Server> {
     let port = match port.trim() {
         "" => Some(5432),
@@ -312,7 +312,7 @@ fn server(
         let parsed = address.parse::<IpAddr>();
         config.hostaddr(parsed.map_err(|_| invalid("has a hostaddr that is no IP address"))?);
         if host.is_empty() || host.starts_with('/') {
-            if trust.mode == Mode::VerifyFull {
+            if tls.mode == Mode::VerifyFull {
                 return Err(invalid(
                     "needs a host beside hostaddr for sslmode=verify-full",
                 ));
@@ -330,7 +330,7 @@ fn server(
     }
     config.host(host).port(port);
     let is_socket = matches!(config.get_hosts(), [Host::Unix(_)]);
-    trust.configure(&mut config, is_socket)?;
+    tls.configure(&mut config, is_socket)?;
     let name = match host.contains(':') && !is_socket {
         true => format!("[{host}]:{port}"),
         false => format!("{host}:{port}"),

@@ -6,7 +6,7 @@ use oncue_store::cluster::Connection as _;
 use tokio_postgres::Row;
 
 use crate::address::Address;
-use crate::faults::unsupported;
+use crate::errors::unsupported;
 use crate::schema;
 use crate::session::Session;
 use crate::tls::Mode;
@@ -80,7 +80,7 @@ pub(crate) fn all(session: &mut Session, address: &Address) -> io::Result<Vec<Ch
         ("database standby", standby(&row)),
         ("database vacuum", vacuum(&row, &Usage::read(session)?)),
         ("database log", log(&row)),
-        ("database tls", tls(&row, address.trust.mode)),
+        ("database tls", tls(&row, address.tls.mode)),
     ];
     let checks = found.map(|(name, (fact, cure))| Check {
         name,

@@ -16,7 +16,7 @@
 
 mod address;
 mod checks;
-mod faults;
+mod errors;
 mod files;
 mod primaries;
 mod roster;
@@ -79,7 +79,7 @@ impl Postgres {
     /// Makes or migrates the schema. Answers a secret that all hosts of the store know.
     pub fn prepare(&self) -> io::Result<[u8; 32]> {
         drop(self.survey());
-        schema::prepare(&mut self.patient_session(), &self.address.schema)
+        schema::prepare(&mut self.long_timeout_session(), &self.address.schema)
     }
 
     /// What an operator should know of the server. It changes nothing.
@@ -89,7 +89,7 @@ impl Postgres {
             fact,
             cure: Some("stop the old primary, or make it a standby".to_owned()),
         });
-        let mut checks = checks::all(&mut self.patient_session(), &self.address)?;
+        let mut checks = checks::all(&mut self.long_timeout_session(), &self.address)?;
         checks.extend(conflict);
         Ok(checks)
     }
@@ -105,7 +105,7 @@ impl Postgres {
     }
 
     /// For work that locks no lease.
-    fn patient_session(&self) -> Session {
+    fn long_timeout_session(&self) -> Session {
         Session::new(
             self.address.clone(),
             self.ranking.clone(),

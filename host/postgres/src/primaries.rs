@@ -40,7 +40,7 @@ pub(crate) struct Ranking {
     generation: AtomicU64,
 }
 
-struct Answer {
+struct ServerStatus {
     /// Tells two servers from two names of one.
     started: i64,
     is_writable: bool,
@@ -76,9 +76,9 @@ impl Ranking {
         if servers.len() == 1 {
             return Survey::default();
         }
-        let answers: Vec<(usize, Answer)> = std::thread::scope(|scope| {
+        let answers: Vec<(usize, ServerStatus)> = std::thread::scope(|scope| {
             let spawn = |server| {
-                let ask = move || Some((server, Answer::of(address, server).ok()?));
+                let ask = move || Some((server, ServerStatus::of(address, server).ok()?));
                 std::thread::Builder::new().spawn_scoped(scope, ask).ok()
             };
             let threads: Vec<_> = (0..servers.len()).filter_map(spawn).collect();
@@ -104,7 +104,7 @@ impl Ranking {
     }
 }
 
-impl Answer {
+impl ServerStatus {
     fn of(address: &Arc<Address>, server: usize) -> io::Result<Self> {
         let mut session = Session::with_server(address.clone(), server);
         let facts = session.one(FACTS, &[])?;

@@ -8,7 +8,7 @@ use oncue_store::cluster::{Connection as _, HostReport, HostRow, Roster, Takeove
 use tokio_postgres::Row;
 
 use crate::session::Session;
-use crate::statements::{big, identity, number};
+use crate::statements::{identity, number, to_bigint};
 
 /// It waits for no disk and no standby, so hosts are seen while commits hang.
 const ANNOUNCE: &str = "
@@ -42,14 +42,14 @@ pub(crate) fn announce(session: &mut Session, report: &HostReport) -> io::Result
     let announced = session.query(
         ANNOUNCE,
         &[
-            &big(report.nonce),
+            &to_bigint(report.nonce),
             &host.name,
             &host.url,
             &host.version,
-            &big(report.applied),
-            &big(report.lag.as_millis() as u64),
+            &to_bigint(report.applied),
+            &to_bigint(report.lag.as_millis() as u64),
             &report.trouble,
-            &big(report.now.0),
+            &to_bigint(report.now.0),
             &keys,
             &notes,
         ],

@@ -18,7 +18,7 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{AsyncMessage, Client, Error, Row, Socket, Statement};
 
 use crate::address::{Address, Server};
-use crate::faults::{POOLER, explain, log_warning, puts_commit_in_doubt, unsupported};
+use crate::errors::{POOLER, explain, log_warning, puts_commit_in_doubt, unsupported};
 use crate::primaries::Ranking;
 use crate::tls::Stream;
 
@@ -37,11 +37,11 @@ const EXTRA_TIME_MAX: Duration = Duration::from_secs(300);
 const SUPERSEDED: &str =
     "another listed server has superseded it; stop this old primary, or make it a standby";
 
-type Wire = tokio_postgres::Connection<Socket, Stream>;
+type Driver = tokio_postgres::Connection<Socket, Stream>;
 
-struct Line {
+struct OpenConnection {
     client: Client,
-    wire: Wire,
+    driver: Driver,
     /// Bounded by the statements in the program.
     prepared: HashMap<&'static str, Statement>,
 }
@@ -53,7 +53,7 @@ pub struct Session {
     timeout: Duration,
     /// What the next bulk statement gets beyond that.
     extra_time: Duration,
-    line: Option<Line>,
+    connection: Option<OpenConnection>,
     /// The server that it is connected to, or tries first.
     server: usize,
     /// `None` keeps the session to `server`, even if that is a standby.
@@ -76,7 +76,7 @@ impl Session {
             address,
             timeout: CONNECT_TIME_MIN,
             extra_time: Duration::ZERO,
-            line: None,
+            connection: None,
             server,
             ranking: None,
             generation: 0,
@@ -110,17 +110,17 @@ impl Session {
         values: &[&(dyn ToSql + Sync)],
     ) -> io::Result<Vec<Row>> {
         let travel = Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND);
-        self.on_line(
+        self.with_connection(
             travel,
-            async |Line {
+            async |OpenConnection {
                        client,
-                       wire,
+                       driver,
                        prepared,
                    }| {
                 if !prepared.contains_key(sql) {
-                    prepared.insert(sql, drive(wire, client.prepare(sql)).await?);
+                    prepared.insert(sql, drive(driver, client.prepare(sql)).await?);
                 }
-                drive(wire, client.query(&prepared[sql], values)).await
+                drive(driver, client.query(&prepared[sql], values)).await
             },
         )
     }
@@ -156,15 +156,15 @@ impl Session {
 
     /// Statements without parameters.
     pub(crate) fn script(&mut self, sql: &str) -> io::Result<()> {
-        self.on_line(Duration::ZERO, async |line| {
-            drive(&mut line.wire, line.client.batch_execute(sql)).await
+        self.with_connection(Duration::ZERO, async |connection| {
+            drive(&mut connection.driver, connection.client.batch_execute(sql)).await
         })
     }
 
-    fn on_line<T>(
+    fn with_connection<T>(
         &mut self,
         travel: Duration,
-        work: impl AsyncFnOnce(&mut Line) -> io::Result<T>,
+        work: impl AsyncFnOnce(&mut OpenConnection) -> io::Result<T>,
     ) -> io::Result<T> {
         let runtime = match self.runtime.take() {
             Some(runtime) => runtime,
@@ -173,16 +173,16 @@ impl Session {
                 .build()?,
         };
         let done = runtime.block_on(async {
-            let mut line = match self.line.take() {
+            let mut connection = match self.connection.take() {
                 Some(_) if self.must_leave() => {
-                    return Err(self.turn_away(&io::Error::other(SUPERSEDED)));
+                    return Err(self.rotate_server(&io::Error::other(SUPERSEDED)));
                 }
-                Some(line) => line,
+                Some(connection) => connection,
                 None => self.connect().await?,
             };
-            let done = within(self.timeout + travel, work(&mut line)).await;
-            let done = done.map_err(|error| self.turn_away(&error))?;
-            self.line = Some(line);
+            let done = within(self.timeout + travel, work(&mut connection)).await;
+            let done = done.map_err(|error| self.rotate_server(&error))?;
+            self.connection = Some(connection);
             Ok(done)
         });
         self.runtime = Some(runtime);
@@ -195,7 +195,7 @@ impl Session {
         })
     }
 
-    async fn connect(&mut self) -> io::Result<Line> {
+    async fn connect(&mut self) -> io::Result<OpenConnection> {
         let mut order = vec![self.server];
         if let Some(ranking) = &self.ranking {
             let count = self.address.servers.len();
@@ -208,9 +208,9 @@ impl Session {
             self.server = server;
             let opened = self.open(&self.address.servers[self.server]);
             match within(self.timeout.max(CONNECT_TIME_MIN), opened).await {
-                Ok(line) => return Ok(line),
+                Ok(connection) => return Ok(connection),
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Err(error),
-                Err(error) => errors.push(self.turn_away(&error)),
+                Err(error) => errors.push(self.rotate_server(&error)),
             }
         }
         let kinds = errors.iter().map(io::Error::kind);
@@ -223,7 +223,7 @@ impl Session {
     }
 
     /// Names the server in its error, and has the next one tried first.
-    fn turn_away(&mut self, error: &io::Error) -> io::Error {
+    fn rotate_server(&mut self, error: &io::Error) -> io::Error {
         let servers = &self.address.servers;
         let name = &servers[self.server].name;
         self.server = (self.server + 1) % servers.len();
@@ -234,7 +234,7 @@ impl Session {
         }
     }
 
-    async fn open(&self, server: &Server) -> io::Result<Line> {
+    async fn open(&self, server: &Server) -> io::Result<OpenConnection> {
         let mut config = self.address.config(server)?;
         if config.get_connect_timeout().is_none() {
             // It counts for each address of a name, so a silent one leaves time for the next.
@@ -247,24 +247,24 @@ impl Session {
         );
         let connected = config
             .options(options)
-            .connect(self.address.trust.connector()?)
+            .connect(self.address.tls.connector()?)
             .await;
-        let (client, mut wire) = connected.map_err(explain).map_err(|error| {
+        let (client, mut driver) = connected.map_err(explain).map_err(|error| {
             match error.to_string().contains("startup parameter") {
                 true => unsupported(POOLER),
                 false => error,
             }
         })?;
-        check_version(wire.parameter("server_version").unwrap_or_default())?;
+        check_version(driver.parameter("server_version").unwrap_or_default())?;
         // Warnings of the login, such as of a collation's version, are about no commit.
         poll_fn(|context| {
-            while let Poll::Ready(Some(Ok(_))) = wire.poll_message(context) {}
+            while let Poll::Ready(Some(Ok(_))) = driver.poll_message(context) {}
             Poll::Ready(())
         })
         .await;
         let probe = "SELECT current_setting('oncue.direct', true) IS NOT DISTINCT FROM 'yes',
             current_setting('transaction_read_only')::bool";
-        let rows = drive(&mut wire, client.query_typed(probe, &[])).await?;
+        let rows = drive(&mut driver, client.query_typed(probe, &[])).await?;
         if !rows.iter().all(|row| row.get(0)) {
             return Err(unsupported(POOLER));
         }
@@ -273,10 +273,10 @@ impl Session {
                 "it is a standby or read-only, and a primary is needed",
             ));
         }
-        drive(&mut wire, client.batch_execute(&self.settings())).await?;
-        Ok(Line {
+        drive(&mut driver, client.batch_execute(&self.settings())).await?;
+        Ok(OpenConnection {
             client,
-            wire,
+            driver,
             prepared: HashMap::new(),
         })
     }
@@ -298,7 +298,7 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        self.line = None;
+        self.connection = None;
         // It may be dropped within another runtime, and a lookup of a name may still run.
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
@@ -328,7 +328,7 @@ async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -
 
 /// Moves bytes until `request` is answered.
 async fn drive<T>(
-    wire: &mut Wire,
+    driver: &mut Driver,
     request: impl Future<Output = Result<T, Error>>,
 ) -> io::Result<T> {
     let mut request = pin!(request);
@@ -337,7 +337,7 @@ async fn drive<T>(
             return Poll::Ready(answer.map_err(explain));
         }
         let broken = loop {
-            match std::task::ready!(wire.poll_message(context)) {
+            match std::task::ready!(driver.poll_message(context)) {
                 Some(Ok(AsyncMessage::Notice(notice)))
                     if notice.parsed_severity() == Some(Severity::Warning) =>
                 {

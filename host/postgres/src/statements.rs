@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use oncue_core::time::Timestamp;
 use oncue_store::cluster::{
-    Base, Beat, Claim, Connection, Entry, HostReport, Identity, Lease, Reason, Roster, State,
+    BaseSnapshot, Beat, Claim, Connection, Entry, HostReport, Identity, Lease, Reason, Roster,
+    State,
 };
 use oncue_store::log::Position;
 use tokio_postgres::Row;
@@ -105,7 +106,7 @@ const ACCEPT_LOSS: &str = "
 impl Connection for Session {
     fn look(&mut self) -> io::Result<State> {
         let row = self.one(LOOK, &[])?;
-        let base = Base {
+        let base = BaseSnapshot {
             id: number(&row, "id"),
             position: position(&row, "number", "checksum"),
             offset: number(&row, "start"),
@@ -140,13 +141,13 @@ impl Connection for Session {
         let rows = self.query(
             CLAIM,
             &[
-                &big(seen.epoch),
-                &big(seen.beat),
-                &big(claim.nonce),
+                &to_bigint(seen.epoch),
+                &to_bigint(seen.beat),
+                &to_bigint(claim.nonce),
                 &claimant.name,
                 &claimant.url,
                 &claimant.version,
-                &big(claim.length.as_millis() as u64),
+                &to_bigint(claim.length.as_millis() as u64),
                 &seen.holder.name,
                 &claim.reason.map(Reason::name),
             ],
@@ -157,21 +158,25 @@ impl Connection for Session {
     fn beat(&mut self, beat: &Beat) -> io::Result<bool> {
         let rows = self.query(
             BEAT,
-            &[&big(beat.epoch), &big(beat.acknowledged), &beat.carried],
+            &[
+                &to_bigint(beat.epoch),
+                &to_bigint(beat.acknowledged),
+                &beat.carried,
+            ],
         )?;
         Ok(!rows.is_empty())
     }
 
     fn fence(&mut self, nonce: u64) -> io::Result<Option<u64>> {
         let sql = "UPDATE lease SET epoch = epoch + (nonce = $1)::int RETURNING epoch, nonce";
-        let row = self.one(sql, &[&big(nonce)])?;
+        let row = self.one(sql, &[&to_bigint(nonce)])?;
         Ok((number(&row, "nonce") == nonce).then(|| number(&row, "epoch")))
     }
 
     fn release(&mut self, epoch: u64, successor: Option<&str>) -> io::Result<()> {
         let sql = "UPDATE lease SET epoch = epoch + 1, nonce = 0, carried = '', successor = $2
             WHERE epoch = $1";
-        self.query(sql, &[&big(epoch), &successor]).map(drop)
+        self.query(sql, &[&to_bigint(epoch), &successor]).map(drop)
     }
 
     fn append(&mut self, entry: &Entry<&[u8]>) -> io::Result<bool> {
@@ -179,11 +184,11 @@ impl Connection for Session {
             entry.batch.len(),
             APPEND,
             &[
-                &big(entry.position.number),
-                &big(entry.position.checksum),
-                &big(entry.previous),
-                &big(entry.epoch),
-                &big(entry.offset),
+                &to_bigint(entry.position.number),
+                &to_bigint(entry.position.checksum),
+                &to_bigint(entry.previous),
+                &to_bigint(entry.epoch),
+                &to_bigint(entry.offset),
                 &entry.batch,
             ],
         )?;
@@ -200,7 +205,11 @@ impl Connection for Session {
     }
 
     fn read(&mut self, after: u64, last: u64, bytes: u64) -> io::Result<Vec<Entry<Vec<u8>>>> {
-        let rows = self.bulk(READ_BYTES, READ, &[&big(after), &big(last), &big(bytes)])?;
+        let rows = self.bulk(
+            READ_BYTES,
+            READ,
+            &[&to_bigint(after), &to_bigint(last), &to_bigint(bytes)],
+        )?;
         let entries = rows.into_iter().map(|row| Entry {
             position: position(&row, "number", "checksum"),
             previous: number(&row, "previous") as u32,
@@ -212,28 +221,28 @@ impl Connection for Session {
     }
 
     fn begin_base(&mut self, id: u64) -> io::Result<()> {
-        self.query("UPDATE base SET begun = $1", &[&big(id)])
+        self.query("UPDATE base SET begun = $1", &[&to_bigint(id)])
             .map(drop)
     }
 
     fn write_part(&mut self, id: u64, part: u32, rows: &[u8]) -> io::Result<()> {
         let sql = "INSERT INTO base_parts (id, part, batch) VALUES ($1, $2, $3)";
-        self.bulk(rows.len(), sql, &[&big(id), &big(part), &rows])
+        self.bulk(rows.len(), sql, &[&to_bigint(id), &to_bigint(part), &rows])
             .map(drop)
     }
 
-    fn publish_base(&mut self, base: &Base) -> io::Result<bool> {
+    fn publish_base(&mut self, base: &BaseSnapshot) -> io::Result<bool> {
         let rows = self.query(
             PUBLISH,
             &[
-                &big(base.id),
-                &big(base.position.number),
-                &big(base.position.checksum),
-                &big(base.offset),
-                &big(base.parts),
-                &big(base.bytes),
-                &big(base.message_bytes),
-                &big(base.checksum),
+                &to_bigint(base.id),
+                &to_bigint(base.position.number),
+                &to_bigint(base.position.checksum),
+                &to_bigint(base.offset),
+                &to_bigint(base.parts),
+                &to_bigint(base.bytes),
+                &to_bigint(base.message_bytes),
+                &to_bigint(base.checksum),
             ],
         )?;
         Ok(!rows.is_empty())
@@ -241,21 +250,24 @@ impl Connection for Session {
 
     fn read_part(&mut self, id: u64, part: u32) -> io::Result<Option<Vec<u8>>> {
         let sql = "SELECT batch FROM base_parts WHERE id = $1 AND part = $2";
-        let rows = self.bulk(READ_BYTES, sql, &[&big(id), &big(part)])?;
+        let rows = self.bulk(READ_BYTES, sql, &[&to_bigint(id), &to_bigint(part)])?;
         Ok(rows.first().map(|row| row.get("batch")))
     }
 
     fn prune(&mut self, offset: u64) -> io::Result<bool> {
-        Ok(!self.query(PRUNE, &[&big(offset)])?.is_empty())
+        Ok(!self.query(PRUNE, &[&to_bigint(offset)])?.is_empty())
     }
 
     fn record_loss(&mut self, what: &str, last_accepted: Timestamp) -> io::Result<()> {
-        self.query(RECORD_LOSS, &[&what.as_bytes(), &big(last_accepted.0)])
-            .map(drop)
+        self.query(
+            RECORD_LOSS,
+            &[&what.as_bytes(), &to_bigint(last_accepted.0)],
+        )
+        .map(drop)
     }
 
     fn accept_loss(&mut self, nonce: u64) -> io::Result<bool> {
-        Ok(!self.query(ACCEPT_LOSS, &[&big(nonce)])?.is_empty())
+        Ok(!self.query(ACCEPT_LOSS, &[&to_bigint(nonce)])?.is_empty())
     }
 
     fn announce(&mut self, report: &HostReport) -> io::Result<()> {
@@ -263,7 +275,7 @@ impl Connection for Session {
     }
 
     fn leave(&mut self, nonce: u64) -> io::Result<()> {
-        self.query("DELETE FROM hosts WHERE nonce = $1", &[&big(nonce)])
+        self.query("DELETE FROM hosts WHERE nonce = $1", &[&to_bigint(nonce)])
             .map(drop)
     }
 
@@ -276,7 +288,7 @@ impl Connection for Session {
     }
 }
 
-pub(crate) fn big(number: impl Into<u64>) -> i64 {
+pub(crate) fn to_bigint(number: impl Into<u64>) -> i64 {
     number.into().cast_signed()
 }
 

@@ -50,7 +50,7 @@ enum Roots {
     File(PathBuf),
 }
 
-pub(crate) struct Trust {
+pub(crate) struct TlsSettings {
     pub(crate) mode: Mode,
     roots: Roots,
     certificate: Option<PathBuf>,
@@ -62,7 +62,7 @@ pub(crate) struct Trust {
     required_auth: Option<RequiredAuth>,
 }
 
-impl Trust {
+impl TlsSettings {
     /// Takes its parameters. `home` is the user's directory, where libpq has its default files.
     pub(crate) fn take(parameters: &mut Parameters, home: Option<PathBuf>) -> io::Result<Self> {
         let mode = parameters.choose("sslmode", &MODES)?;

@@ -56,7 +56,7 @@ pub struct Vacuum(Session);
 impl Vacuum {
     #[must_use]
     pub fn new(database: &Postgres) -> Self {
-        Self(database.patient_session())
+        Self(database.long_timeout_session())
     }
 
     /// Vacuums if that is worthwhile. Returns a description of the bloat that remains, if any.

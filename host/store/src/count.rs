@@ -5,39 +5,39 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 /// Places of one count. Threads beyond so many share them.
-pub(crate) const PLACES: usize = 8;
+pub(crate) const SHARDS: usize = 8;
 
 /// The next thread's place.
 static NEXT: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
     /// This thread's place; [`PLACES`] until it has one.
-    static PLACE: Cell<usize> = const { Cell::new(PLACES) };
+    static SHARD: Cell<usize> = const { Cell::new(SHARDS) };
 }
 
 /// Where this thread adds: below [`PLACES`].
-pub(crate) fn place() -> usize {
-    PLACE.with(|place| {
-        if place.get() == PLACES {
-            place.set(NEXT.fetch_add(1, Ordering::Relaxed) % PLACES);
+pub(crate) fn shard() -> usize {
+    SHARD.with(|shard| {
+        if shard.get() == SHARDS {
+            shard.set(NEXT.fetch_add(1, Ordering::Relaxed) % SHARDS);
         }
-        place.get()
+        shard.get()
     })
 }
 
 /// What belongs to one place: two lines of a cache, since processors fetch them in pairs.
 #[derive(Debug, Default)]
 #[repr(align(128))]
-pub(crate) struct Apart<T>(pub(crate) T);
+pub(crate) struct CachePadded<T>(pub(crate) T);
 
 /// One count. Takes a KiB.
 #[derive(Debug, Default)]
-pub struct Count([Apart<AtomicU64>; PLACES]);
+pub struct Count([CachePadded<AtomicU64>; SHARDS]);
 
 impl Count {
     pub fn add(&self, more: u64) {
         if more > 0
-            && let Some(Apart(mine)) = self.0.get(place())
+            && let Some(CachePadded(mine)) = self.0.get(shard())
         {
             mine.fetch_add(more, Ordering::Relaxed);
         }
@@ -46,8 +46,10 @@ impl Count {
     /// What was counted so far.
     #[must_use]
     pub fn read(&self) -> u64 {
-        let places = self.0.iter();
-        places.map(|Apart(one)| one.load(Ordering::Relaxed)).sum()
+        let shards = self.0.iter();
+        shards
+            .map(|CachePadded(one)| one.load(Ordering::Relaxed))
+            .sum()
     }
 }
 
@@ -59,13 +61,13 @@ mod tests {
     fn what_all_threads_add_is_read() {
         let count = Count::default();
         std::thread::scope(|scope| {
-            for more in 0..2 * PLACES as u64 {
+            for more in 0..2 * SHARDS as u64 {
                 let count = &count;
                 scope.spawn(move || count.add(more));
             }
         });
         count.add(5);
         assert_eq!(count.read(), 120 + 5);
-        assert!(place() < PLACES);
+        assert!(shard() < SHARDS);
     }
 }

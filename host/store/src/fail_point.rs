@@ -22,7 +22,7 @@ pub(crate) const CUT_ABORT: &str = "log.cut.abort";
 /// Ends the process at an opening, between the log's sync and that of the high-water file.
 pub(crate) const CLAIM_ABORT: &str = "log.claim.abort";
 /// Ends the process after a fold has written a keyspace.
-pub(crate) const FOLD_ABORT: &str = "fold.keyspace.abort";
+pub(crate) const FLUSH_ABORT: &str = "fold.keyspace.abort";
 /// Ends the process after a step of making tables, new ones or from an older format.
 pub(crate) const UPGRADE_ABORT: &str = "upgrade.step.abort";
 /// Ends the process after a step of replacing a damaged tree.

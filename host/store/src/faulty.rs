@@ -18,15 +18,15 @@ use crate::{
 
 /// A store with another behind it, and the faults that were ordered.
 pub struct Faulty {
-    behind: Arc<dyn Store>,
-    orders: Mutex<Orders>,
+    inner: Arc<dyn Store>,
+    faults: Mutex<Faults>,
 }
 
 #[derive(Default)]
-struct Orders {
+struct Faults {
     sink: Option<Arc<dyn ChangeSink>>,
     /// Fates of the next commits, one each, in order.
-    fates: VecDeque<Fate>,
+    commit_faults: VecDeque<CommitFault>,
     /// Commits that wait, when commits stall.
     stalled: Option<VecDeque<(Unit, CommitAnswer)>>,
     reads: Option<StoreError>,
@@ -36,51 +36,57 @@ struct Orders {
     after_empty: Option<Box<dyn FnOnce() + Send>>,
 }
 
-enum Fate {
+enum CommitFault {
     Refused(CommitError),
     AnswerLost,
 }
 
 impl Faulty {
     /// Nothing fails until it is told to.
-    pub fn new(behind: Arc<dyn Store>) -> Self {
+    pub fn new(inner: Arc<dyn Store>) -> Self {
         Self {
-            behind,
-            orders: Mutex::new(Orders::default()),
+            inner,
+            faults: Mutex::new(Faults::default()),
         }
     }
 
     /// The next commit that has no fate yet is refused with `error` and not applied.
     pub fn refuse_commit(&self, error: CommitError) {
-        self.orders.lock().fates.push_back(Fate::Refused(error));
+        self.faults
+            .lock()
+            .commit_faults
+            .push_back(CommitFault::Refused(error));
     }
 
     /// The next commit that has no fate yet is applied, but answered [`CommitError::Unknown`], as
     /// after a failed sync of what turns out to be there.
     pub fn lose_answer(&self) {
-        self.orders.lock().fates.push_back(Fate::AnswerLost);
+        self.faults
+            .lock()
+            .commit_faults
+            .push_back(CommitFault::AnswerLost);
     }
 
     /// From now on it says that it pays to submit units ahead ([`Store::pipelines`]), or does not.
     pub fn set_pipelines(&self, pipelines: bool) {
-        self.orders.lock().pipelines = pipelines;
+        self.faults.lock().pipelines = pipelines;
     }
 
     /// From now on commits wait: they are neither applied nor answered.
     pub fn stall(&self) {
-        self.orders.lock().stalled.get_or_insert_default();
+        self.faults.lock().stalled.get_or_insert_default();
     }
 
     /// How many commits wait.
     pub fn stalled(&self) -> usize {
-        self.orders.lock().stalled.as_ref().map_or(0, VecDeque::len)
+        self.faults.lock().stalled.as_ref().map_or(0, VecDeque::len)
     }
 
     /// Applies and answers the first commit that waits. False when none does. Blocks for as long as
     /// the store behind needs; not for use inside an async runtime unless that is the memory store.
     pub fn resume_one(&self) -> bool {
         let first = self
-            .orders
+            .faults
             .lock()
             .stalled
             .as_mut()
@@ -96,29 +102,29 @@ impl Faulty {
     /// [`Faulty::resume_one`].
     pub fn resume(&self) {
         while self.resume_one() {}
-        self.orders.lock().stalled = None;
+        self.faults.lock().stalled = None;
     }
 
     /// From now on every read and take fails with `error`; `None` ends that.
     pub fn fail_reads(&self, error: Option<StoreError>) {
-        self.orders.lock().reads = error;
+        self.faults.lock().reads = error;
     }
 
     /// Calls `then` once, right after the next take that finds nothing: for what happens before
     /// whoever took knows it.
     pub fn after_empty_take(&self, then: impl FnOnce() + Send + 'static) {
-        self.orders.lock().after_empty = Some(Box::new(then));
+        self.faults.lock().after_empty = Some(Box::new(then));
     }
 
     /// From now on the disk is full, or has room again: units that put are refused, and
     /// the sink is told.
     pub fn set_full(&self, full: bool) {
         let sink = {
-            let mut orders = self.orders.lock();
-            if std::mem::replace(&mut orders.full, full) == full {
+            let mut faults = self.faults.lock();
+            if std::mem::replace(&mut faults.full, full) == full {
                 return;
             }
-            orders.sink.clone()
+            faults.sink.clone()
         };
         if let Some(sink) = sink {
             sink.stopped(full.then_some(StopReason::Full));
@@ -130,15 +136,15 @@ impl Faulty {
         if unit.is_undone() {
             return Commit::done(Err(CommitError::Undone));
         }
-        let (fate, full) = {
-            let mut orders = self.orders.lock();
-            (orders.fates.pop_front(), orders.full)
+        let (fault, full) = {
+            let mut faults = self.faults.lock();
+            (faults.commit_faults.pop_front(), faults.full)
         };
-        match fate {
-            Some(Fate::Refused(error)) => Commit::refused(&unit, error),
-            Some(Fate::AnswerLost) => {
+        match fault {
+            Some(CommitFault::Refused(error)) => Commit::refused(&unit, error),
+            Some(CommitFault::AnswerLost) => {
                 let chain = unit.chain.clone();
-                let applied = self.behind.commit(unit).wait();
+                let applied = self.inner.commit(unit).wait();
                 if let Some(chain) = chain {
                     chain.cut();
                 }
@@ -146,23 +152,23 @@ impl Faulty {
                 Commit::done(applied.and(Err(lost)))
             }
             None if full && !unit.puts.is_empty() => Commit::refused(&unit, CommitError::Full),
-            None => self.behind.commit(unit),
+            None => self.inner.commit(unit),
         }
     }
 }
 
 impl Wrapper for Faulty {
     fn inner(&self) -> &dyn Store {
-        &*self.behind
+        &*self.inner
     }
 
     fn on_attach(&self, sink: Arc<dyn ChangeSink>) -> Arc<dyn ChangeSink> {
-        self.orders.lock().sink = Some(sink.clone());
+        self.faults.lock().sink = Some(sink.clone());
         sink
     }
 
     fn before_read(&self) -> Result<(), StoreError> {
-        self.orders.lock().reads.clone().map_or(Ok(()), Err)
+        self.faults.lock().reads.clone().map_or(Ok(()), Err)
     }
 
     fn on_damage(&self) -> Option<String> {
@@ -173,14 +179,14 @@ impl Wrapper for Faulty {
     }
 
     fn after_take(&self, taken: &[Message]) {
-        let then = self.orders.lock().after_empty.take_if(|_| taken.is_empty());
+        let then = self.faults.lock().after_empty.take_if(|_| taken.is_empty());
         if let Some(then) = then {
             then();
         }
     }
 
     fn on_commit(&self, unit: Unit) -> Commit {
-        if let Some(stalled) = &mut self.orders.lock().stalled {
+        if let Some(stalled) = &mut self.faults.lock().stalled {
             let (answer, commit) = Commit::pending(&unit);
             stalled.push_back((unit, answer));
             return commit;
@@ -189,11 +195,11 @@ impl Wrapper for Faulty {
     }
 
     fn allows_pipelining(&self) -> bool {
-        self.orders.lock().pipelines
+        self.faults.lock().pipelines
     }
 
     fn on_status(&self, mut status: StoreStatus) -> StoreStatus {
-        if self.orders.lock().full {
+        if self.faults.lock().full {
             status.stopped = status.stopped.or(Some(StopReason::Full));
         }
         status

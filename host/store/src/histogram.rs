@@ -8,7 +8,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::count::{Apart, PLACES, place};
+use crate::count::{CachePadded, SHARDS, shard};
 
 /// The longest time of each class, in microseconds; one more class holds what is longer.
 pub const BOUNDS: [u64; 18] = [
@@ -21,7 +21,7 @@ pub const CLASSES: usize = BOUNDS.len() + 1;
 
 /// Times so far. Shared by whoever measures, each thread in a place of its own.
 #[derive(Debug, Default)]
-pub struct Histogram([Apart<Times>; PLACES]);
+pub struct Histogram([CachePadded<Times>; SHARDS]);
 
 #[derive(Debug, Default)]
 struct Times {
@@ -37,7 +37,7 @@ impl Histogram {
 
     /// Counts a time in microseconds.
     pub fn record_micros(&self, micros: u64) {
-        let Some(Apart(times)) = self.0.get(place()) else {
+        let Some(CachePadded(times)) = self.0.get(shard()) else {
             return;
         };
         let class = BOUNDS.partition_point(|bound| *bound < micros);
@@ -51,7 +51,7 @@ impl Histogram {
     #[must_use]
     pub fn read(&self) -> Distribution {
         let mut sum = Distribution::default();
-        for Apart(times) in &self.0 {
+        for CachePadded(times) in &self.0 {
             for (sum, class) in sum.classes.iter_mut().zip(&times.classes) {
                 *sum += class.load(Ordering::Relaxed);
             }

@@ -21,7 +21,7 @@ use oncue_core::unit_of_work::{Chain, LeaseToken, OwnerId, Revision, Unit, UsedK
 
 use crate::adaptive::AdaptiveMutex;
 use crate::backup::Snapshot;
-use crate::count::Apart;
+use crate::count::CachePadded;
 use crate::{
     Browse, Browsed, ChangeSink, Commit, CommitError, Due, DueWhat, KnownKey, MessageState, Page,
     Recovered, Select, StopReason, Store, StoreError, StoreStatus, Take,
@@ -31,18 +31,18 @@ use crate::{
 pub const MEMORY_STORE_MAX_BYTES: u64 = 256 * 1024 * 1024;
 
 /// Queues that one call changes, mostly: so much room is made before the lock is taken.
-const QUEUES_A_CALL: usize = 2;
+const QUEUES_PER_CALL: usize = 2;
 
 /// Messages for which a take makes room before it takes the lock, at most. Tasks take fewer at
 /// once.
-const MESSAGES_A_TAKE: usize = 32;
+const MESSAGES_PER_TAKE: usize = 32;
 
 /// A store that keeps everything in memory.
 pub struct MemoryStore {
     recovered: Recovered,
     max_bytes: u64,
     /// The sequence of the next id. Beside the lock, because every put asks for one first.
-    next: Apart<AtomicU64>,
+    next: CachePadded<AtomicU64>,
     /// Beside the lock, so that who tells them holds up nobody.
     sinks: ArcSwap<Vec<Arc<dyn ChangeSink>>>,
     inner: AdaptiveMutex<Inner>,
@@ -97,7 +97,7 @@ impl MemoryStore {
         Self {
             recovered,
             max_bytes,
-            next: Apart(AtomicU64::new(next)),
+            next: CachePadded(AtomicU64::new(next)),
             sinks: ArcSwap::default(),
             inner: AdaptiveMutex::new(inner),
         }
@@ -112,7 +112,7 @@ impl MemoryStore {
     /// sinks are told: whom a sink wakes comes for it at once, and differences may be told in any
     /// order.
     fn run_open<T>(&self, call: impl FnOnce(&mut Inner) -> T) -> T {
-        let mut changes = Vec::with_capacity(QUEUES_A_CALL);
+        let mut changes = Vec::with_capacity(QUEUES_PER_CALL);
         let mut inner = self.inner.lock();
         let answer = call(&mut inner);
         inner.model.drain_changes_into(&mut changes);
@@ -129,7 +129,7 @@ impl MemoryStore {
     }
 
     /// Runs one call that changes nothing.
-    fn look<T>(&self, call: impl FnOnce(&Model) -> T) -> T {
+    fn read<T>(&self, call: impl FnOnce(&Model) -> T) -> T {
         call(&self.inner.lock().model)
     }
 }
@@ -173,7 +173,7 @@ impl Store for MemoryStore {
             skip_suspects: take.skip_suspects,
             now: take.now,
         };
-        let mut taken = Vec::with_capacity(take.max.min(MESSAGES_A_TAKE));
+        let mut taken = Vec::with_capacity(take.max.min(MESSAGES_PER_TAKE));
         if self.run(|model| model.take_into(&want, &mut taken)) {
             Ok(taken)
         } else {
@@ -237,11 +237,11 @@ impl Store for MemoryStore {
     }
 
     fn has_suspect_in_flight(&self) -> bool {
-        self.look(Model::has_suspect_in_flight)
+        self.read(Model::has_suspect_in_flight)
     }
 
     fn next_due(&self) -> Option<Timestamp> {
-        self.look(Model::next_due)
+        self.read(Model::next_due)
     }
 
     fn take_leased(
@@ -296,13 +296,13 @@ impl Store for MemoryStore {
     }
 
     fn find(&self, queue: &QueueName, id: MessageId) -> Result<Option<Browsed>, StoreError> {
-        Ok(self.look(|model| model.find(queue, id).map(browsed)))
+        Ok(self.read(|model| model.find(queue, id).map(browsed)))
     }
 
     fn read_body(&self, body: &Body, offset: u64, length: u64) -> Result<Bytes, StoreError> {
         let whole = match body {
             Body::Whole(bytes) => Some(bytes.clone()),
-            Body::Stored { sequence, .. } => self.look(|model| model.body(*sequence).cloned()),
+            Body::Stored { sequence, .. } => self.read(|model| model.body(*sequence).cloned()),
         };
         let whole = whole.ok_or(StoreError::Gone)?;
         let size = whole.len() as u64;
@@ -313,7 +313,7 @@ impl Store for MemoryStore {
     }
 
     fn oldest(&self, queue: &QueueName, priority: u8) -> Option<Timestamp> {
-        self.look(|model| model.oldest(queue, priority))
+        self.read(|model| model.oldest(queue, priority))
     }
 
     fn key(
@@ -322,7 +322,7 @@ impl Store for MemoryStore {
         key: &str,
         now: Timestamp,
     ) -> Result<Option<KnownKey>, StoreError> {
-        let known = self.look(|model| model.key(queue, key, now));
+        let known = self.read(|model| model.key(queue, key, now));
         Ok(known.map(|(id, body_digest)| KnownKey { id, body_digest }))
     }
 
@@ -344,11 +344,11 @@ impl Store for MemoryStore {
     }
 
     fn keys(&self, queue: &QueueName, after: &str, max: usize) -> Result<Vec<UsedKey>, StoreError> {
-        Ok(self.look(|model| model.keys(queue, after, max)))
+        Ok(self.read(|model| model.keys(queue, after, max)))
     }
 
     fn state(&self, namespace: &str, key: &str) -> Result<Option<(Bytes, Revision)>, StoreError> {
-        Ok(self.look(|model| model.state(namespace, key).cloned()))
+        Ok(self.read(|model| model.state(namespace, key).cloned()))
     }
 
     fn state_keys(
@@ -357,7 +357,7 @@ impl Store for MemoryStore {
         after: Option<&str>,
         max: usize,
     ) -> Result<Vec<String>, StoreError> {
-        Ok(self.look(|model| {
+        Ok(self.read(|model| {
             model
                 .state_keys(namespace, after, max)
                 .map(str::to_owned)
@@ -366,7 +366,7 @@ impl Store for MemoryStore {
     }
 
     fn tasks(&self, before: Option<u64>, max: usize) -> Result<Vec<(u64, Bytes)>, StoreError> {
-        Ok(self.look(|model| {
+        Ok(self.read(|model| {
             model
                 .tasks(before, max)
                 .map(|(id, row)| (id, row.clone()))

@@ -273,7 +273,7 @@ fn an_owner_replaces_its_copy_each_time_that_its_disk_damages_it() {
     for key in 0..2 {
         let owner = open();
         set(&owner, key, true);
-        owner.fold_all().unwrap();
+        owner.flush_all().unwrap();
         for table in std::fs::read_dir(copy.join("tables/state/tables")).unwrap() {
             let path = table.unwrap().path();
             let mut bytes = std::fs::read(&path).unwrap();

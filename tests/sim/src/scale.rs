@@ -176,7 +176,7 @@ impl Bench {
             let changes = manager.ask(async |it| it.look_at_definitions(set.clone()).await)?;
             manager.ask(async |it| it.apply_definitions(set, changes).await)?;
         }
-        manager.store().fold_all()?;
+        manager.store().flush_all()?;
         Ok(self.fleet.nodes[at].machine.table_bytes())
     }
 

@@ -153,7 +153,7 @@ impl World {
         self.restart(End::PowerCut)?;
         self.host()
             .store()
-            .fold_all()
+            .flush_all()
             .expect("a sound disk takes a fold");
         let auditor = self.auditor.lock();
         auditor.check_bodies(self.machine.bodies());

@@ -97,7 +97,7 @@ fn tls_is_never_weaker_than_the_string_or_the_environment_ask_for() {
     let mode = |text: &str, name: &str, value: &str| {
         let variable = |asked: &str| (asked == name).then(|| value.to_owned());
         let address = Address::parse_in(text, variable).expect(text);
-        (address.trust.mode, address.servers[0].config.get_ssl_mode())
+        (address.tls.mode, address.servers[0].config.get_ssl_mode())
     };
     let (required, verified) = (
         (Mode::Require, SslMode::Require),

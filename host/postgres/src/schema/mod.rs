@@ -5,7 +5,7 @@
 
 use std::io;
 
-use crate::faults::{explain, unsupported};
+use crate::errors::{explain, unsupported};
 use crate::session::Session;
 
 const SCRIPTS: [&str; 1] = [include_str!("1.sql")];

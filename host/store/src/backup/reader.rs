@@ -17,7 +17,7 @@ pub struct Reader<R> {
     summary: Summary,
     messages: u64,
     /// Bytes of the last message's body that are still to come.
-    owed: u64,
+    body_bytes_left: u64,
 }
 
 impl<R: BufRead> Reader<R> {
@@ -37,7 +37,7 @@ impl<R: BufRead> Reader<R> {
             frames,
             summary,
             messages: 0,
-            owed: 0,
+            body_bytes_left: 0,
         })
     }
 
@@ -73,11 +73,11 @@ impl<R: BufRead> Reader<R> {
     fn check(&mut self, record: &Record, length: u64) -> Result<(), &'static str> {
         const WRONG_LENGTH: &str = "a body has another length than its message says";
         let contents = &self.summary.contents;
-        if matches!(record, Record::Body {}) != (self.owed > 0) {
+        if matches!(record, Record::Body {}) != (self.body_bytes_left > 0) {
             return Err(WRONG_LENGTH);
         }
         let expected = match record {
-            Record::Body {} => self.owed,
+            Record::Body {} => self.body_bytes_left,
             Record::Message(message) => {
                 if message.size > MAX_MESSAGE_LENGTH
                     || message.priority > MAX_PRIORITY
@@ -94,7 +94,7 @@ impl<R: BufRead> Reader<R> {
             }
             _ => return Ok(()),
         };
-        self.owed = expected.checked_sub(length).ok_or(WRONG_LENGTH)?;
+        self.body_bytes_left = expected.checked_sub(length).ok_or(WRONG_LENGTH)?;
         Ok(())
     }
 }

@@ -16,30 +16,30 @@ pub(crate) struct Candidate {
     /// Epoch and beat at the last look.
     seen: (u64, u64),
     /// When that look was answered, unless one has failed since.
-    looked: Option<Duration>,
+    last_poll: Option<Duration>,
     /// How long they were seen to stand still. An error starts it anew: the owner may not have
     /// reached the database either, and after a failover the same numbers can be a new beat.
-    still: Duration,
+    unchanged_for: Duration,
     /// Why the member's check has postponed the claim of this lease, and when to ask it again.
     objection: Option<(String, Duration)>,
 }
 
 impl Candidate {
     pub(crate) fn observe(&mut self, lease: Option<&Lease>, now: Duration) {
-        let before = std::mem::replace(&mut self.looked, lease.map(|_| now));
+        let before = std::mem::replace(&mut self.last_poll, lease.map(|_| now));
         match lease.map(|lease| (lease.epoch, lease.beat)) {
             Some(seen) if seen != self.seen => {
-                (self.seen, self.still, self.objection) = (seen, Duration::ZERO, None);
+                (self.seen, self.unchanged_for, self.objection) = (seen, Duration::ZERO, None);
             }
-            Some(_) => self.still += now.saturating_sub(before.unwrap_or(now)),
+            Some(_) => self.unchanged_for += now.saturating_sub(before.unwrap_or(now)),
             None if canary("silence-counted-over-failover") => {}
-            None => self.still = Duration::ZERO,
+            None => self.unchanged_for = Duration::ZERO,
         }
     }
 
     /// Returns whether the lease that was observed last has stood still for its whole length.
-    pub(crate) fn has_outwaited(&self, lease: &Lease) -> bool {
-        self.still >= lease.length
+    pub(crate) fn has_expired(&self, lease: &Lease) -> bool {
+        self.unchanged_for >= lease.length
     }
 
     pub(crate) fn objection(&self) -> Option<&str> {
@@ -47,8 +47,8 @@ impl Candidate {
     }
 
     /// Returns whether the member's check allows a claim. A refusal is kept for a beat.
-    pub(crate) fn is_cleared(&mut self, lease: &Lease, member: &Member) -> bool {
-        let Some(check) = member.memory.lock().claim_check.clone() else {
+    pub(crate) fn may_claim(&mut self, lease: &Lease, member: &Member) -> bool {
+        let Some(check) = member.host_state.lock().claim_check.clone() else {
             return true;
         };
         let now = member.clock.stopwatch();
@@ -81,6 +81,6 @@ impl Candidate {
             _ => (Reason::LeaseExpired, lease.length),
         };
         let yields = is_hindered || member.is_unfit();
-        (self.still >= wait + head_start * u32::from(yields)).then_some(reason)
+        (self.unchanged_for >= wait + head_start * u32::from(yields)).then_some(reason)
     }
 }

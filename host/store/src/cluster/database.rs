@@ -61,7 +61,7 @@ pub trait Connection: Send {
 
     /// Makes it the base, if it is the one being written, has all its parts and is newer than the
     /// present one, and if the log has its position or the lease was never claimed.
-    fn publish_base(&mut self, base: &Base) -> io::Result<bool>;
+    fn publish_base(&mut self, base: &BaseSnapshot) -> io::Result<bool>;
 
     fn read_part(&mut self, id: u64, part: u32) -> io::Result<Option<Vec<u8>>>;
 
@@ -112,7 +112,7 @@ pub struct State {
     pub end: Position,
     /// Where the last entry ends; 0 without one.
     pub end_offset: u64,
-    pub base: Option<Base>,
+    pub base: Option<BaseSnapshot>,
     /// A base was begun and not published.
     pub is_base_begun: bool,
     /// A host has reported that acknowledged commits are lost, and no operator has accepted that.
@@ -173,7 +173,7 @@ pub struct Entry<B> {
 
 /// All rows as of a position, in parts that never change. It replaces the log up to there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Base {
+pub struct BaseSnapshot {
     pub id: u64,
     pub position: Position,
     /// About where the log ended then.

@@ -59,7 +59,7 @@ type ClaimCheck = Arc<dyn Fn(&Lease) -> Result<(), String> + Send + Sync>;
 
 /// What a process remembers from one turn to the next.
 #[derive(Default)]
-pub(crate) struct Memory {
+pub(crate) struct HostState {
     pub(crate) report: HostReport,
     /// By the stopwatch.
     pub(crate) caught_up: Duration,
@@ -86,14 +86,14 @@ pub(crate) struct Memory {
 pub struct Member {
     pub(crate) database: Arc<dyn Database>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) memory: Mutex<Memory>,
+    pub(crate) host_state: Mutex<HostState>,
     identity: Identity,
     nonce: u64,
     lease: Duration,
     role: watch::Sender<Role>,
     /// Milliseconds of the stopwatch.
     confirmed_until: AtomicU64,
-    roster_line: Mutex<Box<dyn Connection>>,
+    roster_connection: Mutex<Box<dyn Connection>>,
 }
 
 impl std::fmt::Debug for Member {
@@ -114,7 +114,7 @@ impl Member {
     ) -> Arc<Self> {
         let nonce = (random.secret() >> 65) as u64 | 1;
         let starting = "it is starting".to_owned();
-        let memory = Memory {
+        let host_state = HostState {
             report: HostReport {
                 nonce,
                 identity: identity.clone(),
@@ -122,13 +122,13 @@ impl Member {
                 ..HostReport::default()
             },
             caught_up: clock.stopwatch(),
-            ..Memory::default()
+            ..HostState::default()
         };
         Arc::new(Self {
-            roster_line: Mutex::new(database.connect()),
+            roster_connection: Mutex::new(database.connect()),
             database,
             clock,
-            memory: Mutex::new(memory),
+            host_state: Mutex::new(host_state),
             identity,
             nonce,
             lease,
@@ -181,13 +181,13 @@ impl Member {
 
     /// When the store is closed next, this host has the first claim.
     pub fn name_successor(&self, name: &str) {
-        self.memory.lock().successor = Some(name.to_owned());
+        self.host_state.lock().successor = Some(name.to_owned());
     }
 
     /// Until this turn as owner ends, each beat leaves what `carry` answers to the next owner.
     /// The committer calls it.
     pub fn carry(&self, carry: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static) {
-        self.memory.lock().carry = Some(Arc::new(carry));
+        self.host_state.lock().carry = Some(Arc::new(carry));
     }
 
     /// Has the follower call `check` before each claim. An error postpones the claim, and says why.
@@ -195,18 +195,18 @@ impl Member {
         &self,
         check: impl Fn(&Lease) -> Result<(), String> + Send + Sync + 'static,
     ) {
-        self.memory.lock().claim_check = Some(Arc::new(check));
+        self.host_state.lock().claim_check = Some(Arc::new(check));
     }
 
     /// What the last owner carried, if its lease ran out.
     #[must_use]
     pub fn inherited(&self) -> Vec<u8> {
-        self.memory.lock().inherited.clone()
+        self.host_state.lock().inherited.clone()
     }
 
     /// Sets or removes a short text that all hosts see in the roster.
     pub fn note(&self, key: &str, text: Option<String>) {
-        let notes = &mut self.memory.lock().report.notes;
+        let notes = &mut self.host_state.lock().report.notes;
         match text {
             Some(text) => notes.insert(key.to_owned(), text),
             None => notes.remove(key),
@@ -221,14 +221,14 @@ impl Member {
     /// Returns whether this host has reported a cause for [`Condition::HostUnfit`].
     #[must_use]
     pub fn is_unfit(&self) -> bool {
-        let memory = self.memory.lock();
-        memory.report.cause_of(Condition::HostUnfit).is_some()
+        let host_state = self.host_state.lock();
+        host_state.report.cause_of(Condition::HostUnfit).is_some()
     }
 
     /// Sets a note that is removed after `time`.
     pub fn note_for(&self, key: &str, text: String, time: Duration) {
         let end = self.clock.stopwatch() + time;
-        self.memory.lock().note_ends.insert(key.to_owned(), end);
+        self.host_state.lock().note_ends.insert(key.to_owned(), end);
         self.note(key, Some(text));
     }
 
@@ -236,26 +236,26 @@ impl Member {
     #[must_use]
     pub fn report(&self) -> HostReport {
         let is_owner = *self.role.borrow() == Role::Owning;
-        let (now, memory) = (self.clock.stopwatch(), &mut *self.memory.lock());
-        for (key, _) in memory.note_ends.extract_if(.., |_, end| *end <= now) {
-            memory.report.notes.remove(&key);
+        let (now, host_state) = (self.clock.stopwatch(), &mut *self.host_state.lock());
+        for (key, _) in host_state.note_ends.extract_if(.., |_, end| *end <= now) {
+            host_state.report.notes.remove(&key);
         }
-        let lag = now.saturating_sub(memory.caught_up);
+        let lag = now.saturating_sub(host_state.caught_up);
         // As a trouble, so that older versions do not hand the store to this host either.
-        let unfit = memory.report.cause_of(Condition::HostUnfit);
+        let unfit = host_state.report.cause_of(Condition::HostUnfit);
         let unfit = unfit.map(|why| format!("{UNFIT}{why}"));
         HostReport {
-            trouble: memory.report.trouble.clone().or(unfit),
+            trouble: host_state.report.trouble.clone().or(unfit),
             lag: if is_owner { Duration::ZERO } else { lag },
             now: self.clock.now(),
-            ..memory.report.clone()
+            ..host_state.report.clone()
         }
     }
 
     /// The database's clock: its last reading, and the time since. Never `None` for an owner.
     #[must_use]
     pub fn database_now(&self) -> Option<Timestamp> {
-        let (read, then) = self.memory.lock().database_time?;
+        let (read, then) = self.host_state.lock().database_time?;
         let since = self.clock.stopwatch().saturating_sub(then);
         Some(Timestamp(read.0 + since.as_millis() as u64))
     }
@@ -263,24 +263,26 @@ impl Member {
     /// The roster as it was read last.
     #[must_use]
     pub fn roster(&self) -> Option<Arc<Roster>> {
-        self.memory.lock().roster.clone()
+        self.host_state.lock().roster.clone()
     }
 
     /// Why the last [`Self::refresh`] failed, if it did.
     #[must_use]
     pub fn unreachable(&self) -> Option<String> {
-        self.memory.lock().unreachable.clone()
+        self.host_state.lock().unreachable.clone()
     }
 
     /// Announces this host and reads the roster. It waits for the database.
     pub fn refresh(&self) -> io::Result<Arc<Roster>> {
-        let mut line = self.roster_line.lock();
+        let mut connection = self.roster_connection.lock();
         let sent = self.clock.stopwatch();
-        let roster = line.announce(&self.report()).and_then(|()| line.roster());
-        self.memory.lock().unreachable = roster.as_ref().err().map(ToString::to_string);
+        let roster = connection
+            .announce(&self.report())
+            .and_then(|()| connection.roster());
+        self.host_state.lock().unreachable = roster.as_ref().err().map(ToString::to_string);
         let roster = Arc::new(roster?);
         self.read_time(&roster.state, sent);
-        self.memory.lock().roster = Some(roster.clone());
+        self.host_state.lock().roster = Some(roster.clone());
         Ok(roster)
     }
 
@@ -295,7 +297,9 @@ impl Member {
                 if stopped.recv_timeout(member.beat()) == Err(RecvTimeoutError::Timeout) {
                     continue;
                 }
-                if is_reached && let Err(error) = member.roster_line.lock().leave(member.nonce) {
+                if is_reached
+                    && let Err(error) = member.roster_connection.lock().leave(member.nonce)
+                {
                     tracing::debug!(%error, "this host stays on the roster");
                 }
                 return;
@@ -307,15 +311,15 @@ impl Member {
     /// The database has read its clock between `sent` and now. What this host reckons is corrected
     /// only as far as that proves it wrong: an answer may have waited while the process was frozen.
     pub(super) fn read_time(&self, state: &State, sent: Duration) {
-        let mut reckoned = self.database_now();
+        let mut estimate = self.database_now();
         if canary("late-answer-sets-clock") {
-            reckoned = None;
+            estimate = None;
         }
         let now = self.clock.stopwatch();
         let latest = state.now.after(now.saturating_sub(sent).as_millis() as u64);
-        let time = reckoned.map_or(state.now, |time| time.clamp(state.now, latest));
-        if reckoned != Some(time) {
-            self.memory.lock().database_time = Some((time, now));
+        let time = estimate.map_or(state.now, |time| time.clamp(state.now, latest));
+        if estimate != Some(time) {
+            self.host_state.lock().database_time = Some((time, now));
         }
     }
 

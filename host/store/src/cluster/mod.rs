@@ -19,10 +19,12 @@ mod member;
 mod refusal;
 mod roster;
 mod shared_log;
-mod tenure;
+mod term;
 
 pub(crate) use self::candidate::Candidate;
-pub use self::database::{Base, Beat, Claim, Connection, Database, Entry, Lease, Rejected, State};
+pub use self::database::{
+    BaseSnapshot, Beat, Claim, Connection, Database, Entry, Lease, Rejected, State,
+};
 pub use self::mark::origin_of_copy;
 pub use self::member::{Identity, LEASE, Member, Presence, Role};
 pub use self::roster::{Condition, HostReport, HostRow, Reason, Roster, Takeover, UNFIT};

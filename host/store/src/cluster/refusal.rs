@@ -16,10 +16,10 @@ use crate::disk::is_shortage;
 const PROBE_BYTES: (usize, usize) = (16 * 1024, 1024 * 1024);
 
 #[derive(Default)]
-pub(crate) struct Refusal(Mutex<Facts>);
+pub(crate) struct Refusal(Mutex<RefusalState>);
 
 #[derive(Clone, Copy, Default)]
-struct Facts {
+struct RefusalState {
     /// The size of the last batch whose append failed.
     bytes: usize,
     is_refused: bool,
@@ -33,8 +33,8 @@ impl Refusal {
 
     /// Records that the batch is given up, although this host still owns the store.
     pub(crate) fn begin(&self, member: &Member, error: &io::Error) {
-        let mut facts = self.0.lock();
-        (facts.is_refused, facts.is_full) = (true, is_shortage(error));
+        let mut state = self.0.lock();
+        (state.is_refused, state.is_full) = (true, is_shortage(error));
         let cause = format!("the database refuses commits: {error}");
         member.report_cause(Condition::DatabaseRefusing, Some(cause));
     }
@@ -48,8 +48,8 @@ impl Refusal {
         let before = *self.0.lock();
         let bytes = before.bytes.clamp(PROBE_BYTES.0, PROBE_BYTES.1);
         if before.is_refused && connection.probe(bytes).is_ok() {
-            let mut facts = self.0.lock();
-            (facts.is_refused, facts.is_full) = (false, false);
+            let mut state = self.0.lock();
+            (state.is_refused, state.is_full) = (false, false);
             member.report_cause(Condition::DatabaseRefusing, None);
             tracing::info!("the database accepts writes again");
         }

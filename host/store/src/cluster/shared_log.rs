@@ -13,7 +13,7 @@ use super::mark::Mark;
 use super::member::Member;
 use super::refusal::Refusal;
 use super::roster::Reason;
-use super::tenure::Tenure;
+use super::term::Term;
 use crate::disk::Disk;
 use crate::log::{Appended, Findings, Frame, Log, Position, Visitor};
 
@@ -40,9 +40,9 @@ impl From<Mismatch> for io::Error {
 /// Lock order: tenure, line, written, mark.
 pub(crate) struct SharedLog {
     pub(crate) member: Arc<Member>,
-    pub(crate) line: Mutex<Box<dyn Connection>>,
+    pub(crate) connection: Mutex<Box<dyn Connection>>,
     pub(crate) refusal: Refusal,
-    tenure: Mutex<Option<Tenure>>,
+    term: Mutex<Option<Term>>,
     disk: Arc<dyn Disk>,
     mark: Mutex<Option<Mark>>,
     /// The mark as it is on disk.
@@ -56,11 +56,11 @@ pub(crate) struct SharedLog {
 impl SharedLog {
     pub(crate) fn new(member: Arc<Member>, disk: Arc<dyn Disk>) -> io::Result<Self> {
         Ok(Self {
-            line: Mutex::new(member.database.connect()),
+            connection: Mutex::new(member.database.connect()),
             mark: Mutex::new(Mark::read(disk.as_ref())?),
             member,
             refusal: Refusal::default(),
-            tenure: Mutex::default(),
+            term: Mutex::default(),
             disk,
             written: Mutex::default(),
             readable: AtomicU64::new(0),
@@ -82,21 +82,21 @@ impl SharedLog {
         let name = &self.member.identity().name;
         let what = format!("host \"{name}\" found that {what}");
         let last_accepted = self.mark().unwrap_or_default().loss_accepted;
-        self.line.lock().record_loss(&what, last_accepted)
+        self.connection.lock().record_loss(&what, last_accepted)
     }
 
     /// Removes that mark if this host is the one to accept the loss. The caller must have logged
     /// an opening past all lost ones, or the next owner would use their message ids again.
     pub(crate) fn accept_loss(&self) -> io::Result<()> {
-        if !self.member.memory.lock().accepts_loss {
+        if !self.member.host_state.lock().accepts_loss {
             return Ok(());
         }
-        if !self.line.lock().accept_loss(self.member.nonce())? {
+        if !self.connection.lock().accept_loss(self.member.nonce())? {
             return Err(not_held());
         }
-        self.member.memory.lock().accepts_loss = false;
+        self.member.host_state.lock().accepts_loss = false;
         tracing::warn!("the loss of acknowledged commits is accepted, and the store goes on");
-        self.agree_with(&self.look()?);
+        self.agree_with(&self.poll()?);
         Ok(())
     }
 
@@ -109,7 +109,7 @@ impl SharedLog {
 
     /// The copy has come to `position`.
     pub(crate) fn reach(&self, position: Position) {
-        self.member.memory.lock().report.applied = position.number;
+        self.member.host_state.lock().report.applied = position.number;
         if let Some(mark) = &mut *self.mark.lock()
             && mark.position.number < position.number
         {
@@ -122,10 +122,10 @@ impl SharedLog {
     }
 
     /// Looks at the database, and learns how far it may be read.
-    pub(crate) fn look(&self) -> io::Result<State> {
+    pub(crate) fn poll(&self) -> io::Result<State> {
         self.ahead.lock().clear();
         let sent = self.member.clock.stopwatch();
-        let state = self.line.lock().look()?;
+        let state = self.connection.lock().look()?;
         self.member.read_time(&state, sent);
         let mark = *self.mark.lock().get_or_insert(Mark {
             origin: state.origin,
@@ -169,16 +169,16 @@ impl SharedLog {
     }
 
     fn read(&self, after: u64, bytes: u64) -> io::Result<Vec<Entry<Vec<u8>>>> {
-        self.line.lock().read(after, self.readable(), bytes)
+        self.connection.lock().read(after, self.readable(), bytes)
     }
 
     /// Claims the lease as it was `seen`. If that succeeds, the whole log is readable.
-    pub(crate) fn bid(
+    pub(crate) fn try_claim(
         &self,
         seen: &State,
         reason: Reason,
         is_repeated: bool,
-    ) -> io::Result<Option<Tenure>> {
+    ) -> io::Result<Option<Term>> {
         let member = &self.member;
         let claim = Claim {
             seen: &seen.lease,
@@ -187,47 +187,47 @@ impl SharedLog {
             length: member.lease(),
             reason: (!is_repeated).then_some(reason),
         };
-        let Some(carried) = self.line.lock().claim(&claim)? else {
+        let Some(carried) = self.connection.lock().claim(&claim)? else {
             return Ok(None);
         };
         let epoch = seen.lease.epoch + 1;
         // The claim's own snapshot lacks the append that it has waited for.
         let state = match canary("claim-in-one-statement") {
             true => seen.clone(),
-            false => self.look()?,
+            false => self.poll()?,
         };
         if state.lease.epoch > epoch {
             return Ok(None);
         }
         self.readable.store(state.end.number, Ordering::Relaxed);
-        member.memory.lock().inherited = match reason {
+        member.host_state.lock().inherited = match reason {
             Reason::LeaseExpired => carried,
             _ => Vec::new(),
         };
-        Ok(Some(Tenure::new(member.clone(), epoch, &state)))
+        Ok(Some(Term::new(member.clone(), epoch, &state)))
     }
 
     /// From now on it is appended to.
-    pub(crate) fn hold(&self, tenure: Tenure) {
-        tenure.begin();
-        *self.tenure.lock() = Some(tenure);
+    pub(crate) fn hold(&self, term: Term) {
+        term.begin();
+        *self.term.lock() = Some(term);
     }
 
     /// Beats when that is due. False when the lease is gone.
-    pub(crate) fn keep(&self) -> bool {
-        self.as_holder(Tenure::keep).unwrap_or(false)
+    pub(crate) fn renew(&self) -> bool {
+        self.as_holder(Term::renew).unwrap_or(false)
     }
 
     /// Lets the next owner claim at once.
     pub(crate) fn release(&self) {
-        self.as_holder(Tenure::release);
+        self.as_holder(Term::release);
     }
 
-    fn as_holder<R>(&self, act: impl FnOnce(&mut Tenure, &mut dyn Connection) -> R) -> Option<R> {
-        let mut tenure = self.tenure.lock();
-        let tenure = tenure.as_mut().filter(|tenure| !tenure.is_over())?;
-        let done = act(tenure, self.line.lock().as_mut());
-        self.reach(tenure.end());
+    fn as_holder<R>(&self, act: impl FnOnce(&mut Term, &mut dyn Connection) -> R) -> Option<R> {
+        let mut term = self.term.lock();
+        let term = term.as_mut().filter(|term| !term.is_over())?;
+        let done = act(term, self.connection.lock().as_mut());
+        self.reach(term.end());
         Some(done)
     }
 
@@ -289,11 +289,11 @@ impl Log for SharedLog {
     /// The lease's epoch rises at each broken line, too fast for message ids. Every earlier opening
     /// stands in the log, which has been read to its end.
     fn claim(&self, seen: u32) -> io::Result<u32> {
-        self.keep().then_some(seen + 1).ok_or_else(not_held)
+        self.renew().then_some(seen + 1).ok_or_else(not_held)
     }
 
     fn append(&self, frame: &mut Frame) -> Appended {
-        let appended = self.as_holder(|tenure, line| tenure.append(line, frame.batch()));
+        let appended = self.as_holder(|term, connection| term.append(connection, frame.batch()));
         if !matches!(appended, Some(Appended::Durable(_))) {
             self.refusal.note_failed_append(frame.batch().len());
         }
@@ -301,7 +301,7 @@ impl Log for SharedLog {
     }
 
     fn settle(&self) -> Appended {
-        self.as_holder(Tenure::settle)
+        self.as_holder(Term::settle)
             .unwrap_or_else(|| Appended::Unknown(not_held()))
     }
 
@@ -322,7 +322,7 @@ impl Log for SharedLog {
         Ok(())
     }
 
-    fn before_fold(&self) -> io::Result<()> {
+    fn before_flush(&self) -> io::Result<()> {
         self.checkpoint()
     }
 

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use super::batch::Progress;
 use super::commit::committer::Committer;
 use super::maintenance::disk_guard::DiskGuard;
-use super::replica::base_snapshot::BaseWriter;
-use super::replica::copy::Merging;
+use super::replica::base_snapshot::BaseSnapshotWriter;
+use super::replica::copy::BackgroundCompaction;
 use super::state::StoreState;
 
 pub(super) enum Drivers {
@@ -23,7 +23,7 @@ pub(super) enum Drivers {
 pub(super) struct Stepped {
     pub(super) committer: Mutex<Option<Committer>>,
     pub(super) guard: Mutex<DiskGuard>,
-    pub(super) base: Option<Mutex<BaseWriter>>,
+    pub(super) base: Option<Mutex<BaseSnapshotWriter>>,
 }
 
 impl Drivers {
@@ -31,10 +31,13 @@ impl Drivers {
     pub(super) fn start(
         shared: &Arc<StoreState>,
         progress: Progress,
-        mut merge: Merging,
+        mut compaction: BackgroundCompaction,
     ) -> io::Result<Self> {
         let committer = Committer::new(shared.clone(), progress);
-        let (guard, base) = (DiskGuard::new(shared.clone()), BaseWriter::of(shared));
+        let (guard, base) = (
+            DiskGuard::new(shared.clone()),
+            BaseSnapshotWriter::of(shared),
+        );
         if shared.options.stepped {
             return Ok(Self::Caller(Arc::new(Stepped {
                 committer: Mutex::new(Some(committer)),
@@ -43,16 +46,16 @@ impl Drivers {
             })));
         }
         let named = |name: &str| std::thread::Builder::new().name(name.to_owned());
-        let (folder, compactor) = (shared.clone(), shared.clone());
+        let (flusher, compactor) = (shared.clone(), shared.clone());
         let mut others = vec![
             named("oncue-folder").spawn(move || {
-                if let Some(engine) = &*folder.engine.read() {
-                    folder.run_folder(engine);
+                if let Some(engine) = &*flusher.engine.read() {
+                    flusher.run_flusher(engine);
                 }
             })?,
             named("oncue-compactor").spawn(move || {
                 if let Some(engine) = &*compactor.engine.read() {
-                    let merged = || Ok(merge.is_running(true)?);
+                    let merged = || Ok(compaction.is_running(true)?);
                     compactor.attempt(engine, "tables cannot be merged", merged);
                     compactor.run_compactor(engine);
                 }

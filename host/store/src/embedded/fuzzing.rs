@@ -30,7 +30,7 @@ pub fn encode_batch(changes: &[Change]) -> Vec<u8> {
 
 /// Makes the checksum of a row right, if it is long enough to have one.
 pub fn reseal_row(space: Space, key: &[u8], row: &mut [u8]) {
-    if let Some(payload) = row.get(codec::SEAL_BYTES..) {
+    if let Some(payload) = row.get(codec::CHECKSUM_BYTES..) {
         let sealed = codec::seal(space, key, &[payload]);
         row.copy_from_slice(&sealed);
     }
@@ -45,7 +45,7 @@ pub fn rewrite_row(payload: &[u8]) -> Vec<Result<Vec<u8>, StoreError>> {
         rewrite::<codec::Address>,
         rewrite::<codec::BoundsRow>,
         rewrite::<codec::DedupRow>,
-        rewrite::<codec::FoldRow>,
+        rewrite::<codec::FlushRow>,
         rewrite::<codec::FormatRow>,
         rewrite::<codec::GroupCountsRow>,
         rewrite::<codec::IndexRow>,
@@ -57,7 +57,7 @@ pub fn rewrite_row(payload: &[u8]) -> Vec<Result<Vec<u8>, StoreError>> {
     let written = kinds.map(|kind| kind(Record::open(Space::Meta, KEY, row.clone())?));
     written
         .into_iter()
-        .map(|row| Ok(row?[codec::SEAL_BYTES..].to_vec()))
+        .map(|row| Ok(row?[codec::CHECKSUM_BYTES..].to_vec()))
         .collect()
 }
 

@@ -69,11 +69,11 @@ use self::engine::{Engine, WriteFault};
 use self::format::layout::QueueNo;
 use self::index::Index;
 use self::index::lookup::read_message;
-use self::index::message::Facts;
+use self::index::message::MessageInfo;
 use self::index::select::Chosen;
 use self::open::recovery;
 use self::open::trees::open_tables;
-use self::replica::copy::Merging;
+use self::replica::copy::BackgroundCompaction;
 use self::state::StoreState;
 use crate::cluster::SharedLog;
 use crate::disk::Disk;
@@ -96,7 +96,7 @@ impl EmbeddedStore {
     /// # Errors
     /// [`OpenError`]; the directory is then as it was.
     pub fn open(path: &Path, options: EmbeddedOptions) -> Result<Self, OpenError> {
-        let dir = DataDir::enter(path, &options)?;
+        let dir = DataDir::acquire(path, &options)?;
         let tables = open_tables(&dir, &options)?;
         Self::start(dir, tables, options)
     }
@@ -119,7 +119,7 @@ impl EmbeddedStore {
         options: EmbeddedOptions,
     ) -> Result<Self, OpenError> {
         let opened = recovery::open(&dir, tables, &options)?;
-        Self::run(dir, opened, options, None, Merging::default())
+        Self::run(dir, opened, options, None, BackgroundCompaction::default())
     }
 
     fn run(
@@ -127,7 +127,7 @@ impl EmbeddedStore {
         opened: recovery::Opened,
         options: EmbeddedOptions,
         shared_log: Option<Arc<SharedLog>>,
-        merge: Merging,
+        compaction: BackgroundCompaction,
     ) -> Result<Self, OpenError> {
         dir.make_ballast();
         let mut shared = StoreState::new(
@@ -141,8 +141,8 @@ impl EmbeddedStore {
         );
         shared.shared_log = shared_log;
         let shared = Arc::new(shared);
-        shared.look_at_disk();
-        let drivers = Drivers::start(&shared, opened.progress, merge)
+        shared.check_disk_space();
+        let drivers = Drivers::start(&shared, opened.progress, compaction)
             .map_err(|error| shared.dir.disk_error(error))?;
         Ok(Self {
             shared,
@@ -172,11 +172,11 @@ impl EmbeddedStore {
     }
 
     /// Has a [stepped](EmbeddedOptions::stepped) store fold and compact; false when it need not.
-    pub fn step_fold(&self) -> bool {
+    pub fn step_flush(&self) -> bool {
         let engine = self.shared.engine.read();
         engine
             .as_ref()
-            .is_some_and(|engine| self.shared.step_upkeep(engine))
+            .is_some_and(|engine| self.shared.step_maintenance(engine))
     }
 
     /// Has a [stepped](EmbeddedOptions::stepped) shared store write a base if due, and prune.
@@ -192,12 +192,12 @@ impl EmbeddedStore {
     ///
     /// # Errors
     /// A failed write; the log is kept then.
-    pub fn fold_all(&self) -> Result<(), StoreError> {
+    pub fn flush_all(&self) -> Result<(), StoreError> {
         let engine = self.shared.engine.read();
         engine
             .as_ref()
             .ok_or_else(closed)?
-            .fold(Extent::All, u64::MAX)?;
+            .flush(Extent::All, u64::MAX)?;
         Ok(())
     }
 
@@ -243,7 +243,7 @@ impl EmbeddedStore {
             engine.tables.interrupt();
         }
         let progress = committer.join().ok();
-        self.shared.upkeep.end();
+        self.shared.maintenance.end();
         for thread in others {
             if thread.join().is_err() {
                 tracing::error!("a thread of the store has ended with a panic");
@@ -315,7 +315,7 @@ impl EmbeddedStore {
         if take.select != Select::Next || self.shared.stop_reason().is_some() {
             return Vec::new();
         }
-        self.shared.follow_uncommitted(&take.queue);
+        self.shared.track_uncommitted(&take.queue);
         if max == 0 {
             return Vec::new();
         }
@@ -340,7 +340,7 @@ impl EmbeddedStore {
         }
         let view = engine.view();
         let mut messages = Vec::with_capacity(chosen.len());
-        let mut read: Vec<Facts> = Vec::new();
+        let mut read: Vec<MessageInfo> = Vec::new();
         let sequences: Vec<u64> = chosen.iter().map(|one| one.sequence).collect();
         for one in chosen {
             if let Some(message) = one.message {
@@ -348,8 +348,8 @@ impl EmbeddedStore {
                 continue;
             }
             match read_message(engine, &view, number, one.sequence, &one.placement) {
-                Ok((facts, message)) => {
-                    read.push(facts);
+                Ok((info, message)) => {
+                    read.push(info);
                     messages.push(message);
                 }
                 Err(error) => {
@@ -360,7 +360,7 @@ impl EmbeddedStore {
                         index.damaged.insert(one.sequence);
                     }
                     for sequence in sequences {
-                        index.let_go(engine, sequence);
+                        index.release(engine, sequence);
                     }
                     index.emit_changes();
                     return Err(error);
@@ -368,11 +368,11 @@ impl EmbeddedStore {
             }
         }
         let mut index = self.shared.index.lock();
-        for facts in read {
-            if let Some(held) = index.held.get_mut(&facts.sequence)
+        for info in read {
+            if let Some(held) = index.held.get_mut(&info.sequence)
                 && held.owner == owner
             {
-                held.facts = facts;
+                held.info = info;
             }
         }
         Ok(messages)
@@ -397,7 +397,7 @@ fn write_last(shared: &StoreState, engine: &Engine, progress: Progress) -> Resul
         return Ok(());
     }
     batch.finish_last(&index);
-    engine.write_unfolded(batch.changes())
+    engine.write_unflushed(batch.changes())
 }
 
 impl Drop for EmbeddedStore {

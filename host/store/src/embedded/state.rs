@@ -17,8 +17,8 @@ use super::commit::uncommitted::Uncommitted;
 use super::directory::DataDir;
 use super::engine::Engine;
 use super::index::Index;
-use super::index::queue_numbers::Numbers;
-use super::maintenance::Upkeep;
+use super::index::queue_numbers::QueueNumbers;
+use super::maintenance::Maintenance;
 use super::options::EmbeddedOptions;
 use crate::adaptive::AdaptiveMutex;
 use crate::cluster::SharedLog;
@@ -38,13 +38,13 @@ pub(super) struct StoreState {
     /// `None` after the end.
     pub(super) engine: RwLock<Option<Engine>>,
     pub(super) index: AdaptiveMutex<Index>,
-    pub(super) upkeep: Upkeep,
-    pub(super) numbers: Numbers,
+    pub(super) maintenance: Maintenance,
+    pub(super) numbers: QueueNumbers,
     pub(super) inbox: AdaptiveMutex<Inbox>,
     /// Messages that tasks may begin on before they are durable.
     pub(super) uncommitted: AdaptiveMutex<Uncommitted>,
     /// Some queue is followed there.
-    pub(super) follows: AtomicBool,
+    pub(super) is_tracking: AtomicBool,
     /// A unit has come, or the store closes.
     pub(super) arrived: Condvar,
     /// The store closes.
@@ -84,13 +84,13 @@ impl StoreState {
             dir,
             shared_log: None,
             rows_read: engine.rows_read.clone(),
-            upkeep: Upkeep::default(),
+            maintenance: Maintenance::default(),
             engine: RwLock::new(Some(engine)),
             numbers: index.numbers.clone(),
             index: AdaptiveMutex::new(index),
             inbox: AdaptiveMutex::new(Inbox::default()),
             uncommitted: AdaptiveMutex::default(),
-            follows: AtomicBool::new(false),
+            is_tracking: AtomicBool::new(false),
             arrived: Condvar::new(),
             ending: Condvar::new(),
             stop: Mutex::new(None),
@@ -125,7 +125,9 @@ impl StoreState {
         }
         match why {
             StopReason::Full => self.dir.drop_ballast(),
-            StopReason::SyncFailed | StopReason::Missing | StopReason::Moved => self.upkeep.end(),
+            StopReason::SyncFailed | StopReason::Missing | StopReason::Moved => {
+                self.maintenance.end()
+            }
             StopReason::Unconfirmed => tracing::warn!("the lease is overdue: nothing new is begun"),
             StopReason::Closed => {}
         }
@@ -133,7 +135,7 @@ impl StoreState {
     }
 
     /// Ends a stop for that reason; false when there is none.
-    pub(super) fn lift(&self, why: StopReason) -> bool {
+    pub(super) fn clear_stop(&self, why: StopReason) -> bool {
         let _in_turn = self.announcing.lock();
         {
             let mut stop = self.stop.lock();
@@ -147,7 +149,7 @@ impl StoreState {
     }
 
     /// Waits for one interval of the guard; false when the store closes.
-    pub(super) fn rest(&self) -> bool {
+    pub(super) fn wait_interval(&self) -> bool {
         let mut inbox = self.inbox.lock();
         if !inbox.closing {
             self.ending
@@ -178,7 +180,7 @@ impl StoreState {
     }
 
     /// Stops all writes after a disk error that leaves the contents of the files in doubt.
-    pub(super) fn stop_for_good(&self, error: &dyn std::fmt::Display) {
+    pub(super) fn stop_permanently(&self, error: &dyn std::fmt::Display) {
         if let Some(log) = &self.shared_log {
             self.resign(log, error);
         } else if !self.stop_if_missing() && self.stop_reason() != Some(StopReason::SyncFailed) {
@@ -209,7 +211,7 @@ impl StoreState {
     }
 
     /// Looks at the room on the disk, and stops or resumes puts by it.
-    pub(super) fn look_at_disk(&self) {
+    pub(super) fn check_disk_space(&self) {
         let Ok(free) = self.dir.free_bytes() else {
             return;
         };
@@ -224,7 +226,7 @@ impl StoreState {
             }
             Some(StopReason::Full) if self.dir.has_room(usable) && !self.lacks_room() => {
                 tracing::info!("the store has room again");
-                self.lift(StopReason::Full);
+                self.clear_stop(StopReason::Full);
                 self.dir.make_ballast();
             }
             None => self.dir.make_postponed_ballast(),
@@ -251,11 +253,11 @@ impl StoreState {
         let (queue, Sequence(sequence)) = place;
         let number = index.number(queue);
         let held = index.held.get(sequence).filter(|held| {
-            held.owner == owner && !held.committing && Some(held.facts.queue) == number
+            held.owner == owner && !held.committing && Some(held.info.queue) == number
         });
         if held.is_some() {
-            index.let_go(engine, *sequence);
-        } else if self.follows.load(Ordering::Acquire) {
+            index.release(engine, *sequence);
+        } else if self.is_tracking.load(Ordering::Acquire) {
             self.uncommitted.lock().release(owner, *sequence);
         }
     }

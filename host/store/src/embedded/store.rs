@@ -17,7 +17,7 @@ use super::format::layout::{self, Space};
 use super::index::Index;
 use super::index::lookup::read_parts;
 use super::replica::owner::oversize_refusal;
-use super::transfer::backup::Frozen;
+use super::transfer::backup::BackupSnapshot;
 use super::{EmbeddedStore, closed};
 use crate::backup::Snapshot;
 use crate::{
@@ -65,7 +65,7 @@ impl Store for EmbeddedStore {
     }
 
     fn has_uncommitted(&self, owner: OwnerId) -> bool {
-        self.shared.follows.load(Ordering::Acquire)
+        self.shared.is_tracking.load(Ordering::Acquire)
             && self.shared.uncommitted.lock().has_taken(owner)
     }
 
@@ -100,15 +100,15 @@ impl Store for EmbeddedStore {
         }
         inbox.bytes += bytes;
         // With the inbox locked: noted is what waits, and nothing else is in flight.
-        let noted = match self.shared.follows.load(Ordering::Acquire) {
-            true => self.shared.uncommitted.lock().note(&unit),
+        let tracked = match self.shared.is_tracking.load(Ordering::Acquire) {
+            true => self.shared.uncommitted.lock().track(&unit),
             false => Vec::new(),
         };
         inbox.units.push_back(QueuedUnit {
             unit,
             answer,
             bytes,
-            noted,
+            tracked,
             encoded: rows,
             waited: false,
         });
@@ -128,7 +128,7 @@ impl Store for EmbeddedStore {
         max: usize,
     ) -> Result<Vec<Due>, StoreError> {
         self.with(|engine, index| {
-            index.forget_keys(now);
+            index.expire_keys(now);
             index.claim_due(engine, owner, now, max)
         })
     }
@@ -171,7 +171,7 @@ impl Store for EmbeddedStore {
                 same && found.holder.is_none()
             });
             let found = found.ok_or(StoreError::UnknownLease)?;
-            index.hold(engine, owner, found.facts, found.placement)?;
+            index.hold(engine, owner, found.info, found.placement)?;
             Ok((index.queue(address.queue).name.clone(), found.message))
         })
     }
@@ -190,7 +190,7 @@ impl Store for EmbeddedStore {
             let found =
                 found.filter(|found| found.holder.is_none() && found.message.header.id == id);
             let Some(found) = found else { return Ok(None) };
-            index.hold(engine, owner, found.facts, found.placement)?;
+            index.hold(engine, owner, found.info, found.placement)?;
             Ok(Some(found.message))
         })
     }
@@ -209,7 +209,7 @@ impl Store for EmbeddedStore {
                 return Ok(None);
             };
             let held = found.holder.is_some();
-            let state = index.state_of(engine, &found.facts, found.placement.location, held)?;
+            let state = index.state_of(engine, &found.info, found.placement.location, held)?;
             Ok(Some(Browsed {
                 message: found.message,
                 state,
@@ -259,7 +259,7 @@ impl Store for EmbeddedStore {
                 return Ok(None);
             };
             let row = index.stored_key(engine, number, key)?;
-            let row = row.filter(|row| index.remembers(row.until, now));
+            let row = row.filter(|row| index.is_key_live(row.until, now));
             Ok(row.map(|row| KnownKey {
                 id: row.id,
                 body_digest: row.digest,
@@ -340,7 +340,7 @@ impl Store for EmbeddedStore {
     }
 
     fn snapshot(&self) -> Result<Option<Box<dyn Snapshot>>, StoreError> {
-        Ok(Some(Box::new(Frozen::of(self)?)))
+        Ok(Some(Box::new(BackupSnapshot::of(self)?)))
     }
 
     fn damage(&self) -> Option<String> {
@@ -372,7 +372,7 @@ impl Store for EmbeddedStore {
         } else if let Some(engine) = engine.as_ref().filter(|_| is_sound) {
             match self.end_cleanly(engine, progress) {
                 Ok(()) => {}
-                Err(fault @ WriteFault::Sync(_)) => self.shared.stop_for_good(&fault),
+                Err(fault @ WriteFault::Sync(_)) => self.shared.stop_permanently(&fault),
                 Err(error) => {
                     tracing::warn!(%error, "the end of the store counts as an unclean one")
                 }
@@ -394,7 +394,7 @@ impl Index {
                 .non_persistent
                 .messages
                 .get(sequence)
-                .map(|non_persistent| non_persistent.facts.address()));
+                .map(|non_persistent| non_persistent.info.address()));
         }
         let key = layout::token(token.0);
         let record = engine.get(&self.view, Space::Place, &key)?;

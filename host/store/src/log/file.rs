@@ -139,7 +139,7 @@ impl FileLog {
     }
 
     fn write(&self, writer: &mut Writer, frame: &[u8]) -> io::Result<()> {
-        writer.clear_debris()?;
+        writer.clear_partial_frame()?;
         let segment = self.next_segment(writer)?;
         if fail_point::hit(fail_point::WRITE_ENOSPC) {
             return Err(io::ErrorKind::StorageFull.into());
@@ -205,8 +205,12 @@ impl Writer {
         })
     }
 
-    fn clear_debris(&mut self) -> io::Result<()> {
-        if let Some(segment) = self.segment.as_mut().filter(|segment| segment.has_debris) {
+    fn clear_partial_frame(&mut self) -> io::Result<()> {
+        if let Some(segment) = self
+            .segment
+            .as_mut()
+            .filter(|segment| segment.has_partial_frame)
+        {
             segment.truncate()?;
             segment.file.sync().map_err(failed_sync)?;
         }
@@ -262,8 +266,11 @@ impl Log for FileLog {
         let mut writer = self.writer.lock();
         frame.sealed(self.salt, writer.tail.end, |position, bytes| {
             if let Err(error) = writer.attempt(|writer| self.write(writer, bytes)) {
-                let has_debris = writer.segment.as_ref().is_some_and(|it| it.has_debris);
-                return match has_debris || writer.failure.is_some() {
+                let has_partial_frame = writer
+                    .segment
+                    .as_ref()
+                    .is_some_and(|it| it.has_partial_frame);
+                return match has_partial_frame || writer.failure.is_some() {
                     true => Appended::Unknown(error),
                     false => Appended::Absent(error),
                 };
@@ -274,7 +281,7 @@ impl Log for FileLog {
     }
 
     fn settle(&self) -> Appended {
-        match self.writer.lock().attempt(Writer::clear_debris) {
+        match self.writer.lock().attempt(Writer::clear_partial_frame) {
             Ok(()) => Appended::Absent(io::ErrorKind::StorageFull.into()),
             // The frame lacks its last byte, and is cleared away before the next one.
             Err(error) if is_shortage(&error) => Appended::Absent(error),
@@ -299,15 +306,15 @@ impl Log for FileLog {
         if canary("cut-one-batch-too-many") {
             needed += 1;
         }
-        let mut folded: Vec<u64> = self
+        let mut flushed: Vec<u64> = self
             .sizes
             .lock()
             .range(..=needed)
             .map(|(first, _)| *first)
             .collect();
-        folded.pop();
+        flushed.pop();
         // No sync: a file that comes back after a power cut is passed over.
-        for first in folded {
+        for first in flushed {
             self.delete(first);
             fail_point::abort_at(fail_point::CUT_ABORT);
         }

@@ -80,7 +80,7 @@ pub trait Log: Send + Sync {
     fn checkpoint(&self) -> io::Result<()>;
 
     /// Rows of any batch so far are about to be written to the tables.
-    fn before_fold(&self) -> io::Result<()> {
+    fn before_flush(&self) -> io::Result<()> {
         Ok(())
     }
 

@@ -63,12 +63,12 @@ impl Reader {
     ) -> io::Result<(Findings, Tail)> {
         let high_water = HighWater::read(disk, self.salt)?;
         let files = segment::list(disk)?;
-        let folded = files
+        let flushed = files
             .partition_point(|first| *first <= self.accounted.saturating_add(1))
             .saturating_sub(1);
         let mut bytes = Vec::new();
         let mut resume = None;
-        for &first in &files[folded..] {
+        for &first in &files[flushed..] {
             self.expect_up_to(first - 1);
             let file = disk.open(&segment::name(first))?;
             bytes.resize(file.size()?.min(FILE_BYTES_MAX) as usize, 0);

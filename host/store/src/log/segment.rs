@@ -57,7 +57,7 @@ pub(super) struct Segment {
     pub(super) end: u64,
     zeroed_until: u64,
     /// Part of a frame may stand behind `end`.
-    pub(super) has_debris: bool,
+    pub(super) has_partial_frame: bool,
 }
 
 impl Segment {
@@ -66,15 +66,15 @@ impl Segment {
             file,
             end,
             zeroed_until: end,
-            has_debris: false,
+            has_partial_frame: false,
         }
     }
 
     /// Writes a frame behind the last, and no zeros past `size_max`.
     pub(super) fn write(&mut self, frame: &[u8], size_max: u64) -> io::Result<()> {
-        self.has_debris = true;
+        self.has_partial_frame = true;
         self.file.write_at(self.end, frame)?;
-        self.has_debris = false;
+        self.has_partial_frame = false;
         let end = self.end + frame.len() as u64;
         let ahead = size_max.saturating_sub(end).min(ZEROS.len() as u64);
         let zeros = &ZEROS[..ahead as usize];
@@ -99,7 +99,7 @@ impl Segment {
     /// Drops all behind the last durable frame; a sync has to follow.
     pub(super) fn truncate(&mut self) -> io::Result<()> {
         self.file.set_size(self.end)?;
-        (self.zeroed_until, self.has_debris) = (self.end, false);
+        (self.zeroed_until, self.has_partial_frame) = (self.end, false);
         Ok(())
     }
 }

@@ -23,7 +23,7 @@ use crate::disk::is_damage;
 const SEARCHED_BYTES_MAX: u64 = 256 * 1024;
 
 /// Returns whether a row was written under this key in this keyspace.
-pub(crate) type IsGenuine = fn(Space, &[u8], &Slice) -> bool;
+pub(crate) type ChecksumCheck = fn(Space, &[u8], &Slice) -> bool;
 
 /// Returns the keyspace that a table was written for, judging by its first `blocks_max` blocks.
 ///
@@ -31,7 +31,7 @@ pub(crate) type IsGenuine = fn(Space, &[u8], &Slice) -> bool;
 /// behind it may be those of a message body.
 pub(super) fn keyspace_of(
     path: &Path,
-    is_genuine: IsGenuine,
+    has_valid_checksum: ChecksumCheck,
     blocks_max: usize,
 ) -> io::Result<Option<Space>> {
     let mut file = BufReader::new(File::open(path)?);
@@ -39,7 +39,7 @@ pub(super) fn keyspace_of(
         ValueType::Indirection => Some(Space::Body),
         ValueType::Value => {
             let mut spaces = Space::ALL.into_iter();
-            spaces.find(|space| is_genuine(*space, &row.key.user_key, &row.value))
+            spaces.find(|space| has_valid_checksum(*space, &row.key.user_key, &row.value))
         }
         _ => None,
     };
@@ -78,16 +78,20 @@ pub(super) struct ReadableRows {
     file: BufReader<File>,
     rows: std::vec::IntoIter<InternalValue>,
     space: Space,
-    is_genuine: IsGenuine,
+    has_valid_checksum: ChecksumCheck,
 }
 
 impl ReadableRows {
-    pub(super) fn open(path: &Path, space: Space, is_genuine: IsGenuine) -> io::Result<Self> {
+    pub(super) fn open(
+        path: &Path,
+        space: Space,
+        has_valid_checksum: ChecksumCheck,
+    ) -> io::Result<Self> {
         Ok(Self {
             file: BufReader::new(File::open(path)?),
             rows: Vec::new().into_iter(),
             space,
-            is_genuine,
+            has_valid_checksum,
         })
     }
 
@@ -122,7 +126,7 @@ impl ReadableRows {
         }
         rows.extend(block.into_iter().flat_map(rows_of).filter(|row| {
             row.key.value_type != ValueType::Value
-                || (self.is_genuine)(self.space, &row.key.user_key, &row.value)
+                || (self.has_valid_checksum)(self.space, &row.key.user_key, &row.value)
         }));
         Ok(Some(rows))
     }
@@ -144,7 +148,7 @@ impl ReadableRows {
             let entry = readings.into_iter().find_map(|full_key| {
                 let entry = Entry::parse(&bytes[at..], full_key)?;
                 let (key, value) = (entry.key(), Slice::from(entry.value));
-                (self.is_genuine)(self.space, &key, &value).then_some((entry, key, value))
+                (self.has_valid_checksum)(self.space, &key, &value).then_some((entry, key, value))
             });
             let Some((entry, key, value)) = entry else {
                 if let Some(entry) = Entry::parse(&bytes[at..], None).filter(|_| at == expected) {

@@ -9,7 +9,7 @@ use lsm_tree::{AbstractTree, AnyTree, ValueType};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use super::Space;
-use super::blocks::{IsGenuine, keyspace_of};
+use super::blocks::{ChecksumCheck, keyspace_of};
 use super::files::{self, Flaw};
 use super::lsm_config::Shared;
 use crate::disk::is_damage;
@@ -24,17 +24,17 @@ const SAMPLE_ROWS: usize = 64;
 pub(crate) fn inspect(
     folder: &Path,
     space: Space,
-    is_genuine: IsGenuine,
+    has_valid_checksum: ChecksumCheck,
 ) -> io::Result<Option<Flaw>> {
     if let Some(flaw) = files::check(folder)? {
         return Ok(Some(flaw));
     }
-    if let Some(flaw) = find_misplaced(folder, space, is_genuine, usize::MAX)? {
+    if let Some(flaw) = find_misplaced(folder, space, has_valid_checksum, usize::MAX)? {
         return Ok(Some(flaw));
     }
     match Shared::new(0).open(folder, space) {
         Err(error) if is_damage(&error) => Ok(Some(Flaw::Broken(folder.to_owned()))),
-        tree => inspect_open(&tree?, space, is_genuine, u64::MAX),
+        tree => inspect_open(&tree?, space, has_valid_checksum, u64::MAX),
     }
 }
 
@@ -43,11 +43,11 @@ pub(crate) fn inspect(
 pub(crate) fn find_misplaced(
     folder: &Path,
     space: Space,
-    is_genuine: IsGenuine,
+    has_valid_checksum: ChecksumCheck,
     blocks_max: usize,
 ) -> io::Result<Option<Flaw>> {
     for path in files::of_rows(folder)? {
-        if keyspace_of(&path, is_genuine, blocks_max)?.is_some_and(|found| found != space) {
+        if keyspace_of(&path, has_valid_checksum, blocks_max)?.is_some_and(|found| found != space) {
             return Ok(Some(Flaw::Broken(path)));
         }
     }
@@ -58,7 +58,7 @@ pub(crate) fn find_misplaced(
 pub(super) fn inspect_open(
     tree: &AnyTree,
     space: Space,
-    is_genuine: IsGenuine,
+    has_valid_checksum: ChecksumCheck,
     mut bytes_max: u64,
 ) -> io::Result<Option<Flaw>> {
     for (path, expected) in files_of(tree) {
@@ -78,7 +78,7 @@ pub(super) fn inspect_open(
         .take(SAMPLE_ROWS)
         .peekable();
     let is_foreign = samples.peek().is_some()
-        && !samples.any(|row| is_genuine(space, &row.key.user_key, &row.value));
+        && !samples.any(|row| has_valid_checksum(space, &row.key.user_key, &row.value));
     Ok(is_foreign.then(|| Flaw::Broken(tree.tree_config().path.clone())))
 }
 

@@ -11,7 +11,7 @@ use lsm_tree::compaction::Leveled;
 use lsm_tree::{AbstractTree, AnyTree, Guard, InternalValue, IterGuardImpl, SeqNo, ValueType};
 use parking_lot::{Mutex, RwLock};
 
-use super::blocks::IsGenuine;
+use super::blocks::ChecksumCheck;
 use super::inspection::{files_of, inspect_open};
 use super::lsm_config::{Shared, catch_failed_sync, to_io};
 use super::{Pair, Pairs, Rows, Size, Slice, Space, Tables, files, removed, stamp};
@@ -81,10 +81,15 @@ impl LsmTables {
     pub(crate) fn inspect(
         &self,
         space: Space,
-        is_genuine: IsGenuine,
+        has_valid_checksum: ChecksumCheck,
         bytes_max: u64,
     ) -> io::Result<Option<files::Flaw>> {
-        inspect_open(&self.0.tree(space).rows, space, is_genuine, bytes_max)
+        inspect_open(
+            &self.0.tree(space).rows,
+            space,
+            has_valid_checksum,
+            bytes_max,
+        )
     }
 }
 

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use lsm_tree::merge::Merger;
 use lsm_tree::{AbstractTree, InternalValue, ValueType};
 
-use super::blocks::{IsGenuine, ReadableRows, keyspace_of};
+use super::blocks::{ChecksumCheck, ReadableRows, keyspace_of};
 use super::lsm_config::{Shared, to_io};
 use super::{Slice, Space, files, stamp};
 use crate::disk::{is_damage, sync_folder};
@@ -28,11 +28,11 @@ pub(crate) fn salvage(
     (from, others): (&Path, &[PathBuf]),
     to: &Path,
     space: Space,
-    is_genuine: IsGenuine,
+    has_valid_checksum: ChecksumCheck,
 ) -> io::Result<u64> {
-    let sources = Sources::find(from, others, space, is_genuine)?;
+    let sources = Sources::find(from, others, space, has_valid_checksum)?;
     let tables = sources.tables.iter();
-    let tables = tables.map(|path| ReadableRows::open(path, space, is_genuine));
+    let tables = tables.map(|path| ReadableRows::open(path, space, has_valid_checksum));
     let tables = tables.collect::<io::Result<Vec<_>>>()?;
     let (mut last, mut count) = (Slice::empty(), 0);
     // The newest row of a key comes first.
@@ -44,9 +44,9 @@ pub(crate) fn salvage(
         last = key.clone();
         let row = match item.key.value_type {
             ValueType::Value => Some(item.value),
-            ValueType::Indirection => {
-                sources.read_blob(&key, &item.value, |row| is_genuine(space, &key, row))?
-            }
+            ValueType::Indirection => sources.read_blob(&key, &item.value, |row| {
+                has_valid_checksum(space, &key, row)
+            })?,
             _ => None,
         };
         count += u64::from(row.is_some());
@@ -79,13 +79,13 @@ impl Sources {
         from: &Path,
         others: &[PathBuf],
         space: Space,
-        is_genuine: IsGenuine,
+        has_valid_checksum: ChecksumCheck,
     ) -> io::Result<Self> {
         let mut sources = Self::default();
         let (own_tables, own_blobs) = (from.join(files::TABLES), from.join(files::BLOBS));
         for tree in others.iter().map(PathBuf::as_path).chain([from]) {
             for path in files::of_rows(tree)? {
-                match keyspace_of(&path, is_genuine, usize::MAX)? {
+                match keyspace_of(&path, has_valid_checksum, usize::MAX)? {
                     Some(found) if found == space => sources.tables.push(path),
                     Some(_) => {}
                     None if path.starts_with(&own_blobs) || is_blob_file(&path)? => {
@@ -104,7 +104,7 @@ impl Sources {
         &self,
         key: &[u8],
         address: &[u8],
-        is_genuine: impl Fn(&Slice) -> bool,
+        has_valid_checksum: impl Fn(&Slice) -> bool,
     ) -> io::Result<Option<Slice>> {
         // Three numbers of variable length, as postcard writes them too.
         let Ok((offset, number, length)) = postcard::from_bytes::<(u64, u64, u32)>(address) else {
@@ -119,7 +119,7 @@ impl Sources {
                 Err(error) if is_damage(&error) => continue,
                 read => read?,
             }
-            if let Some(row) = Some(row.into()).filter(&is_genuine) {
+            if let Some(row) = Some(row.into()).filter(&has_valid_checksum) {
                 return Ok(Some(row));
             }
         }

@@ -83,7 +83,7 @@ fn restart(queues: u32) -> [u64; 3] {
     for _ in 0..QUIET_STEPS {
         store.step_disk_guard();
     }
-    store.step_fold();
+    store.step_flush();
     [allocated, started, live() - before]
 }
 

@@ -248,7 +248,7 @@ impl Process {
             host.store().step_disk_guard();
         }
         let others_move = || Box::new(|| wait_until(|| true));
-        while with_slow_syncs(others_move(), || host.store().step_fold()) {}
+        while with_slow_syncs(others_move(), || host.store().step_flush()) {}
     }
 
     fn shorten_log(self: &Rc<Self>) {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use oncue_core::time::{Millis, Timestamp};
 use oncue_manager::{Clock, ManualClock};
 use oncue_store::cluster::{
-    Base, Beat, Claim, Connection, Database, Entry, HostReport, HostRow, Lease, Reason, Roster,
-    State,
+    BaseSnapshot, Beat, Claim, Connection, Database, Entry, HostReport, HostRow, Lease, Reason,
+    Roster, State,
 };
 use parking_lot::Mutex;
 
@@ -173,7 +173,7 @@ impl Connection for Line {
         })
     }
 
-    fn publish_base(&mut self, base: &Base) -> io::Result<bool> {
+    fn publish_base(&mut self, base: &BaseSnapshot) -> io::Result<bool> {
         let base = *base;
         self.send(Statement::PublishBase, move |it| it.publish_base(base))
     }

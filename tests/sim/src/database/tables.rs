@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use oncue_core::time::Timestamp;
-use oncue_store::cluster::{Base, Beat, Entry, HostRow, Lease, Roster, State, Takeover};
+use oncue_store::cluster::{BaseSnapshot, Beat, Entry, HostRow, Lease, Roster, State, Takeover};
 
 /// Rows that one statement reads or deletes: few, so that callers have to come again.
 const ROWS: usize = 6;
@@ -14,7 +14,7 @@ const ROWS: usize = 6;
 pub(crate) struct Tables {
     pub(crate) lease: Lease,
     pub(crate) log: BTreeMap<u64, Arc<Entry<Vec<u8>>>>,
-    pub(crate) base: Option<Base>,
+    pub(crate) base: Option<BaseSnapshot>,
     pub(crate) parts: BTreeMap<(u64, u32), Arc<[u8]>>,
     pub(crate) takeovers: Vec<Takeover>,
     pub(super) hosts: BTreeMap<String, HostRow>,
@@ -149,7 +149,7 @@ impl Tables {
         self.parts.entry(key).or_insert(rows);
     }
 
-    pub(super) fn publish_base(&mut self, base: Base) -> bool {
+    pub(super) fn publish_base(&mut self, base: BaseSnapshot) -> bool {
         let number = base.position.number;
         let logged = self.log.get(&number).map(|entry| entry.position);
         let is_fit = self.begun == Some(base.id)

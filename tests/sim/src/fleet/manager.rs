@@ -129,7 +129,7 @@ impl ManagerProcess {
         match chance.usize(..fold + self.speeds.futures * woken) {
             lot if lot < turn => self.turn(),
             lot if lot < commit => self.commit(),
-            lot if lot < fold => self.fold_is_due = self.store().step_fold(),
+            lot if lot < fold => self.fold_is_due = self.store().step_flush(),
             _ => return false,
         }
         true

@@ -72,7 +72,7 @@ impl Host {
             Part::Committer => self.commit(),
             Part::Fold => self
                 .fold_is_due
-                .set(self.slowly(DiskIs::Folding, EmbeddedStore::step_fold)),
+                .set(self.slowly(DiskIs::Folding, EmbeddedStore::step_flush)),
             Part::Answer => self.witness.deliver(),
             Part::Background => {
                 self.auditor.lock().actor = Actor::Background;

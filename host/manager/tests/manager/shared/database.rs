@@ -7,8 +7,8 @@ use std::time::Duration;
 use oncue_core::time::Timestamp;
 use oncue_manager::ManualClock;
 use oncue_store::cluster::{
-    Base, Beat, Claim, Connection, Database, Entry, HostReport, HostRow, Lease, Roster, State,
-    Takeover,
+    BaseSnapshot, Beat, Claim, Connection, Database, Entry, HostReport, HostRow, Lease, Roster,
+    State, Takeover,
 };
 use parking_lot::Mutex;
 
@@ -133,7 +133,7 @@ impl Connection for MemoryDatabase {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    fn publish_base(&mut self, _: &Base) -> io::Result<bool> {
+    fn publish_base(&mut self, _: &BaseSnapshot) -> io::Result<bool> {
         Ok(false)
     }
 

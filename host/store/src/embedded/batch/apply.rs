@@ -9,7 +9,7 @@ use crate::KnownKey;
 use crate::embedded::engine::Engine;
 use crate::embedded::format::codec::{Cursors, Location, QueueRow};
 use crate::embedded::format::layout::{self, Key, QueueNo, Space};
-use crate::embedded::index::message::{Facts, HeldMessage, Placement, own_counts};
+use crate::embedded::index::message::{HeldMessage, MessageInfo, Placement, own_counts};
 use crate::embedded::index::{Index, IndexKind, NonPersistentMessage, Queue};
 
 impl Index {
@@ -40,14 +40,14 @@ impl Index {
                 group.group_counts = work.group_counts;
             }
         }
-        for (space, key, row) in batch.own.drain(..) {
+        for (space, key, row) in batch.exclusive.drain(..) {
             self.mirror(space, &key, row);
         }
         for ((space, key), row) in std::mem::take(&mut batch.rows) {
             self.mirror(space, &key, row);
         }
         for key in touched {
-            self.relist_group(engine, &key);
+            self.recount_group(engine, &key);
         }
         self.forget_idle_groups();
         self.emit_changes();
@@ -83,39 +83,39 @@ impl Index {
                 self.apply_settled(sequence, to, dead_letter, touched);
             }
             Effect::Put {
-                facts,
+                info,
                 placement,
                 cached,
             } => {
-                self.notes_put(facts.sequence);
-                if let Some(owner) = held.get(&facts.sequence) {
-                    self.apply_in_flight(*owner, facts, placement);
+                self.record_put(info.sequence);
+                if let Some(owner) = held.get(&info.sequence) {
+                    self.apply_in_flight(*owner, info, placement);
                     return;
                 }
                 if let Some(message) = cached {
-                    self.cached.insert(facts.sequence, message);
+                    self.cached.insert(info.sequence, message);
                 }
-                self.count(facts.queue, &own_counts(&facts, Some(placement.location)));
+                self.count(info.queue, &own_counts(&info, Some(placement.location)));
             }
             Effect::PutNonPersistent {
-                facts,
+                info,
                 placement,
                 header,
                 body,
                 dead_letter,
             } => {
-                self.notes_put(facts.sequence);
-                self.count(facts.queue, &own_counts(&facts, Some(placement.location)));
-                self.non_persistent.bytes += facts.size;
+                self.record_put(info.sequence);
+                self.count(info.queue, &own_counts(&info, Some(placement.location)));
+                self.non_persistent.bytes += info.size;
                 let message = NonPersistentMessage {
-                    facts: facts.clone(),
+                    info: info.clone(),
                     placement,
                     header: *header,
                     body,
                     dead_letter,
                 };
                 self.set_non_persistent(message);
-                touch(&facts, touched);
+                touch(&info, touched);
             }
             Effect::NonPersistentKey { queue, key, id } => {
                 self.apply_non_persistent_key(queue, key, id)
@@ -136,21 +136,21 @@ impl Index {
             .insert((queue, key.key), (known, key.until));
     }
 
-    fn notes_put(&mut self, sequence: u64) {
+    fn record_put(&mut self, sequence: u64) {
         self.highest_put = self.highest_put.max(sequence);
         self.recent.insert(sequence);
     }
 
     /// A message was put that `owner` has taken before.
-    fn apply_in_flight(&mut self, owner: OwnerId, facts: Facts, placement: Placement) {
-        self.count(facts.queue, &own_counts(&facts, None));
+    fn apply_in_flight(&mut self, owner: OwnerId, info: MessageInfo, placement: Placement) {
+        self.count(info.queue, &own_counts(&info, None));
         let held = HeldMessage {
             owner,
             committing: false,
-            facts,
+            info,
             placement,
         };
-        self.held.insert(held.facts.sequence, held);
+        self.held.insert(held.info.sequence, held);
     }
 
     fn apply_settled(
@@ -160,46 +160,46 @@ impl Index {
         dead_letter: Option<Option<Box<oncue_core::message::DeadLetter>>>,
         touched: &mut Vec<Key>,
     ) {
-        let Some(HeldMessage { facts, .. }) = self.end_hold(sequence) else {
+        let Some(HeldMessage { info, .. }) = self.end_hold(sequence) else {
             return;
         };
         self.damaged.remove(&sequence);
-        self.count(facts.queue, &-own_counts(&facts, None));
-        touch(&facts, touched);
+        self.count(info.queue, &-own_counts(&info, None));
+        touch(&info, touched);
         let moved = to.map(|(queue, placement)| {
             (
-                Facts {
+                MessageInfo {
                     queue,
-                    ..facts.clone()
+                    ..info.clone()
                 },
                 placement,
             )
         });
-        if let Some((facts, placement)) = &moved {
-            self.count(facts.queue, &own_counts(facts, Some(placement.location)));
-            touch(facts, touched);
+        if let Some((info, placement)) = &moved {
+            self.count(info.queue, &own_counts(info, Some(placement.location)));
+            touch(info, touched);
         }
-        if facts.persistent {
+        if info.persistent {
             return;
         }
         let Some(mut message) = self.non_persistent.messages.remove(&sequence) else {
             return;
         };
-        self.queue(facts.queue)
+        self.queue(info.queue)
             .non_persistent
-            .remove(&(MAX_PRIORITY - facts.priority, sequence));
+            .remove(&(MAX_PRIORITY - info.priority, sequence));
         if let Location::Leased { token, .. } = message.placement.location {
             self.non_persistent.tokens.remove(&token.0);
         }
-        let Some((facts, placement)) = moved else {
-            self.non_persistent.bytes -= facts.size;
+        let Some((info, placement)) = moved else {
+            self.non_persistent.bytes -= info.size;
             return;
         };
-        message.facts = facts;
+        message.info = info;
         message.placement = placement;
         if let Some(dead_letter) = dead_letter {
             if dead_letter.as_ref().is_some_and(|record| record.expired) {
-                (message.header.expires, message.facts.expires) = (None, None);
+                (message.header.expires, message.info.expires) = (None, None);
             }
             message.dead_letter = dead_letter;
         }
@@ -207,16 +207,16 @@ impl Index {
     }
 
     fn set_non_persistent(&mut self, message: NonPersistentMessage) {
-        let (facts, placement) = (message.facts.clone(), message.placement);
-        let sequence = facts.sequence;
+        let (info, placement) = (message.info.clone(), message.placement);
+        let sequence = info.sequence;
         if let Location::Leased { token, .. } = placement.location {
             self.non_persistent.tokens.insert(token.0, sequence);
         }
         self.non_persistent.messages.insert(sequence, message);
-        self.queue(facts.queue)
+        self.queue(info.queue)
             .non_persistent
-            .insert((MAX_PRIORITY - facts.priority, sequence));
-        self.index_non_persistent(&facts, &placement);
+            .insert((MAX_PRIORITY - info.priority, sequence));
+        self.index_non_persistent(&info, &placement);
     }
 
     /// Keeps the windows in step with a row that was written.
@@ -226,7 +226,7 @@ impl Index {
                 self.mirror_lane(space, layout::split_ordered(key), row)
             }
             Space::Group => match layout::split_member(key) {
-                Some(spot) => self.mirror_lane(space, Some(spot), row),
+                Some(key_parts) => self.mirror_lane(space, Some(key_parts), row),
                 None => self.mirror_member(key, row),
             },
             Space::Due | Space::Expiry => {
@@ -251,8 +251,8 @@ impl Index {
         }
     }
 
-    fn mirror_lane(&mut self, space: Space, spot: Option<(QueueNo, u8, u64)>, row: Planned) {
-        let Some((number, priority, sequence)) = spot else {
+    fn mirror_lane(&mut self, space: Space, key_parts: Option<(QueueNo, u8, u64)>, row: Planned) {
+        let Some((number, priority, sequence)) = key_parts else {
             return;
         };
         let limit = self.window_rows();
@@ -276,7 +276,7 @@ impl Index {
     }
 
     fn mirror_member(&mut self, key: &[u8], row: Planned) {
-        let Some((stand, group_counts, sequence)) = layout::split_in_group(key) else {
+        let Some((kind, group_counts, sequence)) = layout::split_in_group(key) else {
             return;
         };
         let limit = self.window_rows();
@@ -284,22 +284,28 @@ impl Index {
         let Some(group) = self.groups.get_mut(&group_counts) else {
             return;
         };
-        match (stand, row) {
-            (layout::Stand::Free, Planned::Index(_)) if held => group.free.insert_taken(sequence),
-            (layout::Stand::Free, Planned::Index(row)) => group.free.insert(sequence, row, limit),
-            (layout::Stand::Free, _) => group.free.remove(&sequence),
-            (layout::Stand::SetBack, Planned::Bare) if held => {
-                group.set_back.insert_taken(sequence)
+        match (kind, row) {
+            (layout::MemberKind::Free, Planned::Index(_)) if held => {
+                group.free.insert_taken(sequence)
             }
-            (layout::Stand::SetBack, Planned::Bare) => group.set_back.insert(sequence, (), limit),
-            (layout::Stand::SetBack, _) => group.set_back.remove(&sequence),
+            (layout::MemberKind::Free, Planned::Index(row)) => {
+                group.free.insert(sequence, row, limit)
+            }
+            (layout::MemberKind::Free, _) => group.free.remove(&sequence),
+            (layout::MemberKind::Blocking, Planned::KeyOnly) if held => {
+                group.blocking.insert_taken(sequence)
+            }
+            (layout::MemberKind::Blocking, Planned::KeyOnly) => {
+                group.blocking.insert(sequence, (), limit)
+            }
+            (layout::MemberKind::Blocking, _) => group.blocking.remove(&sequence),
         }
     }
 }
 
-fn touch(facts: &Facts, touched: &mut Vec<Key>) {
-    if let Some(name) = &facts.group {
-        touched.push(layout::group_counts(facts.queue, name));
+fn touch(info: &MessageInfo, touched: &mut Vec<Key>) {
+    if let Some(name) = &info.group {
+        touched.push(layout::group_counts(info.queue, name));
     }
 }
 

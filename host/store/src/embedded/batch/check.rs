@@ -31,7 +31,7 @@ pub(crate) struct Checked {
 
 /// What bounds a unit from outside.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Room {
+pub(crate) struct Limits {
     /// Persistent puts are refused.
     pub(crate) disk_full: bool,
     /// Bytes of bodies that are not persistent.
@@ -64,7 +64,7 @@ impl Lookup for BatchLookup<'_> {
             held => held,
         };
         let held = held.filter(|held| {
-            let queue = self.index.queues.get(&held.facts.queue);
+            let queue = self.index.queues.get(&held.info.queue);
             held.owner == owner
                 && !held.committing
                 && queue.is_some_and(|queue| queue.name == settle.queue)
@@ -119,7 +119,7 @@ impl Lookup for BatchLookup<'_> {
             Some(row) => Some(*row),
             None => index.stored_key(engine, number, key).map_err(stopped)?,
         };
-        let row = row.filter(|row| index.remembers(row.until, now));
+        let row = row.filter(|row| index.is_key_live(row.until, now));
         Ok(row.map(|row| (row.id, row.digest)))
     }
 
@@ -154,13 +154,13 @@ impl Batch {
         engine: &Engine,
         index: &mut Index,
         unit: &Unit,
-        room: Room,
+        limits: Limits,
     ) -> Result<Checked, CommitError> {
         let mut lookup = BatchLookup {
             batch: self,
             engine,
             index,
-            first_fresh: room.first_fresh,
+            first_fresh: limits.first_fresh,
             held: Vec::with_capacity(unit.settles.len()),
         };
         let mut answers = Vec::with_capacity(unit.puts.len());
@@ -171,7 +171,7 @@ impl Batch {
             &mut answers,
         )?;
         let held = lookup.held;
-        self.check_room(index, unit, &answers, room)?;
+        self.check_room(index, unit, &answers, limits)?;
         self.load_groups(engine, index, unit, &held)
             .map_err(stopped)?;
         Ok(Checked { held, answers })
@@ -182,7 +182,7 @@ impl Batch {
         index: &Index,
         unit: &Unit,
         answers: &[PutAnswer],
-        room: Room,
+        limits: Limits,
     ) -> Result<(), CommitError> {
         let mut non_persistent_bytes = 0_u64;
         for (put, answer) in unit.puts.iter().zip(answers) {
@@ -190,7 +190,7 @@ impl Batch {
                 continue;
             }
             if put.header.persistent {
-                if room.disk_full {
+                if limits.disk_full {
                     return Err(CommitError::Full);
                 }
             } else {
@@ -202,7 +202,7 @@ impl Batch {
             .bytes
             .saturating_add(self.non_persistent_bytes);
         if non_persistent_bytes > 0
-            && present.saturating_add(non_persistent_bytes) > room.non_persistent_bytes_max
+            && present.saturating_add(non_persistent_bytes) > limits.non_persistent_bytes_max
         {
             return Err(CommitError::Full);
         }
@@ -220,16 +220,16 @@ impl Batch {
     ) -> Result<(), StoreError> {
         let mut touched = Vec::new();
         for (held, settle) in held.iter().zip(&unit.settles) {
-            let Some(name) = &held.facts.group else {
+            let Some(name) = &held.info.group else {
                 continue;
             };
-            touched.push((held.facts.queue, name.clone(), held.facts.persistent));
+            touched.push((held.info.queue, name.clone(), held.info.persistent));
             if let Disposition::Move { to, .. } = &settle.disposition
                 && let Some(number) = self
                     .number(index, to)
                     .or_else(|| self.number_to_be(index, unit, to))
             {
-                touched.push((number, name.clone(), held.facts.persistent));
+                touched.push((number, name.clone(), held.info.persistent));
             }
         }
         for put in &unit.puts {
@@ -304,8 +304,8 @@ impl Index {
     }
 
     /// Whether a key that ends at `until` is remembered at `now`.
-    pub(crate) fn remembers(&self, until: Timestamp, now: Timestamp) -> bool {
-        now < until && self.forgotten < until
+    pub(crate) fn is_key_live(&self, until: Timestamp, now: Timestamp) -> bool {
+        now < until && self.keys_expired_at < until
     }
 }
 

@@ -85,17 +85,17 @@ impl Batch {
     pub(crate) fn lower_cursors(&self, rows: &mut BTreeMap<QueueNo, QueueRow>) {
         let shared = self.rows.iter();
         let shared = shared.map(|((space, key), row)| (*space, key.as_slice(), row));
-        let own = self.own.iter();
-        let own = own.map(|(space, key, row)| (*space, key.as_ref(), row));
-        for (space, key, row) in shared.chain(own) {
+        let exclusive = self.exclusive.iter();
+        let exclusive = exclusive.map(|(space, key, row)| (*space, key.as_ref(), row));
+        for (space, key, row) in shared.chain(exclusive) {
             let Planned::Index(_) = row else { continue };
-            let (spot, slot): (_, fn(&mut Cursors) -> &mut Option<u64>) = match space {
+            let (key_parts, slot): (_, fn(&mut Cursors) -> &mut Option<u64>) = match space {
                 Space::Ready => (layout::split_ordered(key), |cursors| &mut cursors.ready),
                 Space::Requeued => (layout::split_ordered(key), |cursors| &mut cursors.requeued),
                 Space::Group => (layout::split_member(key), |cursors| &mut cursors.member),
                 _ => continue,
             };
-            let Some((number, priority, sequence)) = spot else {
+            let Some((number, priority, sequence)) = key_parts else {
                 continue;
             };
             if let Some(row) = rows.get_mut(&number) {
@@ -146,13 +146,14 @@ impl Batch {
 
     /// The rows as the engine takes them.
     pub(crate) fn changes(&self) -> impl Iterator<Item = Change> + '_ {
-        let own = self.own.iter();
-        let own = own.map(|(space, key, row)| ((*space, key.clone()), row.seal(*space, key)));
+        let exclusive = self.exclusive.iter();
+        let exclusive =
+            exclusive.map(|(space, key, row)| ((*space, key.clone()), row.seal(*space, key)));
         let shared = self.rows.iter().map(|((space, key), row)| {
             let row = row.seal(*space, key);
             ((*space, RowKey::from(key)), row)
         });
-        own.chain(shared)
+        exclusive.chain(shared)
     }
 }
 

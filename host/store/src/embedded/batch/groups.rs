@@ -16,9 +16,9 @@ use super::Planned;
 use crate::StoreError;
 use crate::embedded::engine::{Engine, View};
 use crate::embedded::format::codec::{GroupCountsRow, IndexRow, Location, corrupt, encode};
-use crate::embedded::format::layout::{self, Key, QueueNo, Space, Stand};
+use crate::embedded::format::layout::{self, Key, MemberKind, QueueNo, Space};
 use crate::embedded::index::group::{add, count_ahead};
-use crate::embedded::index::message::{Facts, Placement};
+use crate::embedded::index::message::{MessageInfo, Placement};
 
 /// A row to plan.
 pub(crate) type PlannedRow = ((Space, Key), Planned);
@@ -34,8 +34,8 @@ pub(crate) struct GroupWork {
     pub(crate) group_counts: GroupCountsRow,
     free_in: BTreeMap<u64, IndexRow>,
     free_out: BTreeMap<u64, u8>,
-    back_in: BTreeSet<u64>,
-    back_out: BTreeSet<u64>,
+    blocking_in: BTreeSet<u64>,
+    blocking_out: BTreeSet<u64>,
 }
 
 impl GroupWork {
@@ -47,15 +47,15 @@ impl GroupWork {
             before,
             free_in: BTreeMap::new(),
             free_out: BTreeMap::new(),
-            back_in: BTreeSet::new(),
-            back_out: BTreeSet::new(),
+            blocking_in: BTreeSet::new(),
+            blocking_out: BTreeSet::new(),
         }
     }
 
-    fn arrival(&self, stand: Stand, sequence: u64) -> (Space, Key) {
+    fn arrival(&self, kind: MemberKind, sequence: u64) -> (Space, Key) {
         (
             Space::Group,
-            layout::in_group(stand, self.queue, &self.name, sequence),
+            layout::in_group(kind, self.queue, &self.name, sequence),
         )
     }
 
@@ -71,10 +71,10 @@ impl GroupWork {
     }
 
     /// A member leaves where it stood before the batch.
-    pub(crate) fn leave(&mut self, facts: &Facts, location: Location) -> Vec<PlannedRow> {
-        let Facts {
+    pub(crate) fn leave(&mut self, info: &MessageInfo, location: Location) -> Vec<PlannedRow> {
+        let MessageInfo {
             sequence, priority, ..
-        } = *facts;
+        } = *info;
         match location {
             Location::Free => {
                 add(&mut self.group_counts.free, priority, -1);
@@ -86,7 +86,7 @@ impl GroupWork {
                     self.member(priority, sequence)
                 };
                 vec![
-                    (self.arrival(Stand::Free, sequence), Planned::Delete),
+                    (self.arrival(MemberKind::Free, sequence), Planned::Delete),
                     (by_priority, Planned::Delete),
                 ]
             }
@@ -95,26 +95,29 @@ impl GroupWork {
                 Vec::new()
             }
             Location::Waiting(..) | Location::Parked => {
-                self.group_counts.set_back -= 1;
-                self.back_out.insert(sequence);
-                vec![(self.arrival(Stand::SetBack, sequence), Planned::Delete)]
+                self.group_counts.blocking -= 1;
+                self.blocking_out.insert(sequence);
+                vec![(
+                    self.arrival(MemberKind::Blocking, sequence),
+                    Planned::Delete,
+                )]
             }
         }
     }
 
     /// A member comes to where it will stand.
-    pub(crate) fn enter(&mut self, facts: &Facts, placement: &Placement) -> Vec<PlannedRow> {
-        let Facts {
+    pub(crate) fn enter(&mut self, info: &MessageInfo, placement: &Placement) -> Vec<PlannedRow> {
+        let MessageInfo {
             sequence, priority, ..
-        } = *facts;
+        } = *info;
         match placement.location {
             Location::Free => {
-                let row = placement.index_row(facts);
+                let row = placement.index_row(info);
                 add(&mut self.group_counts.free, priority, 1);
                 self.free_in.insert(sequence, row.clone());
                 vec![
                     (
-                        self.arrival(Stand::Free, sequence),
+                        self.arrival(MemberKind::Free, sequence),
                         Planned::Index(row.clone()),
                     ),
                     (self.member(priority, sequence), Planned::Index(row)),
@@ -125,9 +128,12 @@ impl GroupWork {
                 Vec::new()
             }
             Location::Waiting(..) | Location::Parked => {
-                self.group_counts.set_back += 1;
-                self.back_in.insert(sequence);
-                vec![(self.arrival(Stand::SetBack, sequence), Planned::Bare)]
+                self.group_counts.blocking += 1;
+                self.blocking_in.insert(sequence);
+                vec![(
+                    self.arrival(MemberKind::Blocking, sequence),
+                    Planned::KeyOnly,
+                )]
             }
         }
     }
@@ -142,7 +148,7 @@ impl GroupWork {
         view: &View,
     ) -> Result<(Vec<PlannedRow>, Counts), StoreError> {
         self.group_counts.first = self.first_free(engine, view)?;
-        self.group_counts.barrier = self.first_set_back(engine, view)?;
+        self.group_counts.barrier = self.first_blocking(engine, view)?;
         self.group_counts.ahead = self.ahead(engine, view)?;
         let mut rows = Vec::new();
         let (old, new) = (self.before.open(), self.group_counts.open());
@@ -176,7 +182,7 @@ impl GroupWork {
         if let Some(row) = self.free_in.get(&sequence) {
             return Ok(row.clone());
         }
-        let (space, key) = self.arrival(Stand::Free, sequence);
+        let (space, key) = self.arrival(MemberKind::Free, sequence);
         match engine.get(view, space, &key)? {
             Some(record) => record.decode(space, &key),
             None => Err(engine.note(corrupt(space, &key, "is missing"))),
@@ -209,8 +215,8 @@ impl GroupWork {
         view: &View,
         start: u64,
     ) -> Result<Option<(u64, u8)>, StoreError> {
-        let (space, start) = self.arrival(Stand::Free, start);
-        let (_, end) = self.arrival(Stand::Free, u64::MAX);
+        let (space, start) = self.arrival(MemberKind::Free, start);
+        let (_, end) = self.arrival(MemberKind::Free, u64::MAX);
         for row in engine.scan(view, space, &start, &end) {
             let (key, record) = row?;
             let sequence = layout::last_number(&key).unwrap_or(0);
@@ -224,26 +230,26 @@ impl GroupWork {
         Ok(None)
     }
 
-    fn first_set_back(&self, engine: &Engine, view: &View) -> Result<Option<u64>, StoreError> {
-        let left = usize::try_from(self.before.set_back)
+    fn first_blocking(&self, engine: &Engine, view: &View) -> Result<Option<u64>, StoreError> {
+        let left = usize::try_from(self.before.blocking)
             .unwrap_or(0)
-            .saturating_sub(self.back_out.len());
+            .saturating_sub(self.blocking_out.len());
         let mut stored = self.before.barrier.filter(|_| left > 0);
         if let Some(first) = stored
-            && self.back_out.contains(&first)
+            && self.blocking_out.contains(&first)
         {
             stored = None;
-            let (space, start) = self.arrival(Stand::SetBack, first.saturating_add(1));
-            let (_, end) = self.arrival(Stand::SetBack, u64::MAX);
+            let (space, start) = self.arrival(MemberKind::Blocking, first.saturating_add(1));
+            let (_, end) = self.arrival(MemberKind::Blocking, u64::MAX);
             for row in engine.scan(view, space, &start, &end) {
                 let sequence = layout::last_number(&row?.0).unwrap_or(0);
-                if !self.back_out.contains(&sequence) {
+                if !self.blocking_out.contains(&sequence) {
                     stored = Some(sequence);
                     break;
                 }
             }
         }
-        Ok([stored, self.back_in.first().copied()]
+        Ok([stored, self.blocking_in.first().copied()]
             .into_iter()
             .flatten()
             .min())

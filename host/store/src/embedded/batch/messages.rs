@@ -7,74 +7,79 @@ use oncue_core::message::{DeadLetter, Header};
 
 use super::{Batch, Planned};
 use crate::embedded::engine::Engine;
-use crate::embedded::format::body_row::{BodyRow, Encoded, PART_BYTES};
+use crate::embedded::format::body_row::{BodyRow, EncodedBody, PART_BYTES};
 use crate::embedded::format::codec::{Location, PlaceRow, Row, encode_dead_letter, seal};
 use crate::embedded::format::layout::{self, QueueNo, Space};
 use crate::embedded::index::Index;
 use crate::embedded::index::lookup::read_body_row;
-use crate::embedded::index::message::{Facts, Placement, own_counts};
+use crate::embedded::index::message::{MessageInfo, Placement, own_counts};
 
 impl Batch {
     /// Rows of a persistent message that changes its place. `dead_record` is set when its
     /// dead-letter record changes.
     pub(crate) fn plan_move(
         &mut self,
-        facts: &Facts,
+        info: &MessageInfo,
         placement: &Placement,
         to: Option<(QueueNo, Placement)>,
         dead_record: Option<Option<&DeadLetter>>,
     ) {
-        self.plan_leave(facts, placement);
+        self.plan_leave(info, placement);
         let Some((queue, new)) = to else {
-            self.plan_removal(facts, placement);
+            self.plan_removal(info, placement);
             return;
         };
-        let mut moved = Facts {
+        let mut moved = MessageInfo {
             queue,
-            ..facts.clone()
+            ..info.clone()
         };
         if dead_record.flatten().is_some_and(|record| record.expired) {
             moved.expires = None;
         }
-        if queue != facts.queue
-            && let Some(id) = &facts.correlation
+        if queue != info.queue
+            && let Some(id) = &info.correlation
         {
-            let Facts {
+            let MessageInfo {
                 priority, sequence, ..
-            } = *facts;
+            } = *info;
             self.delete(
                 Space::Correlation,
-                layout::correlation(facts.queue, id, priority, sequence),
+                layout::correlation(info.queue, id, priority, sequence),
             );
             self.set(
                 Space::Correlation,
                 layout::correlation(queue, id, priority, sequence),
-                Planned::Bare,
+                Planned::KeyOnly,
             );
         }
         self.plan_enter(&moved, &new);
-        self.plan_dead_letter(facts.sequence, dead_record, placement.dead);
+        self.plan_dead_letter(info.sequence, dead_record, placement.dead);
     }
 
     /// Rewrites the header of a held message without its expiry. Returns false if the row cannot
     /// be read; the message then stays due, and the next claim reports the error.
     #[cold]
-    pub(crate) fn plan_no_expiry(&mut self, engine: &Engine, index: &Index, facts: &Facts) -> bool {
-        if !facts.persistent || facts.expires.is_none() {
+    pub(crate) fn plan_no_expiry(
+        &mut self,
+        engine: &Engine,
+        index: &Index,
+        info: &MessageInfo,
+    ) -> bool {
+        if !info.persistent || info.expires.is_none() {
             return true;
         }
-        let Ok(Some(row)) = read_body_row(engine, &index.view, facts.sequence) else {
+        let Ok(Some(row)) = read_body_row(engine, &index.view, info.sequence) else {
             return false;
         };
         let (queue, parts) = (row.queue, row.parts);
         let (mut header, inline) = row.into_parts();
         header.expires = None;
-        let key = layout::body(facts.sequence);
+        let key = layout::body(info.sequence);
         let row = BodyRow::seal(&key, queue, &header, parts, &inline);
         // The overlay assumes that a new body row has no predecessor in the tables, and drops it
         // without a tombstone. Deleting first tells the overlay that there may be one.
-        self.set_own(Space::Body, key, Planned::Delete);
-        self.set_own(Space::Body, key, Planned::Encoded(row));
+        self.set_exclusive(Space::Body, key, Planned::Delete);
+        self.set_exclusive(Space::Body, key, Planned::Encoded(row));
         true
     }
 
@@ -95,44 +100,44 @@ impl Batch {
         }
     }
 
-    fn plan_removal(&mut self, facts: &Facts, placement: &Placement) {
-        let Facts {
+    fn plan_removal(&mut self, info: &MessageInfo, placement: &Placement) {
+        let MessageInfo {
             queue,
             priority,
             sequence,
             parts,
             ..
-        } = *facts;
-        self.set_own(Space::Body, layout::body(sequence), Planned::Delete);
+        } = *info;
+        self.set_exclusive(Space::Body, layout::body(sequence), Planned::Delete);
         for part in 0..parts {
             let key = layout::body_part(sequence, part);
-            self.set_own(Space::Body, key, Planned::Delete);
+            self.set_exclusive(Space::Body, key, Planned::Delete);
         }
-        if let Some(id) = &facts.correlation {
+        if let Some(id) = &info.correlation {
             let key = layout::correlation(queue, id, priority, sequence);
-            self.set_own(Space::Correlation, key, Planned::Delete);
+            self.set_exclusive(Space::Correlation, key, Planned::Delete);
         }
         self.plan_dead_letter(sequence, Some(None), placement.dead);
     }
 
     /// Out of the indexes that say where the message stands.
-    fn plan_leave(&mut self, facts: &Facts, placement: &Placement) {
-        let Facts {
+    fn plan_leave(&mut self, info: &MessageInfo, placement: &Placement) {
+        let MessageInfo {
             queue,
             priority,
             sequence,
             ..
-        } = *facts;
-        *self.queues.entry(queue).or_default() -= &own_counts(facts, Some(placement.location));
-        if let Some((space, (time, sequence))) = placement.due(facts) {
+        } = *info;
+        *self.queues.entry(queue).or_default() -= &own_counts(info, Some(placement.location));
+        if let Some((space, (time, sequence))) = placement.due(info) {
             self.delete(space, layout::timed(time, sequence));
         }
         match placement.location {
-            Location::Free if facts.group.is_none() => {
+            Location::Free if info.group.is_none() => {
                 let key = layout::ordered(queue, priority, sequence);
                 match placement.placed {
                     true => self.delete(Space::Requeued, key.to_vec()),
-                    false => self.set_own(Space::Ready, key, Planned::Delete),
+                    false => self.set_exclusive(Space::Ready, key, Planned::Delete),
                 }
             }
             Location::Leased { token, .. } => self.delete(Space::Place, layout::token(token.0)),
@@ -142,12 +147,12 @@ impl Batch {
             }
             Location::Free | Location::Waiting(..) => {}
         }
-        if let Some(name) = &facts.group {
+        if let Some(name) = &info.group {
             let work = self
                 .groups
                 .get_mut(&layout::group_counts(queue, name))
                 .expect("the check has loaded it");
-            let rows = work.leave(facts, placement.location);
+            let rows = work.leave(info, placement.location);
             for (key, row) in rows {
                 self.rows.insert(key, row);
             }
@@ -158,47 +163,47 @@ impl Batch {
     }
 
     /// Into the indexes that say where the message stands.
-    pub(crate) fn plan_enter(&mut self, facts: &Facts, placement: &Placement) {
-        let Facts {
+    pub(crate) fn plan_enter(&mut self, info: &MessageInfo, placement: &Placement) {
+        let MessageInfo {
             queue,
             priority,
             sequence,
             ..
-        } = *facts;
-        *self.queues.entry(queue).or_default() += &own_counts(facts, Some(placement.location));
-        if let Some((space, (time, sequence))) = placement.due(facts) {
+        } = *info;
+        *self.queues.entry(queue).or_default() += &own_counts(info, Some(placement.location));
+        if let Some((space, (time, sequence))) = placement.due(info) {
             self.set(
                 space,
                 layout::timed(time, sequence),
-                Planned::Timed(facts.address()),
+                Planned::Timed(info.address()),
             );
         }
         match placement.location {
-            Location::Free if facts.group.is_none() => {
-                let row = Planned::Index(placement.index_row(facts));
+            Location::Free if info.group.is_none() => {
+                let row = Planned::Index(placement.index_row(info));
                 let key = layout::ordered(queue, priority, sequence);
                 match placement.placed {
                     true => self.set(Space::Requeued, key.to_vec(), row),
                     // Only a put brings a message that no place row knows.
-                    false => self.set_own(Space::Ready, key, row),
+                    false => self.set_exclusive(Space::Ready, key, row),
                 }
             }
             Location::Leased { .. } if canary("lease-token-not-written") => {}
             Location::Leased { token, .. } => {
-                self.put_row(Space::Place, layout::token(token.0), &facts.address());
+                self.put_row(Space::Place, layout::token(token.0), &info.address());
             }
             Location::Parked => {
                 let key = layout::ordered(queue, priority, sequence);
-                self.set(Space::Parked, key.to_vec(), Planned::Bare);
+                self.set(Space::Parked, key.to_vec(), Planned::KeyOnly);
             }
             Location::Free | Location::Waiting(..) => {}
         }
-        if let Some(name) = &facts.group {
+        if let Some(name) = &info.group {
             let work = self
                 .groups
                 .get_mut(&layout::group_counts(queue, name))
                 .expect("the check has loaded it");
-            let rows = work.enter(facts, placement);
+            let rows = work.enter(info, placement);
             for (key, row) in rows {
                 self.rows.insert(key, row);
             }
@@ -229,22 +234,22 @@ impl Batch {
         header: &Header,
         body: &Bytes,
         parts: u32,
-        encoded: Option<Encoded>,
+        encoded: Option<EncodedBody>,
     ) -> Row {
         let sequence = header.id.sequence.0;
         let key = layout::body(sequence);
         let inline: &[u8] = if parts == 0 { body } else { &[] };
         let row = match encoded {
-            Some(Encoded { queue, row }) if queue == number => row,
+            Some(EncodedBody { queue, row }) if queue == number => row,
             _ => BodyRow::seal(&key, number, header, parts, inline),
         };
-        self.set_own(Space::Body, key, Planned::Encoded(row.clone()));
+        self.set_exclusive(Space::Body, key, Planned::Encoded(row.clone()));
         if parts > 0 {
             let length = usize::try_from(PART_BYTES).expect("a part fits into memory");
             for (part, bytes) in (0..).zip(body.chunks(length)) {
                 let key = layout::body_part(sequence, part);
                 let row = seal(Space::Body, &key, &[bytes]);
-                self.set_own(Space::Body, key, Planned::Encoded(row));
+                self.set_exclusive(Space::Body, key, Planned::Encoded(row));
             }
         }
         row

@@ -29,12 +29,12 @@ use oncue_core::unit_of_work::{
 use self::check::Checked;
 use self::groups::GroupWork;
 use super::engine::Engine;
-use super::format::body_row::{Encoded, parts_of};
+use super::format::body_row::{EncodedBody, parts_of};
 use super::format::codec::{Address, DedupRow, IndexRow, Location, Row, RowKey, encode, seal};
 use super::format::layout::{self, Key, QueueNo, Space};
 use super::index::Index;
 use super::index::cache::{CachedMessage, MessageCache};
-use super::index::message::{Facts, HeldMessage, Placement};
+use super::index::message::{HeldMessage, MessageInfo, Placement};
 use crate::{CommitError, StoreError};
 
 /// A row to come. Those that windows mirror stay values until they are written.
@@ -45,7 +45,7 @@ pub(crate) enum Planned {
     Index(IndexRow),
     Timed(Address),
     /// A key that says it all.
-    Bare,
+    KeyOnly,
 }
 
 impl Planned {
@@ -56,7 +56,7 @@ impl Planned {
             Self::Encoded(row) => Some(row.clone()),
             Self::Index(row) => Some(encode(space, key, row)),
             Self::Timed(address) => Some(encode(space, key, address)),
-            Self::Bare => Some(seal(space, key, &[])),
+            Self::KeyOnly => Some(seal(space, key, &[])),
         }
     }
 }
@@ -72,13 +72,13 @@ pub(crate) enum Effect {
         dead_letter: Option<Option<Box<DeadLetter>>>,
     },
     Put {
-        facts: Facts,
+        info: MessageInfo,
         placement: Placement,
         /// So that its take need not read it.
         cached: Option<CachedMessage>,
     },
     PutNonPersistent {
-        facts: Facts,
+        info: MessageInfo,
         placement: Placement,
         header: Box<Header>,
         body: Bytes,
@@ -113,7 +113,7 @@ impl Deferred {
         HeldMessage {
             owner: self.owner,
             committing: false,
-            facts: Facts::new(self.queue, &self.put.header, 0),
+            info: MessageInfo::new(self.queue, &self.put.header, 0),
             placement,
         }
     }
@@ -135,7 +135,7 @@ pub(crate) struct Batch {
     pub(crate) rows: BTreeMap<(Space, Key), Planned>,
     /// Rows that no other unit of the batch can touch, as they are of a message that is put by it,
     /// or was held by it. They are written in this order.
-    pub(crate) own: Vec<(Space, RowKey, Planned)>,
+    pub(crate) exclusive: Vec<(Space, RowKey, Planned)>,
     /// Puts that a task has taken already: planned at the end, unless the task's own unit in the
     /// batch removes them again.
     pub(crate) deferred: QuickMap<u64, Deferred>,
@@ -160,7 +160,7 @@ impl Batch {
     pub(crate) fn new(progress: Progress) -> Self {
         Self {
             rows: BTreeMap::new(),
-            own: Vec::new(),
+            exclusive: Vec::new(),
             deferred: QuickMap::default(),
             removed: Vec::new(),
             effects: Vec::new(),
@@ -178,7 +178,7 @@ impl Batch {
 
     /// True when something must be written before the batch can be applied.
     pub(crate) fn is_durable(&self) -> bool {
-        !self.rows.is_empty() || !self.own.is_empty()
+        !self.rows.is_empty() || !self.exclusive.is_empty()
     }
 
     /// Plans a unit that was found applicable. `encoded` are rows of its puts' bodies, if there are
@@ -193,7 +193,7 @@ impl Batch {
         unit: Unit,
         checked: Checked,
         uncommitted: Option<OwnerId>,
-        encoded: Vec<Option<Encoded>>,
+        encoded: Vec<Option<EncodedBody>>,
     ) -> Result<Receipt, CommitError> {
         let replaced = match &unit.task {
             Some(row) => self
@@ -211,11 +211,11 @@ impl Batch {
                 Disposition::Move { to, record, .. } => {
                     if let Some(record) = record.as_mut().filter(|record| record.expired) {
                         // The mark and the header must agree, so neither changes without the other.
-                        record.expired = self.plan_no_expiry(engine, index, &held.facts);
+                        record.expired = self.plan_no_expiry(engine, index, &held.info);
                     }
                     self.number(index, to)
                 }
-                _ => Some(held.facts.queue),
+                _ => Some(held.info.queue),
             };
             self.plan_settle(held, settle.disposition, to);
         }
@@ -262,7 +262,7 @@ impl Batch {
     }
 
     /// Keeps room in their queues for the puts of a unit that begins the next batch.
-    pub(crate) fn keep_room(&mut self, index: &Index, unit: &Unit) {
+    pub(crate) fn reserve_depth(&mut self, index: &Index, unit: &Unit) {
         for put in &unit.puts {
             if let Some(number) = self.number(index, &put.queue) {
                 *self.depths.entry(number).or_default() += 1;
@@ -302,8 +302,8 @@ impl Batch {
     }
 
     /// Plans a row of which no other unit of the batch can know.
-    pub(crate) fn set_own(&mut self, space: Space, key: impl Into<RowKey>, row: Planned) {
-        self.own.push((space, key.into(), row));
+    pub(crate) fn set_exclusive(&mut self, space: Space, key: impl Into<RowKey>, row: Planned) {
+        self.exclusive.push((space, key.into(), row));
     }
 
     pub(crate) fn put_row<T: serde::Serialize>(&mut self, space: Space, key: Key, value: &T) {
@@ -348,14 +348,14 @@ impl Batch {
 
     fn plan_settle(&mut self, held: HeldMessage, disposition: Disposition, to: Option<QueueNo>) {
         let HeldMessage {
-            facts, placement, ..
+            info, placement, ..
         } = held;
-        if self.deferred.remove(&facts.sequence).is_some() {
-            *self.depths.entry(facts.queue).or_default() -= 1;
-            self.removed.push(facts.sequence);
+        if self.deferred.remove(&info.sequence).is_some() {
+            *self.depths.entry(info.queue).or_default() -= 1;
+            self.removed.push(info.sequence);
             return;
         }
-        let stand = |location: Location, attempts: Attempts| Placement {
+        let placed_at = |location: Location, attempts: Attempts| Placement {
             location,
             attempts,
             placed: true,
@@ -364,19 +364,19 @@ impl Batch {
         let mut dead_record = None;
         let new = match disposition {
             Disposition::Remove => None,
-            Disposition::Requeue(attempts) => Some(stand(Location::Free, attempts)),
-            Disposition::Park(attempts) => Some(stand(Location::Parked, attempts)),
+            Disposition::Requeue(attempts) => Some(placed_at(Location::Free, attempts)),
+            Disposition::Park(attempts) => Some(placed_at(Location::Parked, attempts)),
             Disposition::Later {
                 until,
                 wait,
                 attempts,
-            } => Some(stand(Location::Waiting(wait, until), attempts)),
+            } => Some(placed_at(Location::Waiting(wait, until), attempts)),
             Disposition::Lease {
                 until,
                 token,
                 selective,
                 attempts,
-            } => Some(stand(
+            } => Some(placed_at(
                 Location::Leased {
                     until,
                     token,
@@ -391,24 +391,24 @@ impl Batch {
                 dead_record = Some(record);
                 Some(Placement {
                     dead,
-                    ..stand(Location::Free, attempts)
+                    ..placed_at(Location::Free, attempts)
                 })
             }
         };
-        let sequence = facts.sequence;
+        let sequence = info.sequence;
         let to = new.zip(to).map(|(placement, queue)| (queue, placement));
-        if facts.persistent {
+        if info.persistent {
             let record = dead_record.as_ref().map(Option::as_deref);
-            self.plan_move(&facts, &placement, to, record);
+            self.plan_move(&info, &placement, to, record);
         }
         let target = to.map(|(queue, _)| queue);
-        if target != Some(facts.queue) {
-            *self.depths.entry(facts.queue).or_default() -= 1;
+        if target != Some(info.queue) {
+            *self.depths.entry(info.queue).or_default() -= 1;
             if let Some(queue) = target {
                 *self.depths.entry(queue).or_default() += 1;
             }
         }
-        let dead_letter = if facts.persistent { None } else { dead_record };
+        let dead_letter = if info.persistent { None } else { dead_record };
         self.effects.push(Effect::Settled {
             sequence,
             to,
@@ -420,14 +420,14 @@ impl Batch {
         &mut self,
         put: Put,
         number: QueueNo,
-        encoded: Option<Encoded>,
+        encoded: Option<EncodedBody>,
         past: Option<&Past>,
     ) {
         let mut header = put.header;
         header.size = put.body.len() as u64;
         let id = header.id;
         let parts = parts_of(header.size);
-        let facts = Facts::new(number, &header, parts);
+        let info = MessageInfo::new(number, &header, parts);
         // A delay that is over at the put is none.
         let location = match put.due {
             _ if canary("delay-ignored") => Location::Free,
@@ -447,14 +447,14 @@ impl Batch {
         self.ids.insert(id.sequence.0);
 
         if let Some(key) = put.key {
-            self.plan_key(number, key, id, facts.persistent);
+            self.plan_key(number, key, id, info.persistent);
         }
-        if !facts.persistent {
+        if !info.persistent {
             self.non_persistent_bytes += header.size;
             let header = Box::new(header);
             let (body, dead_letter) = (put.body, put.dead_letter);
             self.effects.push(Effect::PutNonPersistent {
-                facts,
+                info,
                 placement,
                 header,
                 body,
@@ -463,16 +463,16 @@ impl Batch {
             return;
         }
         let row = self.plan_body(number, &header, &put.body, parts, encoded);
-        if let Some(id) = &facts.correlation {
-            let key = layout::correlation(number, id, facts.priority, facts.sequence);
-            self.set_own(Space::Correlation, key, Planned::Bare);
+        if let Some(id) = &info.correlation {
+            let key = layout::correlation(number, id, info.priority, info.sequence);
+            self.set_exclusive(Space::Correlation, key, Planned::KeyOnly);
         }
-        self.plan_enter(&facts, &placement);
-        self.plan_dead_letter(facts.sequence, put.dead_letter.as_deref().map(Some), false);
+        self.plan_enter(&info, &placement);
+        self.plan_dead_letter(info.sequence, put.dead_letter.as_deref().map(Some), false);
         let is_plain = parts == 0 && !placement.placed && !placement.dead;
         let cached = is_plain.then(|| MessageCache::of(header, row)).flatten();
         self.effects.push(Effect::Put {
-            facts,
+            info,
             placement,
             cached,
         });
@@ -503,7 +503,7 @@ impl Batch {
             self.set(
                 Space::Dedup,
                 layout::dedup_until(key.until.0, &row_key),
-                Planned::Bare,
+                Planned::KeyOnly,
             );
         } else {
             self.effects

@@ -18,7 +18,7 @@ use parking_lot::MutexGuard;
 
 use super::inbox::{BATCH_UNITS_MAX, QueuedUnit};
 use super::prepared::Prepared;
-use crate::embedded::batch::check::Room;
+use crate::embedded::batch::check::Limits;
 use crate::embedded::batch::{Progress, stopped};
 use crate::embedded::engine::{Engine, WriteFault};
 use crate::embedded::index::Index;
@@ -80,7 +80,7 @@ impl Committer {
 
     /// Writes one batch and answers its units; false when none waited.
     pub(crate) fn step(&mut self) -> bool {
-        self.shared.keep_lease();
+        self.shared.renew_lease();
         let mut units = std::mem::take(&mut self.spare);
         let has_work = self.gather(&mut units);
         if has_work {
@@ -95,11 +95,11 @@ impl Committer {
     /// Takes what fits into one batch; false when there is nothing to do.
     fn gather(&self, units: &mut VecDeque<QueuedUnit>) -> bool {
         let mut inbox = self.shared.inbox.lock();
-        inbox.under_way = false;
+        inbox.in_flight = false;
         if !inbox.has_work() {
             return false;
         }
-        inbox.under_way = true;
+        inbox.in_flight = true;
         if inbox.units.len() <= BATCH_UNITS_MAX && inbox.bytes <= BATCH_BYTES_MAX {
             std::mem::swap(units, &mut inbox.units);
             inbox.bytes = 0;
@@ -123,7 +123,7 @@ impl Committer {
         let Some(engine) = &*shared.engine.read() else {
             return self.refuse(units, &shared.closed_refusal());
         };
-        let has_room = shared.make_room_in_overlay(engine);
+        let has_room = shared.make_room_in_memtable(engine);
         let stop = shared.stop_reason();
         if stop == Some(StopReason::Moved) {
             return self.refuse(units, &CommitError::Moved);
@@ -150,14 +150,14 @@ impl Committer {
 
     /// Plans all units that can be applied; refuses the others.
     fn plan(&mut self, engine: &Engine, units: &mut VecDeque<QueuedUnit>) -> Option<Prepared> {
-        let room = Room {
+        let limits = Limits {
             disk_full: self.shared.stop_reason() == Some(StopReason::Full),
             non_persistent_bytes_max: self.shared.options.volatile_bytes_max,
             first_fresh: self.shared.first_fresh,
         };
         let progress = self.progress.clone();
         let mut prepared = match self.last.take() {
-            Some(last) => last.again(progress),
+            Some(last) => last.reset(progress),
             None => Prepared::new(progress),
         };
         let mut can_wait = self.shared.can_wait(units.make_contiguous()).into_iter();
@@ -171,10 +171,10 @@ impl Committer {
                 together = its;
                 MutexGuard::unlocked(&mut index, || ());
             }
-            let uncommitted = self.shared.uncommitted_holder(&waiting.noted);
+            let uncommitted = self.shared.uncommitted_holder(&waiting.tracked);
             if can_wait.next() == Some(true) {
                 waiting.waited = true;
-                prepared.batch.keep_room(&index, &waiting.unit);
+                prepared.batch.reserve_depth(&index, &waiting.unit);
                 next.push_back(waiting);
                 continue;
             }
@@ -187,7 +187,7 @@ impl Committer {
                 &mut index,
                 &mut prepared,
                 waiting,
-                room,
+                limits,
                 uncommitted,
             );
         }
@@ -198,7 +198,7 @@ impl Committer {
         let batch = &mut prepared.batch;
         batch.plan_deferred();
         let finished = batch
-            .plan_forgetting(engine, &index)
+            .plan_key_expiry(engine, &index)
             .and_then(|()| batch.finish(engine, &index));
         let Err(error) = finished else {
             return Some(prepared);
@@ -206,7 +206,7 @@ impl Committer {
         tracing::error!(%error, "a batch cannot be planned");
         index.unmark(batch);
         drop(index);
-        self.shared.refuse_uncommitted(&prepared.noted);
+        self.shared.refuse_uncommitted(&prepared.tracked);
         let error = stopped(error);
         for (answer, _) in prepared.answers {
             answer.send(Err(error.clone()));
@@ -221,18 +221,18 @@ impl Committer {
         index: &mut Index,
         prepared: &mut Prepared,
         waiting: QueuedUnit,
-        room: Room,
+        limits: Limits,
         uncommitted: Option<OwnerId>,
     ) {
         let Prepared {
             batch,
             answers,
-            noted: all_noted,
+            tracked: all_tracked,
         } = prepared;
         let QueuedUnit {
             unit,
             answer,
-            noted,
+            tracked,
             encoded,
             ..
         } = waiting;
@@ -242,7 +242,7 @@ impl Committer {
             .map(|settle| settle.sequence.0)
             .collect();
         let removed = batch.removed.len();
-        let planned = batch.check(engine, index, &unit, room);
+        let planned = batch.check(engine, index, &unit, limits);
         match planned
             .and_then(|checked| batch.plan(engine, index, unit, checked, uncommitted, encoded))
         {
@@ -252,11 +252,11 @@ impl Committer {
                 }
                 self.shared.mark_removed(batch.removed.get(removed..));
                 answers.push((answer, receipt));
-                all_noted.extend(noted);
+                all_tracked.extend(tracked);
             }
             // Cuts the unit's chain, so that later ones of it in this batch are refused too.
             Err(error) => {
-                self.shared.refuse_uncommitted(&noted);
+                self.shared.refuse_uncommitted(&tracked);
                 answer.send(Err(error));
             }
         }
@@ -276,7 +276,7 @@ impl Committer {
 
     fn refuse(&self, units: &mut VecDeque<QueuedUnit>, error: &CommitError) {
         for waiting in units.drain(..) {
-            self.shared.refuse_uncommitted(&waiting.noted);
+            self.shared.refuse_uncommitted(&waiting.tracked);
             waiting.answer.send(Err(error.clone()));
         }
     }
@@ -285,7 +285,7 @@ impl Committer {
         let Prepared {
             batch,
             answers,
-            noted,
+            tracked,
         } = &mut prepared;
         self.progress = batch.progress.clone();
         // Before memory shows the batch: it may bring a row below those before it.
@@ -300,9 +300,9 @@ impl Committer {
         }
         let mut index = self.shared.index.lock();
         // With the index locked: for whoever takes, they are in one place or in the other.
-        let held = match noted.is_empty() {
+        let held = match tracked.is_empty() {
             true => QuickMap::default(),
-            false => self.shared.uncommitted.lock().applied(noted),
+            false => self.shared.uncommitted.lock().applied(tracked),
         };
         for (queue, _) in batch.names.iter().filter(|(_, number)| number.is_none()) {
             self.shared.uncommitted.lock().forget(queue);
@@ -312,7 +312,7 @@ impl Committer {
             .volatile_bytes
             .store(index.non_persistent.bytes, Ordering::Relaxed);
         drop(index);
-        self.shared.inbox.lock().under_way = false;
+        self.shared.inbox.lock().in_flight = false;
         self.shared
             .commits
             .fetch_add(answers.len() as u64, Ordering::Relaxed);
@@ -328,7 +328,7 @@ impl Committer {
         }
         let error = self.shared.shared_refusal(fault).unwrap_or_else(|| match fault {
             WriteFault::Sync(_) => {
-                self.shared.stop_for_good(fault);
+                self.shared.stop_permanently(fault);
                 CommitError::Unknown(format!("the log failed ({fault}), so restart the host"))
             }
             WriteFault::Write(error) => {
@@ -339,7 +339,7 @@ impl Committer {
                 CommitError::Full
             }
         });
-        self.shared.refuse_uncommitted(&prepared.noted);
+        self.shared.refuse_uncommitted(&prepared.tracked);
         for (answer, _) in prepared.answers {
             answer.send(Err(error.clone()));
         }

@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 use oncue_core::unit_of_work::{Put, Unit};
 
 use super::uncommitted::may_be_taken;
-use crate::embedded::format::body_row::{BodyRow, Encoded};
-use crate::embedded::format::codec::{Row, share_from};
+use crate::embedded::format::body_row::{BodyRow, EncodedBody};
+use crate::embedded::format::codec::share_from;
 use crate::embedded::format::layout;
 use crate::embedded::state::StoreState;
 
@@ -22,7 +22,7 @@ const ENCODED_BYTES_MAX: usize = 16 * 1024;
 impl StoreState {
     /// Makes the rows of a unit's bodies: one for each put, or none at all. The bodies are seen in
     /// their rows from then on, so that they are in memory once.
-    pub(crate) fn encode_bodies(&self, unit: &mut Unit) -> Vec<Option<Encoded>> {
+    pub(crate) fn encode_bodies(&self, unit: &mut Unit) -> Vec<Option<EncodedBody>> {
         if !unit.puts.iter().any(is_simple) || self.is_awaited(unit) {
             return Vec::new();
         }
@@ -31,14 +31,14 @@ impl StoreState {
             .collect()
     }
 
-    fn encode_body(&self, put: &mut Put) -> Option<Encoded> {
+    fn encode_body(&self, put: &mut Put) -> Option<EncodedBody> {
         let queue = self.numbers.get(&put.queue)?;
         put.header.size = put.body.len() as u64;
         let key = layout::body(put.header.id.sequence.0);
         let row = BodyRow::seal(&key, queue, &put.header, 0, &put.body);
         let start = row.len().checked_sub(put.body.len())?;
         put.body = share_from(row.clone(), start);
-        Some(Encoded { queue, row })
+        Some(EncodedBody { queue, row })
     }
 
     /// Whether a task waits for the unit's one put and may take it before it is durable.
@@ -46,9 +46,9 @@ impl StoreState {
         let [put] = &*unit.puts else {
             return false;
         };
-        self.follows.load(Ordering::Acquire)
+        self.is_tracking.load(Ordering::Acquire)
             && may_be_taken(unit, put)
-            && self.uncommitted.lock().follows(&put.queue)
+            && self.uncommitted.lock().is_tracked(&put.queue)
     }
 }
 
@@ -58,7 +58,7 @@ fn is_simple(put: &Put) -> bool {
 }
 
 /// Bytes of rows beside the bodies that they were made of, which their putters may still hold.
-pub(crate) fn weight(encoded: &[Option<Encoded>]) -> u64 {
+pub(crate) fn weight(encoded: &[Option<EncodedBody>]) -> u64 {
     let rows = encoded.iter().flatten();
     rows.map(|encoded| encoded.row.len() as u64).sum()
 }
@@ -103,7 +103,7 @@ mod tests {
         for (encoded, planned) in [(2, 2), (2, 3)] {
             let row = BodyRow::seal(&key, encoded, &header, 0, &body);
             let made = row.as_ptr();
-            let encoded = Encoded {
+            let encoded = EncodedBody {
                 queue: encoded,
                 row,
             };

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use oncue_core::unit_of_work::Unit;
 
-use super::uncommitted::Noted;
-use crate::embedded::format::body_row::Encoded;
+use super::uncommitted::TrackedPut;
+use crate::embedded::format::body_row::EncodedBody;
 use crate::{Commit, CommitAnswer, CommitError};
 
 /// Units in one batch, at most.
@@ -30,7 +30,7 @@ pub(crate) struct Inbox {
     /// Units only gather, until the store closes.
     pub(crate) paused: bool,
     /// Units were taken out of here whose fate nobody knows yet.
-    pub(crate) under_way: bool,
+    pub(crate) in_flight: bool,
 }
 
 impl Inbox {
@@ -39,7 +39,7 @@ impl Inbox {
     }
 
     /// A unit of the store's own, which nobody waits for.
-    pub(crate) fn push(&mut self, unit: Unit, noted: Vec<Noted>) {
+    pub(crate) fn push(&mut self, unit: Unit, tracked: Vec<TrackedPut>) {
         let (answer, _) = Commit::pending(&unit);
         let bytes = weight(&unit);
         self.bytes += bytes;
@@ -47,7 +47,7 @@ impl Inbox {
             unit,
             answer,
             bytes,
-            noted,
+            tracked,
             encoded: Vec::new(),
             waited: false,
         });
@@ -72,9 +72,9 @@ pub(crate) struct QueuedUnit {
     pub(crate) answer: CommitAnswer,
     pub(crate) bytes: u64,
     /// Its puts that tasks may begin on, or that hold up such.
-    pub(crate) noted: Vec<Noted>,
+    pub(crate) tracked: Vec<TrackedPut>,
     /// Rows of its puts' bodies, if who submitted it has made them.
-    pub(crate) encoded: Vec<Option<Encoded>>,
+    pub(crate) encoded: Vec<Option<EncodedBody>>,
     /// A batch went before it, so that whoever holds its message can settle it in the next.
     pub(crate) waited: bool,
 }

@@ -5,7 +5,7 @@
 use oncue_core::unit_of_work::Receipt;
 
 use super::inbox::BATCH_UNITS_MAX;
-use super::uncommitted::Noted;
+use super::uncommitted::TrackedPut;
 use crate::CommitAnswer;
 use crate::embedded::batch::{Batch, Progress};
 
@@ -14,7 +14,7 @@ pub(crate) struct Prepared {
     pub(crate) batch: Batch,
     pub(crate) answers: Vec<(CommitAnswer, Receipt)>,
     /// Puts of it that are noted as uncommitted.
-    pub(crate) noted: Vec<Noted>,
+    pub(crate) tracked: Vec<TrackedPut>,
 }
 
 impl Prepared {
@@ -23,14 +23,14 @@ impl Prepared {
         Self {
             batch: Batch::new(progress),
             answers: Vec::new(),
-            noted: Vec::new(),
+            tracked: Vec::new(),
         }
     }
 
     /// The next one. What of the lists has become longer than [`BATCH_UNITS_MAX`] is given up.
-    pub(crate) fn again(self, progress: Progress) -> Self {
+    pub(crate) fn reset(self, progress: Progress) -> Self {
         let Batch {
-            own,
+            exclusive,
             deferred,
             removed,
             effects,
@@ -43,7 +43,7 @@ impl Prepared {
         ids.clear();
         ids.shrink_to(BATCH_UNITS_MAX);
         let batch = Batch {
-            own: emptied(own),
+            exclusive: emptied(exclusive),
             deferred,
             removed: emptied(removed),
             effects: emptied(effects),
@@ -53,7 +53,7 @@ impl Prepared {
         Self {
             batch,
             answers: emptied(self.answers),
-            noted: emptied(self.noted),
+            tracked: emptied(self.tracked),
         }
     }
 }
@@ -82,7 +82,7 @@ mod tests {
             let key = Bytes::copy_from_slice(&number.to_be_bytes());
             prepared
                 .batch
-                .set_own(Space::Ready, key.as_ref(), Planned::Bare);
+                .set_exclusive(Space::Ready, key.as_ref(), Planned::KeyOnly);
             prepared.batch.removed.push(number);
             prepared.batch.ids.insert(number);
             let effect = Effect::DeleteQueue(queue.clone());
@@ -93,7 +93,7 @@ mod tests {
                 puts: Vec::new(),
             };
             prepared.answers.push((answer, receipt));
-            prepared.noted.push((queue.clone(), number));
+            prepared.tracked.push((queue.clone(), number));
         }
         prepared
     }
@@ -104,24 +104,24 @@ mod tests {
             let Prepared {
                 batch,
                 answers,
-                noted,
-            } = filled(count).again(Progress::default());
+                tracked,
+            } = filled(count).reset(Progress::default());
             let lengths = [
-                batch.own.len(),
+                batch.exclusive.len(),
                 batch.removed.len(),
                 batch.effects.len(),
                 batch.ids.len(),
                 batch.deferred.len(),
                 answers.len(),
-                noted.len(),
+                tracked.len(),
             ];
             assert_eq!(lengths, [0; 7]);
             let rooms = [
-                batch.own.capacity(),
+                batch.exclusive.capacity(),
                 batch.removed.capacity(),
                 batch.effects.capacity(),
                 answers.capacity(),
-                noted.capacity(),
+                tracked.capacity(),
             ];
             let kept = 100..=BATCH_UNITS_MAX;
             assert!(rooms.iter().all(|room| kept.contains(room)), "{rooms:?}");

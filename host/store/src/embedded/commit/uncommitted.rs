@@ -24,7 +24,7 @@ use crate::embedded::format::body_row::parts_of;
 use crate::embedded::state::StoreState;
 
 /// A put that is noted here: to which queue, under which sequence.
-pub(crate) type Noted = (QueueName, u64);
+pub(crate) type TrackedPut = (QueueName, u64);
 
 /// Stands before the messages of a queue whose earlier puts were not noted. No message has it: the
 /// first opening of a store begins higher.
@@ -51,7 +51,7 @@ impl UncommittedMessage {
 
 /// A queue that is followed.
 #[derive(Debug, Default)]
-struct Followed {
+struct TrackedQueue {
     /// Puts that nobody has taken. `None` may not be.
     waiting: BTreeMap<u64, Option<UncommittedMessage>>,
     /// How many are taken.
@@ -73,7 +73,7 @@ struct UncommittedTake {
 /// What is noted.
 #[derive(Debug, Default)]
 pub(crate) struct Uncommitted {
-    queues: QuickMap<QueueName, Followed>,
+    queues: QuickMap<QueueName, TrackedQueue>,
     taken: QuickMap<u64, UncommittedTake>,
     owners: QuickMap<OwnerId, usize>,
 }
@@ -104,16 +104,16 @@ pub(crate) fn may_be_taken(unit: &Unit, put: &Put) -> bool {
 
 impl Uncommitted {
     /// Whether puts to the queue are noted.
-    pub(crate) fn follows(&self, queue: &QueueName) -> bool {
+    pub(crate) fn is_tracked(&self, queue: &QueueName) -> bool {
         self.queues.contains_key(queue)
     }
 
     /// From now on puts to the queue are noted. With `others` there are such that were not: none is
     /// taken until the unit is applied or refused that notes what is given back.
-    fn follow(&mut self, queue: &QueueName, others: bool) -> Option<Noted> {
-        let followed = self.queues.entry(queue.clone()).or_default();
+    fn start_tracking(&mut self, queue: &QueueName, others: bool) -> Option<TrackedPut> {
+        let tracked_queue = self.queues.entry(queue.clone()).or_default();
         others.then(|| {
-            followed.waiting.insert(NO_MESSAGE, None);
+            tracked_queue.waiting.insert(NO_MESSAGE, None);
             (queue.clone(), NO_MESSAGE)
         })
     }
@@ -125,8 +125,8 @@ impl Uncommitted {
 
     /// Notes the puts of a unit that is about to wait. The caller gives them back by
     /// [`Uncommitted::applied`] or [`Uncommitted::refused`].
-    pub(crate) fn note(&mut self, unit: &Unit) -> Vec<Noted> {
-        let mut noted = Vec::new();
+    pub(crate) fn track(&mut self, unit: &Unit) -> Vec<TrackedPut> {
+        let mut tracked = Vec::new();
         for put in &unit.puts {
             let Some(queue) = self.queues.get_mut(&put.queue) else {
                 continue;
@@ -143,9 +143,9 @@ impl Uncommitted {
             });
             let sequence = put.header.id.sequence.0;
             queue.waiting.insert(sequence, pending);
-            noted.push((put.queue.clone(), sequence));
+            tracked.push((put.queue.clone(), sequence));
         }
-        noted
+        tracked
     }
 
     /// Takes up to `max` messages of a queue that holds `depth` durable ones. `chain` is cut when
@@ -157,12 +157,12 @@ impl Uncommitted {
         (owner, chain): (OwnerId, &Chain),
         max: usize,
     ) -> Vec<Message> {
-        let Some(followed) = self.queues.get_mut(queue) else {
+        let Some(tracked_queue) = self.queues.get_mut(queue) else {
             return Vec::new();
         };
         let mut messages = Vec::new();
         while messages.len() < max
-            && let Some(first) = followed.waiting.first_entry()
+            && let Some(first) = tracked_queue.waiting.first_entry()
         {
             // One that the queue has no room for is going to be refused.
             let most = match first.get() {
@@ -170,15 +170,15 @@ impl Uncommitted {
                 None => break,
             };
             let sequence = *first.key();
-            let all = followed.waiting.len() as u64 + followed.taken;
+            let all = tracked_queue.waiting.len() as u64 + tracked_queue.taken;
             if depth.saturating_add(all) > most {
                 break;
             }
-            let Some(Some(pending)) = followed.waiting.remove(&sequence) else {
+            let Some(Some(pending)) = tracked_queue.waiting.remove(&sequence) else {
                 break;
             };
             messages.push(pending.message());
-            followed.taken += 1;
+            tracked_queue.taken += 1;
             *self.owners.entry(owner).or_default() += 1;
             let taken = UncommittedTake {
                 owner,
@@ -215,22 +215,22 @@ impl Uncommitted {
         if !self.taken.get(&sequence).is_some_and(is_its) {
             return;
         }
-        if let Some(UncommittedTake { queue, pending, .. }) = self.let_go(sequence)
-            && let Some(followed) = self.queues.get_mut(&queue)
+        if let Some(UncommittedTake { queue, pending, .. }) = self.remove_taken(sequence)
+            && let Some(tracked_queue) = self.queues.get_mut(&queue)
         {
-            followed.waiting.insert(sequence, Some(pending));
+            tracked_queue.waiting.insert(sequence, Some(pending));
         }
     }
 
     /// These puts are durable, in a batch that is about to be applied. Gives those that somebody
     /// has taken, with their owners, less those that the batch has removed again.
-    pub(crate) fn applied(&mut self, noted: &[Noted]) -> QuickMap<u64, OwnerId> {
+    pub(crate) fn applied(&mut self, tracked: &[TrackedPut]) -> QuickMap<u64, OwnerId> {
         let mut held = QuickMap::default();
-        for (queue, sequence) in noted {
+        for (queue, sequence) in tracked {
             if self.stops_waiting(queue, *sequence) {
                 continue;
             }
-            if let Some(taken) = self.let_go(*sequence)
+            if let Some(taken) = self.remove_taken(*sequence)
                 && !taken.removed
             {
                 held.insert(*sequence, taken.owner);
@@ -240,10 +240,10 @@ impl Uncommitted {
     }
 
     /// These puts were refused: who has taken one is undone.
-    pub(crate) fn refused(&mut self, noted: &[Noted]) {
-        for (queue, sequence) in noted {
+    pub(crate) fn refused(&mut self, tracked: &[TrackedPut]) {
+        for (queue, sequence) in tracked {
             if !self.stops_waiting(queue, *sequence)
-                && let Some(taken) = self.let_go(*sequence)
+                && let Some(taken) = self.remove_taken(*sequence)
             {
                 taken.chain.cut();
             }
@@ -251,14 +251,14 @@ impl Uncommitted {
     }
 
     fn stops_waiting(&mut self, queue: &QueueName, sequence: u64) -> bool {
-        let followed = self.queues.get_mut(queue);
-        followed.is_some_and(|followed| followed.waiting.remove(&sequence).is_some())
+        let tracked_queue = self.queues.get_mut(queue);
+        tracked_queue.is_some_and(|tracked_queue| tracked_queue.waiting.remove(&sequence).is_some())
     }
 
-    fn let_go(&mut self, sequence: u64) -> Option<UncommittedTake> {
+    fn remove_taken(&mut self, sequence: u64) -> Option<UncommittedTake> {
         let taken = self.taken.remove(&sequence)?;
-        if let Some(followed) = self.queues.get_mut(&taken.queue) {
-            followed.taken = followed.taken.saturating_sub(1);
+        if let Some(tracked_queue) = self.queues.get_mut(&taken.queue) {
+            tracked_queue.taken = tracked_queue.taken.saturating_sub(1);
         }
         if let Some(count) = self.owners.get_mut(&taken.owner) {
             *count -= 1;
@@ -273,18 +273,18 @@ impl Uncommitted {
 impl StoreState {
     /// Has the puts to a queue noted from now on. The index is locked: what is applied, the caller
     /// has seen.
-    pub(crate) fn follow_uncommitted(&self, queue: &QueueName) {
-        if self.uncommitted.lock().follows(queue) {
+    pub(crate) fn track_uncommitted(&self, queue: &QueueName) {
+        if self.uncommitted.lock().is_tracked(queue) {
             return;
         }
         let mut inbox = self.inbox.lock();
         let mut puts = inbox.units.iter().flat_map(|waiting| &waiting.unit.puts);
-        let others = inbox.under_way || puts.any(|put| put.queue == *queue);
-        let noted = self.uncommitted.lock().follow(queue, others);
-        self.follows.store(true, Ordering::Release);
-        if let Some(noted) = noted {
+        let others = inbox.in_flight || puts.any(|put| put.queue == *queue);
+        let tracked = self.uncommitted.lock().start_tracking(queue, others);
+        self.is_tracking.store(true, Ordering::Release);
+        if let Some(tracked) = tracked {
             // Behind all that was not noted.
-            inbox.push(Unit::default(), vec![noted]);
+            inbox.push(Unit::default(), vec![tracked]);
             drop(inbox);
             self.arrived.notify_one();
         }
@@ -295,7 +295,7 @@ impl StoreState {
     /// durable by a unit of his chain that settles nothing; and no put that one behind it would
     /// overtake. Empty when there is none.
     pub(crate) fn can_wait(&self, units: &[QueuedUnit]) -> Vec<bool> {
-        if units.iter().all(|waiting| waiting.noted.is_empty()) {
+        if units.iter().all(|waiting| waiting.tracked.is_empty()) {
             return Vec::new();
         }
         let uncommitted = self.uncommitted.lock();
@@ -312,7 +312,7 @@ impl StoreState {
         let mut written: QuickSet<&QueueName> = QuickSet::default();
         let mut can_wait = vec![false; units.len()];
         for (waiting, can_wait) in units.iter().zip(&mut can_wait).rev() {
-            if let [(queue, sequence)] = &*waiting.noted
+            if let [(queue, sequence)] = &*waiting.tracked
                 && uncommitted.holder(*sequence).is_some()
             {
                 if settled.contains(sequence) {
@@ -321,15 +321,15 @@ impl StoreState {
                 *can_wait = !waiting.waited && !written.contains(queue);
             }
             if !*can_wait {
-                written.extend(waiting.noted.iter().map(|(queue, _)| queue));
+                written.extend(waiting.tracked.iter().map(|(queue, _)| queue));
             }
         }
         can_wait
     }
 
     /// Who has taken the one put of a unit before it is durable.
-    pub(crate) fn uncommitted_holder(&self, noted: &[Noted]) -> Option<OwnerId> {
-        match noted {
+    pub(crate) fn uncommitted_holder(&self, tracked: &[TrackedPut]) -> Option<OwnerId> {
+        match tracked {
             [(_, sequence)] => self.uncommitted.lock().holder(*sequence),
             _ => None,
         }
@@ -347,9 +347,9 @@ impl StoreState {
     }
 
     /// These puts were refused.
-    pub(crate) fn refuse_uncommitted(&self, noted: &[Noted]) {
-        if !noted.is_empty() {
-            self.uncommitted.lock().refused(noted);
+    pub(crate) fn refuse_uncommitted(&self, tracked: &[TrackedPut]) {
+        if !tracked.is_empty() {
+            self.uncommitted.lock().refused(tracked);
         }
     }
 }

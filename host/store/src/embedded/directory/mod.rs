@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use self::archive::{self, Archive};
+use self::archive::Archive;
 use super::options::{EmbeddedOptions, OpenError};
 use crate::disk::{Directory, Disk, is_damage, is_displaced, sync_folder, unless_missing};
 use crate::log::{HIGH_WATER_FILE, is_segment};
@@ -84,7 +84,7 @@ pub(crate) struct DataDir {
 
 impl DataDir {
     /// Locks a directory that is a store or may become one. Makes it when it does not exist.
-    pub(crate) fn enter(path: &Path, options: &EmbeddedOptions) -> Result<Self, OpenError> {
+    pub(crate) fn acquire(path: &Path, options: &EmbeddedOptions) -> Result<Self, OpenError> {
         let disk = |error| OpenError::Disk {
             path: path.to_owned(),
             error,

@@ -8,9 +8,9 @@ use std::io;
 use oncue_core::canary::canary;
 use parking_lot::{RwLock, RwLockWriteGuard};
 
-use super::memtable::{Item, Overlay, is_written_once};
-use crate::embedded::format::codec::{FoldRow, encode};
-use crate::embedded::format::layout::FOLD_KEY;
+use super::memtable::{Item, Memtable, is_written_once};
+use crate::embedded::format::codec::{FlushRow, encode};
+use crate::embedded::format::layout::FLUSH_KEY;
 use crate::fail_point;
 use crate::log::{Log, Position};
 use crate::tables::{Space, Tables};
@@ -18,15 +18,15 @@ use crate::tables::{Space, Tables};
 /// Entries that are taken or evicted before commits and reads get their turn.
 const LOCKED_TOGETHER: usize = 512;
 
-pub(crate) struct Fold<'a> {
-    pub(crate) overlay: &'a RwLock<Overlay>,
+pub(crate) struct Flush<'a> {
+    pub(crate) memtable: &'a RwLock<Memtable>,
     pub(crate) tables: &'a dyn Tables,
     pub(crate) log: &'a dyn Log,
     pub(crate) position: Position,
     pub(crate) salt: u32,
 }
 
-impl Fold<'_> {
+impl Flush<'_> {
     /// Writes all that the log holds up to the position, if that takes no more than `room` bytes.
     pub(crate) fn run(&self, mut room: u64) -> io::Result<()> {
         let mut spaces = Space::ALL;
@@ -45,21 +45,21 @@ impl Fold<'_> {
                 .ok_or(io::ErrorKind::StorageFull)?;
             if space == Space::Meta {
                 rows.insert(
-                    rows.partition_point(|(key, _)| **key < *FOLD_KEY),
-                    self.fold_row(),
+                    rows.partition_point(|(key, _)| **key < *FLUSH_KEY),
+                    self.flush_row(),
                 );
             }
             if !rows.is_empty() {
-                let newest = self.overlay.read().end.number;
-                self.log.before_fold()?;
+                let newest = self.memtable.read().end.number;
+                self.log.before_flush()?;
                 self.tables.set_newest_batch(space, newest)?;
                 self.tables.ingest(space, &rows)?;
-                fail_point::abort_at(fail_point::FOLD_ABORT);
+                fail_point::abort_at(fail_point::FLUSH_ABORT);
             }
             for some in &taken {
-                let mut overlay = self.overlay.write();
-                overlay.evict(space, some);
-                RwLockWriteGuard::unlock_fair(overlay);
+                let mut memtable = self.memtable.write();
+                memtable.evict(space, some);
+                RwLockWriteGuard::unlock_fair(memtable);
             }
         }
         Ok(())
@@ -68,7 +68,7 @@ impl Fold<'_> {
     /// The rows to write, in the portions in which they are evicted too.
     fn take(&self, space: Space) -> Vec<Vec<Item>> {
         let mut taken = Vec::new();
-        let Some(last) = self.overlay.read().last_due(space, self.position.number) else {
+        let Some(last) = self.memtable.read().last_due(space, self.position.number) else {
             return taken;
         };
         // Bodies that came a little late go along. Then the tables of two folds do not overlap,
@@ -82,9 +82,9 @@ impl Fold<'_> {
         loop {
             // Before the lock: a list that grows is copied, to pages that may be new.
             let mut some = Vec::with_capacity(LOCKED_TOGETHER);
-            let mut overlay = self.overlay.write();
-            after = overlay.take(space, (after, &last), number, LOCKED_TOGETHER, &mut some);
-            RwLockWriteGuard::unlock_fair(overlay);
+            let mut memtable = self.memtable.write();
+            after = memtable.take(space, (after, &last), number, LOCKED_TOGETHER, &mut some);
+            RwLockWriteGuard::unlock_fair(memtable);
             if !some.is_empty() {
                 taken.push(some);
             }
@@ -102,14 +102,14 @@ impl Fold<'_> {
         is_written_once(space) || !matches!(self.tables.get(space, key), Ok(None))
     }
 
-    fn fold_row(&self) -> Item {
-        let newest = self.overlay.read().end.number;
-        let row = FoldRow {
+    fn flush_row(&self) -> Item {
+        let newest = self.memtable.read().end.number;
+        let row = FlushRow {
             salt: self.salt,
             position: self.position,
             newest,
             versions: Space::ALL.map(|space| self.tables.version(space)).to_vec(),
         };
-        (FOLD_KEY.into(), Some(encode(Space::Meta, FOLD_KEY, &row)))
+        (FLUSH_KEY.into(), Some(encode(Space::Meta, FLUSH_KEY, &row)))
     }
 }

@@ -9,7 +9,7 @@ use crate::log::Position;
 const ROW_BYTES: u64 = 128;
 
 /// Full layers at which the older one is folded.
-pub(crate) const LAYERS_TO_FOLD: usize = 2;
+pub(crate) const LAYERS_TO_FLUSH: usize = 2;
 /// Full layers at which commits wait for the fold.
 pub(crate) const LAYERS_TO_WAIT: usize = 4;
 /// Full layers at which all commits are refused. Until then gets go on when a fold has no room,
@@ -33,7 +33,7 @@ pub(crate) struct Boundary {
 
 pub(crate) struct Layers {
     layer_bytes: u64,
-    folded: Boundary,
+    flushed: Boundary,
     /// Where each full layer ends.
     full: VecDeque<Boundary>,
     pub(crate) end: Boundary,
@@ -41,22 +41,22 @@ pub(crate) struct Layers {
 
 impl Layers {
     pub(crate) fn new(layer_bytes: u64, position: Position) -> Self {
-        let folded = Boundary {
+        let flushed = Boundary {
             position,
             weight: 0,
         };
         Self {
             layer_bytes,
-            folded,
+            flushed,
             full: VecDeque::new(),
-            end: folded,
+            end: flushed,
         }
     }
 
     pub(crate) fn add(&mut self, position: Position, bytes: usize, rows: usize) {
         let weight = self.end.weight + bytes as u64 + rows as u64 * ROW_BYTES;
         self.end = Boundary { position, weight };
-        if weight - self.full.back().unwrap_or(&self.folded).weight >= self.layer_bytes {
+        if weight - self.full.back().unwrap_or(&self.flushed).weight >= self.layer_bytes {
             self.full.push_back(self.end);
         }
     }
@@ -65,20 +65,20 @@ impl Layers {
         self.full.len()
     }
 
-    pub(crate) fn unfolded_bytes(&self) -> u64 {
-        self.end.weight - self.folded.weight
+    pub(crate) fn unflushed_bytes(&self) -> u64 {
+        self.end.weight - self.flushed.weight
     }
 
     /// Up to where a fold goes; `None` when there is nothing to fold.
     pub(crate) fn boundary(&self, extent: Extent) -> Option<Boundary> {
         match extent {
             Extent::Old => self.full.iter().nth_back(1).copied(),
-            Extent::All => (self.unfolded_bytes() > 0).then_some(self.end),
+            Extent::All => (self.unflushed_bytes() > 0).then_some(self.end),
         }
     }
 
-    pub(crate) fn mark_folded(&mut self, boundary: Boundary) {
-        self.folded = boundary;
+    pub(crate) fn mark_flushed(&mut self, boundary: Boundary) {
+        self.flushed = boundary;
         self.full.retain(|end| end.weight > boundary.weight);
     }
 }

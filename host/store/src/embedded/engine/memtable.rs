@@ -36,13 +36,13 @@ struct Entry {
     row: Option<Row>,
     /// The first batch whose change of this key no fold has taken.
     since: u64,
-    stage: Stage,
+    state: EntryState,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum EntryState {
     /// The tables have no row of this key.
-    OnlyHere,
+    New,
     /// They may have an older one.
     Changed,
     /// A fold has taken this very row.
@@ -58,7 +58,7 @@ pub(crate) enum Source {
 }
 
 #[derive(Clone, Default)]
-pub(crate) struct Overlay {
+pub(crate) struct Memtable {
     spaces: [BTreeMap<SortKey, Entry>; Space::ALL.len()],
     /// Of the newest batch.
     pub(crate) end: Position,
@@ -71,7 +71,7 @@ pub(crate) fn is_written_once(space: Space) -> bool {
     matches!(space, Space::Body | Space::Ready)
 }
 
-impl Overlay {
+impl Memtable {
     pub(crate) fn apply(
         &mut self,
         number: u64,
@@ -85,24 +85,24 @@ impl Overlay {
         for ((space, key), row) in changes {
             match self.spaces[space as usize].entry(SortKey::new(key)) {
                 btree_map::Entry::Vacant(slot) => {
-                    let stage = match is_new && row.is_some() && is_written_once(space) {
-                        true => Stage::OnlyHere,
-                        false => Stage::Changed,
+                    let state = match is_new && row.is_some() && is_written_once(space) {
+                        true => EntryState::New,
+                        false => EntryState::Changed,
                     };
                     slot.insert(Entry {
                         row,
                         since: number,
-                        stage,
+                        state,
                     });
                 }
-                btree_map::Entry::Occupied(mut slot) => match slot.get().stage {
-                    Stage::OnlyHere if row.is_none() => drop(slot.remove()),
-                    Stage::OnlyHere | Stage::Changed => slot.get_mut().row = row,
-                    Stage::Taken => {
+                btree_map::Entry::Occupied(mut slot) => match slot.get().state {
+                    EntryState::New if row.is_none() => drop(slot.remove()),
+                    EntryState::New | EntryState::Changed => slot.get_mut().row = row,
+                    EntryState::Taken => {
                         *slot.get_mut() = Entry {
                             row,
                             since: number,
-                            stage: Stage::Changed,
+                            state: EntryState::Changed,
                         }
                     }
                 },
@@ -148,15 +148,15 @@ impl Overlay {
     ) -> Option<RowKey> {
         let start = after.map_or(Unbounded, |key| Excluded(SortKey::new(key)));
         let keys = (start, Included(SortKey::new(last.clone())));
-        let mut looked_at = None;
+        let mut scanned = None;
         for (key, entry) in self.spaces[space as usize].range_mut(keys).take(max) {
-            looked_at = Some(key);
+            scanned = Some(key);
             if entry.since <= number {
-                entry.stage = Stage::Taken;
+                entry.state = EntryState::Taken;
                 taken.push((key.2.clone(), entry.row.clone()));
             }
         }
-        looked_at.map(|key| key.2.clone())
+        scanned.map(|key| key.2.clone())
     }
 
     /// The tables have these rows, which one call has taken. What has changed since stays.
@@ -177,7 +177,7 @@ impl Overlay {
                 if canary("fold-evicts-newer-rows") {
                     return was_written;
                 }
-                was_written && entry.stage == Stage::Taken
+                was_written && entry.state == EntryState::Taken
             })
             .for_each(drop);
     }
@@ -188,27 +188,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fold_evicts_neither_newer_rows_nor_those_that_a_failed_fold_took() {
+    fn a_flush_evicts_neither_newer_rows_nor_those_that_a_failed_flush_took() {
         let key = |byte: u8| RowKey::from([byte]);
-        let write = |overlay: &mut Overlay, number, keys: &[u8]| {
+        let write = |memtable: &mut Memtable, number, keys: &[u8]| {
             let rows = keys
                 .iter()
                 .map(|it| ((Space::State, key(*it)), Some(key(*it))));
-            overlay.apply(number, rows, Source::Appended);
+            memtable.apply(number, rows, Source::Appended);
         };
-        let take = |overlay: &mut Overlay, number| {
+        let take = |memtable: &mut Memtable, number| {
             let mut taken = Vec::new();
-            overlay.take(Space::State, (None, &key(9)), number, 9, &mut taken);
+            memtable.take(Space::State, (None, &key(9)), number, 9, &mut taken);
             taken
         };
-        let mut overlay = Overlay::default();
-        write(&mut overlay, 1, &[1, 3, 5]);
-        write(&mut overlay, 2, &[2]);
-        let _failed = take(&mut overlay, 2);
-        let folded = take(&mut overlay, 1);
-        write(&mut overlay, 3, &[3, 4]);
-        overlay.evict(Space::State, &folded);
-        let left = overlay
+        let mut memtable = Memtable::default();
+        write(&mut memtable, 1, &[1, 3, 5]);
+        write(&mut memtable, 2, &[2]);
+        let _failed = take(&mut memtable, 2);
+        let flushed = take(&mut memtable, 1);
+        write(&mut memtable, 3, &[3, 4]);
+        memtable.evict(Space::State, &flushed);
+        let left = memtable
             .range(Space::State, &[0], &[9])
             .map(|(key, _)| key[0]);
         assert_eq!(left.collect::<Vec<_>>(), [2, 3, 4]);

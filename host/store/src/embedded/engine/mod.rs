@@ -15,13 +15,13 @@ use oncue_core::canary::canary;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
-use self::flush::Fold;
+use self::flush::Flush;
 use self::layers::{Extent, Layers};
-use self::memtable::{Overlay, Source};
+use self::memtable::{Memtable, Source};
 pub(crate) use self::view::View;
 use super::format::changes;
 pub(crate) use super::format::changes::Change;
-use super::format::codec::{FoldRow, Record};
+use super::format::codec::{FlushRow, Record};
 use super::format::layout::{Key, PAST_ALL_KEYS, Space};
 use crate::StoreError;
 use crate::disk::{is_damage, is_shortage};
@@ -114,7 +114,7 @@ pub(crate) struct Engine {
     salt: u32,
     staged: Mutex<Staged>,
     /// Held during a fold.
-    folding: Mutex<()>,
+    flushing: Mutex<()>,
     /// Asking the tables would wait for the sync of a manifest.
     table_bytes: AtomicU64,
     damage: Arc<Damage>,
@@ -125,22 +125,22 @@ impl Engine {
     pub(crate) fn new(
         log: Arc<dyn Log>,
         tables: Arc<dyn Tables>,
-        folded: &FoldRow,
+        flushed: &FlushRow,
         layer_bytes: u64,
     ) -> Self {
         let engine = Self {
             log,
-            view: View::new(Overlay::default(), tables.clone()),
+            view: View::new(Memtable::default(), tables.clone()),
             tables,
-            layers: Mutex::new(Layers::new(layer_bytes, folded.position)),
+            layers: Mutex::new(Layers::new(layer_bytes, flushed.position)),
             rows_read: Arc::default(),
-            salt: folded.salt,
+            salt: flushed.salt,
             staged: Mutex::default(),
-            folding: Mutex::default(),
+            flushing: Mutex::default(),
             table_bytes: AtomicU64::new(0),
             damage: Arc::default(),
         };
-        engine.view.overlay.write().end = folded.position;
+        engine.view.memtable.write().end = flushed.position;
         engine.measure_tables();
         engine
     }
@@ -151,11 +151,11 @@ impl Engine {
     }
 
     /// The same, when the tables can have no row of a batch above `maybe_folded`.
-    pub(crate) fn follow(&self, maybe_folded: u64) -> io::Result<Findings> {
+    pub(crate) fn follow(&self, maybe_flushed: u64) -> io::Result<Findings> {
         let mut rows = Vec::new();
         self.log.read_after(self.end(), &mut |position, batch| {
             changes::decode(batch, &mut rows)?;
-            let source = match position.number > maybe_folded {
+            let source = match position.number > maybe_flushed {
                 true => Source::Appended,
                 false => Source::Replayed,
             };
@@ -176,9 +176,9 @@ impl Engine {
 
     /// All that is published now, and nothing later. It copies the overlay's keys, and keeps
     /// replaced tables on disk.
-    pub(crate) fn frozen(&self) -> View {
-        let overlay = self.view.overlay.read();
-        View::new(overlay.clone(), self.tables.snapshot())
+    pub(crate) fn snapshot(&self) -> View {
+        let memtable = self.view.memtable.read();
+        View::new(memtable.clone(), self.tables.snapshot())
     }
 
     pub(crate) fn get(
@@ -252,7 +252,7 @@ impl Engine {
         changes::encode(rows, frame);
         if canary("fold-before-log-is-safe") {
             self.view
-                .overlay
+                .memtable
                 .write()
                 .apply(0, rows.iter().cloned(), Source::Replayed);
         }
@@ -301,16 +301,16 @@ impl Engine {
 
     fn show(&self, position: Position, bytes: usize, rows: &mut Vec<Change>, source: Source) {
         let count = rows.len();
-        let mut overlay = self.view.overlay.write();
-        overlay.apply(position.number, rows.drain(..), source);
-        overlay.end = position;
-        drop(overlay);
+        let mut memtable = self.view.memtable.write();
+        memtable.apply(position.number, rows.drain(..), source);
+        memtable.end = position;
+        drop(memtable);
         // Only now may a fold go up to it.
         self.layers.lock().add(position, bytes, count);
     }
 
     /// Appends and publishes, while no committer runs.
-    pub(crate) fn write_unfolded(
+    pub(crate) fn write_unflushed(
         &self,
         rows: impl IntoIterator<Item = Change>,
     ) -> Result<(), WriteFault> {
@@ -321,16 +321,16 @@ impl Engine {
 
     /// [`Self::write_unfolded`] for any amount of rows: it folds and compacts as they come.
     pub(crate) fn write(&self, rows: impl IntoIterator<Item = Change>) -> Result<(), WriteFault> {
-        self.write_unfolded(rows)?;
-        if self.fold(Extent::Old, u64::MAX)? {
+        self.write_unflushed(rows)?;
+        if self.flush(Extent::Old, u64::MAX)? {
             while self.tables.compact()? {}
         }
         Ok(())
     }
 
     /// Folds within `room` bytes and cuts the log; false when there was nothing to fold.
-    pub(crate) fn fold(&self, extent: Extent, room: u64) -> Result<bool, WriteFault> {
-        let _folding = self.folding.lock();
+    pub(crate) fn flush(&self, extent: Extent, room: u64) -> Result<bool, WriteFault> {
+        let _flushing = self.flushing.lock();
         let Some(boundary) = self.layers.lock().boundary(extent) else {
             return Ok(false);
         };
@@ -338,23 +338,23 @@ impl Engine {
         if canary("cut-before-fold") {
             self.log.cut(position)?;
         }
-        let (overlay, tables) = (self.view.overlay.as_ref(), self.tables.as_ref());
-        Fold {
-            overlay,
+        let (memtable, tables) = (self.view.memtable.as_ref(), self.tables.as_ref());
+        Flush {
+            memtable,
             tables,
             log: self.log.as_ref(),
             position,
             salt: self.salt,
         }
         .run(room)?;
-        self.layers.lock().mark_folded(boundary);
+        self.layers.lock().mark_flushed(boundary);
         self.measure_tables();
         self.log.cut(position)?;
         Ok(true)
     }
 
-    pub(crate) fn is_folding(&self) -> bool {
-        self.folding.is_locked()
+    pub(crate) fn is_flushing(&self) -> bool {
+        self.flushing.is_locked()
     }
 
     /// Hands an error on, and remembers it if it is damage.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 
-use super::memtable::{Item, Overlay};
+use super::memtable::{Item, Memtable};
 use crate::embedded::format::codec::Row;
 use crate::tables::{Pair, Pairs, Rows, Space};
 
@@ -18,21 +18,21 @@ const SCAN_CHUNK: usize = 32;
 /// together are made with the index locked. A frozen one stays as it is.
 #[derive(Clone)]
 pub(crate) struct View {
-    pub(crate) overlay: Arc<RwLock<Overlay>>,
+    pub(crate) memtable: Arc<RwLock<Memtable>>,
     tables: Arc<dyn Rows>,
 }
 
 impl View {
-    pub(crate) fn new(overlay: Overlay, tables: Arc<dyn Rows>) -> Self {
+    pub(crate) fn new(memtable: Memtable, tables: Arc<dyn Rows>) -> Self {
         Self {
-            overlay: Arc::new(RwLock::new(overlay)),
+            memtable: Arc::new(RwLock::new(memtable)),
             tables,
         }
     }
 
     pub(crate) fn get(&self, space: Space, key: &[u8]) -> io::Result<Option<Row>> {
         // In this order, as a row leaves the overlay only when the tables have it.
-        let found = self.overlay.read().get(space, key);
+        let found = self.memtable.read().get(space, key);
         found.map_or_else(|| self.tables.get(space, key), Ok)
     }
 
@@ -106,13 +106,13 @@ impl Scan {
 
     fn refill(&self, spent: Option<Merge>, backward: bool) -> Merge {
         let (chunk, evictions): (VecDeque<Item>, _) = {
-            let overlay = self.view.overlay.read();
-            let items = overlay.range(self.space, &self.start, &self.end);
+            let memtable = self.view.memtable.read();
+            let items = memtable.range(self.space, &self.start, &self.end);
             let chunk = match backward {
                 true => items.rev().take(SCAN_CHUNK).collect(),
                 false => items.take(SCAN_CHUNK).collect(),
             };
-            (chunk, overlay.evictions)
+            (chunk, memtable.evictions)
         };
         let (stored, next_stored) = match spent {
             Some(spent) if spent.evictions == evictions => (spent.stored, spent.next_stored),
@@ -191,7 +191,7 @@ mod tests {
         view: View,
         model: BTreeMap<Vec<u8>, Row>,
         batches: u64,
-        fold_steps: u64,
+        flush_steps: u64,
         taken: Vec<Item>,
     }
 
@@ -214,23 +214,23 @@ mod tests {
             self.model.extend(row.clone().map(|row| (key.clone(), row)));
             let change = [((SPACE, key.into()), row)].into_iter();
             self.view
-                .overlay
+                .memtable
                 .write()
                 .apply(self.batches, change, Source::Appended);
         }
 
-        fn maybe_step_fold(&mut self) {
+        fn maybe_step_flush(&mut self) {
             if self.random.u8(..25) > 0 {
                 return;
             }
-            let mut overlay = self.view.overlay.write();
+            let mut memtable = self.view.memtable.write();
             let due = self.batches.saturating_sub(self.random.u64(..300));
-            match self.fold_steps % 3 {
-                0 => drop(overlay.take(SPACE, (None, &[255].into()), due, 999, &mut self.taken)),
+            match self.flush_steps % 3 {
+                0 => drop(memtable.take(SPACE, (None, &[255].into()), due, 999, &mut self.taken)),
                 1 => self.tables.ingest(SPACE, &self.taken).unwrap(),
-                _ => overlay.evict(SPACE, &std::mem::take(&mut self.taken)),
+                _ => memtable.evict(SPACE, &std::mem::take(&mut self.taken)),
             }
-            self.fold_steps += 1;
+            self.flush_steps += 1;
         }
 
         fn compare(&mut self) {
@@ -246,7 +246,7 @@ mod tests {
             let mut expected = model.range(start..end);
             let mut backward = self.random.bool();
             loop {
-                self.maybe_step_fold();
+                self.maybe_step_flush();
                 backward ^= self.random.u8(..60) == 0;
                 let (found, expected) = match backward {
                     true => (scan.next_back(), expected.next_back()),
@@ -264,21 +264,21 @@ mod tests {
     }
 
     #[test]
-    fn reads_equal_a_plain_map_whichever_step_a_fold_takes_meanwhile() {
+    fn reads_equal_a_plain_map_whichever_step_a_flush_takes_meanwhile() {
         let tables = Arc::new(MapTables::default());
         let mut trial = Trial {
             random: fastrand::Rng::with_seed(3),
-            view: View::new(Overlay::default(), tables.clone()),
+            view: View::new(Memtable::default(), tables.clone()),
             tables,
             model: BTreeMap::new(),
             batches: 0,
-            fold_steps: 0,
+            flush_steps: 0,
             taken: Vec::new(),
         };
         for _ in 0..300 {
             for _ in 0..60 {
                 trial.write();
-                trial.maybe_step_fold();
+                trial.maybe_step_flush();
             }
             trial.compare();
         }

@@ -126,7 +126,7 @@ pub(crate) fn parts_of(size: u64) -> u32 {
 
 /// The row of a body, as it is if its queue has that number when it is written.
 #[derive(Debug)]
-pub(crate) struct Encoded {
+pub(crate) struct EncodedBody {
     pub(crate) queue: QueueNo,
     pub(crate) row: Row,
 }

@@ -25,7 +25,7 @@ use crate::log::Position;
 use crate::tables::Slice;
 
 /// Bytes before the payload.
-pub(crate) const SEAL_BYTES: usize = 4;
+pub(crate) const CHECKSUM_BYTES: usize = 4;
 
 /// What most small rows fit into, in bytes: they are encoded without a detour over the heap.
 const SMALL_ROW_BYTES: usize = 320;
@@ -44,7 +44,7 @@ pub(crate) struct Record(Slice);
 impl Record {
     /// Checks a row.
     pub(crate) fn open(space: Space, key: &[u8], value: Slice) -> Result<Self, StoreError> {
-        let encoded = value.split_first_chunk::<SEAL_BYTES>();
+        let encoded = value.split_first_chunk::<CHECKSUM_BYTES>();
         match encoded {
             Some((seal, payload))
                 if u32::from_le_bytes(*seal) == checksum(space, key, &[payload]) =>
@@ -57,7 +57,7 @@ impl Record {
 
     /// What was stored.
     pub(crate) fn payload(&self) -> &[u8] {
-        self.0.get(SEAL_BYTES..).unwrap_or_default()
+        self.0.get(CHECKSUM_BYTES..).unwrap_or_default()
     }
 
     /// The payload as a value.
@@ -71,7 +71,7 @@ impl Record {
 
     /// A range of the payload, shared instead of copied.
     pub(crate) fn share(self, range: Range<usize>) -> Bytes {
-        let mut bytes = share_from(self.0, SEAL_BYTES + range.start);
+        let mut bytes = share_from(self.0, CHECKSUM_BYTES + range.start);
         bytes.truncate(range.len());
         bytes
     }
@@ -85,7 +85,7 @@ pub(crate) fn share_from(row: Row, start: usize) -> Bytes {
 }
 
 /// Whether a row was written under this key in this keyspace.
-pub(crate) fn is_genuine(space: Space, key: &[u8], row: &Row) -> bool {
+pub(crate) fn has_valid_checksum(space: Space, key: &[u8], row: &Row) -> bool {
     Record::open(space, key, row.clone()).is_ok()
 }
 
@@ -115,7 +115,7 @@ pub(crate) fn seal(space: Space, key: &[u8], parts: &[&[u8]]) -> Row {
         first: &seal,
         others: parts,
     };
-    Row::from_reader(&mut pieces, SEAL_BYTES + length)
+    Row::from_reader(&mut pieces, CHECKSUM_BYTES + length)
         .expect("reading from memory gives as many bytes as were counted")
 }
 
@@ -225,7 +225,7 @@ pub(crate) struct GroupCountsRow {
     #[serde(deserialize_with = "stored_counts::by_priority")]
     pub(crate) ahead: [i64; PRIORITIES],
     #[serde(deserialize_with = "stored_counts::one")]
-    pub(crate) set_back: i64,
+    pub(crate) blocking: i64,
     #[serde(deserialize_with = "stored_counts::one")]
     pub(crate) leased: i64,
     /// The first member that is set back.
@@ -262,7 +262,7 @@ impl GroupCountsRow {
 
     /// True when it has no members.
     pub(crate) fn is_empty(&self) -> bool {
-        self.set_back == 0 && self.leased == 0 && self.free.iter().all(|count| *count == 0)
+        self.blocking == 0 && self.leased == 0 && self.free.iter().all(|count| *count == 0)
     }
 }
 
@@ -311,7 +311,7 @@ pub(crate) struct ProgressRow {
 
 /// What ties the tables to their log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FoldRow {
+pub(crate) struct FlushRow {
     /// With which the log's checksums begin.
     pub(crate) salt: u32,
     /// The log up to here is not needed.

@@ -28,7 +28,7 @@ const LONGEST_TEXT: usize = 8 * 1024;
 
 const MEMBER: u8 = b'm';
 pub(crate) const FREE_IN_GROUP: u8 = b'g';
-const SET_BACK_IN_GROUP: u8 = b'b';
+const BLOCKING_IN_GROUP: u8 = b'b';
 const GROUP_COUNTS: u8 = b't';
 pub(crate) const PLACE: u8 = b'p';
 const TOKEN: u8 = b't';
@@ -46,7 +46,7 @@ pub(crate) const OPENING_KEY: &[u8] = b"o";
 /// The row with the last commit and the next queue's number, in meta.
 pub(crate) const PROGRESS_KEY: &[u8] = b"p";
 /// The row that says how far the log is folded, in meta. It is never in the log itself.
-pub(crate) const FOLD_KEY: &[u8] = b"l";
+pub(crate) const FLUSH_KEY: &[u8] = b"l";
 
 /// The keyspaces that have a row of [`bounds`].
 pub(crate) const BOUNDED: [Space; 4] = [Space::Due, Space::Expiry, Space::Dedup, Space::Tasks];
@@ -118,18 +118,18 @@ pub(crate) fn member(queue: QueueNo, priority: u8, sequence: u64) -> Key {
 
 /// Which members of a group a row by arrival is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stand {
+pub(crate) enum MemberKind {
     /// Free members, with their index rows.
     Free,
     /// Waiting and parked members: they hold those behind them.
-    SetBack,
+    Blocking,
 }
 
 /// Key of a group's member by arrival.
-pub(crate) fn in_group(stand: Stand, queue: QueueNo, group: &str, sequence: u64) -> Key {
-    let tag = match stand {
-        Stand::Free => FREE_IN_GROUP,
-        Stand::SetBack => SET_BACK_IN_GROUP,
+pub(crate) fn in_group(kind: MemberKind, queue: QueueNo, group: &str, sequence: u64) -> Key {
+    let tag = match kind {
+        MemberKind::Free => FREE_IN_GROUP,
+        MemberKind::Blocking => BLOCKING_IN_GROUP,
     };
     let mut key = tagged(tag, queue);
     measured(&mut key, group);
@@ -139,17 +139,17 @@ pub(crate) fn in_group(stand: Stand, queue: QueueNo, group: &str, sequence: u64)
 
 /// What an [`in_group`] key is about: the stand, the key of the group's [`group_counts`], the
 /// sequence. `None` for the other rows of the group keyspace.
-pub(crate) fn split_in_group(key: &[u8]) -> Option<(Stand, Key, u64)> {
+pub(crate) fn split_in_group(key: &[u8]) -> Option<(MemberKind, Key, u64)> {
     let (tag, rest) = key.split_first()?;
-    let stand = match *tag {
-        FREE_IN_GROUP => Stand::Free,
-        SET_BACK_IN_GROUP => Stand::SetBack,
+    let kind = match *tag {
+        FREE_IN_GROUP => MemberKind::Free,
+        BLOCKING_IN_GROUP => MemberKind::Blocking,
         _ => return None,
     };
     let (middle, sequence) = rest.split_last_chunk::<8>()?;
     let mut group_counts = vec![GROUP_COUNTS];
     group_counts.extend_from_slice(middle);
-    Some((stand, group_counts, u64::from_be_bytes(*sequence)))
+    Some((kind, group_counts, u64::from_be_bytes(*sequence)))
 }
 
 pub(crate) fn group_counts(queue: QueueNo, group: &str) -> Key {
@@ -365,9 +365,9 @@ mod tests {
         assert!(keys.is_sorted());
         assert_eq!(split_ordered(&keys[2]), Some((1, 0, 1)));
         assert_eq!(split_member(&member(3, 4, 5)), Some((3, 4, 5)));
-        let split = split_in_group(&in_group(Stand::SetBack, 3, "g", 5));
-        assert_eq!(split, Some((Stand::SetBack, group_counts(3, "g"), 5)));
-        assert_eq!(split_member(&in_group(Stand::Free, 3, "g", 5)), None);
+        let split = split_in_group(&in_group(MemberKind::Blocking, 3, "g", 5));
+        assert_eq!(split, Some((MemberKind::Blocking, group_counts(3, "g"), 5)));
+        assert_eq!(split_member(&in_group(MemberKind::Free, 3, "g", 5)), None);
     }
 
     #[test]

@@ -20,7 +20,7 @@ use crate::{Browse, Browsed, MessageState, Page, StoreError};
 
 /// Rows that one page looks at, at most: bounds its time. The cursor then stands where the look
 /// ended.
-const LOOKED_AT_MAX: usize = 20_000;
+const SCANNED_ROWS_MAX: usize = 20_000;
 
 /// The states in the order of a browse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,18 +43,18 @@ const SECTIONS: [Section; 6] = [
 ];
 
 /// The inverse priority and the sequence: the order within a section.
-type Spot = (u8, u64);
+type Rank = (u8, u64);
 
 /// What a look for the next message of a section came to.
 enum Next {
     Found(Box<FoundMessage>),
     /// Nothing up to there, after as many rows as one page may look at.
-    Tired(Spot),
+    ScanLimit(Rank),
     End,
 }
 
 /// A row of an index, with its place in the order of a section.
-type LaneRow = Result<(Spot, Key, Record), StoreError>;
+type LaneRow = Result<(Rank, Key, Record), StoreError>;
 
 type LaneScan = Peekable<Box<dyn Iterator<Item = LaneRow>>>;
 
@@ -64,17 +64,17 @@ struct Lanes {
     section: Section,
     scans: Vec<(ByLane, LaneScan)>,
     /// The last result of [`Index::next_stored`], which may not have had its turn yet.
-    ahead: Option<(Spot, bool)>,
+    ahead: Option<(Rank, bool)>,
 }
 
 impl Lanes {
     /// Takes the first row of all scans. An error comes before any row.
     fn next(&mut self) -> Option<(ByLane, LaneRow)> {
         let heads = self.scans.iter_mut().filter_map(|(kind, scan)| {
-            let spot = scan.peek()?.as_ref().ok().map(|(spot, ..)| *spot);
-            Some((spot, *kind, scan))
+            let rank = scan.peek()?.as_ref().ok().map(|(rank, ..)| *rank);
+            Some((rank, *kind, scan))
         });
-        let (_, kind, scan) = heads.min_by_key(|(spot, ..)| *spot)?;
+        let (_, kind, scan) = heads.min_by_key(|(rank, ..)| *rank)?;
         Some((kind, scan.next()?))
     }
 }
@@ -84,12 +84,12 @@ impl Lanes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Cursor {
     section: Section,
-    spot: Spot,
+    rank: Rank,
 }
 
 impl Cursor {
     fn write(self, queue: &QueueName) -> String {
-        let (section, (inverse, sequence)) = (self.section as u8, self.spot);
+        let (section, (inverse, sequence)) = (self.section as u8, self.rank);
         cursor::seal(
             &[queue.as_str()],
             &format!("{section}.{inverse}.{sequence:x}"),
@@ -104,7 +104,7 @@ impl Cursor {
             let sequence = u64::from_str_radix(parts.next()?, 16).ok()?;
             Some(Self {
                 section,
-                spot: (inverse, sequence),
+                rank: (inverse, sequence),
             })
         };
         read().ok_or(StoreError::BadCursor)
@@ -125,42 +125,42 @@ impl Index {
         let from = from.transpose()?;
         let (mut page, mut size) = (Page::default(), PageSize::default());
         let mut last = from;
-        let mut looked_at = 0;
+        let mut scanned = 0;
         for section in SECTIONS {
             if from.is_some_and(|cursor| section < cursor.section)
                 || (browse.ready_only && section != Section::Ready)
-                || self.population(number, section) == 0
+                || self.section_size(number, section) == 0
             {
                 continue;
             }
-            let mut spot = from
+            let mut rank = from
                 .filter(|cursor| cursor.section == section)
-                .map(|cursor| cursor.spot);
-            let mut lanes = self.open_lanes(engine, number, section, spot);
+                .map(|cursor| cursor.rank);
+            let mut lanes = self.open_lanes(engine, number, section, rank);
             // One more than wanted is looked for, so that a page that ends the browse says so.
             loop {
                 let found =
-                    match self.next_in(engine, number, &mut lanes, spot, browse, &mut looked_at)? {
+                    match self.next_in(engine, number, &mut lanes, rank, browse, &mut scanned)? {
                         Next::End => break,
-                        Next::Tired(spot) => {
-                            page.next = Some(Cursor { section, spot }.write(&browse.queue));
+                        Next::ScanLimit(rank) => {
+                            page.next = Some(Cursor { section, rank }.write(&browse.queue));
                             return Ok(page);
                         }
                         Next::Found(found) => found,
                     };
-                let here = (MAX_PRIORITY - found.facts.priority, found.facts.sequence);
+                let here = (MAX_PRIORITY - found.info.priority, found.info.sequence);
                 if page.messages.len() >= browse.max || size.is_full() {
                     page.next = last.map(|cursor| cursor.write(&browse.queue));
                     return Ok(page);
                 }
-                spot = Some(here);
+                rank = Some(here);
                 last = Some(Cursor {
                     section,
-                    spot: here,
+                    rank: here,
                 });
                 let state = self.state_of(
                     engine,
-                    &found.facts,
+                    &found.info,
                     found.placement.location,
                     found.holder.is_some(),
                 )?;
@@ -174,7 +174,7 @@ impl Index {
         Ok(page)
     }
 
-    fn population(&self, number: QueueNo, section: Section) -> i64 {
+    fn section_size(&self, number: QueueNo, section: Section) -> i64 {
         let Some(queue) = self.queues.get(&number) else {
             return 0;
         };
@@ -195,15 +195,15 @@ impl Index {
         engine: &Engine,
         number: QueueNo,
         lanes: &mut Lanes,
-        mut spot: Option<Spot>,
+        mut rank: Option<Rank>,
         browse: &Browse,
-        looked_at: &mut usize,
+        scanned: &mut usize,
     ) -> Result<Next, StoreError> {
-        while let Some((next, fits)) = self.spot_after(engine, number, lanes, spot, looked_at)? {
+        while let Some((next, fits)) = self.rank_after(engine, number, lanes, rank, scanned)? {
             if !fits {
-                return Ok(Next::Tired(next));
+                return Ok(Next::ScanLimit(next));
             }
-            spot = Some(next);
+            rank = Some(next);
             let found = match self.locate(engine, number, next.1) {
                 Ok(Some(found)) => found,
                 Ok(None) => continue,
@@ -217,7 +217,7 @@ impl Index {
                 }
                 Err(error) => return Err(error),
             };
-            if found.facts.expires.is_none_or(|time| time > browse.now) {
+            if found.info.expires.is_none_or(|time| time > browse.now) {
                 return Ok(Next::Found(Box::new(found)));
             }
         }
@@ -226,25 +226,25 @@ impl Index {
 
     /// The first spot after `spot` with a message in that section's state, and whether it is one:
     /// it is not when the look has become too long.
-    fn spot_after(
+    fn rank_after(
         &mut self,
         engine: &Engine,
         number: QueueNo,
         lanes: &mut Lanes,
-        spot: Option<Spot>,
-        looked_at: &mut usize,
-    ) -> Result<Option<(Spot, bool)>, StoreError> {
+        rank: Option<Rank>,
+        scanned: &mut usize,
+    ) -> Result<Option<(Rank, bool)>, StoreError> {
         if lanes.section == Section::InUnit {
-            let held = self.held.values().filter(|held| held.facts.queue == number);
-            let spots = held.map(|held| (MAX_PRIORITY - held.facts.priority, held.facts.sequence));
-            let first = spots.filter(|one| Some(*one) > spot).min();
-            return Ok(first.map(|spot| (spot, true)));
+            let held = self.held.values().filter(|held| held.info.queue == number);
+            let ranks = held.map(|held| (MAX_PRIORITY - held.info.priority, held.info.sequence));
+            let first = ranks.filter(|one| Some(*one) > rank).min();
+            return Ok(first.map(|rank| (rank, true)));
         }
         let non_persistent = self
-            .non_persistent_after(engine, number, lanes.section, spot)?
-            .map(|spot| (spot, true));
-        if lanes.ahead.is_none_or(|(ahead, _)| Some(ahead) <= spot) {
-            lanes.ahead = self.next_stored(engine, number, lanes, looked_at)?;
+            .non_persistent_after(engine, number, lanes.section, rank)?
+            .map(|rank| (rank, true));
+        if lanes.ahead.is_none_or(|(ahead, _)| Some(ahead) <= rank) {
+            lanes.ahead = self.next_stored(engine, number, lanes, scanned)?;
         }
         Ok([non_persistent, lanes.ahead].into_iter().flatten().min())
     }
@@ -254,9 +254,9 @@ impl Index {
         engine: &Engine,
         number: QueueNo,
         section: Section,
-        spot: Option<Spot>,
-    ) -> Result<Option<Spot>, StoreError> {
-        let mut position = spot;
+        rank: Option<Rank>,
+    ) -> Result<Option<Rank>, StoreError> {
+        let mut position = rank;
         loop {
             let start = position.map_or(Bound::Unbounded, Bound::Excluded);
             let non_persistent = self.queues.get(&number).map(|queue| &queue.non_persistent);
@@ -266,15 +266,15 @@ impl Index {
                     .next()
                     .copied()
             });
-            let Some(spot) = next else { return Ok(None) };
-            position = Some(spot);
-            let Some(message) = self.non_persistent.messages.get(&spot.1) else {
+            let Some(rank) = next else { return Ok(None) };
+            position = Some(rank);
+            let Some(message) = self.non_persistent.messages.get(&rank.1) else {
                 continue;
             };
-            let (facts, location) = (message.facts.clone(), message.placement.location);
-            let held = self.held.contains_key(&spot.1);
-            if section_of(self.state_of(engine, &facts, location, held)?) == section {
-                return Ok(Some(spot));
+            let (info, location) = (message.info.clone(), message.placement.location);
+            let held = self.held.contains_key(&rank.1);
+            if section_of(self.state_of(engine, &info, location, held)?) == section {
+                return Ok(Some(rank));
             }
         }
     }
@@ -285,7 +285,7 @@ impl Index {
         engine: &Engine,
         number: QueueNo,
         section: Section,
-        spot: Option<Spot>,
+        rank: Option<Rank>,
     ) -> Lanes {
         let kinds: &[ByLane] = match section {
             Section::Ready => &[ByLane::Ready, ByLane::Requeued, ByLane::Member],
@@ -296,12 +296,12 @@ impl Index {
         };
         let mut scans = Vec::new();
         for &kind in kinds {
-            let low = self.low_spot(number, kind);
+            let low = self.lowest_rank(number, kind);
             if low.is_none() && !matches!(kind, ByLane::Place | ByLane::Parked) {
                 // The index is empty, and a scan would walk all that was ever deleted from it.
                 continue;
             }
-            let (start, end) = kind.range(number, spot, low);
+            let (start, end) = kind.range(number, rank, low);
             let rows = engine.scan(&self.view, kind.space(), &start, &end);
             let rows: Box<dyn Iterator<Item = LaneRow>> = Box::new(rows.filter_map(move |row| {
                 let placed = row.map(|(key, record)| {
@@ -325,12 +325,12 @@ impl Index {
         engine: &Engine,
         number: QueueNo,
         lanes: &mut Lanes,
-        looked_at: &mut usize,
-    ) -> Result<Option<(Spot, bool)>, StoreError> {
+        scanned: &mut usize,
+    ) -> Result<Option<(Rank, bool)>, StoreError> {
         let section = lanes.section;
         while let Some((kind, row)) = lanes.next() {
             let (here @ (_, sequence), key, record) = row?;
-            *looked_at += 1;
+            *scanned += 1;
             if sequence == u64::MAX {
                 // No scan could begin behind it.
                 return Err(corrupt(kind.space(), &key, "has an impossible sequence"));
@@ -352,7 +352,7 @@ impl Index {
                 }
                 _ => false,
             };
-            if fits || *looked_at > LOOKED_AT_MAX {
+            if fits || *scanned > SCANNED_ROWS_MAX {
                 return Ok(Some((here, fits)));
             }
         }
@@ -360,7 +360,7 @@ impl Index {
     }
 
     /// Where a lane index starts: without it a scan walks what was deleted before.
-    fn low_spot(&self, number: QueueNo, kind: ByLane) -> Option<Spot> {
+    fn lowest_rank(&self, number: QueueNo, kind: ByLane) -> Option<Rank> {
         if matches!(kind, ByLane::Place | ByLane::Parked) {
             return None;
         }
@@ -411,7 +411,7 @@ impl ByLane {
         }
     }
 
-    pub(crate) fn key(self, number: QueueNo, (inverse, sequence): Spot) -> Key {
+    pub(crate) fn key(self, number: QueueNo, (inverse, sequence): Rank) -> Key {
         let priority = MAX_PRIORITY.saturating_sub(inverse);
         match self {
             Self::Ready | Self::Requeued | Self::Parked => {
@@ -422,7 +422,7 @@ impl ByLane {
         }
     }
 
-    fn range(self, number: QueueNo, after: Option<Spot>, low: Option<Spot>) -> (Key, Key) {
+    fn range(self, number: QueueNo, after: Option<Rank>, low: Option<Rank>) -> (Key, Key) {
         let after = after.map(|(inverse, sequence)| (inverse, sequence.saturating_add(1)));
         let start = after.max(low).unwrap_or((0, 0));
         (
@@ -463,7 +463,7 @@ mod tests {
     fn a_cursor_reads_back_and_nothing_else_does() {
         let at = Cursor {
             section: Section::Waiting,
-            spot: (4, 0xabc),
+            rank: (4, 0xabc),
         };
         let q = QueueName::new("q").expect("a name");
         assert_eq!(Cursor::read(&at.write(&q), &q), Ok(at));

@@ -7,7 +7,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::OwnerId;
 
 use super::lookup::FoundMessage;
-use super::select::PASSED_OVER_MAX;
+use super::select::SKIPPED_ROWS_MAX;
 use super::{Index, IndexKind};
 use crate::embedded::engine::Engine;
 use crate::embedded::format::codec::Location;
@@ -51,18 +51,18 @@ impl Index {
                 }
             };
             let FoundMessage {
-                facts,
+                info,
                 placement,
                 message,
                 ..
             } = found;
-            let expired = facts.expires.is_some_and(|time| time <= now);
+            let expired = info.expires.is_some_and(|time| time <= now);
             let what = match placement.location {
                 Location::Waiting(wait, _) if !expired => DueWhat::Wait(wait),
                 Location::Leased { .. } if !expired => DueWhat::Lease,
                 _ => DueWhat::Expiry,
             };
-            self.hold(engine, owner, facts, placement)?;
+            self.hold(engine, owner, info, placement)?;
             let queue = self.queue(number).name.clone();
             claimed.push(Due {
                 queue,
@@ -109,7 +109,7 @@ impl Index {
         if let Some((time, sequence)) = non_persistent
             && let Some(message) = self.non_persistent.messages.get(sequence)
         {
-            let candidate = (*time, *sequence, message.facts.queue);
+            let candidate = (*time, *sequence, message.info.queue);
             first = Some(first.map_or(candidate, |best| best.min(candidate)));
         }
         Ok(first.map(|(time, sequence, queue)| (time, queue, sequence)))
@@ -140,7 +140,7 @@ impl Index {
             let mut position = None;
             // The first that anyone may take, and the first ready member of any group: the trigger
             // counts both.
-            for _ in 0..PASSED_OVER_MAX {
+            for _ in 0..SKIPPED_ROWS_MAX {
                 let kinds = [IndexKind::Ready, IndexKind::Requeued, IndexKind::Member];
                 let Some((sequence, row)) =
                     self.peek(engine, number, priority, position, &kinds)?

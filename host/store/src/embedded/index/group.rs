@@ -14,12 +14,12 @@ use oncue_core::unit_of_work::OwnerId;
 
 use super::Index;
 use super::fill::read_sequences;
-use super::message::{Facts, Placement};
+use super::message::{MessageInfo, Placement};
 use super::window::Window;
 use crate::StoreError;
 use crate::embedded::engine::{Engine, View};
 use crate::embedded::format::codec::{GroupCountsRow, IndexRow, Location, Record};
-use crate::embedded::format::layout::{self, Key, QueueNo, Space, Stand};
+use crate::embedded::format::layout::{self, Key, MemberKind, QueueNo, Space};
 
 /// Groups kept in memory for speed only.
 const IDLE_GROUPS: usize = 4096;
@@ -34,35 +34,35 @@ pub(crate) struct Group {
     /// Persistent free members by arrival.
     pub(crate) free: Window<u64, IndexRow>,
     /// Persistent members that are set back, by arrival.
-    pub(crate) set_back: Window<u64, ()>,
-    hands: BTreeMap<OwnerId, usize>,
+    pub(crate) blocking: Window<u64, ()>,
+    holders: BTreeMap<OwnerId, usize>,
     /// Of the persistent free members, those in flight.
     taken_free: i64,
     /// Of the persistent leased members, those in flight.
     taken_leased: i64,
     non_persistent_free: BTreeMap<u64, u8>,
-    non_persistent_set_back: BTreeSet<u64>,
+    non_persistent_blocking: BTreeSet<u64>,
     non_persistent_leased: i64,
     /// What it adds to its queue's counts.
-    listed: Counts,
+    reported: Counts,
 }
 
 impl Group {
     fn new(queue: QueueNo, name: std::sync::Arc<str>, group_counts: GroupCountsRow) -> Self {
-        let listed = group_counts.counts();
+        let reported = group_counts.counts();
         Self {
             queue,
             name,
             free: Window::unread_from(group_counts.first.map(|(first, _)| first)),
-            set_back: Window::unread_from(group_counts.barrier),
+            blocking: Window::unread_from(group_counts.barrier),
             group_counts,
-            hands: BTreeMap::new(),
+            holders: BTreeMap::new(),
             taken_free: 0,
             taken_leased: 0,
             non_persistent_free: BTreeMap::new(),
-            non_persistent_set_back: BTreeSet::new(),
+            non_persistent_blocking: BTreeSet::new(),
             non_persistent_leased: 0,
-            listed,
+            reported,
         }
     }
 
@@ -72,19 +72,19 @@ impl Group {
 
     /// True when a member is taken, claimed or leased.
     fn is_in_flight(&self) -> bool {
-        !self.hands.is_empty() || self.leases() > 0
+        !self.holders.is_empty() || self.leases() > 0
     }
 
     fn is_idle(&self) -> bool {
-        self.hands.is_empty()
+        self.holders.is_empty()
             && self.non_persistent_free.is_empty()
-            && self.non_persistent_set_back.is_empty()
+            && self.non_persistent_blocking.is_empty()
             && self.non_persistent_leased == 0
     }
 
     /// The first member that is set back, nothing being in flight.
     fn barrier(&self) -> u64 {
-        let non_persistent = self.non_persistent_set_back.first().copied();
+        let non_persistent = self.non_persistent_blocking.first().copied();
         [self.group_counts.barrier, non_persistent]
             .into_iter()
             .flatten()
@@ -165,7 +165,7 @@ pub(crate) fn count_ahead(
     all: &[i64; PRIORITIES],
     barrier: u64,
 ) -> Result<[i64; PRIORITIES], StoreError> {
-    let key = |sequence| layout::in_group(Stand::Free, queue, name, sequence);
+    let key = |sequence| layout::in_group(MemberKind::Free, queue, name, sequence);
     let mut before = engine
         .scan(view, Space::Group, &key(0), &key(barrier))
         .rev();
@@ -203,9 +203,13 @@ impl Index {
     ///
     /// # Errors
     /// A failed read.
-    pub(crate) fn load_group(&mut self, engine: &Engine, facts: &Facts) -> Result<(), StoreError> {
-        match &facts.group {
-            Some(name) => self.group(engine, facts.queue, name).map(drop),
+    pub(crate) fn load_group(
+        &mut self,
+        engine: &Engine,
+        info: &MessageInfo,
+    ) -> Result<(), StoreError> {
+        match &info.group {
+            Some(name) => self.group(engine, info.queue, name).map(drop),
             None => Ok(()),
         }
     }
@@ -236,8 +240,8 @@ impl Index {
             .expect("it was there or was inserted"))
     }
 
-    fn loaded_group(&mut self, facts: &Facts) -> Option<(Key, &mut Group)> {
-        let key = layout::group_counts(facts.queue, facts.group.as_ref()?);
+    fn loaded_group(&mut self, info: &MessageInfo) -> Option<(Key, &mut Group)> {
+        let key = layout::group_counts(info.queue, info.group.as_ref()?);
         let group = self
             .groups
             .get_mut(&key)
@@ -246,58 +250,73 @@ impl Index {
     }
 
     /// A member comes into the hand of `owner`.
-    pub(crate) fn join_hand(&mut self, owner: OwnerId, facts: &Facts, placement: &Placement) {
-        self.leave_group_non_persistent(facts, placement);
-        let Some((key, group)) = self.loaded_group(facts) else {
+    pub(crate) fn add_group_holder(
+        &mut self,
+        owner: OwnerId,
+        info: &MessageInfo,
+        placement: &Placement,
+    ) {
+        self.leave_group_non_persistent(info, placement);
+        let Some((key, group)) = self.loaded_group(info) else {
             return;
         };
-        *group.hands.entry(owner).or_default() += 1;
-        if facts.persistent {
+        *group.holders.entry(owner).or_default() += 1;
+        if info.persistent {
             group.taken_free += i64::from(placement.location == Location::Free);
             group.taken_leased += i64::from(matches!(placement.location, Location::Leased { .. }));
         }
-        self.hands.entry(owner).or_default().insert(key);
+        self.groups_by_owner.entry(owner).or_default().insert(key);
     }
 
     /// A member leaves the hand of `owner`.
-    pub(crate) fn leave_hand(&mut self, owner: OwnerId, facts: &Facts, placement: &Placement) {
-        let Some((key, group)) = self.loaded_group(facts) else {
+    pub(crate) fn remove_group_holder(
+        &mut self,
+        owner: OwnerId,
+        info: &MessageInfo,
+        placement: &Placement,
+    ) {
+        let Some((key, group)) = self.loaded_group(info) else {
             return;
         };
-        if facts.persistent {
+        if info.persistent {
             group.taken_free -= i64::from(placement.location == Location::Free);
             group.taken_leased -= i64::from(matches!(placement.location, Location::Leased { .. }));
         }
         let count = group
-            .hands
+            .holders
             .get_mut(&owner)
             .expect("the member came into this hand");
         *count -= 1;
         if *count == 0 {
-            group.hands.remove(&owner);
-            if let Some(keys) = self.hands.get_mut(&owner) {
+            group.holders.remove(&owner);
+            if let Some(keys) = self.groups_by_owner.get_mut(&owner) {
                 keys.remove(&key);
                 if keys.is_empty() {
-                    self.hands.remove(&owner);
+                    self.groups_by_owner.remove(&owner);
                 }
             }
         }
     }
 
     /// A member that is not persistent is in nobody's hand.
-    pub(crate) fn join_group_non_persistent(&mut self, facts: &Facts, placement: &Placement) {
-        self.change_group_non_persistent(facts, placement, true);
+    pub(crate) fn join_group_non_persistent(&mut self, info: &MessageInfo, placement: &Placement) {
+        self.change_group_non_persistent(info, placement, true);
     }
 
-    fn leave_group_non_persistent(&mut self, facts: &Facts, placement: &Placement) {
-        if !facts.persistent {
-            self.change_group_non_persistent(facts, placement, false);
+    fn leave_group_non_persistent(&mut self, info: &MessageInfo, placement: &Placement) {
+        if !info.persistent {
+            self.change_group_non_persistent(info, placement, false);
         }
     }
 
-    fn change_group_non_persistent(&mut self, facts: &Facts, placement: &Placement, joins: bool) {
-        let (sequence, priority) = (facts.sequence, facts.priority);
-        let Some((_, group)) = self.loaded_group(facts) else {
+    fn change_group_non_persistent(
+        &mut self,
+        info: &MessageInfo,
+        placement: &Placement,
+        joins: bool,
+    ) {
+        let (sequence, priority) = (info.sequence, info.priority);
+        let Some((_, group)) = self.loaded_group(info) else {
             return;
         };
         match placement.location {
@@ -309,23 +328,23 @@ impl Index {
                 group.non_persistent_free.remove(&sequence);
             }
             Location::Waiting(..) | Location::Parked if joins => {
-                group.non_persistent_set_back.insert(sequence);
+                group.non_persistent_blocking.insert(sequence);
             }
             Location::Waiting(..) | Location::Parked => {
-                group.non_persistent_set_back.remove(&sequence);
+                group.non_persistent_blocking.remove(&sequence);
             }
         }
     }
 
     /// Brings the queue's counts up to a group's present members.
-    pub(crate) fn relist(&mut self, engine: &Engine, facts: &Facts) {
-        if let Some(name) = &facts.group {
-            self.relist_group(engine, &layout::group_counts(facts.queue, name));
+    pub(crate) fn recount_group_of(&mut self, engine: &Engine, info: &MessageInfo) {
+        if let Some(name) = &info.group {
+            self.recount_group(engine, &layout::group_counts(info.queue, name));
         }
     }
 
     /// As [`Index::relist`], by key.
-    pub(crate) fn relist_group(&mut self, engine: &Engine, key: &[u8]) {
+    pub(crate) fn recount_group(&mut self, engine: &Engine, key: &[u8]) {
         let Some(group) = self.groups.get_mut(key) else {
             return;
         };
@@ -339,8 +358,8 @@ impl Index {
             }
         };
         let mut delta = new;
-        delta -= &group.listed;
-        group.listed = new;
+        delta -= &group.reported;
+        group.reported = new;
         let queue = group.queue;
         if !delta.is_zero() {
             self.count(queue, &delta);
@@ -352,14 +371,14 @@ impl Index {
     ///
     /// # Errors
     /// A failed read.
-    pub(crate) fn own_firsts(
+    pub(crate) fn next_in_own_groups(
         &mut self,
         engine: &Engine,
         owner: OwnerId,
         queue: QueueNo,
     ) -> Result<Vec<(u8, u64)>, StoreError> {
         let keys: Vec<Key> = self
-            .hands
+            .groups_by_owner
             .get(&owner)
             .into_iter()
             .flatten()
@@ -370,7 +389,7 @@ impl Index {
             let Some(group) = self.groups.get_mut(&key) else {
                 continue;
             };
-            if group.queue != queue || group.leases() > 0 || group.hands.len() != 1 {
+            if group.queue != queue || group.leases() > 0 || group.holders.len() != 1 {
                 continue;
             }
             let persistent = first_in(
@@ -378,7 +397,7 @@ impl Index {
                 &self.view,
                 queue,
                 &group.name,
-                Stand::Free,
+                MemberKind::Free,
                 &mut group.free,
             )?;
             let persistent = persistent.map(|(sequence, row)| (sequence, row.priority));
@@ -391,11 +410,11 @@ impl Index {
                 &self.view,
                 queue,
                 &group.name,
-                Stand::SetBack,
-                &mut group.set_back,
+                MemberKind::Blocking,
+                &mut group.blocking,
             )?;
             let barrier = barrier.map(|(sequence, ())| sequence);
-            let barrier = [barrier, group.non_persistent_set_back.first().copied()]
+            let barrier = [barrier, group.non_persistent_blocking.first().copied()]
                 .into_iter()
                 .flatten()
                 .min();
@@ -439,7 +458,7 @@ fn first_in<V: FromRecord>(
     view: &View,
     queue: QueueNo,
     name: &str,
-    stand: Stand,
+    kind: MemberKind,
     window: &mut Window<u64, V>,
 ) -> Result<Option<(u64, V)>, StoreError> {
     loop {
@@ -449,8 +468,8 @@ fn first_in<V: FromRecord>(
         let Some(unread) = window.unread() else {
             return Ok(None);
         };
-        let start = layout::in_group(stand, queue, name, unread);
-        let end = layout::in_group(stand, queue, name, u64::MAX);
+        let start = layout::in_group(kind, queue, name, unread);
+        let end = layout::in_group(kind, queue, name, u64::MAX);
         let (rows, next) =
             read_sequences(engine, view, Space::Group, &start, &end, V::from_record)?;
         window.fill(rows, next);

@@ -4,17 +4,17 @@ use bytes::{Bytes, BytesMut};
 use oncue_core::message::{Body, Message, Sequence};
 use oncue_core::unit_of_work::OwnerId;
 
-use super::message::{Facts, HeldMessage, Placement};
+use super::message::{HeldMessage, MessageInfo, Placement};
 use super::{Index, NonPersistentMessage};
 use crate::embedded::engine::{Engine, View};
 use crate::embedded::format::body_row::{BodyRow, PART_BYTES};
 use crate::embedded::format::codec::{IndexRow, Location, PlaceRow, corrupt, decode_dead_letter};
-use crate::embedded::format::layout::{self, QueueNo, Space, Stand};
+use crate::embedded::format::layout::{self, MemberKind, QueueNo, Space};
 use crate::{MessageState, StoreError};
 
 /// A message that is there.
 pub(crate) struct FoundMessage {
-    pub(crate) facts: Facts,
+    pub(crate) info: MessageInfo,
     pub(crate) placement: Placement,
     pub(crate) holder: Option<OwnerId>,
     pub(crate) message: Message,
@@ -35,31 +35,31 @@ impl Index {
         if let Some(non_persistent) = self.non_persistent.messages.get(&sequence) {
             let found = || {
                 let NonPersistentMessage {
-                    facts, placement, ..
+                    info, placement, ..
                 } = non_persistent.clone();
                 let holder = holder.map(|held| held.owner);
                 FoundMessage {
-                    facts,
+                    info,
                     placement,
                     holder,
                     message: non_persistent_message(non_persistent),
                 }
             };
-            return Ok((non_persistent.facts.queue == queue).then(found));
+            return Ok((non_persistent.info.queue == queue).then(found));
         }
         if let Some(HeldMessage {
             owner,
-            facts,
+            info,
             placement,
             ..
         }) = holder
         {
-            if facts.queue != queue {
+            if info.queue != queue {
                 return Ok(None);
             }
-            let (facts, message) = read_message(engine, &self.view, queue, sequence, placement)?;
+            let (info, message) = read_message(engine, &self.view, queue, sequence, placement)?;
             return Ok(Some(FoundMessage {
-                facts,
+                info,
                 placement: *placement,
                 holder: Some(*owner),
                 message,
@@ -68,13 +68,13 @@ impl Index {
         let Some(row) = read_body_row(engine, &self.view, sequence)? else {
             return Ok(None);
         };
-        let facts = Facts::new(queue, &row.header, row.parts);
-        let Some(placement) = read_placement(engine, &self.view, &facts)? else {
+        let info = MessageInfo::new(queue, &row.header, row.parts);
+        let Some(placement) = read_placement(engine, &self.view, &info)? else {
             return Ok(None);
         };
         let message = whole(engine, &self.view, &placement, row)?;
         Ok(Some(FoundMessage {
-            facts,
+            info,
             placement,
             holder: None,
             message,
@@ -88,7 +88,7 @@ impl Index {
     pub(crate) fn state_of(
         &mut self,
         engine: &Engine,
-        facts: &Facts,
+        info: &MessageInfo,
         location: Location,
         held: bool,
     ) -> Result<MessageState, StoreError> {
@@ -99,11 +99,11 @@ impl Index {
             Location::Waiting(wait, until) => MessageState::Waiting(wait, until),
             Location::Leased { until, .. } => MessageState::Leased(until),
             Location::Parked => MessageState::Parked,
-            Location::Free => match &facts.group {
+            Location::Free => match &info.group {
                 Some(name)
                     if !self
-                        .group(engine, facts.queue, name)?
-                        .is_ready(facts.sequence) =>
+                        .group(engine, info.queue, name)?
+                        .is_ready(info.sequence) =>
                 {
                     MessageState::GroupHeld
                 }
@@ -138,14 +138,14 @@ pub(crate) fn read_body_row(
 pub(crate) fn read_placement(
     engine: &Engine,
     view: &View,
-    facts: &Facts,
+    info: &MessageInfo,
 ) -> Result<Option<Placement>, StoreError> {
-    let Facts {
+    let MessageInfo {
         queue,
         priority,
         sequence,
         ..
-    } = *facts;
+    } = *info;
     let key = layout::place(queue, priority, sequence);
     if let Some(record) = engine.get(view, Space::Place, &key)? {
         let PlaceRow {
@@ -160,10 +160,10 @@ pub(crate) fn read_placement(
             dead,
         }));
     }
-    let (space, key) = match &facts.group {
+    let (space, key) = match &info.group {
         Some(name) => (
             Space::Group,
-            layout::in_group(Stand::Free, queue, name, sequence),
+            layout::in_group(MemberKind::Free, queue, name, sequence),
         ),
         None => {
             let key = layout::ordered(queue, priority, sequence);
@@ -192,11 +192,11 @@ pub(crate) fn read_message(
     queue: QueueNo,
     sequence: u64,
     placement: &Placement,
-) -> Result<(Facts, Message), StoreError> {
+) -> Result<(MessageInfo, Message), StoreError> {
     let row = read_body_row(engine, view, sequence)?
         .ok_or_else(|| engine.note(corrupt(Space::Body, &layout::body(sequence), "is missing")))?;
-    let facts = Facts::new(queue, &row.header, row.parts);
-    Ok((facts, whole(engine, view, placement, row)?))
+    let info = MessageInfo::new(queue, &row.header, row.parts);
+    Ok((info, whole(engine, view, placement, row)?))
 }
 
 fn whole(

@@ -13,7 +13,7 @@ use crate::embedded::format::layout::{LAST_TIME, QueueNo, Space};
 
 /// What never changes about a message, except the queue by a move.
 #[derive(Clone, Debug)]
-pub(crate) struct Facts {
+pub(crate) struct MessageInfo {
     pub(crate) sequence: u64,
     pub(crate) queue: QueueNo,
     pub(crate) priority: u8,
@@ -27,7 +27,7 @@ pub(crate) struct Facts {
     pub(crate) parts: u32,
 }
 
-impl Facts {
+impl MessageInfo {
     pub(crate) fn new(queue: QueueNo, header: &Header, parts: u32) -> Self {
         let mut group = header.group.as_deref();
         if canary("group-ignored") {
@@ -73,30 +73,30 @@ impl Placement {
     }
 
     /// What the indexes say of it.
-    pub(crate) fn index_row(&self, facts: &Facts) -> IndexRow {
+    pub(crate) fn index_row(&self, info: &MessageInfo) -> IndexRow {
         IndexRow {
-            priority: facts.priority,
-            put_time: facts.put_time,
-            expires: facts.expires,
+            priority: info.priority,
+            put_time: info.put_time,
+            expires: info.expires,
             attempts: self.attempts,
             placed: self.placed,
             dead: self.dead,
-            group: facts.group.clone(),
+            group: info.group.clone(),
         }
     }
 
     /// When it is to be claimed if nobody has taken it, and the index that says so. Never later
     /// than [`LAST_TIME`], so that it is the same here and in the index's keys.
-    pub(crate) fn due(&self, facts: &Facts) -> Option<(Space, (u64, u64))> {
+    pub(crate) fn due(&self, info: &MessageInfo) -> Option<(Space, (u64, u64))> {
         let (space, time) = match self.location {
-            Location::Free | Location::Parked => (Space::Expiry, facts.expires?),
+            Location::Free | Location::Parked => (Space::Expiry, info.expires?),
             Location::Waiting(_, until) => (
                 Space::Due,
-                facts.expires.map_or(until, |time| time.min(until)),
+                info.expires.map_or(until, |time| time.min(until)),
             ),
             Location::Leased { until, .. } => (Space::Due, until),
         };
-        Some((space, (time.0.min(LAST_TIME), facts.sequence)))
+        Some((space, (time.0.min(LAST_TIME), info.sequence)))
     }
 }
 
@@ -106,24 +106,24 @@ pub(crate) struct HeldMessage {
     pub(crate) owner: OwnerId,
     /// A commit that settles it is under way: it can no longer be given back.
     pub(crate) committing: bool,
-    pub(crate) facts: Facts,
+    pub(crate) info: MessageInfo,
     pub(crate) placement: Placement,
 }
 
 /// What a message adds to its queue's counts by itself; `None` is in a unit. A free member of a
 /// group is counted by its group, except for its bytes.
-pub(crate) fn own_counts(facts: &Facts, location: Option<Location>) -> Counts {
-    let bytes = i64::try_from(facts.size).expect("a body is shorter than an i64 counts");
+pub(crate) fn own_counts(info: &MessageInfo, location: Option<Location>) -> Counts {
+    let bytes = i64::try_from(info.size).expect("a body is shorter than an i64 counts");
     let mut counts = Counts {
         bytes,
         ..Counts::default()
     };
     let field = match location {
         None => &mut counts.in_unit,
-        Some(Location::Free) if facts.group.is_some() => return counts,
+        Some(Location::Free) if info.group.is_some() => return counts,
         Some(Location::Free) => counts
             .ready
-            .get_mut(usize::from(facts.priority))
+            .get_mut(usize::from(info.priority))
             .expect("priorities were bounded at the put"),
         Some(Location::Waiting(Wait::Delay, _)) => &mut counts.delayed,
         Some(Location::Waiting(Wait::Retry, _)) => &mut counts.retrying,

@@ -32,9 +32,9 @@ use oncue_core::unit_of_work::OwnerId;
 
 use self::cache::MessageCache;
 use self::group::Group;
-use self::message::{Facts, HeldMessage, Placement, own_counts};
-use self::queue_numbers::Numbers;
-use self::recent::Recent;
+use self::message::{HeldMessage, MessageInfo, Placement, own_counts};
+use self::queue_numbers::QueueNumbers;
+use self::recent::RecentSequences;
 use self::window::Window;
 use super::engine::{Engine, View};
 use super::format::codec::{Address, IndexRow, Location};
@@ -50,7 +50,7 @@ const NARROW_ROWS: usize = 16;
 /// A message that is not persistent.
 #[derive(Clone, Debug)]
 pub(crate) struct NonPersistentMessage {
-    pub(crate) facts: Facts,
+    pub(crate) info: MessageInfo,
     pub(crate) placement: Placement,
     pub(crate) header: Header,
     pub(crate) body: Bytes,
@@ -141,33 +141,33 @@ impl Queue {
 pub(crate) struct Index {
     /// Boxed: a table has room for twice as many as there are.
     pub(crate) queues: QuickMap<QueueNo, Box<Queue>>,
-    pub(crate) numbers: Numbers,
+    pub(crate) numbers: QueueNumbers,
     /// A guess at the next name that is looked up. It spares the lock that all putters share.
     latest_named: Cell<QueueNo>,
     pub(crate) held: QuickMap<u64, HeldMessage>,
     pub(crate) groups: HashMap<Key, Group>,
     /// The groups of which each owner holds members.
-    pub(crate) hands: QuickMap<OwnerId, BTreeSet<Key>>,
+    pub(crate) groups_by_owner: QuickMap<OwnerId, BTreeSet<Key>>,
     pub(crate) due: Window<(u64, u64), Address>,
     pub(crate) expiry: Window<(u64, u64), Address>,
     pub(crate) non_persistent: NonPersistent,
     /// The engine as of the last batch that was applied here.
     pub(crate) view: View,
     /// Messages on disk and the bytes of their bodies, in all queues together.
-    pub(crate) stored: Stored,
+    pub(crate) stored: StoredTotals,
     pub(crate) suspects_in_flight: usize,
     /// So many of those hold up no other.
     pub(crate) suspects_overdue: usize,
     /// The highest sequence put since the store was opened.
     pub(crate) highest_put: u64,
     /// The latest of them.
-    pub(crate) recent: Recent,
+    pub(crate) recent: RecentSequences,
     pub(crate) cached: MessageCache,
     /// Messages whose rows cannot be read: takes and claims pass over them, looking at them says
     /// why.
     pub(crate) damaged: QuickSet<u64>,
     /// Keys that end at or before it are forgotten.
-    pub(crate) forgotten: Timestamp,
+    pub(crate) keys_expired_at: Timestamp,
     /// Even a batch that writes nothing else removes the rows of forgotten keys.
     pub(crate) sweeps_keys: bool,
     /// Takes have hidden ready messages that expired at or before this time.
@@ -177,17 +177,17 @@ pub(crate) struct Index {
     /// Rows in the windows of lanes.
     loaded_rows: usize,
     pub(crate) sink: Option<Arc<dyn ChangeSink>>,
-    untold: BTreeMap<QueueNo, Counts>,
+    pending_changes: BTreeMap<QueueNo, Counts>,
 }
 
 /// Sums that the disk guard asks for too often to walk the queues.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Stored {
+pub(crate) struct StoredTotals {
     pub(crate) messages: i64,
     pub(crate) bytes: i64,
 }
 
-impl Stored {
+impl StoredTotals {
     pub(crate) fn add(&mut self, counts: &Counts) {
         self.messages = self.messages.saturating_add(counts.depth());
         self.bytes = self.bytes.saturating_add(counts.bytes);
@@ -198,29 +198,29 @@ impl Index {
     pub(crate) fn new(view: View, window_rows: usize) -> Self {
         Self {
             queues: QuickMap::default(),
-            numbers: Numbers::default(),
+            numbers: QueueNumbers::default(),
             latest_named: Cell::new(QueueNo::MAX),
             held: QuickMap::default(),
             groups: HashMap::new(),
-            hands: QuickMap::default(),
+            groups_by_owner: QuickMap::default(),
             due: Window::default(),
             expiry: Window::default(),
             non_persistent: NonPersistent::default(),
             view,
-            stored: Stored::default(),
+            stored: StoredTotals::default(),
             suspects_in_flight: 0,
             suspects_overdue: 0,
             highest_put: 0,
-            recent: Recent::default(),
+            recent: RecentSequences::default(),
             cached: MessageCache::default(),
             damaged: QuickSet::default(),
-            forgotten: Timestamp(0),
+            keys_expired_at: Timestamp(0),
             sweeps_keys: false,
             expired_hidden: None,
             window_rows: window_rows.max(1),
             loaded_rows: 0,
             sink: None,
-            untold: BTreeMap::new(),
+            pending_changes: BTreeMap::new(),
         }
     }
 
@@ -266,13 +266,13 @@ impl Index {
     /// Changes a queue's counts; the sink hears of it at the next [`Index::emit_changes`].
     pub(crate) fn count(&mut self, number: QueueNo, delta: &Counts) {
         self.queue(number).counts += delta;
-        *self.untold.entry(number).or_default() += delta;
+        *self.pending_changes.entry(number).or_default() += delta;
     }
 
     /// Tells the sink what has changed since the last time.
     pub(crate) fn emit_changes(&mut self) {
         // One by one: the map then keeps its node, which each take would allocate anew.
-        while let Some((number, delta)) = self.untold.pop_first() {
+        while let Some((number, delta)) = self.pending_changes.pop_first() {
             if let Some(sink) = &self.sink
                 && let Some(queue) = self.queues.get(&number)
                 && !delta.is_zero()
@@ -290,29 +290,29 @@ impl Index {
         &mut self,
         engine: &Engine,
         owner: OwnerId,
-        facts: Facts,
+        info: MessageInfo,
         placement: Placement,
     ) -> Result<(), StoreError> {
-        self.load_group(engine, &facts)?;
-        let mut delta = own_counts(&facts, None);
-        delta -= &own_counts(&facts, Some(placement.location));
-        self.count(facts.queue, &delta);
-        if facts.persistent {
-            self.cached.remove(facts.sequence);
-            self.mark_taken(&facts, &placement);
+        self.load_group(engine, &info)?;
+        let mut delta = own_counts(&info, None);
+        delta -= &own_counts(&info, Some(placement.location));
+        self.count(info.queue, &delta);
+        if info.persistent {
+            self.cached.remove(info.sequence);
+            self.mark_taken(&info, &placement);
         } else {
-            self.unindex_non_persistent(&facts, &placement);
+            self.unindex_non_persistent(&info, &placement);
         }
-        self.join_hand(owner, &facts, &placement);
+        self.add_group_holder(owner, &info, &placement);
         self.suspects_in_flight += usize::from(placement.is_suspect());
-        self.relist(engine, &facts);
-        let sequence = facts.sequence;
+        self.recount_group_of(engine, &info);
+        let sequence = info.sequence;
         self.held.insert(
             sequence,
             HeldMessage {
                 owner,
                 committing: false,
-                facts,
+                info,
                 placement,
             },
         );
@@ -323,27 +323,27 @@ impl Index {
     pub(crate) fn end_hold(&mut self, sequence: u64) -> Option<HeldMessage> {
         let held = self.held.remove(&sequence)?;
         self.suspects_in_flight -= usize::from(held.placement.is_suspect());
-        self.leave_hand(held.owner, &held.facts, &held.placement);
+        self.remove_group_holder(held.owner, &held.info, &held.placement);
         Some(held)
     }
 
     /// Gives a taken message back, as it was and where it was.
-    pub(crate) fn let_go(&mut self, engine: &Engine, sequence: u64) {
+    pub(crate) fn release(&mut self, engine: &Engine, sequence: u64) {
         let Some(HeldMessage {
-            facts, placement, ..
+            info, placement, ..
         }) = self.end_hold(sequence)
         else {
             return;
         };
-        let mut delta = own_counts(&facts, Some(placement.location));
-        delta -= &own_counts(&facts, None);
-        self.count(facts.queue, &delta);
-        if facts.persistent {
-            self.mark_given_back(&facts, &placement);
+        let mut delta = own_counts(&info, Some(placement.location));
+        delta -= &own_counts(&info, None);
+        self.count(info.queue, &delta);
+        if info.persistent {
+            self.mark_given_back(&info, &placement);
         } else {
-            self.index_non_persistent(&facts, &placement);
+            self.index_non_persistent(&info, &placement);
         }
-        self.relist(engine, &facts);
+        self.recount_group_of(engine, &info);
     }
 
     pub(crate) fn timed(&mut self, space: Space) -> &mut Window<(u64, u64), Address> {
@@ -354,19 +354,19 @@ impl Index {
         }
     }
 
-    fn mark_taken(&mut self, facts: &Facts, placement: &Placement) {
-        let sequence = facts.sequence;
-        if let Some((space, time)) = placement.due(facts) {
+    fn mark_taken(&mut self, info: &MessageInfo, placement: &Placement) {
+        let sequence = info.sequence;
+        if let Some((space, time)) = placement.due(info) {
             self.timed(space).take(time);
         }
         let free = placement.location == Location::Free;
-        let Some(name) = &facts.group else {
+        let Some(name) = &info.group else {
             if free {
                 let kind = match placement.placed {
                     true => IndexKind::Requeued,
                     false => IndexKind::Ready,
                 };
-                self.change_window((facts.queue, facts.priority, kind), |window| {
+                self.change_window((info.queue, info.priority, kind), |window| {
                     window.take(sequence);
                 });
             }
@@ -374,11 +374,11 @@ impl Index {
         };
         let group = self
             .groups
-            .get_mut(&layout::group_counts(facts.queue, name))
+            .get_mut(&layout::group_counts(info.queue, name))
             .expect("it was loaded");
         if !free {
             if !matches!(placement.location, Location::Leased { .. }) {
-                group.set_back.take(sequence);
+                group.blocking.take(sequence);
             }
             return;
         }
@@ -391,29 +391,29 @@ impl Index {
             true => IndexKind::Requeued,
             false => IndexKind::Member,
         };
-        self.change_window((facts.queue, facts.priority, kind), |window| {
+        self.change_window((info.queue, info.priority, kind), |window| {
             window.take(sequence);
         });
     }
 
-    fn mark_given_back(&mut self, facts: &Facts, placement: &Placement) {
-        let (sequence, limit) = (facts.sequence, self.window_rows());
-        if let Some((space, time)) = placement.due(facts) {
-            self.timed(space).give_back(time, facts.address(), limit);
+    fn mark_given_back(&mut self, info: &MessageInfo, placement: &Placement) {
+        let (sequence, limit) = (info.sequence, self.window_rows());
+        if let Some((space, time)) = placement.due(info) {
+            self.timed(space).give_back(time, info.address(), limit);
         }
-        let row = placement.index_row(facts);
-        if let Some(name) = &facts.group {
+        let row = placement.index_row(info);
+        if let Some(name) = &info.group {
             let group = self
                 .groups
-                .get_mut(&layout::group_counts(facts.queue, name))
+                .get_mut(&layout::group_counts(info.queue, name))
                 .expect("it was loaded");
-            group.set_back.give_back(sequence, (), limit);
+            group.blocking.give_back(sequence, (), limit);
             group.free.give_back(sequence, row.clone(), limit);
         }
         if placement.location == Location::Free {
             // Only the index that had it takes it back.
             for kind in [IndexKind::Ready, IndexKind::Requeued, IndexKind::Member] {
-                self.change_window((facts.queue, facts.priority, kind), |window| {
+                self.change_window((info.queue, info.priority, kind), |window| {
                     window.give_back(sequence, row.clone(), limit);
                 });
             }
@@ -421,30 +421,30 @@ impl Index {
     }
 
     /// Takes a non-persistent message out of what can be taken or come due.
-    pub(crate) fn unindex_non_persistent(&mut self, facts: &Facts, placement: &Placement) {
-        if let Some((_, time)) = placement.due(facts) {
+    pub(crate) fn unindex_non_persistent(&mut self, info: &MessageInfo, placement: &Placement) {
+        if let Some((_, time)) = placement.due(info) {
             self.non_persistent.due.remove(&time);
         }
         if placement.location == Location::Free {
-            self.queue(facts.queue)
-                .lane(facts.priority)
+            self.queue(info.queue)
+                .lane(info.priority)
                 .non_persistent
-                .remove(&facts.sequence);
+                .remove(&info.sequence);
         }
     }
 
     /// Puts a non-persistent message where it can be taken or come due.
-    pub(crate) fn index_non_persistent(&mut self, facts: &Facts, placement: &Placement) {
-        if let Some((_, time)) = placement.due(facts) {
+    pub(crate) fn index_non_persistent(&mut self, info: &MessageInfo, placement: &Placement) {
+        if let Some((_, time)) = placement.due(info) {
             self.non_persistent.due.insert(time);
         }
         if placement.location == Location::Free {
-            let row = placement.index_row(facts);
-            self.queue(facts.queue)
-                .lane(facts.priority)
+            let row = placement.index_row(info);
+            self.queue(info.queue)
+                .lane(info.priority)
                 .non_persistent
-                .insert(facts.sequence, row);
+                .insert(info.sequence, row);
         }
-        self.join_group_non_persistent(facts, placement);
+        self.join_group_non_persistent(info, placement);
     }
 }

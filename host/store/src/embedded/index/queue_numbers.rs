@@ -10,9 +10,9 @@ use crate::embedded::format::layout::QueueNo;
 
 /// The numbers of queues by their names, for all threads. Who changes them has the index locked.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Numbers(Arc<RwLock<QuickMap<QueueName, QueueNo>>>);
+pub(crate) struct QueueNumbers(Arc<RwLock<QuickMap<QueueName, QueueNo>>>);
 
-impl Numbers {
+impl QueueNumbers {
     pub(crate) fn get(&self, name: &QueueName) -> Option<QueueNo> {
         self.0.read().get(name).copied()
     }

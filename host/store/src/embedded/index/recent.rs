@@ -11,13 +11,13 @@ const WORDS_MAX: u64 = 1024;
 
 /// The latest sequences.
 #[derive(Debug, Default)]
-pub(crate) struct Recent {
+pub(crate) struct RecentSequences {
     /// The first sequence that is covered; a multiple of a word.
     low: u64,
     words: VecDeque<u64>,
 }
 
-impl Recent {
+impl RecentSequences {
     /// A sequence was put.
     pub(crate) fn insert(&mut self, sequence: u64) {
         let word = sequence / WORD;
@@ -60,7 +60,7 @@ mod tests {
 
     #[test]
     fn what_was_put_is_not_new_and_what_is_too_old_is_unknown() {
-        let mut recent = Recent::default();
+        let mut recent = RecentSequences::default();
         for sequence in [1_000_000, 1_000_003, 999_999] {
             assert!(recent.is_new(sequence), "{sequence}");
             recent.insert(sequence);

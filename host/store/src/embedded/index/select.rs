@@ -6,7 +6,7 @@ use oncue_core::message::{Body, MAX_PRIORITY, Message, PRIORITIES};
 use oncue_core::time::Timestamp;
 
 use super::lookup::{FoundMessage, non_persistent_message};
-use super::message::{Facts, Placement};
+use super::message::{MessageInfo, Placement};
 use super::{Index, IndexKind};
 use crate::embedded::engine::Engine;
 use crate::embedded::format::codec::{IndexRow, Location};
@@ -14,7 +14,7 @@ use crate::embedded::format::layout::{self, Key, QueueNo, Space};
 use crate::{Select, StoreError, Take};
 
 /// Rows that a search for the oldest message passes over at most, which bounds its time.
-pub(crate) const PASSED_OVER_MAX: usize = 100_000;
+pub(crate) const SKIPPED_ROWS_MAX: usize = 100_000;
 
 /// A take that has met this many rows hides the expired ones that follow from later takes, so a
 /// backlog that awaits the expiry sweep is read only once.
@@ -35,7 +35,7 @@ pub(crate) struct Chosen {
 }
 
 /// The tests on time and suspicion that every take makes.
-struct Sieve {
+struct TakeFilter {
     now: Timestamp,
     skip_suspects: bool,
     suspects: usize,
@@ -43,7 +43,7 @@ struct Sieve {
     blocked: bool,
 }
 
-impl Sieve {
+impl TakeFilter {
     fn passes(&mut self, mut expires: Option<Timestamp>, is_suspect: bool) -> bool {
         if canary("expired-handed-out") {
             expires = None;
@@ -87,37 +87,37 @@ impl Index {
         let number = self
             .number(&take.queue)
             .ok_or_else(|| StoreError::UnknownQueue(take.queue.clone()))?;
-        let mut own = self.own_firsts(engine, take.owner, number)?;
+        let mut own = self.next_in_own_groups(engine, take.owner, number)?;
         own.sort_unstable_by_key(|place| delivery_order(take, place));
         self.suspects_overdue = self.suspects_overdue.min(self.suspects_in_flight);
-        let mut sieve = Sieve {
+        let mut filter = TakeFilter {
             now: take.now,
             skip_suspects: take.skip_suspects,
             suspects: self.suspects_in_flight - self.suspects_overdue,
             blocked: false,
         };
-        let chosen: Vec<(Facts, Chosen)> = match &take.select {
-            Select::Next => self.choose_next(engine, take, number, &own, &mut sieve)?,
+        let chosen: Vec<(MessageInfo, Chosen)> = match &take.select {
+            Select::Next => self.choose_next(engine, take, number, &own, &mut filter)?,
             Select::Id(id) => {
                 let found = self.locate(engine, number, id.sequence.0)?;
                 let found = found.filter(|found| found.message.header.id == *id);
-                self.choose_found(engine, take, &own, &mut sieve, found)?
+                self.choose_found(engine, take, &own, &mut filter, found)?
             }
             Select::Correlation(wanted) => {
-                self.choose_correlated(engine, take, (number, wanted), &own, &mut sieve)?
+                self.choose_correlated(engine, take, (number, wanted), &own, &mut filter)?
             }
         };
         let mut done: Vec<Chosen> = Vec::with_capacity(chosen.len());
-        for (facts, one) in chosen {
-            if let Err(error) = self.hold(engine, take.owner, facts, one.placement) {
+        for (info, one) in chosen {
+            if let Err(error) = self.hold(engine, take.owner, info, one.placement) {
                 for one in &done {
-                    self.let_go(engine, one.sequence);
+                    self.release(engine, one.sequence);
                 }
                 return Err(error);
             }
             done.push(one);
         }
-        let more = if sieve.blocked {
+        let more = if filter.blocked {
             0
         } else {
             take.max.saturating_sub(done.len())
@@ -131,8 +131,8 @@ impl Index {
         take: &Take,
         number: QueueNo,
         own: &[(u8, u64)],
-        sieve: &mut Sieve,
-    ) -> Result<Vec<(Facts, Chosen)>, StoreError> {
+        filter: &mut TakeFilter,
+    ) -> Result<Vec<(MessageInfo, Chosen)>, StoreError> {
         let mut chosen = Vec::new();
         let mut walk = Walk {
             lanes: self.queue(number).lanes.each_ref().map(Option::is_some),
@@ -142,7 +142,7 @@ impl Index {
         };
         let mut hidden = 0;
         for met in 0..usize::MAX {
-            if chosen.len() >= take.max || sieve.blocked {
+            if chosen.len() >= take.max || filter.blocked {
                 break;
             }
             let Some(step) = walk.next(self, engine, number)? else {
@@ -164,7 +164,7 @@ impl Index {
                     continue;
                 }
                 // Durable messages may follow, and no uncommitted one must overtake them.
-                sieve.blocked = true;
+                filter.blocked = true;
                 if chosen.is_empty() {
                     return Err(StoreError::Unfinished);
                 }
@@ -179,7 +179,7 @@ impl Index {
             {
                 continue;
             }
-            if sieve.passes(row.expires, row.attempts.interrupted_count > 0) {
+            if filter.passes(row.expires, row.attempts.interrupted_count > 0) {
                 if take.max == 1 {
                     chosen.reserve_exact(1);
                 }
@@ -232,20 +232,20 @@ impl Index {
         take: &Take,
         (number, wanted): (QueueNo, &str),
         own: &[(u8, u64)],
-        sieve: &mut Sieve,
-    ) -> Result<Vec<(Facts, Chosen)>, StoreError> {
+        filter: &mut TakeFilter,
+    ) -> Result<Vec<(MessageInfo, Chosen)>, StoreError> {
         let (mut chosen, mut resume) = (Vec::new(), None);
         loop {
             let mut sequences = self.correlated(engine, number, wanted, &mut resume)?;
             sequences.sort_unstable_by_key(|place| delivery_order(take, place));
             for (_, sequence) in sequences {
-                if chosen.len() >= take.max || sieve.blocked {
+                if chosen.len() >= take.max || filter.blocked {
                     return Ok(chosen);
                 }
                 let found = self.locate(engine, number, sequence)?;
                 let found = found
                     .filter(|found| found.message.header.correlation_id.as_deref() == Some(wanted));
-                chosen.extend(self.choose_found(engine, take, own, sieve, found)?);
+                chosen.extend(self.choose_found(engine, take, own, filter, found)?);
             }
             if !chosen.is_empty() || resume.is_none() {
                 return Ok(chosen);
@@ -271,14 +271,19 @@ impl Index {
         sequence: u64,
     ) -> Result<Option<IndexRow>, StoreError> {
         let found = self.locate(engine, number, sequence)?;
-        Ok(found.map(|found| found.placement.index_row(&found.facts)))
+        Ok(found.map(|found| found.placement.index_row(&found.info)))
     }
 
-    fn choose_row(&mut self, number: QueueNo, sequence: u64, row: &IndexRow) -> (Facts, Chosen) {
+    fn choose_row(
+        &mut self,
+        number: QueueNo,
+        sequence: u64,
+        row: &IndexRow,
+    ) -> (MessageInfo, Chosen) {
         if let Some(non_persistent) = self.non_persistent.messages.get(&sequence) {
             let message = Some(non_persistent_message(non_persistent));
             return (
-                non_persistent.facts.clone(),
+                non_persistent.info.clone(),
                 Chosen {
                     sequence,
                     placement: non_persistent.placement,
@@ -295,7 +300,7 @@ impl Index {
         if !row.placed
             && let Some((header, body)) = self.cached.take(sequence)
         {
-            let facts = Facts::new(number, &header, 0);
+            let info = MessageInfo::new(number, &header, 0);
             let message = Some(Message {
                 header,
                 attempts: row.attempts,
@@ -303,7 +308,7 @@ impl Index {
                 dead_letter: None,
             });
             return (
-                facts,
+                info,
                 Chosen {
                     sequence,
                     placement,
@@ -313,7 +318,7 @@ impl Index {
         }
         // What only the header says is filled in when the body has been read; nothing needs it
         // before.
-        let facts = Facts {
+        let info = MessageInfo {
             sequence,
             queue: number,
             priority: row.priority,
@@ -326,7 +331,7 @@ impl Index {
             parts: 0,
         };
         (
-            facts,
+            info,
             Chosen {
                 sequence,
                 placement,
@@ -340,11 +345,11 @@ impl Index {
         engine: &Engine,
         take: &Take,
         own: &[(u8, u64)],
-        sieve: &mut Sieve,
+        filter: &mut TakeFilter,
         found: Option<FoundMessage>,
-    ) -> Result<Vec<(Facts, Chosen)>, StoreError> {
+    ) -> Result<Vec<(MessageInfo, Chosen)>, StoreError> {
         let Some(FoundMessage {
-            facts,
+            info,
             placement,
             holder: None,
             message,
@@ -355,18 +360,18 @@ impl Index {
         if placement.location != Location::Free || take.max == 0 {
             return Ok(Vec::new());
         }
-        if let Some(name) = &facts.group {
-            let is_open = self.group(engine, facts.queue, name)?.open() == Some(facts.sequence);
-            if !is_open && !own.contains(&(facts.priority, facts.sequence)) {
+        if let Some(name) = &info.group {
+            let is_open = self.group(engine, info.queue, name)?.open() == Some(info.sequence);
+            if !is_open && !own.contains(&(info.priority, info.sequence)) {
                 return Ok(Vec::new());
             }
         }
-        if !sieve.passes(facts.expires, placement.is_suspect()) {
+        if !filter.passes(info.expires, placement.is_suspect()) {
             return Ok(Vec::new());
         }
-        let sequence = facts.sequence;
+        let sequence = info.sequence;
         Ok(vec![(
-            facts,
+            info,
             Chosen {
                 sequence,
                 placement,
@@ -408,7 +413,7 @@ impl Index {
         {
             let message = self.non_persistent.messages.get(sequence);
             if message.is_some_and(|non_persistent| {
-                non_persistent.facts.correlation.as_deref() == Some(wanted)
+                non_persistent.info.correlation.as_deref() == Some(wanted)
             }) {
                 sequences.push((MAX_PRIORITY - inverse, *sequence));
             }

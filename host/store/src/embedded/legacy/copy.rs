@@ -23,7 +23,7 @@ impl OlderCopy {
     /// # Errors
     /// It is in use or of a later version, or the disk refuses.
     pub fn of(path: &Path, options: &EmbeddedOptions) -> Result<Option<Self>, OpenError> {
-        let original = DataDir::enter(path, options)?;
+        let original = DataDir::acquire(path, options)?;
         if path.join(TABLES_FOLDER).exists() || !path.join(ENGINE_FOLDER).exists() {
             return Ok(None);
         }

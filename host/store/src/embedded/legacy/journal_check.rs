@@ -17,14 +17,14 @@ const GAPS_MAX: usize = 16;
 
 /// What is wrong with the journals of a folder.
 #[derive(Default)]
-pub(crate) struct Findings {
+pub(crate) struct JournalFindings {
     /// Files that must be cut, each with the length of its good front.
     cuts: Vec<(PathBuf, u64)>,
     damage: Vec<String>,
     gaps: Vec<String>,
 }
 
-impl Findings {
+impl JournalFindings {
     /// What is lost of acknowledged commits. A torn last batch is no loss: nobody was answered.
     pub(crate) fn loss(&self) -> Option<String> {
         let all = [self.damage.as_slice(), self.gaps.as_slice()].concat();
@@ -56,7 +56,7 @@ impl Findings {
 }
 
 /// Reads all journals of the engine's folder.
-pub(crate) fn check(folder: &Path) -> io::Result<Findings> {
+pub(crate) fn check(folder: &Path) -> io::Result<JournalFindings> {
     let journals = journal::numbered(folder)?;
     let mut check = JournalCheck::default();
     if journals.is_empty() && folder.try_exists()? {
@@ -101,7 +101,7 @@ struct Start<'a> {
 
 #[derive(Default)]
 struct JournalCheck<'a> {
-    findings: Findings,
+    findings: JournalFindings,
     sequence: Option<u64>,
     commit: Option<u64>,
     last: Option<Start<'a>>,

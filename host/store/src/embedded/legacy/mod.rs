@@ -35,7 +35,7 @@ use crate::tables::{self, LsmTables, Space, Tables};
 const FLUSH_POLL: Duration = Duration::from_millis(1);
 
 /// False also for an engine whose first opening did not come to its end.
-pub(super) fn is_there(dir: &DataDir) -> io::Result<bool> {
+pub(super) fn exists(dir: &DataDir) -> io::Result<bool> {
     let engine = dir.path().join(ENGINE_FOLDER);
     Ok(engine.try_exists()?
         && (dir.has_format
@@ -60,7 +60,7 @@ fn check_files(dir: &DataDir, engine: &Path) -> Result<(), OpenError> {
 }
 
 /// Makes tables in `folder` that hold all that the engine does.
-pub(super) fn take_over(
+pub(super) fn upgrade(
     dir: &DataDir,
     options: &EmbeddedOptions,
     folder: &Path,

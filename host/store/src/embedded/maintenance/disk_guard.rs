@@ -38,7 +38,7 @@ impl DiskGuard {
 
     /// Steps once an interval, until the store closes.
     pub(crate) fn run(mut self) {
-        while self.shared.rest() {
+        while self.shared.wait_interval() {
             assert!(!fail_point::hit(fail_point::GUARD_PANIC), "a fail point");
             self.step();
         }
@@ -53,7 +53,7 @@ impl DiskGuard {
             return;
         }
         shared.watch_lease(engine);
-        shared.look_at_disk();
+        shared.check_disk_space();
         self.checkpoint(engine);
         key_expiry::continue_sweep(&shared, engine);
         let is_full = shared.stop_reason() == Some(StopReason::Full);
@@ -72,9 +72,9 @@ impl DiskGuard {
             key_expiry::sweep(&shared, engine);
         }
         if matches!(load, Load::Full | Load::Quiet) {
-            let unfolded = engine.layers.lock().unfolded_bytes();
-            if unfolded >= GAIN_MIN || shared.upkeep.has_fold_failed() {
-                shared.upkeep.ask_to_fold_all();
+            let unflushed = engine.layers.lock().unflushed_bytes();
+            if unflushed >= GAIN_MIN || shared.maintenance.has_flush_failed() {
+                shared.maintenance.ask_to_flush_all();
             }
         }
     }
@@ -82,7 +82,7 @@ impl DiskGuard {
     fn checkpoint(&mut self, engine: &Engine) {
         match engine.log.checkpoint() {
             Ok(()) => self.has_warned = false,
-            Err(error) if !is_shortage(&error) => self.shared.stop_for_good(&error),
+            Err(error) if !is_shortage(&error) => self.shared.stop_permanently(&error),
             Err(error) if !self.has_warned => {
                 self.has_warned = true;
                 tracing::warn!(%error, "the high-water file cannot be written");

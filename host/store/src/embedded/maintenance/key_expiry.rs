@@ -13,19 +13,19 @@ use crate::embedded::index::Index;
 use crate::embedded::state::StoreState;
 
 /// Rows looked at by one batch, at most.
-const FORGOTTEN_PER_BATCH: usize = 512;
+const EXPIRED_PER_BATCH: usize = 512;
 
 /// The same during a sweep, which writes one batch at each step of the disk guard.
-const FORGOTTEN_PER_SWEEP: usize = 4096;
+const EXPIRED_PER_SWEEP: usize = 4096;
 
 /// Keys that are not durable, forgotten by one claim, at most.
-const FORGOTTEN_PER_CLAIM: usize = 1024;
+const EXPIRED_PER_CLAIM: usize = 1024;
 
 /// Asks for a batch if rows of forgotten keys remain, and ends the sweep otherwise.
 pub(crate) fn sweep(shared: &StoreState, engine: &Engine) {
-    let forgotten = shared.index.lock().forgotten;
+    let keys_expired_at = shared.index.lock().keys_expired_at;
     // A failed read is remembered by the engine, and the next quiet period tries again.
-    let has_work = shared.stop_reason().is_none() && has_rows(engine, forgotten) == Ok(true);
+    let has_work = shared.stop_reason().is_none() && has_rows(engine, keys_expired_at) == Ok(true);
     shared.index.lock().sweeps_keys = has_work;
     let mut inbox = shared.inbox.lock();
     if has_work && !inbox.closing && inbox.units.is_empty() {
@@ -37,25 +37,25 @@ pub(crate) fn sweep(shared: &StoreState, engine: &Engine) {
 /// Takes the next step of a sweep, if one is under way, and forgets more non-persistent keys.
 pub(crate) fn continue_sweep(shared: &StoreState, engine: &Engine) {
     let mut index = shared.index.lock();
-    let (forgotten, is_sweeping) = (index.forgotten, index.sweeps_keys);
-    index.forget_keys(forgotten);
+    let (keys_expired_at, is_sweeping) = (index.keys_expired_at, index.sweeps_keys);
+    index.expire_keys(keys_expired_at);
     drop(index);
     if is_sweeping {
         sweep(shared, engine);
     }
 }
 
-fn has_rows(engine: &Engine, forgotten: Timestamp) -> Result<bool, StoreError> {
-    if forgotten == Timestamp(0) {
+fn has_rows(engine: &Engine, keys_expired_at: Timestamp) -> Result<bool, StoreError> {
+    if keys_expired_at == Timestamp(0) {
         return Ok(false);
     }
     let (low, _) = engine.meta::<BoundsRow>(&layout::bounds(Space::Dedup))?.low;
     // In this case a batch would remove nothing.
-    if forgotten.0 <= low {
+    if keys_expired_at.0 <= low {
         return Ok(false);
     }
     let start = layout::dedup_until(low, &[]);
-    let end = layout::dedup_until(forgotten.0.saturating_add(1), &[]);
+    let end = layout::dedup_until(keys_expired_at.0.saturating_add(1), &[]);
     let first = engine
         .scan(&engine.view(), Space::Dedup, &start, &end)
         .next();
@@ -67,23 +67,24 @@ impl Batch {
     ///
     /// # Errors
     /// A failed read.
-    pub(crate) fn plan_forgetting(
+    pub(crate) fn plan_key_expiry(
         &mut self,
         engine: &Engine,
         index: &Index,
     ) -> Result<(), StoreError> {
-        if index.forgotten.0 <= self.progress.dedup_low || !(self.is_durable() || index.sweeps_keys)
+        if index.keys_expired_at.0 <= self.progress.dedup_low
+            || !(self.is_durable() || index.sweeps_keys)
         {
             return Ok(());
         }
         let rows_max = match self.is_durable() {
-            true => FORGOTTEN_PER_BATCH,
-            false => FORGOTTEN_PER_SWEEP,
+            true => EXPIRED_PER_BATCH,
+            false => EXPIRED_PER_SWEEP,
         };
         let start = layout::dedup_until(self.progress.dedup_low, &[]);
-        let end = layout::dedup_until(index.forgotten.0.saturating_add(1), &[]);
-        let mut low = index.forgotten.0;
-        for (looked_at, row) in engine
+        let end = layout::dedup_until(index.keys_expired_at.0.saturating_add(1), &[]);
+        let mut low = index.keys_expired_at.0;
+        for (scanned, row) in engine
             .scan(&index.view, Space::Dedup, &start, &end)
             .enumerate()
         {
@@ -91,7 +92,7 @@ impl Batch {
             let Some((until, dedup_key)) = layout::split_dedup_until(&key) else {
                 continue;
             };
-            if looked_at == rows_max {
+            if scanned == rows_max {
                 low = until;
                 break;
             }
@@ -108,7 +109,7 @@ impl Batch {
             }
             let planned_anew = matches!(
                 self.rows.get(&(Space::Dedup, key.clone())),
-                Some(Planned::Bare)
+                Some(Planned::KeyOnly)
             );
             if !planned_anew {
                 self.set(Space::Dedup, key, Planned::Delete);
@@ -122,9 +123,9 @@ impl Batch {
 
 impl Index {
     /// Keys that end at or before `now` stand for nothing from now on.
-    pub(crate) fn forget_keys(&mut self, now: Timestamp) {
-        self.forgotten = self.forgotten.max(now);
-        for _ in 0..FORGOTTEN_PER_CLAIM {
+    pub(crate) fn expire_keys(&mut self, now: Timestamp) {
+        self.keys_expired_at = self.keys_expired_at.max(now);
+        for _ in 0..EXPIRED_PER_CLAIM {
             let Some((until, queue, key)) = self.non_persistent.key_ends.first().cloned() else {
                 return;
             };

@@ -9,7 +9,7 @@ use std::io;
 
 use parking_lot::{Condvar, Mutex};
 
-use super::engine::layers::{Extent, LAYERS_MAX, LAYERS_TO_FOLD, LAYERS_TO_WAIT};
+use super::engine::layers::{Extent, LAYERS_MAX, LAYERS_TO_FLUSH, LAYERS_TO_WAIT};
 use super::engine::{Engine, WriteFault};
 use super::format::layout::Space;
 use super::state::StoreState;
@@ -22,16 +22,16 @@ const RESERVES_WHEN_SHORT: u64 = 4;
 
 /// What the two threads are asked to do.
 #[derive(Default)]
-pub(crate) struct Upkeep {
+pub(crate) struct Maintenance {
     requests: Mutex<Requests>,
     changed: Condvar,
 }
 
 #[derive(Default)]
 struct Requests {
-    fold: Option<Extent>,
+    flush: Option<Extent>,
     /// The last fold failed; only the disk guard asks for the next.
-    fold_failed: bool,
+    flush_failed: bool,
     compact: bool,
     is_compacting: bool,
     reclaim: Reclaiming,
@@ -44,12 +44,12 @@ pub(crate) enum Reclaiming {
     /// It was not asked for, or could not be done.
     #[default]
     No,
-    AfterFold,
+    AfterFlush,
     Now,
     Done,
 }
 
-impl Upkeep {
+impl Maintenance {
     fn change(&self, change: impl FnOnce(&mut Requests)) {
         change(&mut self.requests.lock());
         self.changed.notify_all();
@@ -63,20 +63,20 @@ impl Upkeep {
         !requests.ending
     }
 
-    pub(crate) fn ask_to_fold_all(&self) {
-        self.change(|it| it.fold = Some(Extent::All));
+    pub(crate) fn ask_to_flush_all(&self) {
+        self.change(|it| it.flush = Some(Extent::All));
     }
 
     pub(crate) fn ask_to_reclaim(&self) {
-        self.change(|it| (it.fold, it.reclaim) = (Some(Extent::All), Reclaiming::AfterFold));
+        self.change(|it| (it.flush, it.reclaim) = (Some(Extent::All), Reclaiming::AfterFlush));
     }
 
     pub(crate) fn reclaiming(&self) -> Reclaiming {
         self.requests.lock().reclaim
     }
 
-    pub(crate) fn has_fold_failed(&self) -> bool {
-        self.requests.lock().fold_failed
+    pub(crate) fn has_flush_failed(&self) -> bool {
+        self.requests.lock().flush_failed
     }
 
     /// Nothing more is begun, and nobody waits.
@@ -87,83 +87,83 @@ impl Upkeep {
 
 impl StoreState {
     /// Before a batch: asks for a fold, and waits if that lags. False when there is no room.
-    pub(crate) fn make_room_in_overlay(&self, engine: &Engine) -> bool {
+    pub(crate) fn make_room_in_memtable(&self, engine: &Engine) -> bool {
         let layers = || engine.layers.lock().full();
-        if layers() < LAYERS_TO_FOLD {
+        if layers() < LAYERS_TO_FLUSH {
             return true;
         }
-        let mut requests = self.upkeep.requests.lock();
-        if requests.fold.is_none() && !requests.fold_failed {
-            requests.fold = Some(Extent::Old);
-            self.upkeep.changed.notify_all();
+        let mut requests = self.maintenance.requests.lock();
+        if requests.flush.is_none() && !requests.flush_failed {
+            requests.flush = Some(Extent::Old);
+            self.maintenance.changed.notify_all();
         }
         drop(requests);
         if !self.options.stepped {
-            self.upkeep
-                .wait_until(|it| it.fold_failed || layers() < LAYERS_TO_WAIT);
-        } else if layers() >= LAYERS_TO_WAIT && !engine.is_folding() {
+            self.maintenance
+                .wait_until(|it| it.flush_failed || layers() < LAYERS_TO_WAIT);
+        } else if layers() >= LAYERS_TO_WAIT && !engine.is_flushing() {
             // A simulation commits from within a fold, too.
-            self.step_upkeep(engine);
+            self.step_maintenance(engine);
         }
         layers() < LAYERS_MAX
     }
 
-    pub(crate) fn run_folder(&self, engine: &Engine) {
-        while self.upkeep.wait_until(|it| it.fold.is_some()) {
+    pub(crate) fn run_flusher(&self, engine: &Engine) {
+        while self.maintenance.wait_until(|it| it.flush.is_some()) {
             if engine.tables.needs_compaction() {
-                self.upkeep.wait_until(|it| !it.is_compacting);
+                self.maintenance.wait_until(|it| !it.is_compacting);
             }
-            self.fold(engine);
+            self.flush(engine);
         }
     }
 
     pub(crate) fn run_compactor(&self, engine: &Engine) {
-        while self.upkeep.wait_until(|it| it.compact) {
+        while self.maintenance.wait_until(|it| it.compact) {
             self.compact(engine);
         }
     }
 
     /// Does in the caller's thread what both were asked to; false when that is nothing.
-    pub(crate) fn step_upkeep(&self, engine: &Engine) -> bool {
-        let has_folded = self.fold(engine);
+    pub(crate) fn step_maintenance(&self, engine: &Engine) -> bool {
+        let has_flushed = self.flush(engine);
         while self.compact(engine) {}
-        has_folded
+        has_flushed
     }
 
-    fn fold(&self, engine: &Engine) -> bool {
-        let mut requests = self.upkeep.requests.lock();
-        let Some(extent) = requests.fold.take().filter(|_| !requests.ending) else {
+    fn flush(&self, engine: &Engine) -> bool {
+        let mut requests = self.maintenance.requests.lock();
+        let Some(extent) = requests.flush.take().filter(|_| !requests.ending) else {
             return false;
         };
-        let reclaims = requests.reclaim == Reclaiming::AfterFold;
+        let reclaims = requests.reclaim == Reclaiming::AfterFlush;
         drop(requests);
         // The log must be able to go on meanwhile.
         let room = self
             .dir
             .free_bytes()
             .map_or(u64::MAX, |free| free - free / 4);
-        let folded = self.attempt(engine, "the log cannot be folded", || {
-            engine.fold(extent, room)
+        let flushed = self.attempt(engine, "the log cannot be folded", || {
+            engine.flush(extent, room)
         });
-        self.upkeep.change(|it| {
-            it.fold_failed = folded.is_none();
-            if !it.fold_failed && engine.layers.lock().full() >= LAYERS_TO_WAIT {
+        self.maintenance.change(|it| {
+            it.flush_failed = flushed.is_none();
+            if !it.flush_failed && engine.layers.lock().full() >= LAYERS_TO_WAIT {
                 // The committer may wait without having asked, if the fold before this one failed.
-                it.fold.get_or_insert(Extent::Old);
+                it.flush.get_or_insert(Extent::Old);
             }
-            it.compact |= reclaims || folded != Some(false);
+            it.compact |= reclaims || flushed != Some(false);
             if reclaims {
                 it.reclaim = Reclaiming::Now;
             }
         });
-        if folded.is_none() {
+        if flushed.is_none() {
             self.stop(StopReason::Full);
         }
         true
     }
 
     fn compact(&self, engine: &Engine) -> bool {
-        let mut requests = self.upkeep.requests.lock();
+        let mut requests = self.maintenance.requests.lock();
         if !std::mem::take(&mut requests.compact) || requests.ending {
             return false;
         }
@@ -189,7 +189,7 @@ impl StoreState {
             Ok(done)
         });
         let done = done == Some(true);
-        self.upkeep.change(|it| {
+        self.maintenance.change(|it| {
             it.is_compacting = false;
             it.compact |= done;
             if reclaims {
@@ -231,7 +231,7 @@ impl StoreState {
             Err(WriteFault::Sync(error)) if is_damage(&error) && self.shared_log.is_none() => {
                 engine.note(WriteFault::Sync(error).into());
             }
-            Err(fault) => self.stop_for_good(&format!("{failure}: {fault}")),
+            Err(fault) => self.stop_permanently(&format!("{failure}: {fault}")),
         }
         None
     }

@@ -41,16 +41,16 @@ pub(crate) struct Reclaim {
     /// Bytes of messages, and of their tables, when it was last asked for.
     asked_at: Option<(u64, u64)>,
     /// Bytes of messages when a full disk last had a fold in place of a rewrite.
-    folded_at: Option<u64>,
+    flushed_at: Option<u64>,
 }
 
 impl Reclaim {
     /// Asks for it when half is to be gained, on a full disk an eighth, and there is room to
     /// rewrite what stays.
     pub(crate) fn consider(&mut self, shared: &StoreState, engine: &Engine, load: Load) {
-        self.folded_at = self.folded_at.filter(|_| load == Load::Full);
-        match shared.upkeep.reclaiming() {
-            Reclaiming::AfterFold | Reclaiming::Now => return,
+        self.flushed_at = self.flushed_at.filter(|_| load == Load::Full);
+        match shared.maintenance.reclaiming() {
+            Reclaiming::AfterFlush | Reclaiming::Now => return,
             Reclaiming::No => self.asked_at = None,
             Reclaiming::Done => {}
         }
@@ -90,15 +90,15 @@ impl Reclaim {
             .is_ok_and(|free| free / 2 > rewritten + REWRITE_OVERHEAD)
         {
             self.asked_at = Some((live, size.total));
-            shared.upkeep.ask_to_reclaim();
+            shared.maintenance.ask_to_reclaim();
         } else if load == Load::Full
             && self
-                .folded_at
+                .flushed_at
                 .is_none_or(|before| live + GAIN_MIN.max(before / share) <= before)
         {
             // Tables are dropped after a fold, and removing large bodies logs too little for one.
-            self.folded_at = Some(live);
-            shared.upkeep.ask_to_fold_all();
+            self.flushed_at = Some(live);
+            shared.maintenance.ask_to_flush_all();
         }
     }
 }

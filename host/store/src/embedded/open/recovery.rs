@@ -10,13 +10,13 @@ use super::load;
 use crate::embedded::batch::Progress;
 use crate::embedded::directory::{DataDir, FORMAT, Marker};
 use crate::embedded::engine::{Change, Engine, WriteFault};
-use crate::embedded::format::codec::{FoldRow, FormatRow, Record, encode};
+use crate::embedded::format::codec::{FlushRow, FormatRow, Record, encode};
 use crate::embedded::format::layout::{
-    self, FOLD_KEY, FORMAT_KEY, OPENING_KEY, PAST_ALL_KEYS, SEQUENCE_BITS, Space,
+    self, FLUSH_KEY, FORMAT_KEY, OPENING_KEY, PAST_ALL_KEYS, SEQUENCE_BITS, Space,
 };
 use crate::embedded::index::Index;
 use crate::embedded::options::{EmbeddedOptions, OpenError};
-use crate::embedded::repair::losses::{self, Suspects};
+use crate::embedded::repair::losses::{self, SuspectKeyspaces};
 use crate::embedded::repair::rebuild;
 use crate::log::{Anchor, FileLog, Findings, is_segment};
 use crate::tables::Tables;
@@ -58,14 +58,14 @@ pub(crate) fn open(
     let opening = match rebuilds {
         true => {
             dir.archive.report(&findings.losses).map_err(disk)?;
-            accept_loss(dir, &engine, seen, &suspects, draw(options))?
+            accept_loss(dir, &engine, seen, &suspects, random_u32(options))?
         }
         false => claim(dir, &engine, seen)?,
     };
     let origin = match stored(dir, engine.tables.as_ref(), FORMAT_KEY)? {
         Some(FormatRow { origin, .. }) => origin,
         // It went with a damaged table. Any origin will do that no other store has.
-        None => draw(options),
+        None => random_u32(options),
     };
     let unclean = dir.has(Marker::Running).map_err(disk)?;
     let mut recovered = Recovered {
@@ -90,34 +90,34 @@ pub(crate) fn replay(
     dir: &DataDir,
     tables: Arc<dyn Tables>,
     options: &EmbeddedOptions,
-) -> Result<(Engine, Findings, Suspects), OpenError> {
+) -> Result<(Engine, Findings, SuspectKeyspaces), OpenError> {
     let disk = |error| dir.disk_error(error);
     let mut losses = Vec::new();
-    let folded = match stored(dir, tables.as_ref(), FOLD_KEY)? {
-        Some(folded) => folded,
+    let flushed = match stored(dir, tables.as_ref(), FLUSH_KEY)? {
+        Some(flushed) => flushed,
         None if FileLog::is_unused(dir.disk.as_ref()).map_err(disk)? => {
             begin_log(dir, tables.as_ref(), options)?
         }
         None => {
             losses.push("\"tables/meta\" has lost its position in the log".to_owned());
             let Anchor { salt, start } = Anchor::recover(dir.disk.as_ref()).map_err(disk)?;
-            FoldRow {
-                salt: salt.unwrap_or_else(|| draw(options)),
+            FlushRow {
+                salt: salt.unwrap_or_else(|| random_u32(options)),
                 position: start,
-                ..FoldRow::default()
+                ..FlushRow::default()
             }
         }
     };
-    let log = Arc::new(file_log(dir, folded.salt, options));
-    let engine = Engine::new(log, tables, &folded, options.layer_bytes);
+    let log = Arc::new(file_log(dir, flushed.salt, options));
+    let engine = Engine::new(log, tables, &flushed, options.layer_bytes);
     let mut findings = engine.replay().map_err(|error| dir.read_error(error))?;
-    let (end, newest) = (findings.end.number, folded.newest);
+    let (end, newest) = (findings.end.number, flushed.newest);
     if findings.losses.is_empty() && end < newest {
         losses.push(format!(
             "the log ends with batch {end}, and the tables know of batch {newest}"
         ));
     }
-    let suspects = compare_tables(dir, &engine, &folded, &mut losses).map_err(disk)?;
+    let suspects = compare_tables(dir, &engine, &flushed, &mut losses).map_err(disk)?;
     findings.losses.extend(losses);
     Ok((engine, findings, suspects))
 }
@@ -126,14 +126,14 @@ pub(crate) fn replay(
 fn compare_tables(
     dir: &DataDir,
     engine: &Engine,
-    folded: &FoldRow,
+    flushed: &FlushRow,
     losses: &mut Vec<String>,
-) -> io::Result<Suspects> {
-    let mut suspects = Suspects::default();
-    let known = engine.end().number.max(folded.newest);
+) -> io::Result<SuspectKeyspaces> {
+    let mut suspects = SuspectKeyspaces::default();
+    let known = engine.end().number.max(flushed.newest);
     for space in Space::ALL {
         let name = space.name();
-        let expected = folded.versions.get(space as usize).copied().unwrap_or(0);
+        let expected = flushed.versions.get(space as usize).copied().unwrap_or(0);
         if dir.archive.has(name) {
             // A salvaged tree counts its versions anew, and its loss is reported already.
             suspects.stale.insert(space);
@@ -169,16 +169,18 @@ fn begin_log(
     dir: &DataDir,
     tables: &dyn Tables,
     options: &EmbeddedOptions,
-) -> Result<FoldRow, OpenError> {
+) -> Result<FlushRow, OpenError> {
     let disk = |error| dir.disk_error(error);
     let format: Option<FormatRow> = stored(dir, tables, FORMAT_KEY)?;
-    let origin = format.map_or_else(|| draw(options), |format| format.origin);
-    let folded = FoldRow {
-        salt: draw(options),
+    let origin = format.map_or_else(|| random_u32(options), |format| format.origin);
+    let flushed = FlushRow {
+        salt: random_u32(options),
         versions: Space::ALL.map(|space| tables.version(space)).to_vec(),
-        ..FoldRow::default()
+        ..FlushRow::default()
     };
-    file_log(dir, folded.salt, options).create().map_err(disk)?;
+    file_log(dir, flushed.salt, options)
+        .create()
+        .map_err(disk)?;
     fail_point::abort_at(fail_point::UPGRADE_ABORT);
     let format = FormatRow {
         version: FORMAT,
@@ -190,13 +192,13 @@ fn begin_log(
             Some(encode(Space::Meta, FORMAT_KEY, &format)),
         ),
         (
-            FOLD_KEY.into(),
-            Some(encode(Space::Meta, FOLD_KEY, &folded)),
+            FLUSH_KEY.into(),
+            Some(encode(Space::Meta, FLUSH_KEY, &flushed)),
         ),
     ];
     tables.ingest(Space::Meta, &rows).map_err(disk)?;
     fail_point::abort_at(fail_point::UPGRADE_ABORT);
-    Ok(folded)
+    Ok(flushed)
 }
 
 /// A row of meta that is never in the log.
@@ -221,10 +223,10 @@ fn claim(dir: &DataDir, engine: &Engine, seen: u32) -> Result<u32, OpenError> {
         .claim(seen)
         .map_err(|error| dir.disk_error(error))?;
     let row = [opening_row(opening)];
-    let written = match engine.write_unfolded(row.clone()) {
+    let written = match engine.write_unflushed(row.clone()) {
         Err(WriteFault::Write(_)) => {
             dir.drop_ballast();
-            engine.write_unfolded(row)
+            engine.write_unflushed(row)
         }
         written => written,
     };
@@ -243,13 +245,13 @@ fn accept_loss(
     dir: &DataDir,
     engine: &Engine,
     seen: u32,
-    suspects: &Suspects,
+    suspects: &SuspectKeyspaces,
     origin: u32,
 ) -> Result<u32, OpenError> {
     let disk = |error| dir.disk_error(error);
     tracing::warn!("a loss is accepted; indexes and counts are made anew");
     let damaged = |error| dir.store_error(error);
-    let lost = losses::survey(engine, suspects, &dir.archive).map_err(damaged)?;
+    let lost = losses::find_losses(engine, suspects, &dir.archive).map_err(damaged)?;
     for name in dir.disk.list().map_err(disk)? {
         if is_segment(&name) && !dir.archive.has(&name) {
             dir.archive
@@ -302,7 +304,7 @@ fn last_opening_with_messages(engine: &Engine) -> u32 {
 }
 
 /// A number that two stores share with a chance of one in four thousand million.
-fn draw(options: &EmbeddedOptions) -> u32 {
+fn random_u32(options: &EmbeddedOptions) -> u32 {
     u32::try_from(options.random.secret() >> 96)
         .unwrap_or(1)
         .max(1)

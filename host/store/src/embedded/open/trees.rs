@@ -10,7 +10,7 @@ use crate::disk::{entries, is_damage, sync_folder, unless_missing};
 use crate::embedded::directory::{
     DataDir, ENGINE_FOLDER, Marker, NEW_TABLES_FOLDER, TABLES_FOLDER,
 };
-use crate::embedded::format::codec::is_genuine;
+use crate::embedded::format::codec::has_valid_checksum;
 use crate::embedded::legacy;
 use crate::embedded::options::{EmbeddedOptions, OpenError};
 use crate::fail_point;
@@ -82,7 +82,7 @@ pub(crate) fn open_checked(
     for space in Space::ALL {
         let tree = folder.join(space.name());
         refuse(files::check(&tree).map_err(unreadable)?)?;
-        refuse(tables::find_misplaced(&tree, space, is_genuine, 1).map_err(unreadable)?)?;
+        refuse(tables::find_misplaced(&tree, space, has_valid_checksum, 1).map_err(unreadable)?)?;
     }
     let tables = LsmTables::open(folder, options.cache_bytes).map_err(unreadable)?;
     for space in Space::ALL {
@@ -91,7 +91,7 @@ pub(crate) fn open_checked(
         let bytes_max = if is_counted { 0 } else { INSPECTED_BYTES_MAX };
         refuse(
             tables
-                .inspect(space, is_genuine, bytes_max)
+                .inspect(space, has_valid_checksum, bytes_max)
                 .map_err(unreadable)?,
         )?;
     }
@@ -109,7 +109,7 @@ fn salvage_damaged(dir: &DataDir, folder: &Path) -> Result<(), OpenError> {
             // An earlier try has died between its two renames.
             fs::rename(&new, &tree).map_err(disk)?;
         }
-        let flaw = tables::inspect(&tree, space, is_genuine).map_err(disk)?;
+        let flaw = tables::inspect(&tree, space, has_valid_checksum).map_err(disk)?;
         damaged.extend(dir.describe(flaw)?.map(|what| (space, what)));
     }
     for (index, (space, what)) in damaged.iter().enumerate() {
@@ -136,10 +136,11 @@ fn salvage(
     let new = tree.with_extension("new");
     unless_missing(fs::remove_dir_all(&new))?;
     fs::create_dir_all(&tree)?;
-    let rows = tables::salvage((&tree, others), &new, space, is_genuine).inspect_err(|_| {
-        // It may have filled the disk.
-        let _ = fs::remove_dir_all(&new);
-    })?;
+    let rows =
+        tables::salvage((&tree, others), &new, space, has_valid_checksum).inspect_err(|_| {
+            // It may have filled the disk.
+            let _ = fs::remove_dir_all(&new);
+        })?;
     sync_folder(folder)?;
     fail_point::abort_at(fail_point::SALVAGE_ABORT);
     dir.archive.report(&[match risk(space) {
@@ -183,8 +184,8 @@ fn make_tables(dir: &DataDir, options: &EmbeddedOptions) -> Result<(), OpenError
     let disk = |error| dir.disk_error(error);
     let new = dir.path().join(NEW_TABLES_FOLDER);
     unless_missing(fs::remove_dir_all(&new)).map_err(disk)?;
-    if legacy::is_there(dir).map_err(disk)? {
-        legacy::take_over(dir, options, &new)?;
+    if legacy::exists(dir).map_err(disk)? {
+        legacy::upgrade(dir, options, &new)?;
         // From here on an older version must not add to its engine.
         dir.write_format().map_err(disk)?;
     } else if dir.has_format {

@@ -37,14 +37,14 @@ const KINDS: [(&str, &str); 4] = [
 
 /// The keyspaces whose tables may disagree with the log.
 #[derive(Default)]
-pub(crate) struct Suspects {
+pub(crate) struct SuspectKeyspaces {
     /// Salvaged, or older than the other tables: rows may be missing, and removed ones be back.
     pub(crate) stale: BTreeSet<Space>,
     /// Newer than the log.
     pub(crate) ahead: BTreeSet<Space>,
 }
 
-impl Suspects {
+impl SuspectKeyspaces {
     fn has(&self, space: Space) -> bool {
         self.stale.contains(&space) || self.ahead.contains(&space)
     }
@@ -61,7 +61,7 @@ pub(crate) struct Losses {
     pub(crate) next_queue: QueueNo,
 }
 
-struct Survey<'a> {
+struct LossScan<'a> {
     engine: &'a Engine,
     view: View,
     queues: BTreeMap<QueueNo, QueueRow>,
@@ -72,13 +72,13 @@ struct Survey<'a> {
 }
 
 /// Finds what is lost, and adds it to the list and the report of the archive.
-pub(crate) fn survey(
+pub(crate) fn find_losses(
     engine: &Engine,
-    suspects: &Suspects,
+    suspects: &SuspectKeyspaces,
     archive: &Archive,
 ) -> Result<Losses, StoreError> {
     let view = engine.view();
-    let mut survey = Survey {
+    let mut found = LossScan {
         engine,
         queues: scan::read_queues(engine, &view)?,
         view,
@@ -86,11 +86,11 @@ pub(crate) fn survey(
         origins: Origins::default(),
         losses: Losses::default(),
     };
-    survey.find_messages(suspects)?;
-    let mut entries = survey.list_messages();
-    entries.extend(survey.find_keys(survey.may_miss_messages(suspects))?);
+    found.find_messages(suspects)?;
+    let mut entries = found.list_messages();
+    entries.extend(found.find_keys(found.may_miss_messages(suspects))?);
     record(archive, entries)?;
-    Ok(survey.losses)
+    Ok(found.losses)
 }
 
 /// Adds entries to the list, and reports the total of each kind that is among them.
@@ -111,8 +111,8 @@ pub(crate) fn list_hint() -> String {
     format!(", listed in {LIST_FILE}")
 }
 
-impl Survey<'_> {
-    fn find_messages(&mut self, suspects: &Suspects) -> Result<(), StoreError> {
+impl LossScan<'_> {
+    fn find_messages(&mut self, suspects: &SuspectKeyspaces) -> Result<(), StoreError> {
         let lost = &mut self.losses.messages;
         scan::scan_bodies(self.engine, &self.view, |sequence, body| {
             match body {
@@ -139,7 +139,7 @@ impl Survey<'_> {
     }
 
     /// Returns whether a message may be lost, together with its index entry, while its key is not.
-    fn may_miss_messages(&self, suspects: &Suspects) -> bool {
+    fn may_miss_messages(&self, suspects: &SuspectKeyspaces) -> bool {
         let counted: i64 = self.queues.values().map(|row| row.counts.depth()).sum();
         let found = self.intact.len() + self.losses.messages.len();
         let is_complete = !suspects.has(Space::Meta) && usize::try_from(counted) == Ok(found);

@@ -25,7 +25,7 @@ use crate::embedded::format::codec::{
     BoundsRow, GroupCountsRow, Location, PlaceRow, ProgressRow, QueueRow, split_state,
 };
 use crate::embedded::format::layout::{self, Key, QueueNo, Space};
-use crate::embedded::index::message::{Facts, Placement};
+use crate::embedded::index::message::{MessageInfo, Placement};
 
 /// Rows or messages in one batch.
 const CHUNK: usize = 4096;
@@ -60,10 +60,10 @@ struct Rebuild<'a> {
 /// A failed read or write; it can be tried again.
 pub(crate) fn rebuild(engine: &Engine, lost: &Losses, archive: &Archive) -> Result<(), StoreError> {
     remove_lost(engine, lost)?;
-    engine.fold(Extent::All, u64::MAX)?;
-    let view = engine.frozen();
+    engine.flush(Extent::All, u64::MAX)?;
+    let view = engine.snapshot();
     let mut queues = scan::read_queues(engine, &view)?;
-    rename_twins(&mut queues);
+    rename_duplicates(&mut queues);
     let mut depths = BTreeMap::new();
     for (number, row) in &mut queues {
         depths.insert(*number, std::mem::take(&mut row.counts).depth());
@@ -92,7 +92,7 @@ pub(crate) fn rebuild(engine: &Engine, lost: &Losses, archive: &Archive) -> Resu
     // The old counts are overwritten next, and an interrupted repair could not compare them again.
     rebuild.report(&view, &depths, archive)?;
     rebuild.finish(&view)?;
-    engine.fold(Extent::All, u64::MAX)?;
+    engine.flush(Extent::All, u64::MAX)?;
     Ok(())
 }
 
@@ -125,7 +125,7 @@ fn empty_queue(name: String) -> QueueRow {
 }
 
 /// A queue whose deletion was lost has the name of the one that was defined after it.
-fn rename_twins(queues: &mut BTreeMap<QueueNo, QueueRow>) {
+fn rename_duplicates(queues: &mut BTreeMap<QueueNo, QueueRow>) {
     let mut names = BTreeSet::new();
     for (number, row) in queues.iter_mut().rev() {
         if !names.insert(row.name.clone()) {
@@ -221,8 +221,8 @@ impl Rebuild<'_> {
         let sequence = body.header.id.sequence.0;
         let placed_in = self.placed_in(sequence);
         let queue = placed_in.unwrap_or(body.queue);
-        let facts = Facts::new(queue, &body.header, body.parts);
-        let key = layout::place(queue, facts.priority, sequence);
+        let info = MessageInfo::new(queue, &body.header, body.parts);
+        let key = layout::place(queue, info.priority, sequence);
         let place = match placed_in {
             Some(_) => self.engine.get(view, Space::Place, &key)?,
             None => None,
@@ -254,17 +254,17 @@ impl Rebuild<'_> {
                 dead,
             },
         };
-        if let Some(name) = &facts.group {
+        if let Some(name) = &info.group {
             let key = layout::group_counts(queue, name);
             let group_counts = || self.counts_by_group.get(&key).cloned().unwrap_or_default();
             let work = || GroupWork::new(queue, name.clone(), group_counts());
             batch.groups.entry(key.clone()).or_insert_with(work);
         }
-        if let Some(id) = &facts.correlation {
-            let key = layout::correlation(queue, id, facts.priority, sequence);
-            batch.set(Space::Correlation, key, Planned::Bare);
+        if let Some(id) = &info.correlation {
+            let key = layout::correlation(queue, id, info.priority, sequence);
+            batch.set(Space::Correlation, key, Planned::KeyOnly);
         }
-        batch.plan_enter(&facts, &placement);
+        batch.plan_enter(&info, &placement);
         Ok(())
     }
 

@@ -12,7 +12,7 @@ use crate::StoreError;
 use crate::embedded::EmbeddedStore;
 use crate::embedded::directory::{DataDir, FORMAT, Marker, TABLES_FOLDER};
 use crate::embedded::engine::Engine;
-use crate::embedded::format::codec::is_genuine;
+use crate::embedded::format::codec::has_valid_checksum;
 use crate::embedded::format::layout::{PAST_ALL_KEYS, QueueNo, Space};
 use crate::embedded::legacy;
 use crate::embedded::open::recovery;
@@ -51,7 +51,7 @@ impl EmbeddedStore {
     /// # Errors
     /// It is in use, of a later version, or cannot be read at all. Damage is no error.
     pub fn verify(path: &Path, options: &EmbeddedOptions) -> Result<Verdict, OpenError> {
-        let dir = DataDir::enter(path, options)?;
+        let dir = DataDir::acquire(path, options)?;
         let mut verdict = Verdict::default();
         match verdict.check(&dir, options) {
             Err(OpenError::Damaged { what, .. } | OpenError::BeyondRepair { what, .. }) => {
@@ -102,7 +102,7 @@ impl Verdict {
         let disk = |error| dir.disk_error(error);
         let folder = dir.path().join(TABLES_FOLDER);
         let is_unused = trees::is_log_unused(dir)?;
-        if is_unused && !folder.exists() && legacy::is_there(dir).map_err(disk)? {
+        if is_unused && !folder.exists() && legacy::exists(dir).map_err(disk)? {
             self.remarks.push(format!(
                 "only manifests and journals were read, as the store is older than format {FORMAT}"
             ));
@@ -110,7 +110,7 @@ impl Verdict {
             return Ok(());
         }
         for space in Space::ALL {
-            let flaw = tables::inspect(&folder.join(space.name()), space, is_genuine);
+            let flaw = tables::inspect(&folder.join(space.name()), space, has_valid_checksum);
             self.faults.extend(dir.describe(flaw.map_err(disk)?)?);
         }
         if dir.has(Marker::Rebuilding).map_err(disk)? {

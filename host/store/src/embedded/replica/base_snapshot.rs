@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use oncue_core::canary::canary;
 
-use crate::cluster::{Base, Connection, Database, Member, State};
+use crate::cluster::{BaseSnapshot, Connection, Database, Member, State};
 use crate::embedded::engine::layers::LAYERS_TO_WAIT;
 use crate::embedded::engine::{Engine, View};
 use crate::embedded::format::changes;
 use crate::embedded::format::codec::{QueueRow, Record};
-use crate::embedded::format::layout::{self, FOLD_KEY, FORMAT_KEY, PAST_ALL_KEYS, Space};
+use crate::embedded::format::layout::{self, FLUSH_KEY, FORMAT_KEY, PAST_ALL_KEYS, Space};
 use crate::embedded::state::StoreState;
 use crate::embedded::{EmbeddedStore, closed};
 use crate::log::{Frame, Position};
@@ -32,51 +32,56 @@ const STEPS_AFTER_FAILURE: u32 = 10;
 /// The note by which a follower that cannot read the database asks for a base up to some entry.
 pub(crate) const WANTED: &str = "wants-base";
 
-pub(crate) struct BaseWriter {
+pub(crate) struct BaseSnapshotWriter {
     shared: Arc<StoreState>,
     member: Arc<Member>,
-    line: Box<dyn Connection>,
-    steps_left_out: u32,
+    connection: Box<dyn Connection>,
+    steps_to_skip: u32,
 }
 
-impl BaseWriter {
+impl BaseSnapshotWriter {
     /// `None` for a store of one host.
     pub(crate) fn of(shared: &Arc<StoreState>) -> Option<Self> {
         let member = shared.shared_log.as_ref()?.member.clone();
         Some(Self {
             shared: shared.clone(),
-            line: member.database.connect(),
+            connection: member.database.connect(),
             member,
-            steps_left_out: 0,
+            steps_to_skip: 0,
         })
     }
 
     pub(crate) fn run(mut self) {
-        while self.shared.rest() {
+        while self.shared.wait_interval() {
             self.step();
         }
     }
 
     pub(crate) fn step(&mut self) {
         if let Some(log) = &self.shared.shared_log {
-            log.refusal.probe(&self.member, self.line.as_mut());
+            log.refusal.probe(&self.member, self.connection.as_mut());
         }
-        self.steps_left_out = self.steps_left_out.saturating_sub(1);
-        if self.steps_left_out > 0 || !self.member.is_confirmed() {
+        self.steps_to_skip = self.steps_to_skip.saturating_sub(1);
+        if self.steps_to_skip > 0 || !self.member.is_confirmed() {
             return;
         }
         if let Err(error) = self.shorten_log()
-            && goes_on(&self.shared)
+            && is_running(&self.shared)
         {
             tracing::warn!(%error, "the shared log cannot be shortened now, and grows");
-            self.steps_left_out = STEPS_AFTER_FAILURE;
+            self.steps_to_skip = STEPS_AFTER_FAILURE;
         }
     }
 
     fn shorten_log(&mut self) -> io::Result<()> {
-        let state = self.line.look()?;
+        let state = self.connection.look()?;
         let written = match self.is_due(&state) {
-            true => write(&self.shared, self.line.as_mut(), Some(state.end_offset)).map(drop),
+            true => write(
+                &self.shared,
+                self.connection.as_mut(),
+                Some(state.end_offset),
+            )
+            .map(drop),
             false => Ok(()),
         };
         if canary("log-never-pruned") {
@@ -84,7 +89,11 @@ impl BaseWriter {
         }
         // After a failure too: each try leaves parts behind.
         let kept = self.shared.options.layer_bytes.saturating_mul(LAYERS_KEPT);
-        while goes_on(&self.shared) && self.line.prune(state.end_offset.saturating_sub(kept))? {}
+        while is_running(&self.shared)
+            && self
+                .connection
+                .prune(state.end_offset.saturating_sub(kept))?
+        {}
         written
     }
 
@@ -112,10 +121,10 @@ impl BaseWriter {
 impl EmbeddedStore {
     /// Makes this store's rows those of a shared store that never had an owner, all or none.
     pub fn upload(&self, database: &dyn Database) -> io::Result<()> {
-        let mut line = database.connect();
-        let state = line.look()?;
+        let mut connection = database.connect();
+        let state = connection.look()?;
         let is_unused = state.lease.epoch == 0 && state.base.is_none();
-        match is_unused && write(&self.shared, line.as_mut(), None)? {
+        match is_unused && write(&self.shared, connection.as_mut(), None)? {
             true => Ok(()),
             false => Err(io::Error::new(
                 io::ErrorKind::AlreadyExists,
@@ -131,7 +140,7 @@ impl EmbeddedStore {
     }
 }
 
-fn goes_on(shared: &StoreState) -> bool {
+fn is_running(shared: &StoreState) -> bool {
     let is_closing = shared.inbox.lock().closing;
     !is_closing && shared.stop_reason() != Some(StopReason::Moved)
 }
@@ -142,25 +151,29 @@ fn message_bytes(shared: &StoreState) -> u64 {
 }
 
 /// Writes and publishes a base. Without an `offset` it is the beginning of a new log.
-fn write(shared: &StoreState, line: &mut dyn Connection, offset: Option<u64>) -> io::Result<bool> {
+fn write(
+    shared: &StoreState,
+    connection: &mut dyn Connection,
+    offset: Option<u64>,
+) -> io::Result<bool> {
     let message_bytes = message_bytes(shared);
     let engine = shared.engine.read();
     let engine = engine.as_ref().ok_or_else(|| io::Error::other(closed()))?;
-    let view = engine.frozen();
-    let mut base = Base {
+    let view = engine.snapshot();
+    let mut base = BaseSnapshot {
         id: (shared.options.random.secret() >> 65) as u64 | 1,
-        position: view.overlay.read().end,
+        position: view.memtable.read().end,
         offset: offset.unwrap_or(0),
         message_bytes,
-        ..Base::default()
+        ..BaseSnapshot::default()
     };
-    line.begin_base(base.id)?;
+    connection.begin_base(base.id)?;
     let part_bytes = (shared.options.layer_bytes / 4).min(PART_BYTES_MAX);
     each_part(engine, &view, part_bytes, |part| {
-        if !goes_on(shared) {
+        if !is_running(shared) {
             return Err(io::Error::other(closed()));
         }
-        line.write_part(base.id, base.parts, part)?;
+        connection.write_part(base.id, base.parts, part)?;
         base.parts += 1;
         base.bytes += part.len() as u64;
         base.checksum = crc32c::crc32c_append(base.checksum, part);
@@ -180,17 +193,17 @@ fn write(shared: &StoreState, line: &mut dyn Connection, offset: Option<u64>) ->
         bytes = base.bytes,
         "a base is written"
     );
-    line.publish_base(&base)
+    connection.publish_base(&base)
 }
 
 pub(crate) fn digest(engine: &Engine) -> Result<(Position, u32), StoreError> {
-    let (view, mut checksum) = (engine.frozen(), 0);
+    let (view, mut checksum) = (engine.snapshot(), 0);
     let summed = each_part(engine, &view, PART_BYTES_MAX, |part| {
         checksum = crc32c::crc32c_append(checksum, part);
         Ok(())
     });
     summed.map_err(|error| StoreError::Unavailable(error.to_string()))?;
-    let position = view.overlay.read().end;
+    let position = view.memtable.read().end;
     Ok((position, checksum))
 }
 
@@ -212,7 +225,7 @@ fn each_part(
                 .map_err(|error| io::Error::other(engine.failed_read(space, &error)))?;
             let record = Record::open(space, &key, row.clone()).map_err(damaged)?;
             match space {
-                Space::Meta if *key == *FOLD_KEY || *key == *FORMAT_KEY => continue,
+                Space::Meta if *key == *FLUSH_KEY || *key == *FORMAT_KEY => continue,
                 Space::Meta if key.starts_with(&queues) => {
                     let queue: QueueRow = record.decode(space, &key).map_err(damaged)?;
                     counted += queue.counts.depth();

@@ -7,14 +7,14 @@ use std::thread::JoinHandle;
 
 use oncue_core::canary::canary;
 
-use crate::cluster::{Base, SharedLog, State};
+use crate::cluster::{BaseSnapshot, SharedLog, State};
 use crate::disk::{is_shortage, unless_missing};
 use crate::embedded::directory::{DataDir, Marker, TABLES_FOLDER};
 use crate::embedded::engine::Engine;
 use crate::embedded::engine::layers::Extent;
 use crate::embedded::format::changes;
-use crate::embedded::format::codec::{FoldRow, encode};
-use crate::embedded::format::layout::{FOLD_KEY, Space};
+use crate::embedded::format::codec::{FlushRow, encode};
+use crate::embedded::format::layout::{FLUSH_KEY, Space};
 use crate::embedded::maintenance::reclaim::GAIN_MIN;
 use crate::embedded::open::recovery;
 use crate::embedded::open::trees;
@@ -24,19 +24,19 @@ use crate::panics::contain;
 use crate::tables::{LsmTables, Tables};
 
 /// A merge of tables on a thread of its own.
-pub(crate) type Merge = JoinHandle<io::Result<()>>;
+pub(crate) type CompactionThread = JoinHandle<io::Result<()>>;
 
-pub(crate) enum Stage {
+pub(crate) enum CopyState {
     /// Whatever the tables hold must go.
-    Void,
+    Empty,
     Filling(Filling),
-    Whole(Box<Engine>),
+    Complete(Box<Engine>),
 }
 
 /// Tables that are given a base, part by part.
 pub(crate) struct Filling {
     tables: Arc<dyn Tables>,
-    pub(crate) base: Base,
+    pub(crate) base: BaseSnapshot,
     pub(crate) next_part: u32,
     pub(crate) checksum: u32,
     /// The next parts, read while the last ones were written.
@@ -44,11 +44,11 @@ pub(crate) struct Filling {
 }
 
 pub(crate) struct LocalCopy {
-    pub(crate) stage: Stage,
-    pub(crate) merge: Merging,
+    pub(crate) stage: CopyState,
+    pub(crate) compaction: BackgroundCompaction,
     pub(crate) log: Arc<SharedLog>,
     /// Tables that are not in the directory.
-    lent: Option<Arc<dyn Tables>>,
+    external_tables: Option<Arc<dyn Tables>>,
     /// The last base that its size was compared with.
     compared: u64,
     pub(crate) options: EmbeddedOptions,
@@ -59,21 +59,21 @@ pub(crate) struct LocalCopy {
 impl LocalCopy {
     pub(crate) fn open(
         dir: DataDir,
-        lent: Option<Arc<dyn Tables>>,
+        external_tables: Option<Arc<dyn Tables>>,
         log: Arc<SharedLog>,
         options: EmbeddedOptions,
     ) -> Result<Self, OpenError> {
         let mut copy = Self {
-            stage: Stage::Void,
-            merge: Merging::default(),
+            stage: CopyState::Empty,
+            compaction: BackgroundCompaction::default(),
             log,
-            lent,
+            external_tables,
             compared: 0,
             options,
             dir,
         };
         match copy.resume() {
-            Ok(Some(engine)) => copy.stage = Stage::Whole(Box::new(engine)),
+            Ok(Some(engine)) => copy.stage = CopyState::Complete(Box::new(engine)),
             Ok(None) => {}
             Err(OpenError::Damaged { what, .. } | OpenError::BeyondRepair { what, .. }) => {
                 copy.discard(&what);
@@ -85,56 +85,57 @@ impl LocalCopy {
 
     fn resume(&self) -> Result<Option<Engine>, OpenError> {
         let dir = &self.dir;
-        let is_void = dir
+        let must_refill = dir
             .has(Marker::Rebuilding)
             .map_err(|error| dir.disk_error(error))?
-            || self.log.member.memory.lock().distrusts_copy;
-        let Some(mark) = self.log.mark().filter(|_| !is_void) else {
+            || self.log.member.host_state.lock().distrusts_copy;
+        let Some(mark) = self.log.mark().filter(|_| !must_refill) else {
             return Ok(None);
         };
-        let tables = match &self.lent {
+        let tables = match &self.external_tables {
             Some(tables) => tables.clone(),
             None => {
                 let folder = dir.path().join(TABLES_FOLDER);
                 Arc::new(trees::open_checked(dir, &folder, &self.options)?)
             }
         };
-        let fits = |folded: &FoldRow| {
-            let matches_mark = folded.salt == mark.origin && folded.newest <= mark.position.number;
+        let fits = |flushed: &FlushRow| {
+            let matches_mark =
+                flushed.salt == mark.origin && flushed.newest <= mark.position.number;
             if canary("lost-table-trusted") {
                 return matches_mark;
             }
-            let mut versions = Space::ALL.into_iter().zip(&folded.versions);
+            let mut versions = Space::ALL.into_iter().zip(&flushed.versions);
             matches_mark && versions.all(|(space, version)| tables.version(space) >= *version)
         };
-        let folded = recovery::stored(dir, tables.as_ref(), FOLD_KEY)?.filter(fits);
-        let folded =
-            folded.ok_or_else(|| dir.damaged("its files do not belong together".into()))?;
-        Ok(Some(self.engine_on(tables, &folded)))
+        let flushed = recovery::stored(dir, tables.as_ref(), FLUSH_KEY)?.filter(fits);
+        let flushed =
+            flushed.ok_or_else(|| dir.damaged("its files do not belong together".into()))?;
+        Ok(Some(self.engine_on(tables, &flushed)))
     }
 
-    fn engine_on(&self, tables: Arc<dyn Tables>, folded: &FoldRow) -> Engine {
-        self.log.reach(folded.position);
-        Engine::new(self.log.clone(), tables, folded, self.options.layer_bytes)
+    fn engine_on(&self, tables: Arc<dyn Tables>, flushed: &FlushRow) -> Engine {
+        self.log.reach(flushed.position);
+        Engine::new(self.log.clone(), tables, flushed, self.options.layer_bytes)
     }
 
     pub(crate) fn engine(&self) -> Option<&Engine> {
         match &self.stage {
-            Stage::Whole(engine) => Some(engine),
+            CopyState::Complete(engine) => Some(engine),
             _ => None,
         }
     }
 
     pub(crate) fn discard(&mut self, why: &str) {
         tracing::warn!("this host's copy of the store is made anew from the database: {why}");
-        self.merge = Merging::default();
-        self.stage = Stage::Void;
+        self.compaction = BackgroundCompaction::default();
+        self.stage = CopyState::Empty;
     }
 
-    pub(crate) fn begin_fill(&mut self, base: Base) -> io::Result<()> {
+    pub(crate) fn begin_fill(&mut self, base: BaseSnapshot) -> io::Result<()> {
         self.dir.set(Marker::Rebuilding)?;
-        self.log.member.memory.lock().distrusts_copy = false;
-        let tables = match &self.lent {
+        self.log.member.host_state.lock().distrusts_copy = false;
+        let tables = match &self.external_tables {
             Some(tables) if canary("fill-keeps-old-rows") => tables.clone(),
             Some(tables) => {
                 Space::ALL
@@ -149,7 +150,7 @@ impl LocalCopy {
                 Arc::new(LsmTables::open(&folder, self.options.cache_bytes)?)
             }
         };
-        self.stage = Stage::Filling(Filling {
+        self.stage = CopyState::Filling(Filling {
             tables,
             base,
             next_part: 0,
@@ -161,57 +162,57 @@ impl LocalCopy {
 
     /// Declares tables that have all parts to be a copy.
     pub(crate) fn end_fill(&mut self, origin: u32) -> io::Result<()> {
-        let Stage::Filling(Filling { tables, base, .. }) = &self.stage else {
+        let CopyState::Filling(Filling { tables, base, .. }) = &self.stage else {
             return Ok(());
         };
-        let folded = FoldRow {
+        let flushed = FlushRow {
             salt: origin,
             position: base.position,
             newest: base.position.number,
             versions: Space::ALL.map(|space| tables.version(space)).to_vec(),
         };
-        let row = encode(Space::Meta, FOLD_KEY, &folded);
-        tables.ingest(Space::Meta, &[(FOLD_KEY.into(), Some(row))])?;
-        let engine = self.engine_on(tables.clone(), &folded);
+        let row = encode(Space::Meta, FLUSH_KEY, &flushed);
+        tables.ingest(Space::Meta, &[(FLUSH_KEY.into(), Some(row))])?;
+        let engine = self.engine_on(tables.clone(), &flushed);
         self.log.checkpoint()?;
         self.dir.clear(Marker::Rebuilding)?;
-        self.stage = Stage::Whole(Box::new(engine));
+        self.stage = CopyState::Complete(Box::new(engine));
         Ok(())
     }
 
     /// Folds what is due, and gives space back once the store has shrunk.
-    pub(crate) fn tidy(&mut self, state: &State) -> io::Result<()> {
-        let tidied = self.fold_and_merge(state);
+    pub(crate) fn maintain(&mut self, state: &State) -> io::Result<()> {
+        let maintained = self.flush_and_compact(state);
         // A copy that cannot be folded would never come to the entries that shrink it.
-        if tidied.as_ref().is_err_and(is_shortage)
+        if maintained.as_ref().is_err_and(is_shortage)
             && let (Some(engine), Some(base)) = (self.engine(), state.base)
             && engine.end().number < base.position.number
             && base.bytes < engine.disk_used()
         {
             self.discard("its disk is full, and the store has shrunk");
         }
-        tidied
+        maintained
     }
 
-    fn fold_and_merge(&mut self, state: &State) -> io::Result<()> {
-        let Stage::Whole(engine) = &self.stage else {
+    fn flush_and_compact(&mut self, state: &State) -> io::Result<()> {
+        let CopyState::Complete(engine) = &self.stage else {
             return Ok(());
         };
         let is_crowded = engine.tables.needs_compaction();
-        let is_merging = self.merge.is_running(is_crowded)?;
+        let is_compacting = self.compaction.is_running(is_crowded)?;
         let base = state.base.unwrap_or_default();
         let needed = base.bytes + state.end_offset.saturating_sub(base.offset);
-        let reclaims = !is_merging
+        let reclaims = !is_compacting
             && engine.end().number >= base.position.number
             && std::mem::replace(&mut self.compared, base.id) != base.id
             && engine.disk_used() > 2 * needed + GAIN_MIN;
         let extent = if reclaims { Extent::All } else { Extent::Old };
-        let has_folded = engine.fold(extent, u64::MAX);
-        if !is_merging && (reclaims || is_crowded || matches!(has_folded, Ok(true))) {
-            self.merge
+        let has_flushed = engine.flush(extent, u64::MAX);
+        if !is_compacting && (reclaims || is_crowded || matches!(has_flushed, Ok(true))) {
+            self.compaction
                 .start(engine.tables.clone(), reclaims, self.options.stepped)?;
         }
-        has_folded.map(drop).map_err(io::Error::from)
+        has_flushed.map(drop).map_err(io::Error::from)
     }
 }
 
@@ -244,9 +245,9 @@ impl Filling {
 
 /// Merges tables beside the follower, so that a take-over need not wait for that.
 #[derive(Default)]
-pub(crate) struct Merging(Option<(Arc<dyn Tables>, Merge)>);
+pub(crate) struct BackgroundCompaction(Option<(Arc<dyn Tables>, CompactionThread)>);
 
-impl Merging {
+impl BackgroundCompaction {
     fn start(
         &mut self,
         tables: Arc<dyn Tables>,
@@ -254,7 +255,7 @@ impl Merging {
         is_stepped: bool,
     ) -> io::Result<()> {
         let merged = tables.clone();
-        let merge = move || {
+        let compaction = move || {
             if reclaims {
                 merged.reclaim(Space::Body)?;
                 merged.reclaim(Space::Ready)?;
@@ -263,28 +264,31 @@ impl Merging {
             Ok(())
         };
         if is_stepped {
-            return merge();
+            return compaction();
         }
         let thread = std::thread::Builder::new().name("oncue-compactor".to_owned());
-        let contained = || contain(merge).unwrap_or_else(|_| Err(merge_panicked()));
+        let contained = || contain(compaction).unwrap_or_else(|_| Err(compaction_panicked()));
         self.0 = Some((tables, thread.spawn(contained)?));
         Ok(())
     }
 
     /// Reports how a merge has ended, and `waits` for that if asked to.
     pub(crate) fn is_running(&mut self, waits: bool) -> io::Result<bool> {
-        if let Some((_, merge)) = self.0.take_if(|(_, merge)| waits || merge.is_finished()) {
-            merge.join().map_err(|_| merge_panicked())??;
+        if let Some((_, compaction)) = self
+            .0
+            .take_if(|(_, compaction)| waits || compaction.is_finished())
+        {
+            compaction.join().map_err(|_| compaction_panicked())??;
         }
         Ok(self.0.is_some())
     }
 }
 
-fn merge_panicked() -> io::Error {
+fn compaction_panicked() -> io::Error {
     io::Error::other("a merge of tables has panicked")
 }
 
-impl Drop for Merging {
+impl Drop for BackgroundCompaction {
     fn drop(&mut self) {
         if let Some((tables, _)) = &self.0 {
             tables.interrupt();

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::base_snapshot;
-use super::copy::{Filling, LocalCopy, Stage};
-use super::salvaged_copy::fold_before_closing;
+use super::copy::{CopyState, Filling, LocalCopy};
+use super::salvaged_copy::flush_before_closing;
 use crate::StoreError;
 use crate::cluster::{Candidate, Member, Mismatch, Reason, Role, SharedLog, State};
 use crate::disk::{Disk, is_damage, is_shortage};
@@ -22,7 +22,7 @@ use crate::log::{Log as _, Position};
 use crate::tables::Tables;
 
 /// The time between two looks at the database. A handover waits for the next one.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Parts of a base that are read ahead, and then written with one round of syncs.
 const PARTS_AHEAD: usize = 4;
@@ -67,7 +67,7 @@ impl Follower {
         member: Arc<Member>,
         options: EmbeddedOptions,
     ) -> Result<Self, OpenError> {
-        Self::new(DataDir::enter(path, &options)?, None, member, options)
+        Self::new(DataDir::acquire(path, &options)?, None, member, options)
     }
 
     /// The same with a copy that is nothing but `disk` and `tables`.
@@ -107,33 +107,35 @@ impl Follower {
         let (path, options) = (self.copy.dir.path().to_owned(), self.copy.options.clone());
         let member = self.log.member.clone();
         while !stop.load(Ordering::Acquire) {
-            match self.step().inspect_err(|_| self.fold_all())? {
+            match self.step().inspect_err(|_| self.flush_all())? {
                 Step::Busy => {}
-                Step::Idle if self.trouble.is_none() => self.log.line.lock().pause(LOOK_INTERVAL),
+                Step::Idle if self.trouble.is_none() => {
+                    self.log.connection.lock().pause(POLL_INTERVAL)
+                }
                 Step::Idle if self.copy.dir.was_deleted() => {
                     drop(self);
                     self = Self::open(&path, member.clone(), options.clone())?;
                 }
-                Step::Idle => self.log.line.lock().pause(LOOK_INTERVAL * 3),
+                Step::Idle => self.log.connection.lock().pause(POLL_INTERVAL * 3),
                 Step::Claimed => {
                     if let Some(store) = self.promote()? {
                         return Ok(Some(store));
                     }
                     self = Self::open(&path, member.clone(), options.clone())?;
-                    self.log.line.lock().pause(member.beat());
+                    self.log.connection.lock().pause(member.beat());
                 }
             }
         }
-        self.fold_all();
+        self.flush_all();
         if let Err(error) = self.checkpoint() {
             tracing::warn!(%error, "the high-water file cannot be written");
         }
         Ok(None)
     }
 
-    fn fold_all(&self) {
+    fn flush_all(&self) {
         if let Some(engine) = self.copy.engine() {
-            fold_before_closing(&self.copy.dir, engine);
+            flush_before_closing(&self.copy.dir, engine);
         }
     }
 
@@ -147,7 +149,7 @@ impl Follower {
         }
         let (step, trouble) = match self.advance() {
             Ok(step) => (step, None),
-            Err(fault) => (Step::Idle, Some(self.answer(fault)?)),
+            Err(fault) => (Step::Idle, Some(self.handle_fault(fault)?)),
         };
         let member = &self.log.member;
         match &trouble {
@@ -159,8 +161,8 @@ impl Follower {
         if let Some(trouble) = trouble.clone().filter(|_| knows_no_owner) {
             member.set_role(Role::Waiting(trouble));
         }
-        let hindrance = trouble.clone().or_else(|| self.hindrance());
-        member.memory.lock().report.trouble = hindrance;
+        let obstacle = trouble.clone().or_else(|| self.obstacle());
+        member.host_state.lock().report.trouble = obstacle;
         self.trouble = trouble;
         Ok(step)
     }
@@ -168,7 +170,7 @@ impl Follower {
     /// The store, after [`Step::Claimed`]; `None` when this host has lost it again.
     pub fn promote(self) -> Result<Option<EmbeddedStore>, OpenError> {
         match self.reason.filter(|_| self.is_claimed) {
-            Some(reason) => EmbeddedStore::take_over(self.copy, reason),
+            Some(reason) => EmbeddedStore::from_copy(self.copy, reason),
             None => Ok(None),
         }
     }
@@ -179,15 +181,15 @@ impl Follower {
         base_snapshot::digest(self.copy.engine().ok_or_else(filling)?)
     }
 
-    fn hindrance(&self) -> Option<String> {
+    fn obstacle(&self) -> Option<String> {
         let dir = &self.copy.dir;
         match &self.copy.stage {
-            Stage::Void => Some("its copy is being filled".to_owned()),
-            Stage::Filling(it) => Some(format!(
+            CopyState::Empty => Some("its copy is being filled".to_owned()),
+            CopyState::Filling(it) => Some(format!(
                 "its copy is being filled: part {} of {}",
                 it.next_part, it.base.parts
             )),
-            Stage::Whole(_) => (!self.is_claimed
+            CopyState::Complete(_) => (!self.is_claimed
                 && dir.free_bytes().is_ok_and(|free| dir.is_full(free)))
             .then(|| "its disk is nearly full".to_owned())
             .or_else(|| self.candidate.objection().map(str::to_owned)),
@@ -195,8 +197,8 @@ impl Follower {
     }
 
     fn advance(&mut self) -> Result<Step, Fault> {
-        let state = self.look().map_err(Fault::Database)?;
-        self.tidy(&state)?;
+        let state = self.poll().map_err(Fault::Database)?;
+        self.maintain(&state)?;
         if self.copy.engine().is_none() {
             return self.fill(&state).map(|()| Step::Busy);
         }
@@ -205,13 +207,13 @@ impl Follower {
         }
         let member = self.log.member.clone();
         let now = member.clock.stopwatch();
-        let mut memory = member.memory.lock();
-        let is_told_to_accept = self.copy.options.accept_loss && !memory.has_joined;
-        let accepts_loss = state.loss.is_some() && (memory.accepts_loss || is_told_to_accept);
-        (memory.caught_up, memory.has_joined) = (now, true);
-        memory.accepts_loss = accepts_loss;
-        memory.report.notes.remove(base_snapshot::WANTED);
-        drop(memory);
+        let mut host_state = member.host_state.lock();
+        let is_told_to_accept = self.copy.options.accept_loss && !host_state.has_joined;
+        let accepts_loss = state.loss.is_some() && (host_state.accepts_loss || is_told_to_accept);
+        (host_state.caught_up, host_state.has_joined) = (now, true);
+        host_state.accepts_loss = accepts_loss;
+        host_state.report.notes.remove(base_snapshot::WANTED);
+        drop(host_state);
         self.log.agree_with(&state);
         if now >= self.next_checkpoint {
             self.next_checkpoint = now + self.copy.options.guard_interval;
@@ -225,11 +227,11 @@ impl Follower {
         }
         match self
             .candidate
-            .reason(&state.lease, &member, self.hindrance().is_some())
+            .reason(&state.lease, &member, self.obstacle().is_some())
         {
             // The lease was revoked, and its last holder may rely on it until it would have ended.
             Some(Reason::Released) if accepts_loss => {
-                match self.candidate.has_outwaited(&state.lease) {
+                match self.candidate.has_expired(&state.lease) {
                     true => self.claim(&state, Reason::LeaseExpired),
                     false => Ok(Step::Idle),
                 }
@@ -240,14 +242,14 @@ impl Follower {
     }
 
     /// Folds what is due. A host that is behind fetches the next layer meanwhile.
-    fn tidy(&mut self, state: &State) -> Result<(), Fault> {
+    fn maintain(&mut self, state: &State) -> Result<(), Fault> {
         let (log, options) = (&self.log, &self.copy.options);
-        let folding = self.copy.engine().filter(|engine| {
+        let flushing = self.copy.engine().filter(|engine| {
             !options.stepped && engine.layers.lock().boundary(Extent::Old).is_some()
         });
-        let (end, bytes) = (folding.map(|it| it.end().number), options.layer_bytes);
+        let (end, bytes) = (flushing.map(|it| it.end().number), options.layer_bytes);
         let read = end.map(|end| move || log.read_ahead(end, bytes));
-        write_and_read(|| self.copy.tidy(state), read).map(drop)
+        write_and_read(|| self.copy.maintain(state), read).map(drop)
     }
 
     fn checkpoint(&self) -> io::Result<()> {
@@ -255,9 +257,9 @@ impl Follower {
         self.copy.engine().map_or(Ok(()), |_| self.log.checkpoint())
     }
 
-    fn look(&mut self) -> io::Result<State> {
+    fn poll(&mut self) -> io::Result<State> {
         let member = &self.log.member;
-        let state = self.log.look()?;
+        let state = self.log.poll()?;
         let lease = &state.lease;
         self.candidate
             .observe(Some(lease), member.clock.stopwatch());
@@ -292,9 +294,9 @@ impl Follower {
             )));
         }
         let filling = match &mut self.copy.stage {
-            Stage::Filling(filling) if filling.base == base => filling,
+            CopyState::Filling(filling) if filling.base == base => filling,
             stage => {
-                *stage = Stage::Void;
+                *stage = CopyState::Empty;
                 return self.copy.begin_fill(base).map_err(Fault::Disk);
             }
         };
@@ -339,13 +341,13 @@ impl Follower {
     }
 
     fn claim(&mut self, state: &State, reason: Reason) -> Result<Step, Fault> {
-        if !self.candidate.is_cleared(&state.lease, &self.log.member) {
+        if !self.candidate.may_claim(&state.lease, &self.log.member) {
             return Ok(Step::Idle);
         }
         let unanswered = self.reason.filter(|_| reason == Reason::Resumed);
         let reason = *self.reason.insert(unanswered.unwrap_or(reason));
-        let tenure = self.log.bid(state, reason, unanswered.is_some());
-        let Some(tenure) = tenure.map_err(Fault::Database)? else {
+        let term = self.log.try_claim(state, reason, unanswered.is_some());
+        let Some(term) = term.map_err(Fault::Database)? else {
             return Ok(Step::Idle);
         };
         while !self.apply(state)? {
@@ -353,7 +355,7 @@ impl Follower {
                 return Ok(Step::Busy);
             }
         }
-        self.log.hold(tenure);
+        self.log.hold(term);
         self.is_claimed = true;
         let from = &state.lease.holder.name;
         tracing::info!(from, reason = reason.name(), "this host owns the store");
@@ -361,7 +363,7 @@ impl Follower {
     }
 
     /// Does what a fault calls for, and puts it into words.
-    fn answer(&mut self, fault: Fault) -> Result<String, OpenError> {
+    fn handle_fault(&mut self, fault: Fault) -> Result<String, OpenError> {
         match fault {
             Fault::Disk(error) if is_shortage(&error) => {
                 self.copy.dir.drop_ballast();
@@ -399,7 +401,7 @@ impl Follower {
     }
 
     fn accept_loss(&mut self, what: &str) -> Result<(), OpenError> {
-        let has_joined = self.log.member.memory.lock().has_joined;
+        let has_joined = self.log.member.host_state.lock().has_joined;
         if has_joined || !self.copy.options.accept_loss {
             // So that a restart does not forget it.
             self.checkpoint()
@@ -421,7 +423,7 @@ fn add_parts(filling: &mut Filling, log: &SharedLog, is_stepped: bool) -> Result
     let read = |first: u32, most: usize| -> io::Result<Vec<Vec<u8>>> {
         (first..base.parts)
             .take(most)
-            .map_while(|part| log.line.lock().read_part(base.id, part).transpose())
+            .map_while(|part| log.connection.lock().read_part(base.id, part).transpose())
             .collect()
     };
     let mut parts = std::mem::take(&mut filling.ahead);

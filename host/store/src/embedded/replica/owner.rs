@@ -2,8 +2,8 @@
 
 use oncue_core::unit_of_work::Unit;
 
-use super::copy::{LocalCopy, Stage};
-use super::salvaged_copy::fold_before_closing;
+use super::copy::{CopyState, LocalCopy};
+use super::salvaged_copy::flush_before_closing;
 use crate::cluster::{Reason, Role, SharedLog};
 use crate::disk::is_shortage;
 use crate::embedded::batch::Progress;
@@ -21,20 +21,20 @@ use crate::{CommitError, Recovered, StopReason, StoreError};
 
 impl EmbeddedStore {
     /// Makes the store of a copy that has the whole log and holds the lease.
-    pub(crate) fn take_over(copy: LocalCopy, reason: Reason) -> Result<Option<Self>, OpenError> {
+    pub(crate) fn from_copy(copy: LocalCopy, reason: Reason) -> Result<Option<Self>, OpenError> {
         let LocalCopy {
             dir,
             stage,
-            merge,
+            compaction,
             log,
             options,
             ..
         } = copy;
-        let Stage::Whole(engine) = stage else {
+        let CopyState::Complete(engine) = stage else {
             return Ok(None);
         };
         let started = match open(*engine, &log, reason, &options) {
-            Ok(opened) => Self::run(dir, opened, options, Some(log.clone()), merge).map(Some),
+            Ok(opened) => Self::run(dir, opened, options, Some(log.clone()), compaction).map(Some),
             Err(StoreError::Corrupt(what)) if !new_copy_may_help(&log, &what) => {
                 Err(dir.beyond_repair(what))
             }
@@ -60,10 +60,10 @@ impl EmbeddedStore {
             is_cut_off = true;
         }
         log.release();
-        let is_sound = !log.member.memory.lock().distrusts_copy;
+        let is_sound = !log.member.host_state.lock().distrusts_copy;
         // After a planned handover the database has every entry, and a fold would only add tables.
         if is_cut_off && is_sound && !self.shared.options.stepped {
-            fold_before_closing(&self.shared.dir, engine);
+            flush_before_closing(&self.shared.dir, engine);
         }
         if let Err(error) = log.checkpoint() {
             tracing::warn!(%error, "the high-water file cannot be written");
@@ -90,7 +90,7 @@ fn open(
     };
     let seen = engine.meta::<u32>(OPENING_KEY)?.saturating_add(lost);
     let opening = log.claim(seen).map_err(WriteFault::Write)?;
-    engine.write_unfolded([recovery::opening_row(opening)])?;
+    engine.write_unflushed([recovery::opening_row(opening)])?;
     log.accept_loss().map_err(WriteFault::Write)?;
     Ok(Opened {
         engine,
@@ -112,12 +112,12 @@ pub(crate) fn oversize_refusal(log: &SharedLog, unit: &Unit) -> Option<CommitErr
 /// A bad row that a new copy has too is in the log, and every other host would meet it.
 fn new_copy_may_help(log: &SharedLog, damage: &str) -> bool {
     damage.starts_with(BAD_BLOCK)
-        || !std::mem::replace(&mut log.member.memory.lock().has_replaced_copy, true)
+        || !std::mem::replace(&mut log.member.host_state.lock().has_replaced_copy, true)
 }
 
 /// Has the copy made anew when it is opened next.
 fn distrust_copy(dir: &DataDir, log: &SharedLog) {
-    log.member.memory.lock().distrusts_copy = true;
+    log.member.host_state.lock().distrusts_copy = true;
     if let Err(error) = dir.set(Marker::Rebuilding) {
         tracing::warn!(%error, "the copy cannot be marked as unsound");
     }
@@ -125,15 +125,15 @@ fn distrust_copy(dir: &DataDir, log: &SharedLog) {
 
 impl StoreState {
     /// The committer's part: beats when that is due, so a committer that is stuck loses the lease.
-    pub(crate) fn keep_lease(&self) {
+    pub(crate) fn renew_lease(&self) {
         let Some(log) = &self.shared_log else { return };
-        if self.stop_reason() == Some(StopReason::Moved) || !log.keep() {
+        if self.stop_reason() == Some(StopReason::Moved) || !log.renew() {
             self.stop(StopReason::Moved);
-        } else if log.member.is_confirmed() && self.lift(StopReason::Unconfirmed) {
+        } else if log.member.is_confirmed() && self.clear_stop(StopReason::Unconfirmed) {
             tracing::info!("the lease is confirmed again");
             match self.lacks_room() {
                 true => self.stop(StopReason::Full),
-                false => self.look_at_disk(),
+                false => self.check_disk_space(),
             }
         }
     }
@@ -142,7 +142,7 @@ impl StoreState {
     /// not show.
     pub(crate) fn lacks_room(&self) -> bool {
         let log = self.shared_log.as_ref();
-        self.upkeep.has_fold_failed() || log.is_some_and(|log| log.refusal.is_database_full())
+        self.maintenance.has_flush_failed() || log.is_some_and(|log| log.refusal.is_database_full())
     }
 
     /// The guard's part, as the committer may be waiting for the database.
@@ -169,7 +169,7 @@ impl StoreState {
     /// The answer to a batch that a shared log did not take, unless it is that of a full disk.
     pub(crate) fn shared_refusal(&self, fault: &WriteFault) -> Option<CommitError> {
         let log = self.shared_log.as_ref()?;
-        self.keep_lease();
+        self.renew_lease();
         match fault {
             WriteFault::Sync(error) => Some(CommitError::Unknown(error.to_string())),
             _ if self.stop_reason() == Some(StopReason::Moved) => Some(CommitError::Moved),

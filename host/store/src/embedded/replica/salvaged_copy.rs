@@ -11,8 +11,8 @@ use crate::disk::unless_missing;
 use crate::embedded::directory::{DataDir, Marker, NEW_TABLES_FOLDER, TABLES_FOLDER};
 use crate::embedded::engine::Engine;
 use crate::embedded::engine::layers::Extent;
-use crate::embedded::format::codec::FoldRow;
-use crate::embedded::format::layout::{FOLD_KEY, Space};
+use crate::embedded::format::codec::FlushRow;
+use crate::embedded::format::layout::{FLUSH_KEY, Space};
 use crate::embedded::legacy::copy::copy_folder;
 use crate::embedded::open::recovery;
 use crate::embedded::open::trees;
@@ -37,7 +37,7 @@ impl SalvagedCopy {
     /// # Errors
     /// The copy is in use or was never complete, or the disk fails.
     pub fn open(path: &Path, options: &EmbeddedOptions) -> Result<Self, OpenError> {
-        let original = DataDir::enter(path, options)?;
+        let original = DataDir::acquire(path, options)?;
         original.refuse_own_log()?;
         let disk = |error| original.disk_error(error);
         let incomplete = || {
@@ -50,12 +50,12 @@ impl SalvagedCopy {
         let scratch = Scratch(path.join(NEW_TABLES_FOLDER));
         link_tables(path, &scratch.0).map_err(disk)?;
         let mut is_one_moment = false;
-        let end = match read_fold_row(&scratch.0, options) {
-            Ok(Some(folded)) => {
+        let end = match read_flush_row(&scratch.0, options) {
+            Ok(Some(flushed)) => {
                 // An empty log that continues the tables.
-                let number = folded.position.number;
+                let number = flushed.position.number;
                 File::create(scratch.0.join(segment_name(number + 1))).map_err(disk)?;
-                is_one_moment = folded.newest == number;
+                is_one_moment = flushed.newest == number;
                 format!("entry {number}")
             }
             Ok(None) if original.has(Marker::Rebuilding).map_err(disk)? => return Err(incomplete()),
@@ -104,9 +104,9 @@ impl SalvagedCopy {
 
 /// Writes the entries that a copy holds only in memory to its tables, before the copy is closed.
 /// The database may be gone, and the copy then has the only messages left.
-pub(crate) fn fold_before_closing(dir: &DataDir, engine: &Engine) {
+pub(crate) fn flush_before_closing(dir: &DataDir, engine: &Engine) {
     let room = dir.free_bytes().map_or(u64::MAX, |free| free / 2);
-    if let Err(error) = engine.fold(Extent::All, room) {
+    if let Err(error) = engine.flush(Extent::All, room) {
         tracing::warn!(%error, "the newest entries cannot be written to this host's copy");
     }
 }
@@ -119,10 +119,10 @@ fn link_tables(from: &Path, to: &Path) -> io::Result<()> {
     })
 }
 
-fn read_fold_row(store: &Path, options: &EmbeddedOptions) -> Result<Option<FoldRow>, OpenError> {
-    let dir = DataDir::enter(store, options)?;
+fn read_flush_row(store: &Path, options: &EmbeddedOptions) -> Result<Option<FlushRow>, OpenError> {
+    let dir = DataDir::acquire(store, options)?;
     let tables = trees::open_checked(&dir, &store.join(TABLES_FOLDER), options)?;
-    recovery::stored(&dir, &tables, FOLD_KEY)
+    recovery::stored(&dir, &tables, FLUSH_KEY)
 }
 
 impl Drop for Scratch {

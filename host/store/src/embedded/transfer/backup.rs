@@ -32,18 +32,18 @@ const SECTIONS: [(Space, Option<u8>); 7] = [
     (Space::Tasks, None),
 ];
 
-pub(crate) struct Frozen {
+pub(crate) struct BackupSnapshot {
     shared: Weak<StoreState>,
     view: View,
     queues: BTreeMap<QueueNo, QueueName>,
     contents: Contents,
 }
 
-impl Frozen {
+impl BackupSnapshot {
     pub(crate) fn of(store: &EmbeddedStore) -> Result<Self, StoreError> {
         let engine = store.shared.engine.read();
         let engine = engine.as_ref().ok_or_else(closed)?;
-        let view = engine.frozen();
+        let view = engine.snapshot();
         let (mut names, mut total) = (BTreeMap::new(), Counts::default());
         let start = layout::queues_prefix();
         for row in engine.scan(&view, Space::Meta, &start, &layout::after_prefix(&start)) {
@@ -157,7 +157,7 @@ impl Frozen {
     }
 }
 
-impl Snapshot for Frozen {
+impl Snapshot for BackupSnapshot {
     fn contents(&self) -> Contents {
         self.contents
     }

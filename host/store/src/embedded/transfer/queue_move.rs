@@ -38,7 +38,7 @@ impl Index {
             }
             let (location, held) = (found.placement.location, found.holder.is_some());
             messages.push(Browsed {
-                state: self.state_of(engine, &found.facts, location, held)?,
+                state: self.state_of(engine, &found.info, location, held)?,
                 message: found.message,
             });
         }
@@ -52,13 +52,13 @@ impl Index {
         number: QueueNo,
         max: usize,
     ) -> Result<BTreeSet<u64>, StoreError> {
-        let held = self.held.values().filter(|held| held.facts.queue == number);
-        let mut sequences: BTreeSet<u64> = held.map(|held| held.facts.sequence).collect();
+        let held = self.held.values().filter(|held| held.info.queue == number);
+        let mut sequences: BTreeSet<u64> = held.map(|held| held.info.sequence).collect();
         let Some(queue) = self.queues.get(&number) else {
             return Ok(sequences);
         };
         let counts = &queue.counts;
-        let set_back = counts.delayed + counts.retrying + counts.deferred + counts.parked;
+        let blocking = counts.delayed + counts.retrying + counts.deferred + counts.parked;
         for priority in 0..=MAX_PRIORITY {
             let inverse = MAX_PRIORITY - priority;
             let in_memory = queue
@@ -73,7 +73,7 @@ impl Index {
                 (ByLane::Ready, lane.and_then(|lane| lane.ready.low())),
                 (ByLane::Requeued, lane.and_then(|lane| lane.requeued.low())),
                 (ByLane::Member, lane.and_then(|lane| lane.member.low())),
-                (ByLane::Place, (set_back + counts.leased > 0).then_some(0)),
+                (ByLane::Place, (blocking + counts.leased > 0).then_some(0)),
             ] {
                 let Some(low) = low else { continue };
                 let [start, end] = [low, u64::MAX].map(|it| kind.key(number, (inverse, it)));

@@ -156,7 +156,7 @@ fn check_space_comes_back(settings: EmbeddedOptions) {
         store.step_committer();
         commit.wait().unwrap();
         store.step_disk_guard();
-        store.step_fold();
+        store.step_flush();
     }
     assert_eq!(blob_files(), 0);
     drop(store);

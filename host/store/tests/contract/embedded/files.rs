@@ -33,7 +33,7 @@ fn flushed() -> StoreDir {
 /// Folds the whole log of a closed store.
 pub(super) fn fold(home: &Path) {
     let store = open(home);
-    store.fold_all().unwrap();
+    store.flush_all().unwrap();
     store.close();
 }
 

@@ -71,14 +71,14 @@ fn a_busy_store_gives_the_space_of_a_drained_backlog_back() {
         rig.draft(&q).body(vec![b'x'; LARGE]).send();
         // The last three stay in the log, and count as written in the first period.
         if count == 4 {
-            store.fold_all().unwrap();
+            store.flush_all().unwrap();
         }
     }
     store.close();
     let store = drained(home.path(), options());
     assert!(blob_bytes(home.path()) > 4 * LARGE);
     store.step_disk_guard();
-    store.step_fold();
+    store.step_flush();
     assert_eq!(blob_bytes(home.path()), 0);
 }
 
@@ -92,17 +92,17 @@ fn one_message_left_in_each_blob_file_does_not_keep_them_all() {
     for _ in 0..8 {
         rig.draft(&q).body(vec![b'x'; LARGE]).send();
         kept.push(rig.draft(&other).body(vec![b'y'; SMALL]).send());
-        store.fold_all().unwrap();
+        store.flush_all().unwrap();
     }
     store.close();
     let store = drained(home.path(), options());
     for _ in 0..8 {
         store.step_disk_guard();
-        store.step_fold();
+        store.step_flush();
     }
     assert!(blob_bytes(home.path()) < 4 * LARGE);
     store.step_disk_guard();
-    assert!(!store.step_fold(), "it goes on without a gain");
+    assert!(!store.step_flush(), "it goes on without a gain");
     let take = Take {
         max: 100,
         ..next(&other, OwnerId(2))
@@ -121,7 +121,7 @@ fn a_full_disk_of_small_bodies_gets_space_back_while_most_of_them_stay() {
         for _ in 0..20 {
             rig.draft(queue).body(vec![b'x'; BODY]).send();
         }
-        store.fold_all().unwrap();
+        store.flush_all().unwrap();
     }
     // It stays in the log, which is then long enough for a fold.
     rig.draft(&other).body(vec![b'x'; 3 * LARGE]).send();
@@ -138,7 +138,7 @@ fn a_full_disk_of_small_bodies_gets_space_back_while_most_of_them_stay() {
     };
     let store = drained(home.path(), full);
     store.step_disk_guard();
-    assert!(store.step_fold());
+    assert!(store.step_flush());
     assert!(table_bytes() < before - 19 * BODY);
     store.close();
     let verdict = EmbeddedStore::verify(home.path(), &options()).unwrap();
@@ -153,7 +153,7 @@ fn a_full_disk_gets_space_back_from_a_few_removals_of_large_bodies() {
     let (q, other) = (rig.define("q"), rig.define("other"));
     for queue in [&q, &other] {
         rig.draft(queue).body(vec![b'x'; 2 << 20]).send();
-        store.fold_all().unwrap();
+        store.flush_all().unwrap();
     }
     store.close();
     let before = blob_bytes(home.path());
@@ -164,7 +164,7 @@ fn a_full_disk_gets_space_back_from_a_few_removals_of_large_bodies() {
     };
     let store = drained(home.path(), full);
     store.step_disk_guard();
-    assert!(store.step_fold());
+    assert!(store.step_flush());
     assert!(blob_bytes(home.path()) < before - (1 << 20));
 }
 
@@ -241,7 +241,7 @@ fn an_idle_store_gives_the_space_of_expired_keys_back() {
     };
     rig.commit(unit).unwrap();
     rig.draft(&q).key("kept", None, END.after(1)).send();
-    store.fold_all().unwrap();
+    store.flush_all().unwrap();
     store.close();
     let key_bytes = || -> usize {
         let files = contents(&home.path().join("tables/dedup/tables"));
@@ -253,7 +253,7 @@ fn an_idle_store_gives_the_space_of_expired_keys_back() {
     for _ in 0..6 {
         store.step_disk_guard();
         store.step_committer();
-        store.step_fold();
+        store.step_flush();
     }
     assert!(key_bytes() < 10_000, "{}", key_bytes());
     assert!(store.key(&q, "kept", END).unwrap().is_some());

@@ -16,32 +16,32 @@ use crate::disk::is_shortage;
 use crate::log::{Appended, Position, WRITE_AGAIN};
 
 /// An owner that cannot reach the database gives up after so many lengths of its lease.
-const PATIENCE_LEASES: u32 = 3;
+const RECOVERY_TIMEOUT_LEASES: u32 = 3;
 
 const TRIES_PER_BEAT: u32 = 5;
 
 const REPLACED: &str = "another host has taken the store over";
 
 /// An append whose answer did not come.
-struct Doubt {
+struct InDoubtAppend {
     position: Position,
     epoch: u64,
     bytes: u64,
     error: io::Error,
 }
 
-pub(crate) struct Tenure {
+pub(crate) struct Term {
     member: Arc<Member>,
     epoch: u64,
     end: Position,
     offset: u64,
     /// By the stopwatch.
     next_beat: Duration,
-    doubt: Option<Doubt>,
+    doubt: Option<InDoubtAppend>,
     is_over: bool,
 }
 
-impl Tenure {
+impl Term {
     pub(super) fn new(member: Arc<Member>, epoch: u64, state: &State) -> Self {
         Self {
             member,
@@ -55,7 +55,7 @@ impl Tenure {
     }
 
     pub(super) fn begin(&self) {
-        self.member.memory.lock().successor = None;
+        self.member.host_state.lock().successor = None;
         self.member.set_role(Role::Owning);
     }
 
@@ -67,19 +67,19 @@ impl Tenure {
         self.is_over
     }
 
-    pub(super) fn keep(&mut self, line: &mut dyn Connection) -> bool {
+    pub(super) fn renew(&mut self, connection: &mut dyn Connection) -> bool {
         let sent = self.member.clock.stopwatch();
         if sent < self.next_beat {
             return true;
         }
         self.next_beat = sent + self.member.beat();
-        let carry = self.member.memory.lock().carry.clone();
+        let carry = self.member.host_state.lock().carry.clone();
         let beat = Beat {
             epoch: self.epoch,
             acknowledged: self.end.number,
             carried: carry.and_then(|carry| carry()),
         };
-        match line.beat(&beat) {
+        match connection.beat(&beat) {
             Ok(true) => self.member.confirm(sent),
             Ok(false) if canary("lost-lease-renewed") => self.member.confirm(sent),
             // The epoch may also have been raised by a late statement of this host.
@@ -87,13 +87,13 @@ impl Tenure {
                 if let Err(error) = failed {
                     tracing::warn!(%error, "the lease was not renewed");
                 }
-                self.recover(line, None);
+                self.recover(connection, None);
             }
         }
         !self.is_over
     }
 
-    pub(super) fn append(&mut self, line: &mut dyn Connection, batch: &[u8]) -> Appended {
+    pub(super) fn append(&mut self, connection: &mut dyn Connection, batch: &[u8]) -> Appended {
         let mut entry = Entry {
             position: position_after(self.end, batch),
             previous: self.end.checksum,
@@ -105,16 +105,16 @@ impl Tenure {
             entry.epoch = u64::MAX >> 1;
         }
         let bytes = batch.len() as u64;
-        match line.append(&entry) {
+        match connection.append(&entry) {
             Ok(true) => self.advance(entry.position, bytes),
             Ok(false) => {
-                self.recover(line, None);
+                self.recover(connection, None);
                 Appended::Absent(io::Error::new(WRITE_AGAIN, "the epoch has changed"))
             }
             Err(error) => {
                 tracing::warn!(%error, entry = entry.position.number, "a batch is in doubt");
                 let kind = error.kind();
-                self.doubt = Some(Doubt {
+                self.doubt = Some(InDoubtAppend {
                     position: entry.position,
                     epoch: entry.epoch,
                     bytes,
@@ -125,11 +125,11 @@ impl Tenure {
         }
     }
 
-    pub(super) fn settle(&mut self, line: &mut dyn Connection) -> Appended {
+    pub(super) fn settle(&mut self, connection: &mut dyn Connection) -> Appended {
         let Some(doubt) = self.doubt.take() else {
             return Appended::Absent(io::Error::other("no batch is in doubt"));
         };
-        match self.recover(line, Some(&doubt)) {
+        match self.recover(connection, Some(&doubt)) {
             Some(true) => self.advance(doubt.position, doubt.bytes),
             Some(false) if is_shortage(&doubt.error) => Appended::Absent(doubt.error),
             Some(false) => Appended::Absent(io::Error::new(WRITE_AGAIN, doubt.error)),
@@ -138,11 +138,11 @@ impl Tenure {
         }
     }
 
-    pub(super) fn release(&mut self, line: &mut dyn Connection) {
+    pub(super) fn release(&mut self, connection: &mut dyn Connection) {
         // First, so that it is not confirmed beside the next owner.
         self.finish("this host has released the store");
-        let successor = self.member.memory.lock().successor.take();
-        if let Err(error) = line.release(self.epoch, successor.as_deref()) {
+        let successor = self.member.host_state.lock().successor.take();
+        if let Err(error) = connection.release(self.epoch, successor.as_deref()) {
             tracing::warn!(%error, "the lease was not released; the next owner waits for its end");
         }
     }
@@ -155,38 +155,42 @@ impl Tenure {
 
     /// Finds out whether this host still owns the store. Answers whether the batch in doubt is
     /// stored; the tenure is over if that cannot be told.
-    fn recover(&mut self, line: &mut dyn Connection, doubt: Option<&Doubt>) -> Option<bool> {
+    fn recover(
+        &mut self,
+        connection: &mut dyn Connection,
+        doubt: Option<&InDoubtAppend>,
+    ) -> Option<bool> {
         let member = self.member.clone();
-        let deadline = member.clock.stopwatch() + member.lease() * PATIENCE_LEASES;
+        let deadline = member.clock.stopwatch() + member.lease() * RECOVERY_TIMEOUT_LEASES;
         loop {
             // Asked before the try: a process that was frozen in it gets another.
             let is_last = member.clock.stopwatch() >= deadline;
-            match self.try_to_recover(line, doubt) {
+            match self.try_to_recover(connection, doubt) {
                 Ok(is_stored) => return is_stored,
                 Err(error) if is_last => {
                     self.give_up(&format!("the lease cannot be renewed: {error}"));
                     return None;
                 }
-                Err(_) => line.pause(member.beat() / TRIES_PER_BEAT),
+                Err(_) => connection.pause(member.beat() / TRIES_PER_BEAT),
             }
         }
     }
 
     fn try_to_recover(
         &mut self,
-        line: &mut dyn Connection,
-        doubt: Option<&Doubt>,
+        connection: &mut dyn Connection,
+        doubt: Option<&InDoubtAppend>,
     ) -> io::Result<Option<bool>> {
         let sent = self.member.clock.stopwatch();
         let epoch = match canary("settle-by-reading") {
             true => Some(self.epoch),
-            false => line.fence(self.member.nonce())?,
+            false => connection.fence(self.member.nonce())?,
         };
-        let state = line.look()?;
+        let state = connection.look()?;
         let epoch = epoch.filter(|_| state.lease.nonce == self.member.nonce() && !self.is_over);
         let Some(epoch) = epoch else {
             self.give_up(REPLACED);
-            return doubt.map_or(Ok(None), |doubt| find(line, doubt, &state));
+            return doubt.map_or(Ok(None), |doubt| find(connection, doubt, &state));
         };
         let is_stored = doubt.is_some_and(|doubt| doubt.position == state.end);
         if !is_stored && state.end != self.end {
@@ -207,22 +211,26 @@ impl Tenure {
 
     fn finish(&mut self, why: &str) {
         self.is_over = true;
-        let mut memory = self.member.memory.lock();
-        let carry = memory.carry.take();
-        memory.caught_up = self.member.clock.stopwatch();
-        memory.report.trouble = Some("it is closing the store".to_owned());
-        drop((memory, carry));
+        let mut host_state = self.member.host_state.lock();
+        let carry = host_state.carry.take();
+        host_state.caught_up = self.member.clock.stopwatch();
+        host_state.report.trouble = Some("it is closing the store".to_owned());
+        drop((host_state, carry));
         self.member.report_cause(Condition::DatabaseRefusing, None);
         self.member.set_role(Role::Waiting(why.to_owned()));
     }
 }
 
 /// Whether a log that others have continued holds the batch; `None` when that part is pruned.
-fn find(line: &mut dyn Connection, doubt: &Doubt, state: &State) -> io::Result<Option<bool>> {
+fn find(
+    connection: &mut dyn Connection,
+    doubt: &InDoubtAppend,
+    state: &State,
+) -> io::Result<Option<bool>> {
     let number = doubt.position.number;
     if state.end.number < number {
         return Ok(Some(false));
     }
-    let found = line.read(number - 1, number, 1)?.pop();
+    let found = connection.read(number - 1, number, 1)?.pop();
     Ok(found.map(|entry| (entry.position, entry.epoch) == (doubt.position, doubt.epoch)))
 }

@@ -70,7 +70,7 @@ pub(crate) fn log_warning(warning: &DbError) {
 
 fn of_server(error: &DbError) -> io::Error {
     let message = error.message();
-    let (kind, cure) = match *error.code() {
+    let (kind, hint) = match *error.code() {
         SqlState::INVALID_PASSWORD | SqlState::INVALID_AUTHORIZATION_SPECIFICATION => (
             ErrorKind::Unsupported,
             "check user and password in --store, and the server's pg_hba.conf",
@@ -101,5 +101,5 @@ fn of_server(error: &DbError) -> io::Error {
         ),
         _ => return io::Error::other(message),
     };
-    io::Error::new(kind, format!("{message}; {cure}"))
+    io::Error::new(kind, format!("{message}; {hint}"))
 }
