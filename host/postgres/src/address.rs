@@ -1,6 +1,6 @@
-//! The connection string of a store. Each parameter means what it means to libpq, or is refused
-//! with the reason. The client gets one server at a time, so that a silent one does not use up the
-//! time of the next.
+//! Parses the connection string of a store. Each parameter has the same meaning as in libpq, or is
+//! refused with a reason. The client is given one server at a time, so that an unresponsive server
+//! does not use up the timeout of the next.
 
 mod syntax;
 
@@ -20,14 +20,15 @@ use crate::tls::{Mode, TlsSettings};
 const FORM: &str = "write postgres://USER:PASSWORD@HOST:PORT/DATABASE, with @ / ? % in a password \
                     as %40 %2F %3F %25";
 
-/// The longest name that PostgreSQL keeps whole, in bytes.
+/// The longest identifier that PostgreSQL does not truncate, in bytes.
 const NAME_BYTES_MAX: usize = 63;
 
-/// Of a file that the URL names.
+/// The maximum size of a password, certificate or key file that the URL names, in bytes.
 pub(crate) const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// The variables of libpq that protect a connection, with their parameters. Those that choose a
-/// server or a database are not read, because a stray one would lead a host to another store.
+/// The libpq environment variables that secure a connection, each with its connection parameter.
+/// Variables that select a server or a database are not read, because a stray one would connect a
+/// host to another store.
 const VARIABLES: [(&str, &str); 14] = [
     ("PGSSLMODE", "sslmode"),
     ("PGSSLROOTCERT", "sslrootcert"),
@@ -45,8 +46,8 @@ const VARIABLES: [(&str, &str); 14] = [
     ("PGGSSENCMODE", "gssencmode"),
 ];
 
-/// Parameters that change nothing here: they tune features that are never used, or are upper
-/// bounds that are never reached. Text always travels as UTF-8.
+/// The libpq parameters that are accepted but ignored. They tune features that are never used, or
+/// set limits that are never reached. Text is always sent as UTF-8.
 const WITHOUT_EFFECT: [&str; 6] = [
     "client_encoding",
     "gssdelegation",
@@ -56,7 +57,7 @@ const WITHOUT_EFFECT: [&str; 6] = [
     "sslcompression",
 ];
 
-/// Parameters of libpq that cannot be honoured, each with the reason or the fix.
+/// The libpq parameters that are not supported, each with the reason or an alternative.
 const UNSUPPORTED: [(&str, &str); 13] = [
     ("oauth_client_id", "use a password or a client certificate"),
     (
@@ -82,7 +83,8 @@ const UNSUPPORTED: [(&str, &str); 13] = [
     ("sslpassword", "name an unencrypted key in sslkey"),
 ];
 
-/// Parameters of which only some values can be honoured. Those values describe what is done anyway.
+/// The libpq parameters for which only some values are supported. Those values describe what the
+/// client does anyway.
 const RESTRICTED: [(&str, &[&str]); 4] = [
     ("gssencmode", &["disable", "prefer"]),
     ("min_protocol_version", &["3.0"]),
@@ -91,7 +93,7 @@ const RESTRICTED: [(&str, &[&str]); 4] = [
 ];
 
 pub(crate) struct Server {
-    /// Host and port.
+    /// The server's host and port, for messages.
     pub(crate) name: String,
     pub(crate) config: Config,
 }
@@ -116,12 +118,12 @@ impl Address {
         Self::parse_in(text, |name| std::env::var(name).ok())
     }
 
-    /// `variable` reads the environment.
+    /// Parses a connection string, using `variable` to read environment variables.
     fn parse_in(text: &str, variable: impl Fn(&str) -> Option<String>) -> io::Result<Self> {
         let text = text.trim();
         let mut parameters = Parameters::parse(text)?;
         for (name, key) in VARIABLES {
-            // The environment may add protection, but only the string itself turns TLS off.
+            // The environment may add protection, but only the connection string can turn TLS off.
             if let Some(value) = variable(name).filter(|it| key != "sslmode" || it != "disable") {
                 parameters.default_to(key, value);
             }
@@ -141,7 +143,7 @@ impl Address {
             shown: String::new(),
         };
         match parameters.first_left() {
-            // The name may be a part of a password.
+            // Do not quote the parameter's name, because it may be part of a password.
             Some(_) if syntax::has_at_sign_in_query(text) => Err(syntax::misplaced_at_sign()),
             Some(key) => Err(invalid(format!(
                 "has the unknown parameter {key:?}; {FORM}"
@@ -172,7 +174,8 @@ impl Address {
         format!("postgres://{user}{}/{database}{schema}", names.join(","))
     }
 
-    /// How to connect now. The password's file is read each time, so that it can be changed.
+    /// Returns the configuration for a new connection to `server`. The password file is read each
+    /// time, so that the password can be rotated.
     pub(crate) fn config(&self, server: &Server) -> io::Result<Config> {
         let mut config = server.config.clone();
         if let Some(path) = &self.password_file {
@@ -192,7 +195,8 @@ impl Address {
     }
 }
 
-/// Takes the parameters that are not passed on, and refuses those that ask for something.
+/// Removes the parameters that are not passed to the client, and fails if one requests an
+/// unsupported feature.
 fn take_unused(parameters: &mut Parameters) -> io::Result<()> {
     for key in WITHOUT_EFFECT {
         parameters.take(key);
@@ -209,7 +213,7 @@ fn take_unused(parameters: &mut Parameters) -> io::Result<()> {
     Ok(())
 }
 
-/// Takes what all servers have in common.
+/// Removes the parameters that apply to all servers, and returns them as a client configuration.
 fn take_config(parameters: &mut Parameters) -> io::Result<Config> {
     let mut config = Config::new();
     if let Some(user) = parameters.take("user") {
@@ -262,7 +266,7 @@ fn take_timeouts(parameters: &mut Parameters, config: &mut Config) -> io::Result
     if let Some(interval) = parameters.positive("keepalives_interval")? {
         config.keepalives_interval(seconds(interval));
     }
-    // The second name is not libpq's, but earlier versions accepted only that.
+    // libpq does not know the second name, but existing connection strings may use it.
     let count = parameters.positive("keepalives_count")?;
     if let Some(count) = count.or(parameters.positive("keepalives_retries")?) {
         config.keepalives_retries(count);
@@ -270,7 +274,8 @@ fn take_timeouts(parameters: &mut Parameters, config: &mut Config) -> io::Result
     Ok(())
 }
 
-/// Takes the lists `host`, `hostaddr` and `port`, whose items belong together by position.
+/// Removes the `host`, `hostaddr` and `port` lists, and returns one server for each position in
+/// them.
 fn take_servers(
     parameters: &mut Parameters,
     common: &Config,

@@ -1,4 +1,5 @@
-//! The server's settings on which the store's promises rest. All of it can be read without rights.
+//! Checks the server settings on which the store's guarantees depend. The checks need no special
+//! privileges.
 
 use std::io;
 
@@ -12,7 +13,7 @@ use crate::session::Session;
 use crate::tls::Mode;
 use crate::vacuum::Usage;
 
-/// Transactions after which a held snapshot is worth a warning.
+/// The age of the oldest open snapshot, in transactions, at which a warning is raised.
 const SNAPSHOT_AGE_MAX: i32 = 1_000_000;
 
 const FACTS: &str = "
@@ -38,7 +39,7 @@ const FACTS: &str = "
             FROM pg_class JOIN pg_namespace ON pg_namespace.oid = relnamespace
             WHERE nspname = $1 AND relkind = 'r') AS size";
 
-/// One thing that was looked at. It is a warning if it has a cure.
+/// The result of one check of the database server. It is a warning if `cure` suggests a fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {
     pub name: &'static str,

@@ -1,4 +1,4 @@
-//! The client's errors in an operator's words.
+//! Converts PostgreSQL client errors into messages that tell an operator what to do.
 
 use std::error::Error as _;
 use std::io::{self, ErrorKind};
@@ -12,7 +12,7 @@ use tokio_rustls::rustls;
 pub(crate) const POOLER: &str = "a connection pooler stands between this host and PostgreSQL, and \
     would lose the session's timeouts; name the server's own port in --store";
 
-/// What trying again will not cure.
+/// Creates an error that retrying cannot fix, and that needs an operator's action.
 pub(crate) fn unsupported(what: impl Into<String>) -> io::Error {
     io::Error::new(ErrorKind::Unsupported, what.into())
 }
@@ -20,7 +20,7 @@ pub(crate) fn unsupported(what: impl Into<String>) -> io::Error {
 pub(crate) fn explain(error: tokio_postgres::Error) -> io::Error {
     if let Some(error) = error.as_db_error() {
         let explained = of_server(error);
-        // A fatal error, such as a timeout or a shutdown, can also follow the commit.
+        // A fatal error, such as a timeout or a shutdown, can also occur after the commit.
         return match error.parsed_severity() {
             Some(Severity::Error) => {
                 io::Error::new(explained.kind(), Rejected(explained.to_string()))
@@ -57,8 +57,8 @@ pub(crate) fn puts_commit_in_doubt(warning: &DbError) -> bool {
     warning.file().is_none_or(|file| file.contains("syncrep"))
 }
 
-/// Logs a warning of the server, unless another was logged within the last minute. Some come with
-/// every transaction.
+/// Logs a warning from the server, at most once a minute, because some warnings come with every
+/// transaction.
 pub(crate) fn log_warning(warning: &DbError) {
     static LAST: Mutex<Option<Instant>> = Mutex::new(None);
     let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,33 +1,37 @@
-//! What hosts share beside the log: documents that are replaced whole, and contents by digest.
+//! The files that hosts share through the database: small documents that are replaced atomically,
+//! and large contents that are addressed by digest.
 //!
-//! No statement here locks the lease, so none can hold up a commit or a take-over.
+//! No statement here locks the lease, so none can delay a commit or a failover.
 
 use std::io;
 
 use crate::{Postgres, Session};
 
-/// Bytes of a content in one statement. Its last part has fewer.
+/// The size of the parts in which a file's contents are stored and transferred, in bytes. The last
+/// part is always shorter.
 const PART: usize = 1 << 20;
 
-/// Largest document, in bytes.
+/// The maximum size of a shared document, in bytes.
 const MAX_DOCUMENT: usize = 16 << 20;
 
-/// A document, and the conditions on which it is written.
+/// A new version of a shared document, and the conditions under which it may be written.
 #[derive(Debug, Default)]
 pub struct Document<'a> {
     pub name: &'a str,
     pub body: &'a [u8],
-    /// The contents that it keeps from being pruned.
+    /// The digests of the uploaded files that the document refers to, which protects them from
+    /// pruning.
     pub needs: &'a [&'a str],
-    /// The revision that must be the present one.
+    /// The revision that the stored document must currently have.
     pub replaces: &'a str,
-    /// Contents that must have been uploaded so recently that no pruning can have them in hand.
+    /// The digests of files that must have been uploaded so recently that no concurrent pruning can
+    /// delete them.
     pub uploaded: &'a [&'a str],
-    /// The nonce that must hold the lease.
+    /// If set, the id of the process that must hold the store's lease.
     pub owner: Option<u64>,
 }
 
-/// A line of its own.
+/// Reads and writes the files that hosts share, over a dedicated database connection.
 pub struct Files(Session);
 
 impl Files {
@@ -36,7 +40,8 @@ impl Files {
         Self(database.session())
     }
 
-    /// A document's revision and body, unless the revision is `known`. It begins empty.
+    /// Returns a document's revision and body, or `None` if its revision is still `known`. A
+    /// document that was never written has an empty body.
     pub fn read(&mut self, name: &str, known: &str) -> io::Result<Option<(String, Vec<u8>)>> {
         let sql = "SELECT length(body), revision::text FROM documents WHERE name = $1";
         let row = self.0.one(sql, &[&name])?;
@@ -49,7 +54,8 @@ impl Files {
         Ok(row.map(|row| (row.get(0), row.get(1))))
     }
 
-    /// Answers the new revision; `None` when a condition does not hold.
+    /// Writes a document and returns its new revision, or `None` if one of its conditions is not
+    /// met.
     pub fn write(&mut self, new: &Document<'_>) -> io::Result<Option<String>> {
         let sql = "UPDATE documents SET revision = DEFAULT, body = $2, needs = $3
             WHERE name = $1 AND revision::text = $4
@@ -73,13 +79,14 @@ impl Files {
         Ok(rows.first().map(|row| row.get(0)))
     }
 
-    /// Returns a short text that hosts record about the store, if one was recorded.
+    /// Returns a named piece of metadata about the store, if a host has recorded it.
     pub fn fact(&mut self, name: &str) -> io::Result<Option<String>> {
         let sql = "SELECT convert_from(body, 'UTF8') FROM documents WHERE name = $1";
         Ok(self.0.query(sql, &[&name])?.first().map(|row| row.get(0)))
     }
 
-    /// Records such a text. An existing one is only replaced if `overwrites` is set.
+    /// Records a named piece of metadata about the store. An existing value is only replaced if
+    /// `overwrites` is set.
     pub fn record_fact(&mut self, name: &str, text: &str, overwrites: bool) -> io::Result<()> {
         let sql = "INSERT INTO documents (name, body) VALUES ($1, $2)
             ON CONFLICT (name) DO UPDATE SET body = $2 WHERE $3 AND documents.body <> $2";
@@ -98,7 +105,8 @@ impl Files {
         Ok(())
     }
 
-    /// What there is of a content, up to about `max` bytes. The caller checks the digest.
+    /// Downloads the stored parts of a file, stopping after about `max` bytes. The result may be
+    /// incomplete, so the caller must verify the digest.
     pub fn download(&mut self, digest: &str, max: u64) -> io::Result<Vec<u8>> {
         let sql = "SELECT bytes FROM contents WHERE digest = $1 AND part = $2";
         let mut all = Vec::new();
@@ -113,9 +121,9 @@ impl Files {
         Ok(all)
     }
 
-    /// Deletes some parts that no document needs.
+    /// Deletes some parts of uploaded files that no document refers to.
     pub fn prune(&mut self) -> io::Result<()> {
-        // The outer condition is checked again for a part that is uploaded meanwhile.
+        // PostgreSQL rechecks the outer condition for a part that is uploaded concurrently.
         let sql = "DELETE FROM contents WHERE uploaded < now() - interval '1 hour'
             AND (digest, part) IN (SELECT digest, part FROM contents
                 WHERE uploaded < now() - interval '1 hour'

@@ -1,16 +1,18 @@
-//! PostgreSQL as the [`Database`] of a shared store. Every call blocks, within a bound.
+//! The PostgreSQL implementation of a shared store's [`Database`]. Every call blocks, with a
+//! timeout.
 //!
-//! | file | what it does |
+//! | Module | Purpose |
 //! |---|---|
-//! | `address`, `tls` | the URL, and whom to trust |
-//! | `session`, `faults` | one line to the primary; errors with their cure |
-//! | `primaries` | which of the listed servers is the newest |
-//! | `schema`, `checks` | the tables; the server's settings |
-//! | `statements`, `roster` | the SQL of [`Connection`] |
+//! | `address`, `tls` | the connection string and the TLS settings |
+//! | `session`, `errors` | one connection to the primary; error messages with hints |
+//! | `primaries` | finds the newest of the listed servers |
+//! | `schema`, `checks` | creates the tables; checks the server's settings |
+//! | `statements`, `roster` | the SQL that implements [`Connection`] |
 //! | `vacuum` | reclaims the space of deleted rows |
-//! | `files` | the SQL for plugins and tokens |
+//! | `files` | the SQL for shared plugins and tokens |
 //!
-//! An error of the kind `InvalidInput` or `Unsupported` needs an operator. None shows the password.
+//! An error of kind `InvalidInput` or `Unsupported` needs an operator's action. No error contains
+//! the password.
 
 #![forbid(unsafe_code)]
 
@@ -42,7 +44,7 @@ pub use self::primaries::Survey;
 pub use self::session::Session;
 pub use self::vacuum::Vacuum;
 
-/// Where a shared store is. It is shown as its URL without the password.
+/// The PostgreSQL database of a shared store. It is displayed as its URL without the password.
 #[derive(Clone)]
 pub struct Postgres {
     address: Arc<Address>,
@@ -51,7 +53,7 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    /// Reads the URL, and connects to nothing. All timeouts are parts of `lease`.
+    /// Parses the URL without connecting. All timeouts are derived from the `lease` duration.
     pub fn new(url: &str, lease: Duration) -> io::Result<Self> {
         let address = Arc::new(Address::parse(url)?);
         let ranking = Arc::new(Ranking::new(&address));
@@ -62,13 +64,14 @@ impl Postgres {
         })
     }
 
-    /// Asks every listed server, for a few seconds at most. New connections prefer the newest.
+    /// Queries every listed server, for at most a few seconds, to find the newest primary. New
+    /// connections then prefer that server.
     #[must_use]
     pub fn survey(&self) -> Survey {
         self.ranking.survey(&self.address)
     }
 
-    /// Surveys the servers, and also makes open connections leave those that are superseded.
+    /// Finds the newest primary, and makes open connections to superseded servers reconnect.
     #[must_use]
     pub fn move_to_newest(&self) -> Survey {
         let survey = self.survey();
@@ -76,13 +79,13 @@ impl Postgres {
         survey
     }
 
-    /// Makes or migrates the schema. Answers a secret that all hosts of the store know.
+    /// Creates or migrates the schema, and returns the secret that all hosts of the store share.
     pub fn prepare(&self) -> io::Result<[u8; 32]> {
         drop(self.survey());
         schema::prepare(&mut self.long_timeout_session(), &self.address.schema)
     }
 
-    /// What an operator should know of the server. It changes nothing.
+    /// Checks the server's configuration and health, without changing anything.
     pub fn checks(&self) -> io::Result<Vec<Check>> {
         let conflict = self.survey().conflict.map(|fact| Check {
             name: "database primary",
@@ -96,7 +99,8 @@ impl Postgres {
 
     #[must_use]
     pub fn session(&self) -> Session {
-        // Below the lease, so that a lock of a lost line is gone when a follower claims.
+        // The timeout is shorter than the lease, so that the locks of a lost connection are
+        // released before a follower claims it.
         Session::new(
             self.address.clone(),
             self.ranking.clone(),
@@ -104,7 +108,7 @@ impl Postgres {
         )
     }
 
-    /// For work that locks no lease.
+    /// Returns a session with a longer timeout, for work that does not lock the lease.
     fn long_timeout_session(&self) -> Session {
         Session::new(
             self.address.clone(),

@@ -1,7 +1,7 @@
 //! Finds the newest of the listed servers, because an old primary can come back after a failover.
 //!
-//! A server that does not answer is ignored. A superseded one is tried last but not banned, so
-//! hosts can still reach it once the operator has stopped the other.
+//! A server that does not respond is ignored. A superseded server is tried last but not excluded,
+//! so hosts can still reach it once the operator has stopped the other one.
 
 use std::io;
 use std::sync::Arc;
@@ -17,35 +17,36 @@ const FACTS: &str = "
         NOT current_setting('transaction_read_only')::bool AS is_writable,
         to_regclass('lease') IS NOT NULL AS has_store";
 
-/// The control file is only written at checkpoints, so this queries a primary's WAL file.
+/// The query for a server's cluster id and timeline. On a primary it uses the current WAL file,
+/// because the control file is only written at checkpoints.
 const TIMELINE: &str = "
     SELECT (pg_control_system()).system_identifier, CASE WHEN pg_is_in_recovery()
         THEN greatest((pg_control_checkpoint()).timeline_id,
             (pg_control_recovery()).min_recovery_end_timeline)
         ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int END";
 
-/// What the listed servers have answered.
+/// The result of querying all listed database servers.
 #[derive(Debug, Default)]
 pub struct Survey {
-    /// Names a writable server that another has superseded.
+    /// A warning about a server that still accepts writes although another has superseded it.
     pub conflict: Option<String>,
-    /// The lease as each writable server has it.
+    /// The store's lease as each writable server reports it.
     pub leases: Vec<Lease>,
 }
 
-/// The result of the last survey, shared by all sessions.
+/// Records which database servers were superseded at the last survey. All sessions share it.
 pub(crate) struct Ranking {
     superseded: Vec<AtomicBool>,
-    /// Rises when open connections are to leave the superseded servers.
+    /// A counter that is incremented to make open connections leave superseded servers.
     generation: AtomicU64,
 }
 
 struct ServerStatus {
-    /// Tells two servers from two names of one.
+    /// The server's start time, which reveals whether two names refer to the same server.
     started: i64,
     is_writable: bool,
     lease: Lease,
-    /// The cluster's identifier and the timeline, which each promotion raises.
+    /// The cluster's identifier and its timeline, which increases with each promotion.
     timeline: Option<(i64, i32)>,
 }
 
@@ -70,7 +71,8 @@ impl Ranking {
         self.generation.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Asks all servers at once, unless only one is listed.
+    /// Queries all servers concurrently and records which are superseded. It does nothing if only
+    /// one server is listed.
     pub(crate) fn survey(&self, address: &Arc<Address>) -> Survey {
         let servers = &address.servers;
         if servers.len() == 1 {
@@ -112,7 +114,7 @@ impl ServerStatus {
             true => session.look()?.lease,
             false => Lease::default(),
         };
-        // Some hosted services withhold these functions.
+        // Some hosted services do not allow these functions.
         let timeline = session.one(TIMELINE, &[]).ok();
         Ok(Self {
             started: facts.get("started"),
@@ -122,8 +124,8 @@ impl ServerStatus {
         })
     }
 
-    /// A standby that is merely ahead proves nothing: it may hold commits of a dead primary that
-    /// were never acknowledged.
+    /// Returns whether this server is a newer primary than `other`. A standby that is merely ahead
+    /// does not count, because it may hold unacknowledged commits of a dead primary.
     fn supersedes(&self, other: &Self) -> bool {
         let progress = |it: &Self| (it.lease.epoch, it.lease.beat, -it.started);
         match (self.timeline, other.timeline) {

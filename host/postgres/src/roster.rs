@@ -1,4 +1,4 @@
-//! Hosts and take-overs in SQL.
+//! The SQL for the list of hosts and the history of ownership changes.
 
 use std::io;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use tokio_postgres::Row;
 use crate::session::Session;
 use crate::statements::{identity, number, to_bigint};
 
-/// It waits for no disk and no standby, so hosts are seen while commits hang.
+/// The statement that publishes a host's status. It commits asynchronously, so hosts stay visible
+/// while other commits hang.
 const ANNOUNCE: &str = "
     WITH gone AS (
         DELETE FROM hosts WHERE nonce IN (

@@ -1,7 +1,9 @@
-//! One line to the primary, driven by the thread that uses it. Any error ends the line.
+//! One connection to the primary, driven by the thread that uses it. Any error closes the
+//! connection.
 //!
-//! No statement is ever cancelled: PostgreSQL answers a cancelled wait for its standby with success
-//! and a warning, and a failover may then take the commit back. That warning counts as an error.
+//! Statements are never cancelled. If a wait for the standby is cancelled, PostgreSQL reports
+//! success with a warning, and a failover may then undo the commit. That warning is treated as an
+//! error.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -22,16 +24,17 @@ use crate::errors::{POOLER, explain, log_warning, puts_commit_in_doubt, unsuppor
 use crate::primaries::Ranking;
 use crate::tls::Stream;
 
-/// The first with `transaction_timeout`.
+/// The oldest supported PostgreSQL version, which is the first with `transaction_timeout`.
 const VERSION_MIN: u32 = 17;
 
-/// A statement gets one second more for so many bytes that travel.
+/// The assumed minimum transfer rate. A statement's timeout grows by one second for this many
+/// bytes.
 const BYTES_PER_SECOND: f64 = 4.0 * 1024.0 * 1024.0;
 
-/// Time to connect, at least: a password's proof and TLS take the processor.
+/// The minimum timeout for connecting, because password authentication and TLS need processor time.
 const CONNECT_TIME_MIN: Duration = Duration::from_secs(2);
 
-/// The most that a slow line adds to the time of a bulk statement.
+/// The maximum time that is added to a bulk statement's timeout on a slow connection.
 const EXTRA_TIME_MAX: Duration = Duration::from_secs(300);
 
 const SUPERSEDED: &str =
@@ -42,23 +45,26 @@ type Driver = tokio_postgres::Connection<Socket, Stream>;
 struct OpenConnection {
     client: Client,
     driver: Driver,
-    /// Bounded by the statements in the program.
+    /// The cache of prepared statements by SQL text. Its size is bounded, because all SQL is
+    /// static.
     prepared: HashMap<&'static str, Statement>,
 }
 
-/// Runs statements, each a transaction of its own. After an error one may still take effect.
+/// A blocking database session that runs each statement in its own transaction. A statement that
+/// returns an error may still take effect.
 pub struct Session {
     address: Arc<Address>,
-    /// After this the server ends a transaction.
+    /// The time after which the server aborts a transaction.
     timeout: Duration,
-    /// What the next bulk statement gets beyond that.
+    /// The time that is added to the timeout of the next bulk statement.
     extra_time: Duration,
     connection: Option<OpenConnection>,
-    /// The server that it is connected to, or tries first.
+    /// The index of the server that the session is connected to, or will try first.
     server: usize,
-    /// `None` keeps the session to `server`, even if that is a standby.
+    /// The shared record of superseded servers. `None` pins the session to `server`, even if that
+    /// is a standby.
     ranking: Option<Arc<Ranking>>,
-    /// The ranking's generation when the connection was opened.
+    /// The value of the ranking's change counter when the connection was opened.
     generation: u64,
     runtime: Option<Runtime>,
 }
@@ -70,7 +76,7 @@ impl Session {
         session
     }
 
-    /// Returns a session with one of the listed servers, for short queries.
+    /// Creates a session that is pinned to one of the listed servers, for short queries.
     pub(crate) fn with_server(address: Arc<Address>, server: usize) -> Self {
         Self {
             address,
@@ -92,7 +98,7 @@ impl Session {
         self.transfer(0, sql, values)
     }
 
-    /// A query that always has a row.
+    /// Runs a query that must return a row, and returns that row.
     pub(crate) fn one(
         &mut self,
         sql: &'static str,
@@ -102,7 +108,8 @@ impl Session {
         row.ok_or_else(|| io::Error::other("rows of the store's tables are gone; restore them"))
     }
 
-    /// A query with which about so many bytes travel.
+    /// Runs a query that sends or receives about `bytes` bytes, and extends the client's timeout
+    /// accordingly.
     pub fn transfer(
         &mut self,
         bytes: usize,
@@ -125,8 +132,9 @@ impl Session {
         )
     }
 
-    /// A transfer that locks no lease. After a slow one the next gets more time, or a batch that
-    /// was stored might never be read: the server's timeout counts sending, but not receiving.
+    /// Runs a large query that does not lock the lease. After a slow one, the next gets a longer
+    /// timeout. Otherwise a stored batch might never be readable, because the server's timeout
+    /// includes sending results but not receiving parameters.
     pub fn bulk(
         &mut self,
         bytes: usize,
@@ -138,7 +146,7 @@ impl Session {
             .set_timeout(usual + self.extra_time)
             .and_then(|()| self.transfer(bytes, sql, values))
             .and_then(|rows| self.set_timeout(usual).map(|()| rows));
-        // An error has ended the line, and its setting with it.
+        // After an error the connection is closed, and its timeout setting is gone with it.
         self.timeout = usual;
         let needed = (begun.elapsed() * 3).saturating_sub(usual);
         self.extra_time = needed.min(EXTRA_TIME_MAX);
@@ -154,7 +162,7 @@ impl Session {
         Ok(())
     }
 
-    /// Statements without parameters.
+    /// Runs one or more SQL statements that have no parameters.
     pub(crate) fn script(&mut self, sql: &str) -> io::Result<()> {
         self.with_connection(Duration::ZERO, async |connection| {
             drive(&mut connection.driver, connection.client.batch_execute(sql)).await
@@ -222,7 +230,8 @@ impl Session {
         ))
     }
 
-    /// Names the server in its error, and has the next one tried first.
+    /// Adds the current server's name to an error, and makes the next connection try the next
+    /// server first.
     fn rotate_server(&mut self, error: &io::Error) -> io::Error {
         let servers = &self.address.servers;
         let name = &servers[self.server].name;
@@ -237,10 +246,11 @@ impl Session {
     async fn open(&self, server: &Server) -> io::Result<OpenConnection> {
         let mut config = self.address.config(server)?;
         if config.get_connect_timeout().is_none() {
-            // It counts for each address of a name, so a silent one leaves time for the next.
+            // This applies to each address of a host name, so an unresponsive one leaves time for
+            // the next.
             config.connect_timeout(self.timeout.max(CONNECT_TIME_MIN) / 2);
         }
-        // Poolers pass on no option of the start, or refuse it.
+        // This option detects connection poolers, which drop or refuse startup options.
         let options = format!(
             "{} -c oncue.direct=yes",
             config.get_options().unwrap_or_default()
@@ -256,7 +266,8 @@ impl Session {
             }
         })?;
         check_version(driver.parameter("server_version").unwrap_or_default())?;
-        // Warnings of the login, such as of a collation's version, are about no commit.
+        // Discard warnings from the login, such as about collation versions. They concern no
+        // commit.
         poll_fn(|context| {
             while let Poll::Ready(Some(Ok(_))) = driver.poll_message(context) {}
             Poll::Ready(())
@@ -281,8 +292,9 @@ impl Session {
         })
     }
 
-    /// They replace whatever the server or the user have set. Plans are made while the log is
-    /// short, and must still use its index when it is long.
+    /// Returns the SQL that configures a new session, overriding the server's and the user's
+    /// defaults. Sequential scans are disabled, because plans that are made while the log is short
+    /// must still use its index when it is long.
     fn settings(&self) -> String {
         let (schema, timeout) = (&self.address.schema, self.timeout.as_millis().max(1));
         format!(
@@ -299,7 +311,7 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         self.connection = None;
-        // It may be dropped within another runtime, and a lookup of a name may still run.
+        // Do not block: this may run inside another runtime, and a DNS lookup may still be pending.
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
@@ -326,7 +338,8 @@ async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -
     })
 }
 
-/// Moves bytes until `request` is answered.
+/// Drives the connection's I/O until `request` completes. A warning that puts the commit in doubt
+/// is returned as an error.
 async fn drive<T>(
     driver: &mut Driver,
     request: impl Future<Output = Result<T, Error>>,
@@ -352,7 +365,7 @@ async fn drive<T>(
                 None => break io::Error::other("connection closed"),
             }
         };
-        // The server's last words say more than the end of the line.
+        // The server's final error is more informative than the closed connection.
         Poll::Ready(Err(match request.as_mut().poll(context) {
             Poll::Ready(Err(error)) => explain(error),
             _ => broken,

@@ -1,4 +1,5 @@
-//! Lease, log and base in SQL. Each statement commits by itself, in READ COMMITTED.
+//! The SQL for the lease, the log and the base snapshots. Each statement is its own READ COMMITTED
+//! transaction.
 
 use std::io;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use tokio_postgres::Row;
 use crate::roster;
 use crate::session::Session;
 
-/// What a read of entries or of a part is given time for, in bytes: one batch may be so long.
+/// The transfer size that the timeout for reading log entries or a snapshot part allows for, in
+/// bytes. One batch can be this large.
 const READ_BYTES: usize = 16 * 1024 * 1024;
 
 const LOOK: &str = "
@@ -43,7 +45,8 @@ const CLAIM: &str = "
             AND epoch <= (SELECT epoch FROM takeovers ORDER BY epoch DESC OFFSET 99 LIMIT 1)
     ) SELECT carried FROM claimed";
 
-/// A dump can be restored under a line that stays open, so this and the beat ask for the log's end.
+/// The statement that appends a log entry. Like the heartbeat, it checks the end of the log,
+/// because a dump can be restored while a connection stays open.
 const APPEND: &str = "
     INSERT INTO log (number, checksum, previous, epoch, start, batch)
     SELECT $1, $2, $3, $4, $5, $6 FROM lease
@@ -72,7 +75,8 @@ const PUBLISH: &str = "
             OR EXISTS (SELECT FROM lease WHERE epoch = 0 FOR SHARE))
     RETURNING true";
 
-/// At most 4,096 entries or 8 MiB of them, and two parts.
+/// The statement that deletes obsolete data: at most 4,096 log entries or 8 MiB of them, and two
+/// snapshot parts.
 const PRUNE: &str = "
     WITH first AS (SELECT number, start FROM log ORDER BY number LIMIT 1), entries AS (
         DELETE FROM log WHERE (SELECT start FROM first) < $1
@@ -86,7 +90,8 @@ const PRUNE: &str = "
         ) RETURNING true
     ) SELECT FROM entries UNION ALL SELECT FROM parts LIMIT 1";
 
-/// Revoking the lease stops an owner that never saw the lost commits, and any claim under way.
+/// The statement that records lost commits. It also revokes the lease, which stops an owner that
+/// never saw those commits and any claim in progress.
 const RECORD_LOSS: &str = "
     WITH marked AS (
         INSERT INTO documents (name, body) SELECT 'loss', $1::bytea WHERE NOT EXISTS (
@@ -196,7 +201,7 @@ impl Connection for Session {
     }
 
     fn probe(&mut self, bytes: usize) -> io::Result<()> {
-        // Digests, because the column is compressed.
+        // Use hashes as incompressible filler, because the column is compressed.
         self.script(&format!(
             "BEGIN; INSERT INTO log (number, checksum, previous, epoch, start, batch)
              SELECT -1, 0, 0, (SELECT epoch FROM lease), 0, string_agg(sha512(int4send(n)), '')

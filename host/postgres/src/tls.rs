@@ -1,5 +1,5 @@
-//! TLS and authentication requirements for the database. The parameters mean what they mean to
-//! libpq.
+//! The TLS and authentication requirements for database connections. The parameters have the same
+//! meaning as in libpq.
 
 mod connector;
 mod required_auth;
@@ -42,9 +42,9 @@ const MODES: [(&str, Mode); 6] = [
     ("verify-full", Mode::VerifyFull),
 ];
 
-/// Whose signature a server's certificate needs.
+/// The certificate authorities that a server's certificate is verified against.
 enum Roots {
-    /// The connection is only encrypted.
+    /// The certificate is not verified, so the connection is encrypted but not authenticated.
     Unchecked,
     System,
     File(PathBuf),
@@ -57,13 +57,14 @@ pub(crate) struct TlsSettings {
     key: Option<PathBuf>,
     versions: Vec<&'static SupportedProtocolVersion>,
     sends_name: bool,
-    /// TLS begins at once, without asking the server first.
+    /// Whether the TLS handshake starts immediately, without first asking the server for TLS.
     is_direct: bool,
     required_auth: Option<RequiredAuth>,
 }
 
 impl TlsSettings {
-    /// Takes its parameters. `home` is the user's directory, where libpq has its default files.
+    /// Removes the TLS parameters from `parameters` and builds the settings. `home` is the user's
+    /// home directory, which holds libpq's default files.
     pub(crate) fn take(parameters: &mut Parameters, home: Option<PathBuf>) -> io::Result<Self> {
         let mode = parameters.choose("sslmode", &MODES)?;
         let (mode, roots) = match parameters.take("sslrootcert").as_deref() {
@@ -113,7 +114,7 @@ impl TlsSettings {
         })
     }
 
-    /// Tells the client when to hand a server's socket to [`Self::connector`].
+    /// Sets the client's TLS mode, which determines when it passes a socket to [`Self::connector`].
     pub(crate) fn configure(&self, config: &mut Config, is_socket: bool) -> io::Result<()> {
         let checks_auth = self.required_auth.is_some();
         if is_socket && checks_auth {
@@ -122,7 +123,7 @@ impl TlsSettings {
             ));
         }
         config.ssl_mode(match self.mode {
-            // libpq ignores sslmode there, as PostgreSQL has no TLS on Unix sockets.
+            // Like libpq, ignore `sslmode` here, because PostgreSQL has no TLS on Unix sockets.
             _ if is_socket => SslMode::Disable,
             Mode::Disable if !checks_auth => SslMode::Disable,
             Mode::Prefer if !checks_auth => SslMode::Prefer,
@@ -134,7 +135,8 @@ impl TlsSettings {
         Ok(())
     }
 
-    /// Reads the files anew, so that they can be changed.
+    /// Builds the TLS connector for a new connection. The certificate files are read each time, so
+    /// that they can be rotated.
     pub(crate) fn connector(&self) -> io::Result<Connector> {
         let provider = Arc::new(ring::default_provider());
         let roots = match &self.roots {
@@ -144,7 +146,7 @@ impl TlsSettings {
         };
         let verifier = Verifier {
             roots,
-            // Anybody gets a certificate from a public authority.
+            // Anyone can get a certificate from a public authority, so its name must be checked.
             checks_name: self.mode == Mode::VerifyFull || matches!(self.roots, Roots::System),
             algorithms: provider.signature_verification_algorithms,
         };
@@ -179,9 +181,10 @@ impl TlsSettings {
     }
 }
 
-/// Returns the roots for `mode`: those in the named `file`, else in libpq's default file.
+/// Returns the trusted certificate authorities for `mode`, taken from `file` or else from libpq's
+/// default file.
 fn find_roots(mode: Mode, file: Option<&str>, home: Option<PathBuf>) -> io::Result<Roots> {
-    // Under a weaker mode, libpq would answer a failed check by connecting without TLS.
+    // In a weaker mode, libpq would react to a failed check by connecting without TLS.
     let home = home.filter(|_| mode >= Mode::Require);
     let default = |name: &str| {
         let path = home.as_ref()?.join(".postgresql").join(name);
@@ -231,7 +234,7 @@ fn take_versions(
     Ok(versions)
 }
 
-/// At least one item.
+/// Reads the certificates or keys in a PEM file. Fails if the file contains none.
 fn read_pem<T: PemObject>(parameter: &str, path: &Path) -> io::Result<Vec<T>> {
     let wrong = |what: String| invalid(format!("names {parameter} \"{}\": {what}", path.display()));
     let text = File::open(path)

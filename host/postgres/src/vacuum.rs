@@ -1,20 +1,21 @@
-//! Reclaims the space of the pruned log and of replaced bases, and measures what remains.
+//! Reclaims the space of pruned log entries and replaced base snapshots, and measures the remaining
+//! bloat.
 //!
-//! Autovacuum comes by once a minute, in which a busy store deletes gigabytes. So the owner vacuums
-//! these two tables itself. Their files never shrink, but the space is used again.
+//! Autovacuum runs once a minute, and a busy store deletes gigabytes in that time. The owner
+//! therefore vacuums these two tables itself. Their files never shrink, but the space is reused.
 
 use std::io;
 
 use crate::{Postgres, Session};
 
-/// Deleted bytes that are worth a vacuum.
+/// The size of deleted rows at which a vacuum is run, in bytes.
 const VACUUM_BYTES: i64 = 16 << 20;
 
-/// Fewer deleted bytes never count as bloat.
+/// The minimum size of deleted rows that is reported as bloat, in bytes.
 const BLOAT_BYTES: i64 = 64 << 20;
 
-/// Estimated from row counts. A row of a TOAST table holds 2,000 bytes, and no row holds more than
-/// its share of the file or a page.
+/// The query that estimates the size of dead and live rows from their counts. It assumes that a
+/// TOAST row holds 2,000 bytes, and that no row exceeds a page or its share of the file.
 const USAGE: &str = "
     SELECT coalesce(sum(dead * width), 0)::bigint, coalesce(sum(live * width), 0)::bigint
     FROM pg_class,
@@ -23,7 +24,7 @@ const USAGE: &str = "
         least(widest, pg_relation_size(relation) / greatest(1, dead + live)) AS width
     WHERE oid IN (to_regclass('log'), to_regclass('base_parts'))";
 
-/// The bytes in the deleted and in the live rows of the log and the bases.
+/// The estimated size of the dead and the live rows in the log and snapshot tables, in bytes.
 pub(crate) struct Usage {
     dead: i64,
     live: i64,
@@ -38,7 +39,7 @@ impl Usage {
         })
     }
 
-    /// Describes the deleted rows, if there are too many.
+    /// Returns a warning if dead rows take up too much space.
     pub(crate) fn bloat(&self) -> Option<String> {
         (self.dead > self.live.max(BLOAT_BYTES)).then(|| {
             format!(
@@ -50,7 +51,7 @@ impl Usage {
     }
 }
 
-/// A connection of its own, because a vacuum can take long.
+/// Vacuums the store's tables over a dedicated connection, because a vacuum can take a long time.
 pub struct Vacuum(Session);
 
 impl Vacuum {
@@ -59,13 +60,14 @@ impl Vacuum {
         Self(database.long_timeout_session())
     }
 
-    /// Vacuums if that is worthwhile. Returns a description of the bloat that remains, if any.
+    /// Vacuums the tables if enough rows were deleted. Returns a description of any remaining
+    /// bloat.
     pub fn run(&mut self) -> io::Result<Option<String>> {
         let before = Usage::read(&mut self.0)?;
         if before.dead < VACUUM_BYTES {
             return Ok(None);
         }
-        // Truncating takes a lock for which appends would wait.
+        // Truncating would take a lock that blocks appends.
         let sql = "VACUUM (TRUNCATE false) log, base_parts";
         match self.0.bulk(0, sql, &[]) {
             Ok(_) => Ok(Usage::read(&mut self.0)?.bloat()),

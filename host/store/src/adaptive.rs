@@ -1,28 +1,29 @@
-//! A lock for what is held for a microsecond or two: who finds it taken tries for a while before it
-//! gives up its processor.
+//! A mutex for critical sections of a microsecond or two, which spins for a while before it parks
+//! the thread.
 //!
-//! `parking_lot` has a waiting thread give way after less than a microsecond. While more threads
-//! want to run than there are cores, it gets its processor back milliseconds later, when whoever
-//! held the lock has long been done (`host/docs/design/wake-ups.md`).
+//! `parking_lot` yields after less than a microsecond. When more threads are runnable than there
+//! are cores, a thread that yields runs again only milliseconds later, long after the lock was
+//! released (`host/docs/design/wake-ups.md`).
 
 use parking_lot::{Mutex, MutexGuard};
 
-/// Tries before the lock is waited for: some five microseconds.
+/// The number of attempts to take the lock before the thread blocks, which amounts to about five
+/// microseconds.
 const TRIES: u32 = 100;
 
-/// An adaptive mutex. On two lines of a cache of its own, so that who tries hinders only who holds
-/// the lock.
+/// A mutex that spins briefly before it blocks. It is aligned to two cache lines, so that spinning
+/// does not slow down access to neighbouring data.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(crate) struct AdaptiveMutex<T>(Mutex<T>);
 
 impl<T> AdaptiveMutex<T> {
-    /// An open lock.
+    /// Creates an unlocked mutex.
     pub(crate) fn new(value: T) -> Self {
         Self(Mutex::new(value))
     }
 
-    /// Takes the lock.
+    /// Acquires the lock, spinning briefly before blocking.
     pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
         for _ in 0..TRIES {
             if let Some(guard) = self.0.try_lock() {
@@ -54,7 +55,7 @@ mod tests {
                     }
                 });
             }
-            // Longer than anybody tries.
+            // Hold the lock for longer than any thread spins.
             std::thread::sleep(std::time::Duration::from_millis(20));
             drop(held);
         });

@@ -1,4 +1,4 @@
-//! The seam to time: the system's clock, and one that a test moves by hand.
+//! The abstraction of time, with the system's clock and a manual clock for tests.
 
 #![expect(
     clippy::disallowed_methods,
@@ -14,53 +14,56 @@ use oncue_core::time::{Millis, Timestamp};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-/// A timer: ends when its time has gone by.
+/// A future that completes when a timer expires.
 pub type Sleep<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-/// Every clock and timer of the store and the manager.
+/// The source of all time and timers for the store and the queue manager.
 pub trait Clock: std::fmt::Debug + Send + Sync + 'static {
-    /// The wall clock, which may be set at any moment: milliseconds since the Unix epoch.
+    /// Returns the wall-clock time in milliseconds since the Unix epoch. It may jump at any moment.
     fn now(&self) -> Timestamp;
 
-    /// How long this clock has been running, milliseconds, at least 1. Nobody sets it, so it is
-    /// what lengths of time go by; it stands still while the machine sleeps.
+    /// Returns how long this clock has been running, in milliseconds and at least 1. The value is
+    /// monotonic, so it is used for durations. It does not advance while the machine is suspended.
     fn ran(&self) -> Millis;
 
-    /// A fine clock for measuring, from any beginning.
+    /// Returns a high-resolution monotonic time, measured from an arbitrary start.
     fn stopwatch(&self) -> Duration;
 
-    /// Ends when the stopwatch is so much further. The system's needs a tokio runtime.
+    /// Returns a future that completes after `time`. The system clock needs a Tokio runtime for
+    /// this.
     fn sleep(&self, time: Duration) -> Sleep<'_>;
 
-    /// How long the machine has been up, where the system tells.
+    /// Returns the time since the machine booted, if the operating system provides it.
     fn uptime(&self) -> Option<Uptime> {
         None
     }
 }
 
 impl dyn Clock {
-    /// The result of `work`, or `None` when `limit` is over first.
+    /// Runs `work` and returns its result, or `None` if `limit` elapses first.
     pub async fn timeout<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             done = work => Some(done),
-            // No timer is made for work that is done at once.
+            // The async block avoids creating a timer for work that completes immediately.
             () = async { self.sleep(limit).await } => None,
         }
     }
 }
 
-/// A reading of a clock that nobody sets and that goes on between processes and in sleep.
+/// The time since the machine booted. It cannot be set, and it keeps advancing across process
+/// restarts and suspends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Uptime {
-    /// Names one boot of one machine.
+    /// An id that is unique to one boot of one machine.
     pub boot: String,
-    /// Milliseconds since that boot.
+    /// The time since the boot, in milliseconds.
     pub millis: Millis,
 }
 
 impl Uptime {
-    /// Milliseconds since an earlier reading of the same boot.
+    /// Returns the milliseconds since an earlier reading, or `None` if the machine has rebooted in
+    /// between.
     #[must_use]
     pub fn since(&self, earlier: &Self) -> Option<Millis> {
         let passed = self.millis.checked_sub(earlier.millis);
@@ -68,7 +71,7 @@ impl Uptime {
     }
 }
 
-/// When the process first asked how long it has been running.
+/// The instant of this process's first reading of the monotonic clock.
 static BEGUN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// The system's clock.
@@ -78,7 +81,7 @@ pub struct SystemClock;
 impl Clock for SystemClock {
     fn now(&self) -> Timestamp {
         let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-        // A clock before 1970 is a broken machine; time zero keeps the manager running on it.
+        // A time before 1970 means a broken clock. Using zero keeps the manager running.
         Timestamp(since.map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX)))
     }
 
@@ -107,10 +110,11 @@ impl Clock for SystemClock {
     }
 }
 
-/// A clock that stands still until a test moves it.
+/// A clock for tests that only advances when told to.
 #[derive(Debug)]
 pub struct ManualClock {
-    /// The wall clock less `ran`, wrapping: one write moves both.
+    /// The wall-clock time minus `ran`, with wrapping arithmetic, so that one write to `ran`
+    /// advances both clocks.
     offset: AtomicU64,
     ran: AtomicU64,
     slept: AtomicU64,
@@ -120,7 +124,7 @@ pub struct ManualClock {
 }
 
 impl ManualClock {
-    /// A clock that shows `start`.
+    /// Creates a clock whose wall-clock time is `start`.
     #[must_use]
     pub fn new(start: Timestamp) -> Self {
         Self {
@@ -133,8 +137,8 @@ impl ManualClock {
         }
     }
 
-    /// The same with the system's stopwatch and timers: for real guests and clients, whose waits
-    /// must end although the date stands still.
+    /// Creates a clock with a manual wall-clock time but real timers. It is for tests with real
+    /// handlers and clients, whose waits must end even though the date is frozen.
     #[must_use]
     pub fn with_real_timers(start: Timestamp) -> Self {
         Self {
@@ -143,25 +147,26 @@ impl ManualClock {
         }
     }
 
-    /// Shows another time, also an earlier one, as when a person sets a clock: none has gone by.
+    /// Sets the wall-clock time, forwards or backwards, without advancing the monotonic time.
     pub fn set(&self, time: Timestamp) {
         self.offset
             .store(time.0.wrapping_sub(self.ran()), Ordering::SeqCst);
     }
 
-    /// Moves time forward.
+    /// Advances both the wall-clock and the monotonic time, and fires any timers that expire.
     pub fn advance(&self, millis: Millis) {
         self.ran.fetch_add(millis, Ordering::SeqCst);
         self.advanced.notify_waiters();
     }
 
-    /// Time goes by with the machine suspended.
+    /// Simulates a suspended machine: the wall clock and the uptime advance, but the monotonic time
+    /// does not.
     pub fn suspend(&self, millis: Millis) {
         self.slept.fetch_add(millis, Ordering::SeqCst);
         self.offset.fetch_add(millis, Ordering::SeqCst);
     }
 
-    /// The machine boots again: its uptime says nothing of the time before.
+    /// Simulates a reboot, after which uptime readings cannot be compared with earlier ones.
     pub fn reboot(&self) {
         self.boots.fetch_add(1, Ordering::SeqCst);
     }
@@ -190,7 +195,7 @@ impl Clock for ManualClock {
         let end = self.stopwatch().saturating_add(time);
         Box::pin(async move {
             loop {
-                // Made before the look, so an advance in between is not missed.
+                // Register before checking the time, so that an advance in between is not missed.
                 let advanced = self.advanced.notified();
                 if self.stopwatch() >= end {
                     return;

@@ -1,4 +1,5 @@
-//! A commit under way, at both of its ends.
+//! The two ends of a pending commit: the future that the submitter awaits, and the sender of its
+//! result.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -7,7 +8,7 @@ use oncue_core::unit_of_work::{Chain, Receipt, Unit};
 
 use crate::CommitError;
 
-/// A commit under way. Await it, or [`Commit::wait`] on a thread that may block.
+/// A pending commit. Await it, or call [`Commit::wait`] on a thread that may block.
 #[must_use = "a commit that nobody waits for may have been refused"]
 #[derive(Debug)]
 pub struct Commit(CommitState);
@@ -18,8 +19,8 @@ enum CommitState {
     Waiting(tokio::sync::oneshot::Receiver<Result<Receipt, CommitError>>),
 }
 
-/// The other end of a [`Commit`]. Whatever is not answered well cuts the unit's chain, before the
-/// answer can be seen.
+/// The sender of a [`Commit`]'s result. Sending an error, or dropping the sender, first cuts the
+/// unit's chain, which aborts the units that depend on it.
 #[derive(Debug)]
 pub struct CommitAnswer {
     sender: Option<tokio::sync::oneshot::Sender<Result<Receipt, CommitError>>>,
@@ -27,7 +28,8 @@ pub struct CommitAnswer {
 }
 
 impl CommitAnswer {
-    /// Answers. Whoever gave the commit up does not want the answer; that is its choice.
+    /// Sends the commit's result. The result is discarded if the submitter has dropped the
+    /// [`Commit`].
     pub fn send(mut self, result: Result<Receipt, CommitError>) {
         if let (Err(_), Some(chain)) = (&result, &self.chain) {
             chain.cut();
@@ -47,12 +49,12 @@ impl Drop for CommitAnswer {
 }
 
 impl Commit {
-    /// A commit that is already answered.
+    /// Creates a commit that has already completed with `result`.
     pub fn done(result: Result<Receipt, CommitError>) -> Self {
         Self(CommitState::Done(Some(result)))
     }
 
-    /// A commit of a unit that is refused at once, which cuts its chain.
+    /// Creates a commit that has already failed, and aborts the units that depend on `unit`.
     pub fn refused(unit: &Unit, error: CommitError) -> Self {
         if let Some(chain) = &unit.chain {
             chain.cut();
@@ -60,8 +62,8 @@ impl Commit {
         Self::done(Err(error))
     }
 
-    /// A commit of `unit` and the end by which it is answered. Dropping that end answers
-    /// [`CommitError::Unknown`].
+    /// Creates a pending commit for `unit`, and the sender of its result. If the sender is dropped,
+    /// the commit fails with [`CommitError::Unknown`].
     pub fn pending(unit: &Unit) -> (CommitAnswer, Self) {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let answer = CommitAnswer {
@@ -71,7 +73,8 @@ impl Commit {
         (answer, Self(CommitState::Waiting(receiver)))
     }
 
-    /// The answer, if it is there; afterwards the commit has been answered.
+    /// Returns the result without blocking, or `None` if the commit is still pending. The result
+    /// can be retrieved only once.
     pub fn try_answer(&mut self) -> Option<Result<Receipt, CommitError>> {
         match &mut self.0 {
             CommitState::Done(result) => Some(result.take().unwrap_or_else(|| Err(lost()))),
@@ -83,10 +86,10 @@ impl Commit {
         }
     }
 
-    /// Blocks the thread until the commit is answered. Not for use inside an async runtime.
+    /// Blocks the thread until the commit completes. It must not be called inside an async runtime.
     ///
     /// # Errors
-    /// As the commit.
+    /// Returns the commit's error.
     pub fn wait(self) -> Result<Receipt, CommitError> {
         match self.0 {
             CommitState::Done(result) => result.unwrap_or_else(|| Err(lost())),

@@ -1,21 +1,21 @@
-//! Counts that several threads add to at once, each in a place of its own: adding is never a wait
-//! for another core's cache.
+//! Sharded counters. Each thread increments its own shard, so that threads do not contend for a
+//! cache line.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// Places of one count. Threads beyond so many share them.
+/// The number of shards in a counter. Additional threads share them.
 pub(crate) const SHARDS: usize = 8;
 
-/// The next thread's place.
+/// The shard that the next new thread will use.
 static NEXT: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
-    /// This thread's place; [`PLACES`] until it has one.
+    /// This thread's shard, or [`SHARDS`] if none has been assigned yet.
     static SHARD: Cell<usize> = const { Cell::new(SHARDS) };
 }
 
-/// Where this thread adds: below [`PLACES`].
+/// Returns the index of this thread's shard, which is less than [`SHARDS`].
 pub(crate) fn shard() -> usize {
     SHARD.with(|shard| {
         if shard.get() == SHARDS {
@@ -25,12 +25,12 @@ pub(crate) fn shard() -> usize {
     })
 }
 
-/// What belongs to one place: two lines of a cache, since processors fetch them in pairs.
+/// Pads a value to two cache lines to prevent false sharing. Processors fetch cache lines in pairs.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(crate) struct CachePadded<T>(pub(crate) T);
 
-/// One count. Takes a KiB.
+/// A counter that many threads can increment without contention. It occupies 1 KiB.
 #[derive(Debug, Default)]
 pub struct Count([CachePadded<AtomicU64>; SHARDS]);
 
@@ -43,7 +43,7 @@ impl Count {
         }
     }
 
-    /// What was counted so far.
+    /// Returns the current total.
     #[must_use]
     pub fn read(&self) -> u64 {
         let shards = self.0.iter();

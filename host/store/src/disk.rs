@@ -1,4 +1,5 @@
-//! The files of one directory, as far as the log needs them. The simulator has a disk of its own.
+//! The file operations that the log needs, as a trait so that the simulator can substitute its own
+//! disk.
 
 use std::fmt::Debug;
 use std::fs::{self, File};
@@ -8,12 +9,13 @@ use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
-/// One directory. What is created or removed lasts only after [`Disk::sync_directory`].
+/// A directory of files. Creating or removing a file is durable only after
+/// [`Disk::sync_directory`].
 pub trait Disk: Send + Sync + Debug {
-    /// The names of its files, in any order.
+    /// Returns the names of the files in the directory, in any order.
     fn list(&self) -> io::Result<Vec<String>>;
 
-    /// Opens a file, and creates it when it is missing.
+    /// Opens a file, creating it if it does not exist.
     fn open(&self, name: &str) -> io::Result<Box<dyn DiskFile>>;
 
     fn remove(&self, name: &str) -> io::Result<()>;
@@ -21,27 +23,28 @@ pub trait Disk: Send + Sync + Debug {
     fn sync_directory(&self) -> io::Result<()>;
 }
 
-/// An open file. What is written lasts only after [`DiskFile::sync`].
+/// An open file. Writes are durable only after [`DiskFile::sync`].
 pub trait DiskFile: Send {
     fn size(&self) -> io::Result<u64>;
 
-    /// Fills the whole buffer.
+    /// Reads exactly enough bytes at `offset` to fill `buffer`.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
 
-    /// After an error a first part of the bytes may have been written.
+    /// Writes all of `bytes` at `offset`. After an error, a prefix of them may have been written.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
     fn set_size(&self, size: u64) -> io::Result<()>;
 
-    /// After an error, reads may show bytes that no later sync brings to the disk.
+    /// Makes all earlier writes durable. After an error, reads may return bytes that no later sync
+    /// will write to the disk.
     fn sync(&self) -> io::Result<()>;
 }
 
-/// A directory of the operating system.
+/// A [`Disk`] that is backed by a directory in the file system.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
-    /// Kept open, so that a sync cannot fail for want of a descriptor.
+    /// The open directory. It is kept open so that a sync cannot fail for lack of file descriptors.
     handle: File,
 }
 
@@ -64,7 +67,7 @@ impl Directory {
     }
 }
 
-/// Returns whether `path` is known not to lead to the open file any more.
+/// Returns `true` if `path` certainly no longer refers to the open `file`.
 pub(crate) fn is_displaced(file: &File, path: &Path) -> bool {
     use io::ErrorKind::{NotADirectory, NotFound, StaleNetworkFileHandle};
     match (file.metadata(), path.metadata()) {
@@ -115,7 +118,8 @@ struct CallError {
     cause: io::Error,
 }
 
-/// Adds the call and the file to an error. Its kind is kept, and [`is_shortage`] sees through it.
+/// Returns a function that adds the system call and the file name to an I/O error. The error keeps
+/// its kind, and [`is_shortage`] still recognises it.
 pub(crate) fn failed(call: &'static str, file: &str) -> impl FnOnce(io::Error) -> io::Error {
     move |cause| {
         let (kind, file) = (cause.kind(), file.to_owned());
@@ -155,7 +159,8 @@ impl DiskFile for SystemFile {
     }
 }
 
-/// Whether a sound disk lacks room, or the process descriptors: what failed may be tried again.
+/// Returns whether an error means that disk space or file descriptors have run out, so that the
+/// operation can be retried later.
 pub(crate) fn is_shortage(error: &io::Error) -> bool {
     const SHORTAGES: [Errno; 5] = [
         Errno::NOSPC,
@@ -172,7 +177,7 @@ pub(crate) fn is_shortage(error: &io::Error) -> bool {
         || Errno::from_io_error(error).is_some_and(|errno| SHORTAGES.contains(&errno))
 }
 
-/// Whether a read has failed because a file is not what was written.
+/// Returns whether a read error means that a file is missing or corrupt.
 pub(crate) fn is_damage(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidData, InvalidInput, NotFound, UnexpectedEof};
     matches!(
@@ -181,7 +186,8 @@ pub(crate) fn is_damage(error: &io::Error) -> bool {
     )
 }
 
-/// A missing file or folder counts as an empty one.
+/// Converts a "not found" error into the default value, so that a missing file or folder counts as
+/// empty.
 pub(crate) fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
@@ -189,7 +195,7 @@ pub(crate) fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T>
     }
 }
 
-/// What stands in a folder, in the order of the names.
+/// Returns the sorted paths of a folder's entries, or none if the folder does not exist.
 pub(crate) fn entries(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let list = || {
         fs::read_dir(folder)?

@@ -1,104 +1,106 @@
-//! Why a store does not read or commit.
+//! The errors of reading from a store and of committing to it.
 
 use oncue_core::names::QueueName;
 use oncue_core::queue::checks::RefusedUnit;
 
-/// Why a read or a take failed.
+/// The reason why reading or taking messages failed.
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// No such queue.
+    /// The queue does not exist.
     #[error("queue \"{0}\" is not defined; define it first [unknown-queue]")]
     UnknownQueue(QueueName),
-    /// No such lease.
+    /// No message is leased with this token.
     #[error(
         "the lease is not known: it was settled, taken back at its end, or never given \
          [unknown-lease]"
     )]
     UnknownLease,
-    /// The message is no longer there.
+    /// The message has been removed from the store.
     #[error("the message is gone: it was settled meanwhile [unknown-message]")]
     Gone,
-    /// The cursor was not made by this store.
+    /// The cursor did not come from a browse of this queue.
     #[error(
         "the cursor is not one that a browse of this queue gave; start without it [invalid-cursor]"
     )]
     BadCursor,
-    /// A record on disk is not what was written.
+    /// Stored data is corrupt.
     #[error(
         "the store is damaged: {0}; stop the host, then restore a backup or run: \
          oncue repair --accept-loss [store-corrupt]"
     )]
     Corrupt(String),
-    /// A take has passed over many expired messages and must be repeated. The embedded store does
-    /// that itself, so no caller sees this.
+    /// A take has skipped many expired messages and must be repeated. The embedded store does that
+    /// internally, so callers never see this error.
     #[doc(hidden)]
     #[error("the take is unfinished; repeat it [store-busy]")]
     Unfinished,
-    /// The engine failed.
+    /// The store is closed, or a read failed for a reason other than corruption.
     #[error("the store cannot read: {0} [store-stopped]")]
     Unavailable(String),
 }
 
-/// Why a unit was not applied. Nothing of it is visible, except after [`CommitError::Unknown`].
+/// The reason why a unit of work was not committed. None of it takes effect, except possibly after
+/// [`CommitError::Unknown`].
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CommitError {
-    /// No such queue.
+    /// The queue does not exist.
     #[error("queue \"{0}\" is not defined; define it first [unknown-queue]")]
     UnknownQueue(QueueName),
-    /// A put met the queue's bound.
+    /// A put would exceed the queue's maximum depth.
     #[error(
         "queue \"{queue}\" is full (depth {depth} of {max}); raise max-depth or drain it \
          [queue-full]"
     )]
     QueueFull {
         queue: QueueName,
-        /// Messages in it.
+        /// The number of messages in the queue.
         depth: u64,
-        /// Its `max-depth`.
+        /// The queue's `max-depth`.
         max: u64,
     },
-    /// The key was used for another message.
+    /// The idempotency key was already used for a different message.
     #[error(
         "idempotency key \"{key}\" was used in queue \"{queue}\" for another message; \
          use a new key [duplicate-key]"
     )]
     KeyReused {
-        /// In which queue.
+        /// The queue in which the idempotency key was used.
         queue: QueueName,
         key: String,
     },
-    /// A state key, or for a handler an idempotency key, was changed by an earlier commit.
+    /// Another commit has changed a state value that the unit read, or has used the idempotency key
+    /// of a handler's put.
     #[error("state \"{0}\" was changed by another unit of work; run again [state-conflict]")]
     Conflict(String),
-    /// A message to settle is no longer held by the owner.
+    /// The unit's owner no longer holds a message that the unit removes or updates.
     #[error("the unit of work no longer holds its messages [state-conflict]")]
     Fenced,
-    /// The queue cannot be deleted.
+    /// The queue cannot be deleted because it still has messages.
     #[error("queue \"{0}\" is not empty; clear it first [queue-not-empty]")]
     QueueNotEmpty(QueueName),
-    /// An earlier unit of its chain was refused.
+    /// An earlier unit of work that this one depends on was refused.
     #[error(
         "an earlier unit of work of the same task was refused, and this one is undone with it; \
          run again [state-conflict]"
     )]
     Undone,
-    /// Too much waits for the disk already. Nothing of it was kept.
+    /// Too many units of work are already waiting to be written. The unit was discarded.
     #[error(
         "{units} units of work with {bytes} bytes wait to be written, and no put is taken on top \
          of {units_max} units or {bytes_max} bytes; put it again later [store-busy]"
     )]
     Busy {
-        /// Units that wait.
+        /// The number of units of work that are waiting.
         units: usize,
-        /// The most that may.
+        /// The maximum number of units of work that may wait.
         units_max: usize,
         bytes: u64,
-        /// The most that may wait.
+        /// The maximum number of bytes that may wait.
         bytes_max: u64,
     },
-    /// The database of a shared store could not take the unit. Nothing was sent.
+    /// The unit of work is too large for the database of a shared store. Nothing was sent.
     #[error(
         "the unit of work has {bytes} bytes, and this shared store takes {max}; split it, or raise \
          store-lease, which allows 64 MiB a second up to 960 MiB [too-large]"
@@ -107,13 +109,13 @@ pub enum CommitError {
     /// The disk is full. Nothing was written.
     #[error("the store is full; free disk space, if shared also the database's [store-full]")]
     Full,
-    /// The store does not write any more. Nothing was written.
+    /// The store has stopped accepting writes. Nothing was written.
     #[error("the store has stopped writing: {0} [store-stopped]")]
     Stopped(String),
-    /// This host does not own the shared store any more. Nothing was written.
+    /// This host no longer owns the shared store. Nothing was written.
     #[error("the store is moving to another host; send the request again [store-moved]")]
     Moved,
-    /// A sync failed, or the line to the database: the unit may or may not be there.
+    /// A sync or the database connection failed, so the unit may or may not have been committed.
     #[error(
         "it is unknown whether the unit is durable: {0}; look before repeating it \
          [commit-unknown]"

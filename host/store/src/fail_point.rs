@@ -1,53 +1,56 @@
-//! Named points where a test makes a commit fail or ends the process.
+//! Fail points: named places at which a test can make a commit fail or abort the process.
 //!
-//! With the feature `fail-points`, the environment variable `ONCUE_FAIL_POINT` = `NAME` or
-//! `NAME:COUNT` arms a point: it acts when it is passed for the COUNT-th time (1 when absent),
-//! once. Several stand with commas between them. The variable is read once. Without the feature
-//! everything here is nothing: a release build cannot be made to fail from outside.
+//! With the feature `fail-points`, setting the environment variable `ONCUE_FAIL_POINT` to `NAME` or
+//! `NAME:COUNT` enables a point. It fires once, when it is passed for the COUNT-th time (by default
+//! the first). Several points are separated by commas, and the variable is read only once. Without
+//! the feature this module does nothing, so a release build cannot be made to fail from outside.
 
-/// The environment variable that arms a point.
+/// The environment variable that enables fail points.
 #[cfg(feature = "fail-points")]
 const VARIABLE: &str = "ONCUE_FAIL_POINT";
 
-/// Ends the process after a batch was written and before it was synced. Nobody was answered.
+/// A fail point that aborts the process after a batch is written but before it is synced.
 pub(crate) const BEFORE_SYNC_ABORT: &str = "commit.before-sync.abort";
-/// Ends the process after a batch was synced and before anybody was answered.
+/// A fail point that aborts the process after a batch is synced but before it is acknowledged.
 pub(crate) const AFTER_SYNC_ABORT: &str = "commit.after-sync.abort";
-/// A write of a batch meets a full disk.
+/// A fail point that makes the write of a batch fail as if the disk were full.
 pub(crate) const WRITE_ENOSPC: &str = "commit.write.enospc";
-/// Ends the process when a file of the log was made and its name is not yet durable.
+/// A fail point that aborts the process after a log file is created but before its directory is
+/// synced.
 pub(crate) const ROLL_ABORT: &str = "log.roll.abort";
-/// Ends the process after a file of the log was deleted.
+/// A fail point that aborts the process after a log file is deleted.
 pub(crate) const CUT_ABORT: &str = "log.cut.abort";
-/// Ends the process at an opening, between the log's sync and that of the high-water file.
+/// A fail point that aborts the process at startup, between the syncs of the log and of the
+/// `high-water` file.
 pub(crate) const CLAIM_ABORT: &str = "log.claim.abort";
-/// Ends the process after a fold has written a keyspace.
+/// A fail point that aborts the process after a flush has written one keyspace.
 pub(crate) const FLUSH_ABORT: &str = "fold.keyspace.abort";
-/// Ends the process after a step of making tables, new ones or from an older format.
+/// A fail point that aborts the process after each step of creating tables or upgrading an older
+/// format.
 pub(crate) const UPGRADE_ABORT: &str = "upgrade.step.abort";
-/// Ends the process after a step of replacing a damaged tree.
+/// A fail point that aborts the process after each step of replacing a damaged LSM tree.
 pub(crate) const SALVAGE_ABORT: &str = "salvage.step.abort";
-/// A sync of a written batch fails.
+/// A fail point that makes the sync of a written batch fail.
 pub(crate) const SYNC_FAIL: &str = "commit.sync.fail";
-/// Ends the process while a task holds messages: at the end of a take that found some.
+/// A fail point that aborts the process just after messages were taken, while they are in flight.
 pub(crate) const TAKE_ABORT: &str = "take.after-hold.abort";
-/// The disk guard's thread panics.
+/// A fail point that makes the disk guard's thread panic.
 pub(crate) const GUARD_PANIC: &str = "guard.step.panic";
 
-/// True when the point is armed and its count has come.
+/// Counts one pass of a fail point, and returns whether the point fires now.
 #[cfg(feature = "fail-points")]
 pub(crate) fn hit(name: &str) -> bool {
     armed::hit(name)
 }
 
-/// Without the feature no point ever acts.
+/// Returns `false`, because fail points are disabled in this build.
 #[cfg(not(feature = "fail-points"))]
 #[inline(always)]
 pub(crate) fn hit(_name: &str) -> bool {
     false
 }
 
-/// Ends the process at once, as a power cut or `kill -9` would, when the point is armed.
+/// Aborts the process immediately, as `kill -9` would, if the fail point fires.
 pub(crate) fn abort_at(name: &str) {
     if hit(name) {
         std::process::abort();

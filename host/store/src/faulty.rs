@@ -1,8 +1,8 @@
-//! A store that fails on request: for tests of whoever stands above a store. Everything else goes
-//! to the store behind it. It never fails by chance, so a test that uses it says when.
+//! A store wrapper that injects faults on request, for testing the code that uses a store. It never
+//! fails at random, so a test controls exactly when a fault occurs.
 //!
-//! Neighbours: [`crate::memory`] usually stands behind it. What a real disk does is shown
-//! elsewhere, by fail points.
+//! It usually wraps a [`crate::memory`] store. The behaviour of real disks is tested with fail
+//! points instead.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::{
     ChangeSink, Commit, CommitAnswer, CommitError, StopReason, Store, StoreError, StoreStatus,
 };
 
-/// A store with another behind it, and the faults that were ordered.
+/// A store that forwards calls to another store and injects the faults that a test requests.
 pub struct Faulty {
     inner: Arc<dyn Store>,
     faults: Mutex<Faults>,
@@ -25,14 +25,14 @@ pub struct Faulty {
 #[derive(Default)]
 struct Faults {
     sink: Option<Arc<dyn ChangeSink>>,
-    /// Fates of the next commits, one each, in order.
+    /// The faults to inject into the next commits, one each, in order.
     commit_faults: VecDeque<CommitFault>,
-    /// Commits that wait, when commits stall.
+    /// The commits that are held back, or `None` if commits are not stalled.
     stalled: Option<VecDeque<(Unit, CommitAnswer)>>,
     reads: Option<StoreError>,
     full: bool,
     pipelines: bool,
-    /// What happens right after the next take that finds nothing.
+    /// A callback to run right after the next take that finds no message.
     after_empty: Option<Box<dyn FnOnce() + Send>>,
 }
 
@@ -42,7 +42,7 @@ enum CommitFault {
 }
 
 impl Faulty {
-    /// Nothing fails until it is told to.
+    /// Wraps a store. No call fails until a fault is requested.
     pub fn new(inner: Arc<dyn Store>) -> Self {
         Self {
             inner,
@@ -50,7 +50,7 @@ impl Faulty {
         }
     }
 
-    /// The next commit that has no fate yet is refused with `error` and not applied.
+    /// Queues a fault that makes one upcoming commit fail with `error` without being applied.
     pub fn refuse_commit(&self, error: CommitError) {
         self.faults
             .lock()
@@ -58,8 +58,8 @@ impl Faulty {
             .push_back(CommitFault::Refused(error));
     }
 
-    /// The next commit that has no fate yet is applied, but answered [`CommitError::Unknown`], as
-    /// after a failed sync of what turns out to be there.
+    /// Queues a fault that makes one upcoming commit succeed but return [`CommitError::Unknown`],
+    /// as can happen after a failed sync.
     pub fn lose_answer(&self) {
         self.faults
             .lock()
@@ -67,23 +67,23 @@ impl Faulty {
             .push_back(CommitFault::AnswerLost);
     }
 
-    /// From now on it says that it pays to submit units ahead ([`Store::pipelines`]), or does not.
+    /// Sets whether this store allows pipelined commits; see [`Store::pipelines`].
     pub fn set_pipelines(&self, pipelines: bool) {
         self.faults.lock().pipelines = pipelines;
     }
 
-    /// From now on commits wait: they are neither applied nor answered.
+    /// Holds back all further commits, so that they are neither applied nor completed.
     pub fn stall(&self) {
         self.faults.lock().stalled.get_or_insert_default();
     }
 
-    /// How many commits wait.
+    /// Returns the number of commits that are held back.
     pub fn stalled(&self) -> usize {
         self.faults.lock().stalled.as_ref().map_or(0, VecDeque::len)
     }
 
-    /// Applies and answers the first commit that waits. False when none does. Blocks for as long as
-    /// the store behind needs; not for use inside an async runtime unless that is the memory store.
+    /// Applies and completes the oldest stalled commit. Returns `false` if there is none. It blocks
+    /// on the inner store, so only call it inside an async runtime if that is a memory store.
     pub fn resume_one(&self) -> bool {
         let first = self
             .faults
@@ -98,26 +98,26 @@ impl Faulty {
         true
     }
 
-    /// Commits wait no longer; those that did are applied and answered in their order. Blocks as
+    /// Applies all stalled commits in order and stops stalling. It blocks like
     /// [`Faulty::resume_one`].
     pub fn resume(&self) {
         while self.resume_one() {}
         self.faults.lock().stalled = None;
     }
 
-    /// From now on every read and take fails with `error`; `None` ends that.
+    /// Makes every read and take fail with `error`, or succeed again if it is `None`.
     pub fn fail_reads(&self, error: Option<StoreError>) {
         self.faults.lock().reads = error;
     }
 
-    /// Calls `then` once, right after the next take that finds nothing: for what happens before
-    /// whoever took knows it.
+    /// Calls `then` once, right after the next take that finds no message and before that take
+    /// returns. Tests use this to provoke races.
     pub fn after_empty_take(&self, then: impl FnOnce() + Send + 'static) {
         self.faults.lock().after_empty = Some(Box::new(then));
     }
 
-    /// From now on the disk is full, or has room again: units that put are refused, and
-    /// the sink is told.
+    /// Simulates a full disk, or its recovery. While it is full, units that put messages are
+    /// refused. The change sink is notified.
     pub fn set_full(&self, full: bool) {
         let sink = {
             let mut faults = self.faults.lock();
@@ -132,7 +132,7 @@ impl Faulty {
     }
 
     fn apply(&self, unit: Unit) -> Commit {
-        // One that is undone with its chain has no fate of its own.
+        // A unit that fails with its chain does not consume a queued fault.
         if unit.is_undone() {
             return Commit::done(Err(CommitError::Undone));
         }

@@ -1,25 +1,25 @@
-//! Times counted into a fixed list of classes, while they are measured: what a histogram of a
-//! monitoring system is made of.
+//! Histograms of durations with fixed buckets, for metrics.
 //!
-//! Recording is one look through the list and two additions without a lock, so it may stand on
-//! paths that every message takes. What is read is not one moment's: a time may be in the sum and
-//! not yet in its class, which no reader of a histogram minds.
+//! Recording takes one search of the bucket bounds and two lock-free additions, so it is cheap
+//! enough for the path of every message. A reading is not atomic: a duration may be in the sum but
+//! not yet in its bucket, which is harmless for monitoring.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::count::{CachePadded, SHARDS, shard};
 
-/// The longest time of each class, in microseconds; one more class holds what is longer.
+/// The inclusive upper bound of each histogram bucket, in microseconds. One more bucket holds all
+/// longer durations.
 pub const BOUNDS: [u64; 18] = [
     25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000,
     1_000_000, 2_500_000, 10_000_000, 60_000_000,
 ];
 
-/// How many classes there are.
+/// The number of histogram buckets.
 pub const CLASSES: usize = BOUNDS.len() + 1;
 
-/// Times so far. Shared by whoever measures, each thread in a place of its own.
+/// A histogram of durations that many threads can update without contention.
 #[derive(Debug, Default)]
 pub struct Histogram([CachePadded<Times>; SHARDS]);
 
@@ -30,12 +30,12 @@ struct Times {
 }
 
 impl Histogram {
-    /// Counts a time.
+    /// Records a duration.
     pub fn record(&self, time: Duration) {
         self.record_micros(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
     }
 
-    /// Counts a time in microseconds.
+    /// Records a duration that is given in microseconds.
     pub fn record_micros(&self, micros: u64) {
         let Some(CachePadded(times)) = self.0.get(shard()) else {
             return;
@@ -47,7 +47,7 @@ impl Histogram {
         times.micros.fetch_add(micros, Ordering::Relaxed);
     }
 
-    /// What was counted so far.
+    /// Returns the current bucket counts and the sum of all durations.
     #[must_use]
     pub fn read(&self) -> Distribution {
         let mut sum = Distribution::default();
@@ -62,17 +62,18 @@ impl Histogram {
     }
 }
 
-/// A histogram as it was read.
+/// A snapshot of a [`Histogram`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Distribution {
-    /// Times of each class of [`BOUNDS`], and last those above all bounds.
+    /// The number of durations in each bucket of [`BOUNDS`], followed by the number above all
+    /// bounds.
     pub classes: [u64; CLASSES],
-    /// The sum of all times, in microseconds.
+    /// The sum of all recorded durations, in microseconds.
     pub micros: u64,
 }
 
 impl Distribution {
-    /// How many times were counted.
+    /// Returns the number of recorded durations.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.classes.iter().sum()

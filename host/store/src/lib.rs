@@ -1,13 +1,22 @@
-//! The seam between the queue manager and the disk: units of work in, messages and counts out.
+//! The storage layer of the queue manager: it commits units of work, and returns messages and queue
+//! counts.
 //!
-//! A store knows no policy: not when to trigger, not how often to retry. It applies a [`Unit`]
-//! atomically or not at all, keeps who has taken what, and tells a [`ChangeSink`] how each queue's
-//! [`Counts`] changed. Two stores stand behind the trait today: [`memory`] (the model, and the
-//! volatile store) and [`embedded`] (a log). The contract that both must meet is the test suite in
+//! A store has no policy, such as when to trigger or how often to retry. It applies a [`Unit`]
+//! atomically, tracks which owner has taken which message, and reports changes of each queue's
+//! [`Counts`] to a [`ChangeSink`]. There are two implementations: [`memory`], which wraps the
+//! reference model, and [`embedded`], which is durable. Both must pass the test suite in
 //! `tests/contract`.
 //!
-//! Refuses to do: answer the console's questions. Listing and paging of queues go through the
-//! manager's snapshots.
+//! A store does not list or page through queues. The manager's snapshots do that.
+//!
+//! # Terms
+//!
+//! - To *take* a message is to mark it as in flight for an *owner*, such as a task. Nothing is
+//!   written.
+//! - To *settle* a taken message is to remove, requeue, lease, park or move it in a commit.
+//! - A *chain* is a sequence of units that depend on each other. Refusing one *cuts* the chain, so
+//!   all later ones are refused too.
+//! - A *suspect* is a message that was in flight when the host crashed.
 
 #![forbid(unsafe_code)]
 
@@ -48,102 +57,107 @@ pub use crc32c::crc32c as checksum;
 pub use error::{CommitError, StoreError};
 use histogram::Distribution;
 
-/// A durable (or volatile) home of messages, state, definitions and task records.
+/// Storage for messages, plugin state, definitions and task records.
 ///
-/// Calls may come from any thread. `take`, `release` and `claim_due` act at once in memory and
-/// never wait for the disk beyond reading; `commit` answers when the unit is durable. Commits are
-/// applied in the order of submission. After a change to a queue's counts has been made visible,
-/// and before the call or commit that made it answers, the sink has been told.
+/// Methods may be called from any thread. `take`, `release` and `claim_due` only change memory,
+/// although they may read from disk. `commit` completes when the unit is durable, and commits are
+/// applied in the order of submission. A change of a queue's counts is reported to the
+/// [`ChangeSink`] after it becomes visible and before the call that caused it completes.
 ///
-/// No method has a default: an engine answers each, and a store in front of another implements
-/// [`wrapper::Wrapper`].
+/// No method has a default implementation. A store that forwards to another store implements
+/// [`wrapper::Wrapper`] instead.
 pub trait Store: Send + Sync + 'static {
-    /// Names whom to tell about changes. Called once, before anything else but `recovered`.
+    /// Registers the receiver of change notifications. Call it once, before any other method except
+    /// `recovered`.
     fn attach(&self, sink: Arc<dyn ChangeSink>);
 
-    /// What stood in the store when it was opened.
+    /// Returns the definitions and queue counts that the store contained when it was opened.
     fn recovered(&self) -> Recovered;
 
-    /// The same, for whoever takes it over: the store may keep nothing of it but its own number and
-    /// how the last end was. There may be very many queues.
+    /// Moves out the definitions and queue counts that the store contained when it was opened. The
+    /// store may then free them, which matters if there are very many queues.
     fn take_recovered(&self) -> Recovered;
 
-    /// The id of the next message. Never the same twice, over restarts too.
+    /// Allocates a message id. No id is ever returned twice, even across restarts.
     fn next_id(&self) -> MessageId;
 
-    /// Takes up to `max` messages for `take.owner`, in order: by priority, then arrival (or arrival
-    /// alone), at most one member of a group. They leave `ready` for `in_unit`, and their
-    /// groups' other members become `group_held`. Expired messages and, where asked, suspects
-    /// are passed over. Also a store that has stopped writing answers.
+    /// Takes up to `take.max` messages and marks them as in flight for `take.owner`.
+    ///
+    /// Messages are ordered by priority and arrival, or by arrival alone, with at most one per
+    /// group. They move from the `ready` count to `in_unit`, and the rest of their groups becomes
+    /// `group_held`. Expired messages are skipped. This also works after the store has stopped
+    /// writing.
     ///
     /// # Errors
-    /// [`StoreError::UnknownQueue`], or a failed read.
+    /// Returns [`StoreError::UnknownQueue`] or a read error.
     fn take(&self, take: &Take) -> Result<Vec<Message>, StoreError>;
 
-    /// As [`Store::take`], and behind what can be taken also messages that were put and are not yet
-    /// durable, for a task whose units follow them: it commits what it does as units of `chain`,
-    /// which are durable only after those messages, or together with them. When the put of one is
-    /// refused the chain is cut. Only messages without a key, group, delay, end of life or
-    /// correlation id are taken uncommitted, and none that stands behind one of the others.
+    /// Takes messages like [`Store::take`], followed by messages whose puts are not yet durable.
+    ///
+    /// The caller must commit its work as units of `chain`, which become durable only after those
+    /// puts or together with them. If one of the puts is refused, so are the chain's units. A
+    /// message with an idempotency key, group, delay or expiry is never taken early, and neither is
+    /// any message after it.
     ///
     /// # Errors
-    /// As [`Store::take`].
+    /// Returns [`StoreError::UnknownQueue`] or a read error.
     fn take_uncommitted(&self, take: &Take, chain: &Chain) -> Result<Vec<Message>, StoreError>;
 
-    /// Whether `owner` holds a message that is not yet durable. Once a unit of its chain is
-    /// answered that was submitted afterwards and settles nothing, it is, or the chain is cut.
+    /// Returns whether `owner` holds a message that is not yet durable. To wait for such messages,
+    /// the owner can commit an empty unit in its chain, which succeeds only once they are durable.
     fn has_uncommitted(&self, owner: OwnerId) -> bool;
 
-    /// Whether an owner holds a suspect: a message that was in flight at an unclean end. Meanwhile
-    /// a take ends before any other suspect.
+    /// Returns whether a suspect (a message that was in flight during a crash) is in flight again.
+    /// While one is, a take stops before any other suspect.
     fn has_suspect_in_flight(&self) -> bool;
 
-    /// The suspects in flight stop counting, so that one more may be taken beside them.
+    /// Lets one more suspect (a message that was in flight during a crash) be taken, without
+    /// waiting for those that are in flight now.
     fn mark_suspects_overdue(&self);
 
-    /// Gives taken messages back as they were, where they were. Nothing is written. Those that
-    /// `owner` does not hold are passed over, so a second release is harmless.
+    /// Returns taken messages to their previous state and position, without writing anything.
+    /// Messages that `owner` does not hold are ignored, so releasing twice is harmless.
     fn release(&self, owner: OwnerId, messages: &[(QueueName, Sequence)]);
 
-    /// Applies a unit, all or nothing, durably. The messages of a refused unit stay with their
-    /// owner. Once a unit of a chain was refused, so is every later one of that chain. Never waits:
-    /// what is submitted faster than it is written waits in memory, and a unit that says so is
-    /// refused with [`CommitError::Busy`] when that is too much.
+    /// Submits a unit of work to be applied atomically and durably.
+    ///
+    /// If the unit is refused, its messages stay with their owner, and all later units of its chain
+    /// are refused too. This method never blocks. Units queue up in memory, and one that sets
+    /// `refuse_when_busy` fails with [`CommitError::Busy`] if too many are waiting.
     fn commit(&self, unit: Unit) -> Commit;
 
-    /// True when it pays to fetch messages ahead of their calls, and to submit the next unit of a
-    /// chain before this one is answered: commits are answered in order.
+    /// Returns whether tasks benefit from prefetching messages and from submitting a commit before
+    /// the previous one completes. Commits complete in order.
     fn pipelines(&self) -> bool;
 
-    /// Finds up to `max` messages whose time has come at `now`, and takes them for `owner`: delays,
-    /// retries and deferrals that are over, leases that ended, messages that expired (whatever
-    /// their state, unless taken by another). They count as `in_unit` from now on; the caller
-    /// settles them by a commit.
+    /// Takes for `owner` up to `max` messages whose delay, retry wait, deferral, lease or lifetime
+    /// has ended at `now`. Messages that are already in flight are skipped. The caller must then
+    /// commit their new states.
     ///
     /// # Errors
-    /// A failed read.
+    /// Fails if the store cannot be read.
     fn claim_due(&self, owner: OwnerId, now: Timestamp, max: usize)
     -> Result<Vec<Due>, StoreError>;
 
-    /// When the next message will be due or expire; a time already past when some are now. `None`
-    /// when none wait.
+    /// Returns the earliest time at which a message becomes due or expires, which may be in the
+    /// past. Returns `None` if no message has such a time.
     fn next_due(&self) -> Option<Timestamp>;
 
-    /// Takes one leased message for `owner` by its token, whether or not its time is over.
+    /// Takes a leased message for `owner` by its lease token, even if the lease has expired.
     ///
     /// # Errors
-    /// [`StoreError::UnknownLease`] when it was settled, taken back or never given.
+    /// Returns [`StoreError::UnknownLease`] if the lease was completed, revoked or never granted.
     fn take_leased(
         &self,
         owner: OwnerId,
         token: LeaseToken,
     ) -> Result<(QueueName, Message), StoreError>;
 
-    /// Takes one message for `owner` by its id whatever its state (ready, waiting, leased, parked),
-    /// unless another unit holds it. `None` when it is not in that queue or is held.
+    /// Takes a message for `owner` by its id, whether it is ready, waiting, leased or parked.
+    /// Returns `None` if it is not in the queue or is already in flight.
     ///
     /// # Errors
-    /// A failed read.
+    /// Fails if the store cannot be read.
     fn take_any(
         &self,
         owner: OwnerId,
@@ -151,33 +165,34 @@ pub trait Store: Send + Sync + 'static {
         id: MessageId,
     ) -> Result<Option<Message>, StoreError>;
 
-    /// Looks at committed messages by priority and arrival, whatever their groups: ready ones
-    /// first, then the others by state.
+    /// Returns a page of a queue's committed messages without taking them. Ready messages come
+    /// first and the others follow by state, each ordered by priority and arrival.
     ///
     /// # Errors
-    /// [`StoreError::UnknownQueue`], [`StoreError::BadCursor`], or a failed read.
+    /// Returns [`StoreError::UnknownQueue`], [`StoreError::BadCursor`] or a read error.
     fn browse(&self, browse: &Browse) -> Result<Page, StoreError>;
 
-    /// Looks at one committed message.
+    /// Returns a committed message by its id, without taking it.
     ///
     /// # Errors
-    /// A failed read.
+    /// Fails if the store cannot be read.
     fn find(&self, queue: &QueueName, id: MessageId) -> Result<Option<Browsed>, StoreError>;
 
-    /// Reads `length` bytes of a body from `offset`; less at its end, none past it.
+    /// Reads up to `length` bytes of a message body, starting at `offset`.
     ///
     /// # Errors
-    /// [`StoreError::Gone`] when the message was settled meanwhile, or a failed read.
+    /// Returns [`StoreError::Gone`] if the message has been removed, or a read error.
     fn read_body(&self, body: &Body, offset: u64, length: u64) -> Result<Bytes, StoreError>;
 
-    /// When the oldest ready message of at least `priority` was put. What `trigger-max-wait`
-    /// measures.
+    /// Returns the put time of the oldest ready message with at least the given priority.
+    /// `trigger-max-wait` is measured from this time.
     fn oldest(&self, queue: &QueueName, priority: u8) -> Option<Timestamp>;
 
-    /// What an idempotency key stands for in a queue, if it is still remembered at `now`.
+    /// Looks up an idempotency key in a queue. Returns `None` if the key is unknown or has expired
+    /// at `now`.
     ///
     /// # Errors
-    /// A failed read.
+    /// Fails if the store cannot be read.
     fn key(
         &self,
         queue: &QueueName,
@@ -185,11 +200,12 @@ pub trait Store: Send + Sync + 'static {
         now: Timestamp,
     ) -> Result<Option<KnownKey>, StoreError>;
 
-    /// The first `max` messages by arrival at one moment, whatever their state, expired or not.
-    /// Their bodies have at most `max_bytes` together; a larger one comes alone.
+    /// Returns a queue's `max` oldest messages as of one moment, whatever their state and including
+    /// expired ones. Their bodies total at most `max_bytes`, except that the first message is
+    /// always returned.
     ///
     /// # Errors
-    /// A failed read.
+    /// Fails if the store cannot be read.
     fn earliest(
         &self,
         queue: &QueueName,
@@ -197,22 +213,23 @@ pub trait Store: Send + Sync + 'static {
         max_bytes: u64,
     ) -> Result<Vec<Browsed>, StoreError>;
 
-    /// Up to `max` idempotency keys of a queue after `after`, in order. Some may have ended.
+    /// Returns up to `max` of a queue's idempotency keys that sort after `after`, in order. Some of
+    /// them may have expired.
     ///
     /// # Errors
-    /// A failed read.
+    /// Fails if the store cannot be read.
     fn keys(&self, queue: &QueueName, after: &str, max: usize) -> Result<Vec<UsedKey>, StoreError>;
 
-    /// The present value of a state key.
+    /// Returns the current value and revision of a plugin state key.
     ///
     /// # Errors
-    /// A failed read.
+    /// Fails if the store cannot be read.
     fn state(&self, namespace: &str, key: &str) -> Result<Option<(Bytes, Revision)>, StoreError>;
 
-    /// Up to `max` state keys of a namespace after `after`, in order.
+    /// Returns up to `max` plugin state keys of a namespace that sort after `after`, in order.
     ///
     /// # Errors
-    /// A failed read.
+    /// Fails if the store cannot be read.
     fn state_keys(
         &self,
         namespace: &str,
@@ -220,189 +237,195 @@ pub trait Store: Send + Sync + 'static {
         max: usize,
     ) -> Result<Vec<String>, StoreError>;
 
-    /// Up to `max` kept task records, newest first, with ids below `before`.
+    /// Returns up to `max` stored task records with ids below `before`, newest first.
     ///
     /// # Errors
-    /// A failed read.
+    /// Fails if the store cannot be read.
     fn tasks(&self, before: Option<u64>, max: usize) -> Result<Vec<(u64, Bytes)>, StoreError>;
 
-    /// Everything durable as it is now, for a backup; `None` from a store that keeps nothing.
+    /// Returns a consistent snapshot of all durable data, for a backup. Returns `None` if the store
+    /// is not durable.
     ///
     /// # Errors
-    /// A failed read.
+    /// Fails if the store cannot be read.
     fn snapshot(&self) -> Result<Option<Box<dyn Snapshot>>, StoreError>;
 
-    /// Health, in numbers.
+    /// Returns the store's health and usage statistics.
     fn status(&self) -> StoreStatus;
 
-    /// The first damage that was met: an unreadable row, or a count that no index bears out.
+    /// Describes the first corruption that the store has found, such as an unreadable row or a
+    /// count that disagrees with an index.
     fn damage(&self) -> Option<String>;
 
-    /// Ends the store: waits for submitted commits, writes cursors, closes files. Later commits are
-    /// refused.
+    /// Closes the store after finishing all submitted commits. Later commits are refused.
     fn close(&self);
 }
 
-/// Who is told how queues changed.
+/// Receives notifications about changed queue counts and about the store stopping or resuming.
 pub trait ChangeSink: Send + Sync + 'static {
-    /// `queue`'s counts changed by `delta`. May be called with the store's lock held: must be quick
-    /// and must not call the store. Of changes at the same time the later may be told first:
-    /// differences commute.
+    /// Reports that a queue's counts have changed by `delta`.
+    ///
+    /// The store may hold its lock during this call, so it must be quick and must not call the
+    /// store. Concurrent changes may be reported in any order, which is harmless because deltas
+    /// commute.
     fn changed(&self, queue: &QueueName, delta: &Counts);
 
-    /// The store can no longer write (`Some(why)`), or can again (`None`).
+    /// Reports that the store has stopped writing (`Some`) or has resumed (`None`).
     fn stopped(&self, why: Option<StopReason>);
 }
 
-/// What to take.
+/// A request to take messages from a queue.
 #[derive(Clone, Debug)]
 pub struct Take {
-    /// From which queue.
+    /// The queue to take messages from.
     pub queue: QueueName,
     pub owner: OwnerId,
     pub select: Select,
-    /// At most so many.
+    /// The maximum number of messages to take.
     pub max: usize,
-    /// Arrival order alone, whatever the priorities (`delivery = "fifo"`).
+    /// Whether to ignore priorities and deliver in arrival order (`delivery = "fifo"`).
     pub fifo: bool,
-    /// Pass over suspects: messages that were in flight at an unclean end of the host.
+    /// Whether to skip messages that were in flight when the host crashed.
     pub skip_suspects: bool,
-    /// What has expired by now is passed over.
+    /// The current time. Messages that have expired by then are skipped.
     pub now: Timestamp,
 }
 
-/// Which messages a take wants.
+/// The criterion by which messages are selected from a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Select {
-    /// The next ones.
+    /// The next messages in delivery order.
     Next,
     Id(MessageId),
-    /// The next ones with this correlation id.
+    /// The next messages that have this correlation id.
     Correlation(String),
 }
 
-/// A message whose time has come, taken for the caller of `claim_due`.
+/// A message whose timer has fired, as returned by [`Store::claim_due`].
 #[derive(Clone, Debug)]
 pub struct Due {
-    /// Where it is.
+    /// The queue that holds the message.
     pub queue: QueueName,
     pub message: Message,
-    /// What is over.
+    /// The kind of timer that has fired.
     pub what: DueWhat,
 }
 
-/// What came due.
+/// The reason why a message has become due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DueWhat {
-    /// Its wait; it may be taken now.
+    /// The message's delay, retry wait or deferral has ended, so it can be delivered.
     Wait(Wait),
     Lease,
-    /// Its life.
+    /// The message has expired.
     Expiry,
 }
 
-/// What to browse.
+/// A request to list a queue's messages without taking them.
 #[derive(Clone, Debug)]
 pub struct Browse {
     pub queue: QueueName,
-    /// Where the last page ended.
+    /// The cursor returned with the previous page, or `None` for the first page.
     pub cursor: Option<String>,
-    /// At most so many.
+    /// The maximum number of messages in the page.
     pub max: usize,
-    /// What has expired by now is passed over.
+    /// The current time. Messages that have expired by then are skipped.
     pub now: Timestamp,
-    /// Only ready messages (what a handler may see), not those that wait.
+    /// Whether to list only ready messages, which are the ones that a handler may see.
     pub ready_only: bool,
 }
 
-/// One page of a browse.
+/// One page of a queue's messages, as returned by [`Store::browse`].
 #[derive(Clone, Debug, Default)]
 pub struct Page {
     pub messages: Vec<Browsed>,
-    /// Where the next page starts; `None` at the end.
+    /// The cursor for the next page, or `None` if this is the last page.
     pub next: Option<String>,
 }
 
-/// A message looked at, not taken.
+/// A message that was read without being taken, and its current state.
 #[derive(Clone, Debug)]
 pub struct Browsed {
     pub message: Message,
-    /// Why it can or cannot be taken now.
+    /// The message's current state, which determines whether it can be delivered.
     pub state: MessageState,
 }
 
 /// The state of a committed message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageState {
-    /// May be taken.
+    /// The message can be delivered now.
     Ready,
-    /// In a task's open unit.
+    /// The message is in flight, in a task's uncommitted unit of work.
     InUnit,
-    /// Leased until then.
+    /// The message is leased to an external consumer until the given time.
     Leased(Timestamp),
-    /// Waiting until then.
+    /// The message is delayed, deferred or awaiting a retry until the given time.
     Waiting(Wait, Timestamp),
-    /// Waiting for another member of its group.
+    /// The message is blocked by another message of its group.
     GroupHeld,
-    /// Set aside.
+    /// The message is parked: it stays in its queue but is not delivered.
     Parked,
 }
 
-/// What an idempotency key stands for.
+/// The put that first used an idempotency key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KnownKey {
-    /// The first put's id.
+    /// The id of the message that was first put with the key.
     pub id: MessageId,
-    /// The first put's digest.
+    /// The digest of the message that was first put with the key, used to detect reuse for a
+    /// different message.
     pub body_digest: Option<[u8; 32]>,
 }
 
-/// What stood in the store when it was opened.
+/// The definitions and queue counts that a store contained when it was opened.
 #[derive(Clone, Debug, Default)]
 pub struct Recovered {
-    /// The store's own number, in every message id it makes.
+    /// The number that identifies this store. It is part of every message id that the store
+    /// allocates.
     pub origin: u32,
-    /// Every definition row.
+    /// The kind, name and serialized value of every stored definition.
     pub records: Vec<(RecordKind, String, Bytes)>,
-    /// Every queue's counts. Messages that were taken at the end are ready again.
+    /// The counts of every queue. Messages that were in flight at shutdown count as ready again.
     pub counts: Vec<(QueueName, Counts)>,
-    /// True when the last end was not by [`Store::close`].
+    /// Whether the previous run ended without [`Store::close`], for example in a crash.
     pub unclean: bool,
 }
 
-/// Health, in numbers.
+/// The health and usage statistics of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoreStatus {
-    /// Why it does not write, when it does not.
+    /// The reason why the store has stopped writing, or `None` if it is running normally.
     pub stopped: Option<StopReason>,
-    /// Bytes on disk.
+    /// The disk space that the store uses, in bytes.
     pub disk_used: u64,
-    /// Bytes free on that disk; `None` when there is no disk.
+    /// The free space on the store's disk in bytes, or `None` if the store has no disk.
     pub disk_free: Option<u64>,
-    /// Commits so far.
+    /// The number of commits since the store was opened.
     pub commits: u64,
-    /// Syncs so far; less than commits under load, by group commit.
+    /// The number of syncs since the store was opened. Under load, many commits share one sync.
     pub syncs: u64,
-    /// Bytes of non-persistent bodies in memory.
+    /// The total size of the non-persistent message bodies in memory, in bytes.
     pub volatile_bytes: u64,
-    /// How long syncs took.
+    /// A histogram of sync durations.
     pub sync_times: Distribution,
 }
 
-/// Why a store does not write.
+/// The reason why a store has stopped writing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopReason {
-    /// The disk is full, or nearly: puts are refused, and it opens again by itself when there is
-    /// room.
+    /// The disk is full or nearly full. Puts are refused, and resume automatically once there is
+    /// space.
     Full,
-    /// A sync failed: what is on disk is unknown until a restart has read it back.
+    /// A sync failed, so the contents of the disk are unknown until a restart reads them back.
     SyncFailed,
-    /// The store's directory was deleted, moved or replaced, so a restart would not find a commit.
+    /// The store's directory was deleted, moved or replaced, so new commits would not survive a
+    /// restart.
     Missing,
-    /// The owner of a shared store has not renewed its lease in time. Commits wait, and nothing new
-    /// should begin; it ends by itself.
+    /// The owner of a shared store has not renewed its lease in time. Commits wait and no new work
+    /// should start, until the lease is renewed or lost.
     Unconfirmed,
-    /// This host does not own the shared store any more.
+    /// This host no longer owns the shared store.
     Moved,
     /// The store was closed.
     Closed,

@@ -1,21 +1,22 @@
-//! Locking a file for one process at a time.
+//! Exclusive file locks between processes.
 
 use std::fs::{File, TryLockError};
 use std::thread::sleep;
 use std::time::Duration;
 
-/// How often a lock that another has is tried again.
+/// The number of times to retry a lock that another process holds.
 const RETRIES: u32 = 40;
 
-/// Between two tries.
+/// The pause between two attempts to take a lock.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Locks a file; the lock is held until the file is closed. A process that starts a child gives it
-/// all that it has open, for a moment: until the child runs its program, a lock that was given up
-/// meanwhile is still held. So it is tried for 200 ms.
+/// Locks a file exclusively until it is closed, retrying for 200 ms.
+///
+/// The retries are needed because a child process briefly inherits all open files of its parent. A
+/// lock that the parent has released stays held until the child calls `exec`.
 ///
 /// # Errors
-/// [`TryLockError::WouldBlock`] when another has the lock, else the system's.
+/// Returns [`TryLockError::WouldBlock`] if another process holds the lock, or the system's error.
 #[expect(
     clippy::disallowed_methods,
     reason = "it waits for another process, before the store is open"

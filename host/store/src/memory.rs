@@ -1,10 +1,10 @@
-//! The volatile store: the reference model behind a lock, and the sink it tells.
+//! The in-memory store: the reference model behind a lock.
 //!
-//! Keeps nothing over the end of the process, refuses puts beyond a bound of bytes, never waits.
-//! Messages of any persistence are treated alike. Neighbours: `oncue_core::queue::model` has every
-//! rule; [`crate::faulty`] makes it fail on request.
+//! It keeps nothing after the process ends, refuses puts beyond a size limit and never waits for
+//! I/O. It treats persistent and non-persistent messages alike. All rules are in
+//! `oncue_core::queue::model`, and [`crate::faulty`] adds fault injection.
 //!
-//! More than one sink may be attached, and a restart can be played: managers are tested with it.
+//! For tests of the manager, it accepts several change sinks and can simulate a restart.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,23 +27,26 @@ use crate::{
     Recovered, Select, StopReason, Store, StoreError, StoreStatus, Take,
 };
 
-/// Bytes of all bodies in a memory store, unless its maker says otherwise.
+/// The default limit on the total size of message bodies in a memory store, in bytes.
 pub const MEMORY_STORE_MAX_BYTES: u64 = 256 * 1024 * 1024;
 
-/// Queues that one call changes, mostly: so much room is made before the lock is taken.
+/// The number of queues that a call typically changes. Space for that many changes is allocated
+/// before the lock is taken.
 const QUEUES_PER_CALL: usize = 2;
 
-/// Messages for which a take makes room before it takes the lock, at most. Tasks take fewer at
-/// once.
+/// The maximum number of messages for which a take allocates space before it locks the store. Tasks
+/// take fewer than this at once.
 const MESSAGES_PER_TAKE: usize = 32;
 
 /// A store that keeps everything in memory.
 pub struct MemoryStore {
     recovered: Recovered,
     max_bytes: u64,
-    /// The sequence of the next id. Beside the lock, because every put asks for one first.
+    /// The sequence number of the next message id. It is outside the lock, because every put first
+    /// allocates an id.
     next: CachePadded<AtomicU64>,
-    /// Beside the lock, so that who tells them holds up nobody.
+    /// The receivers of change notifications. They are outside the lock, so that notifying them
+    /// blocks no other caller.
     sinks: ArcSwap<Vec<Arc<dyn ChangeSink>>>,
     inner: AdaptiveMutex<Inner>,
 }
@@ -54,8 +57,8 @@ struct Inner {
 }
 
 impl MemoryStore {
-    /// An empty store. `origin` goes into every message id; puts that would make all bodies
-    /// together longer than `max_bytes` are answered [`CommitError::Full`].
+    /// Creates an empty store whose message ids contain `origin`. A put fails with
+    /// [`CommitError::Full`] if all bodies together would exceed `max_bytes`.
     #[must_use]
     pub fn new(origin: u32, max_bytes: u64) -> Self {
         let recovered = Recovered {
@@ -65,9 +68,8 @@ impl MemoryStore {
         Self::over(Model::new(origin, max_bytes), recovered, max_bytes, 1)
     }
 
-    /// Plays the end of a host and a new start: moves everything into a new store, as a durable
-    /// store would find it again. `unclean` says that the end was not by [`Store::close`]. What is
-    /// left here is closed and empty.
+    /// Simulates a restart by moving all data into a new store, in the state in which a durable
+    /// store would recover it. `unclean` simulates a crash. This store is left closed and empty.
     #[must_use]
     pub fn restarted(&self, unclean: bool) -> Self {
         let origin = self.recovered.origin;
@@ -103,14 +105,14 @@ impl MemoryStore {
         }
     }
 
-    /// Runs one call against the model and tells the sinks what it changed.
+    /// Runs `call` on the model under the lock, and reports the changed queue counts.
     fn run<T>(&self, call: impl FnOnce(&mut Model) -> T) -> T {
         self.run_open(|inner| call(&mut inner.model))
     }
 
-    /// The same with a call that asks whether the store is open. The lock is given up before the
-    /// sinks are told: whom a sink wakes comes for it at once, and differences may be told in any
-    /// order.
+    /// Runs `call` on the locked state, and reports the changed queue counts after unlocking.
+    /// Unlocking first matters because a notified thread immediately tries to take the lock, and
+    /// deltas may be reported in any order.
     fn run_open<T>(&self, call: impl FnOnce(&mut Inner) -> T) -> T {
         let mut changes = Vec::with_capacity(QUEUES_PER_CALL);
         let mut inner = self.inner.lock();
@@ -128,7 +130,7 @@ impl MemoryStore {
         answer
     }
 
-    /// Runs one call that changes nothing.
+    /// Runs a read-only `call` on the model under the lock.
     fn read<T>(&self, call: impl FnOnce(&Model) -> T) -> T {
         call(&self.inner.lock().model)
     }
@@ -181,7 +183,8 @@ impl Store for MemoryStore {
         }
     }
 
-    /// A commit is applied at once, so no message ever waits to be durable.
+    /// Takes messages like `take`. Commits are applied immediately, so this store has no
+    /// uncommitted messages.
     fn take_uncommitted(&self, take: &Take, _chain: &Chain) -> Result<Vec<Message>, StoreError> {
         self.take(take)
     }
@@ -211,8 +214,8 @@ impl Store for MemoryStore {
         }
     }
 
-    /// Its commits are answered at once; but messages that are fetched together are taken under
-    /// one lock.
+    /// Returns `true`. Commits complete immediately, but prefetching still takes several messages
+    /// under one lock.
     fn pipelines(&self) -> bool {
         true
     }
@@ -394,7 +397,7 @@ impl Store for MemoryStore {
 
     fn close(&self) {
         if !std::mem::replace(&mut self.inner.lock().closed, true) {
-            // Let go of: they know the store, and neither would ever be dropped.
+            // Drop the sinks, because they refer to the store and would form a reference cycle.
             for sink in self.sinks.swap(Arc::default()).iter() {
                 sink.stopped(Some(StopReason::Closed));
             }

@@ -1,9 +1,9 @@
-//! Which panics a process may survive.
+//! Decides which panics end the process.
 //!
 //! A panic on one of the program's own threads is fatal, because the work of a dead thread would
 //! silently stay undone. A panic on a thread pool ends only one request or task. The functions here
-//! mark the exceptions to both rules. They do not end the process: the program's panic hook does,
-//! after asking [`is_fatal`].
+//! mark the exceptions to both rules. They do not end the process themselves: the program's panic
+//! hook does, if [`is_fatal`] returns `true`.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -11,15 +11,16 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::thread;
 
-/// The threads of Tokio runtimes, which catch the panic of a task and go on.
+/// The thread names of the Tokio runtimes, which catch the panic of a task and continue.
 const POOLS: [&str; 2] = ["oncue-io", "oncue-timers"];
 
 thread_local! {
-    /// Whether a panic is fatal right now, if that does not follow from the thread's name.
+    /// Overrides whether a panic on this thread is fatal. If it is `None`, the thread's name
+    /// decides.
     static IS_FATAL: Cell<Option<bool>> = const { Cell::new(None) };
 }
 
-/// Restores the rule that applied before, also while unwinding.
+/// A guard that restores the previous panic rule when it is dropped, including during unwinding.
 struct Scope(Option<bool>);
 
 impl Scope {
@@ -44,19 +45,19 @@ pub fn is_fatal() -> bool {
     })
 }
 
-/// Runs work whose panic the caller handles.
+/// Runs `work` and catches any panic, which then does not end the process.
 ///
 /// # Errors
-/// The work has panicked.
+/// Returns the panic's payload if `work` panicked.
 pub fn contain<T>(work: impl FnOnce() -> T) -> thread::Result<T> {
     let _scope = Scope::enter(false);
     catch_unwind(AssertUnwindSafe(work))
 }
 
-/// Runs the loop of a thread that catches the panics of its jobs itself.
+/// Runs the main loop of a thread that catches the panics of its individual jobs.
 ///
 /// # Panics
-/// If a panic escapes from the loop. This second panic is fatal.
+/// Panics fatally if a panic escapes from the loop.
 pub fn run_jobs(jobs: impl FnOnce()) {
     assert!(contain(jobs).is_ok(), "a panic has ended the thread's loop");
 }

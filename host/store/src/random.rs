@@ -1,4 +1,5 @@
-//! The seam to chance: every random number of store and manager, from the system or from a seed.
+//! The source of all random numbers in the store and the manager, which is either the operating
+//! system or a seed.
 
 #![expect(
     clippy::disallowed_methods,
@@ -10,18 +11,20 @@ use std::sync::Arc;
 use fastrand::Rng;
 use parking_lot::Mutex;
 
-/// A source of random numbers; clones share it. The default is the system's, which takes no lock.
+/// A source of random numbers, shared by its clones. The default uses the system's randomness and
+/// takes no lock.
 #[derive(Clone, Debug, Default)]
 pub struct Random(Option<Arc<Mutex<Rng>>>);
 
 impl Random {
-    /// With a seed, the same numbers in every run, secrets included: for tests only.
+    /// Creates a source of random numbers. With a seed, every run gets the same numbers, including
+    /// secrets, so only tests may pass one.
     #[must_use]
     pub fn new(seed: Option<u64>) -> Self {
         Self(seed.map(|seed| Arc::new(Mutex::new(Rng::with_seed(seed)))))
     }
 
-    /// A generator for the caller alone.
+    /// Returns a new, independent generator for the caller's exclusive use.
     #[must_use]
     pub fn fork(&self) -> Rng {
         self.0
@@ -29,7 +32,7 @@ impl Random {
             .map_or_else(Rng::new, |rng| rng.lock().fork())
     }
 
-    /// A number that nobody can guess, unless there is a seed.
+    /// Returns a cryptographically secure random number, unless this source is seeded.
     #[must_use]
     pub fn secret(&self) -> u128 {
         if let Some(rng) = &self.0 {

@@ -1,5 +1,5 @@
-//! A store in front of another. Every call is forwarded here and nowhere else, so a wrapper cannot
-//! leave one out; it overrides the hooks that it needs.
+//! Support for stores that wrap another store. All calls are forwarded in this one place, so a
+//! wrapper cannot forget any, and only overrides the hooks that it needs.
 
 use std::sync::Arc;
 
@@ -15,48 +15,51 @@ use crate::{
     StoreStatus, Take,
 };
 
-/// Whatever implements this is a [`Store`]. With no hook overridden it behaves as the inner one.
+/// Hooks for a store that wraps another store. Every implementor is a [`Store`], and behaves like
+/// the inner store unless it overrides a hook.
 pub trait Wrapper: Send + Sync + 'static {
-    /// The store that does the work.
+    /// Returns the wrapped store.
     fn inner(&self) -> &dyn Store;
 
-    /// The sink that the inner store gets in place of `sink`.
+    /// Returns the change sink to attach to the inner store in place of `sink`.
     fn on_attach(&self, sink: Arc<dyn ChangeSink>) -> Arc<dyn ChangeSink> {
         sink
     }
 
-    /// Called before each read or take that can fail.
+    /// Runs before each read or take that can fail.
     ///
     /// # Errors
-    /// What that call is to fail with.
+    /// An error returned here becomes the result of that call.
     fn before_read(&self) -> Result<(), StoreError> {
         Ok(())
     }
 
-    /// Sees what [`Store::take`] or [`Store::take_uncommitted`] has found, before its caller does.
+    /// Observes the messages that [`Store::take`] or [`Store::take_uncommitted`] is about to
+    /// return.
     fn after_take(&self, _taken: &[Message]) {}
 
-    /// Stands in for [`Store::commit`].
+    /// Handles [`Store::commit`]. By default, it forwards the unit to the inner store.
     fn on_commit(&self, unit: Unit) -> Commit {
         self.inner().commit(unit)
     }
 
-    /// False turns [`Store::pipelines`] off.
+    /// Returns whether pipelined commits are allowed. `false` overrides the inner store's
+    /// [`Store::pipelines`].
     fn allows_pipelining(&self) -> bool {
         true
     }
 
-    /// May change what [`Store::status`] answers.
+    /// Adjusts the result of [`Store::status`].
     fn on_status(&self, status: StoreStatus) -> StoreStatus {
         status
     }
 
-    /// Stands in for [`Store::damage`].
+    /// Handles [`Store::damage`]. By default, it returns the inner store's result.
     fn on_damage(&self) -> Option<String> {
         self.inner().damage()
     }
 
-    /// Called before the inner store is closed.
+    /// Runs before the inner store is closed.
     fn before_close(&self) {}
 }
 

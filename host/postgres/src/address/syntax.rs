@@ -1,5 +1,6 @@
-//! The two syntaxes of a libpq connection string: a URL, and `keyword=value` pairs. Both become the
-//! same parameters, whose meaning is not known here. No error quotes a value, which may be secret.
+//! Parses the two syntaxes of a libpq connection string, a URL and `keyword=value` pairs, into
+//! parameters. This module does not interpret the parameters. No error quotes a value, because it
+//! may be a secret.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,7 +9,8 @@ use percent_encoding::percent_decode_str;
 
 use super::{FORM, invalid};
 
-/// The parameters that have not been taken yet. A later value replaces an earlier one.
+/// The parameters of a connection string that have not been consumed yet. A repeated parameter
+/// keeps its last value.
 #[derive(Default)]
 pub(crate) struct Parameters(BTreeMap<String, Vec<u8>>);
 
@@ -22,18 +24,19 @@ impl Parameters {
         Ok(parameters)
     }
 
-    /// Removes a parameter and returns its value. An empty value counts as none.
+    /// Removes a parameter and returns its value. An empty value counts as absent.
     pub(super) fn take_bytes(&mut self, key: &str) -> Option<Vec<u8>> {
         self.0.remove(key).filter(|value| !value.is_empty())
     }
 
-    /// As [`Self::take_bytes`], as text.
+    /// Removes a parameter and returns its value as text. An empty value counts as absent.
     pub(crate) fn take(&mut self, key: &str) -> Option<String> {
         let value = self.take_bytes(key)?;
         Some(String::from_utf8_lossy(&value).into_owned())
     }
 
-    /// Removes a parameter whose value must be one of `choices`, and returns what that stands for.
+    /// Removes a parameter whose value must be one of the names in `choices`, and returns the
+    /// matching choice.
     pub(crate) fn choose<T: Copy>(
         &mut self,
         key: &str,
@@ -50,7 +53,8 @@ impl Parameters {
         })
     }
 
-    /// Removes a number. As in libpq, zero and negative numbers select the default.
+    /// Removes an integer parameter and returns its value. As in libpq, zero and negative values
+    /// select the default and return `None`.
     pub(super) fn positive(&mut self, key: &str) -> io::Result<Option<u32>> {
         let Some(value) = self.take(key) else {
             return Ok(None);
@@ -60,7 +64,7 @@ impl Parameters {
         Ok(u32::try_from(number).ok().filter(|number| *number > 0))
     }
 
-    /// Sets a parameter unless the connection string has it.
+    /// Sets a parameter unless the connection string has already set it.
     pub(super) fn default_to(&mut self, key: &str, value: String) {
         self.0.entry(key.to_owned()).or_insert(value.into_bytes());
     }
@@ -71,7 +75,7 @@ impl Parameters {
     }
 
     fn set(&mut self, key: &str, value: Vec<u8>) {
-        // libpq accepts these two from JDBC and from its own past.
+        // libpq accepts these two aliases for compatibility with JDBC and its own older versions.
         let (key, value) = match (key, value.as_slice()) {
             ("ssl", b"true") | ("requiressl", [b'1', ..]) => ("sslmode", b"require".to_vec()),
             ("requiressl", _) => ("sslmode", b"prefer".to_vec()),
@@ -80,7 +84,7 @@ impl Parameters {
         self.0.insert(key.to_owned(), value);
     }
 
-    /// Sets a part of a URL, unless it is left out.
+    /// Sets a parameter from a percent-encoded component of a URL, unless the component is empty.
     fn set_part(&mut self, key: &str, encoded: &str) {
         if !encoded.is_empty() {
             self.set(key, percent_decode_str(encoded).collect());
@@ -165,7 +169,8 @@ fn host_and_port(text: &str) -> io::Result<(&str, &str)> {
     }
 }
 
-/// Reads a value that ends at white space or stands in single quotes. Returns it and the rest.
+/// Parses a value that ends at white space or is enclosed in single quotes. Returns the value and
+/// the remaining text.
 fn read_value(text: &str) -> io::Result<(String, &str)> {
     let is_quoted = text.starts_with('\'');
     let mut characters = text[usize::from(is_quoted)..].chars();

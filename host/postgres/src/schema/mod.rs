@@ -1,7 +1,8 @@
-//! Makes and migrates the tables.
+//! Creates and migrates the tables.
 //!
-//! A released script never changes. A new one only adds, so that older hosts go on beside newer
-//! ones; one that cannot do so raises `version_needed`, and older hosts refuse to start.
+//! A released migration script never changes. A new script should only add to the schema, so that
+//! older hosts can run alongside newer ones. A script that cannot do so raises `version_needed`,
+//! and older hosts then refuse to start.
 
 use std::io;
 
@@ -10,7 +11,7 @@ use crate::session::Session;
 
 const SCRIPTS: [&str; 1] = [include_str!("1.sql")];
 
-/// Answers the store's secret.
+/// Creates or migrates the store's tables, and returns the store's secret.
 pub(crate) fn prepare(session: &mut Session, schema: &str) -> io::Result<[u8; 32]> {
     if version(session, schema)? < SCRIPTS.len() {
         migrate(session, schema)?;
@@ -24,7 +25,7 @@ pub(crate) fn prepare(session: &mut Session, schema: &str) -> io::Result<[u8; 32
         .map_err(|_| unsupported("the store's secret must have 32 bytes"))
 }
 
-/// 0 without a store.
+/// Returns the store's schema version, or 0 if the schema holds no store.
 pub(crate) fn version(session: &mut Session, schema: &str) -> io::Result<usize> {
     let sql = "SELECT has_schema_privilege(schemaname, 'USAGE') FROM pg_tables
         WHERE schemaname = $1 AND tablename = 'oncue_store'";
@@ -47,14 +48,14 @@ pub(crate) fn version(session: &mut Session, schema: &str) -> io::Result<usize> 
     }
 }
 
-/// In one transaction, and one host at a time.
+/// Runs the missing migration scripts in one transaction, under a lock that excludes other hosts.
 fn migrate(session: &mut Session, schema: &str) -> io::Result<()> {
     session.script("BEGIN")?;
     session.query(
         "SELECT pg_advisory_xact_lock(hashtext('oncue'), hashtext($1))",
         &[&schema],
     )?;
-    // IF NOT EXISTS would need the right to make one.
+    // `CREATE SCHEMA IF NOT EXISTS` would need the privilege even if the schema exists.
     let sql = "SELECT has_schema_privilege(oid, 'USAGE') FROM pg_namespace WHERE nspname = $1";
     match session.query(sql, &[&schema])?.pop().map(|row| row.get(0)) {
         None => session.script(&format!("CREATE SCHEMA \"{schema}\""))?,

@@ -1,8 +1,9 @@
-//! Sets up a connection's stream, with TLS or without, and enforces `require_auth` on it.
+//! Sets up a connection's stream, with or without TLS, and enforces `require_auth` on it.
 //!
-//! The client does not report which authentication method a server asks for, so the stream has to
-//! look. The client only hands over sockets that it wants encrypted. With `require_auth` it is
-//! therefore configured for direct TLS, and the negotiation happens here instead.
+//! The client library does not report which authentication method a server requests, so the stream
+//! has to inspect the traffic. The library only hands over sockets that it wants encrypted. With
+//! `require_auth` it is therefore configured for direct TLS, and the negotiation happens here
+//! instead.
 
 use std::convert::Infallible;
 use std::io;
@@ -17,7 +18,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use super::Mode;
 use super::required_auth::RequiredAuth;
 
-/// The protocol's `SSLRequest`: its length, and the code 1234.5679.
+/// PostgreSQL's `SSLRequest` message: its length, followed by the request code 1234.5679.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 
 type Encrypted = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream;
@@ -25,12 +26,13 @@ type Encrypted = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream;
 #[derive(Clone)]
 pub(crate) struct Connector {
     pub(super) tls: MakeRustlsConnect,
-    /// Set if the client has not negotiated whether to use TLS.
+    /// The TLS mode to negotiate with the server, or `None` if no negotiation is left to this
+    /// connector.
     pub(super) negotiate: Option<Mode>,
     pub(super) required_auth: Option<RequiredAuth>,
 }
 
-/// A [`Connector`] for one host name.
+/// A [`Connector`] together with the host name to connect to.
 pub(crate) struct HostConnector(Connector, String);
 
 impl MakeTlsConnect<Socket> for Connector {
@@ -94,7 +96,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Duplex for T {}
 
 pub(crate) struct Stream {
     transport: Transport,
-    /// `None` once the check is complete.
+    /// The pending check of the server's authentication method, or `None` once it is complete.
     required_auth: Option<RequiredAuth>,
 }
 

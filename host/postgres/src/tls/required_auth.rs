@@ -1,11 +1,12 @@
-//! The parameter `require_auth`: which ways to authenticate a server may ask for.
+//! Enforces the parameter `require_auth`, which limits the authentication methods that a server may
+//! request.
 
 use std::io;
 
 use crate::address::invalid;
 
-/// libpq's names of the methods, with the codes of their authentication requests. Both `oauth` and
-/// SCRAM are SASL, of which the client speaks only SCRAM, so `oauth` can match no request.
+/// libpq's names of the authentication methods, with their request codes in the protocol. `oauth`
+/// has no code, because it shares SASL's with SCRAM and the client only supports SCRAM.
 const METHODS: [(&str, Option<u32>); 7] = [
     ("none", Some(0)),
     ("password", Some(3)),
@@ -16,10 +17,10 @@ const METHODS: [(&str, Option<u32>); 7] = [
     ("oauth", None),
 ];
 
-/// Bytes at the start of an authentication request: its type, its length and its code.
+/// The size of an authentication request's header, which holds its type, length and code.
 const HEADER_BYTES: usize = 9;
 
-/// Checks the first message of a server, which names the method.
+/// Checks that the authentication method requested in a server's first message is allowed.
 #[derive(Clone, Debug)]
 pub(super) struct RequiredAuth {
     allowed: Vec<&'static str>,
@@ -49,17 +50,18 @@ impl RequiredAuth {
         })
     }
 
-    /// Takes the next bytes from the server, and returns whether the check is complete.
+    /// Inspects the next bytes from the server, and returns whether the check is complete.
     ///
     /// # Errors
-    /// The server asks for a method that is not allowed. The client must not see these bytes.
+    /// Fails if the server requests a method that is not allowed. The bytes must then not be passed
+    /// to the client.
     pub(super) fn inspect(&mut self, bytes: &[u8]) -> io::Result<bool> {
         let missing = HEADER_BYTES - self.header.len();
         self.header.extend(bytes.iter().take(missing));
         let code = match self.header[..] {
             [b'R', _, _, _, _, a, b, c, d] => u32::from_be_bytes([a, b, c, d]),
             [] | [b'R', ..] => return Ok(false),
-            // The client ends the connection at any other first message.
+            // The client closes the connection after any other first message.
             _ => return Ok(true),
         };
         let method = METHODS.iter().find(|(_, its)| *its == Some(code));

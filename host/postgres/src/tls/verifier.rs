@@ -1,4 +1,5 @@
-//! Checks the server's certificate as far as `sslmode` asks, and always its handshake signature.
+//! Verifies the server's certificate as strictly as `sslmode` requires. The handshake signature is
+//! always verified.
 
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
@@ -11,15 +12,16 @@ use tokio_rustls::rustls::{
     CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
 };
 
-/// The DER tag of a certificate's version, which version 1 leaves out.
+/// The DER tag of a certificate's version field, which X.509 version 1 omits.
 const VERSION_TAG: u8 = 0xa0;
 
-/// Serial number, signature algorithm, issuer, validity and subject.
+/// The number of certificate fields before the public key: serial number, signature algorithm,
+/// issuer, validity and subject.
 const FIELDS_BEFORE_KEY: usize = 5;
 
 #[derive(Debug)]
 pub(super) struct Verifier {
-    /// Without them the line is only encrypted.
+    /// The trusted root certificates. If this is `None`, the server's certificate is not verified.
     pub(super) roots: Option<Vec<CertificateDer<'static>>>,
     pub(super) checks_name: bool,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
@@ -101,8 +103,8 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Returns the `SubjectPublicKeyInfo` of an X.509 version 1 certificate. rustls cannot parse those,
-/// but `openssl x509 -req` made them for decades, and libpq accepts them.
+/// Returns the `SubjectPublicKeyInfo` of an X.509 version 1 certificate. rustls cannot parse such
+/// certificates, but `openssl x509 -req` produced them for decades and libpq accepts them.
 fn key_of_version_1(certificate: &[u8]) -> Option<&[u8]> {
     let (signed, _) = split_element(certificate)?;
     let (mut fields, _) = split_element(signed)?;

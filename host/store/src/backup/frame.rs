@@ -1,4 +1,4 @@
-//! The bytes around records: the first line, lengths, and a checksum that runs through the file.
+//! The framing of a backup file: its first line, the record lengths, and a running checksum.
 
 use std::io::{self, BufRead, Read as _};
 
@@ -8,19 +8,19 @@ use super::Record;
 
 const MAGIC: &str = "oncue backup ";
 
-/// The newest format that is read, and the one that is written.
+/// The backup format version that this program writes, and the newest that it can read.
 const FORMAT: u32 = 1;
 
-/// Longest first line, in bytes.
+/// The maximum length of a backup's first line, in bytes.
 const MAX_FIRST_LINE: u64 = 32;
 
-/// Longest record with its data, in bytes.
+/// The maximum size of a record together with its data, in bytes.
 const MAX_FRAME: u64 = 256 << 20;
 
-/// Bytes that are allocated before they are read.
+/// The maximum number of bytes allocated for a record before they have been read.
 const MAX_RESERVED: u64 = 1 << 20;
 
-/// Why a file is no whole backup. The sentences follow the file's name.
+/// The reason why a file is not a complete backup. Each message is meant to follow the file's name.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     #[error(
@@ -43,7 +43,7 @@ pub(super) fn first_line() -> Vec<u8> {
     format!("{MAGIC}{FORMAT}\n").into_bytes()
 }
 
-/// Appends a record. `checksum` is that of the frame before, and becomes this one's.
+/// Appends a framed record to `out`, and updates the running `checksum`.
 pub(super) fn write(out: &mut Vec<u8>, checksum: &mut u32, record: &Record, data: &[u8]) {
     let start = out.len();
     let json = serde_json::to_vec(record).expect("records are plain data");
@@ -57,10 +57,10 @@ pub(super) fn write(out: &mut Vec<u8>, checksum: &mut u32, record: &Record, data
     out.extend_from_slice(&checksum.to_be_bytes());
 }
 
-/// The frames of a file.
+/// Reads and verifies the frames of a backup file.
 pub(super) struct Frames<R> {
     input: R,
-    /// Bytes that were found intact.
+    /// The number of bytes verified so far.
     pub(super) offset: u64,
     checksum: u32,
 }
@@ -120,7 +120,7 @@ impl<R: BufRead> Frames<R> {
     }
 
     fn bytes(&mut self, length: u64) -> Result<Vec<u8>, FileError> {
-        // No checksum has vouched for the length yet.
+        // The length has not been verified by a checksum yet, so limit the allocation.
         let mut bytes = Vec::with_capacity(length.min(MAX_RESERVED) as usize);
         let read = self.input.by_ref().take(length).read_to_end(&mut bytes)?;
         (read as u64 == length)

@@ -1,5 +1,5 @@
-//! From records to units of work, so that a store builds its indexes as it always does: a message
-//! is put, and then taken and settled into the state that it had.
+//! Converts backup records into units of work, so that a store builds its indexes in the usual way.
+//! Each message is put, and then taken and moved to the state that it had.
 
 use std::collections::BTreeSet;
 use std::io::BufRead;
@@ -10,16 +10,17 @@ use oncue_core::unit_of_work::{OwnerId, RecordChange, Settle, StateWrite, TaskRo
 use super::{FileError, Key, Reader, Record};
 use crate::Store;
 
-/// Bytes of the file that are written together.
+/// The number of backup bytes that are restored in one batch.
 const BATCH_BYTES: u64 = 4 << 20;
 
-/// Records that are written together.
+/// The maximum number of backup records that are restored in one batch.
 const BATCH_RECORDS: usize = 4096;
 
-/// Nobody else has the store.
+/// The owner id under which a restore takes messages. Any id works, because the store has no other
+/// users.
 const OWNER: OwnerId = OwnerId(1);
 
-/// Why a backup was not restored.
+/// The reason why a backup could not be restored.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     #[error(transparent)]
@@ -34,12 +35,13 @@ impl RestoreError {
     }
 }
 
-/// A new store that is being filled.
+/// The new store into which a backup is restored.
 pub(crate) struct Target<'a> {
     pub(crate) store: &'a dyn Store,
-    /// Remembers keys, which no unit can do without a message. No commit is under way meanwhile.
+    /// Stores idempotency keys directly, because a unit of work cannot add a key without a message.
+    /// It is called while no commit is pending.
     pub(crate) add_keys: &'a dyn Fn(Vec<Key>) -> Result<(), RestoreError>,
-    /// Writes what was submitted, if the store has no thread for that.
+    /// Writes the submitted units, if the store has no committer thread.
     pub(crate) step: &'a dyn Fn(),
     /// False for a trial restore, which keeps only the first byte of each body to save space.
     pub(crate) keeps_bodies: bool,
@@ -55,7 +57,7 @@ struct Batch {
     records: usize,
 }
 
-/// Fills a store with the rest of a backup.
+/// Restores the remaining records of a backup into the target store.
 pub(crate) fn load<R: BufRead>(
     reader: &mut Reader<R>,
     target: &Target<'_>,
@@ -90,7 +92,8 @@ pub(crate) fn load<R: BufRead>(
 }
 
 impl Batch {
-    /// Notes a sequence. A second message with the same one would overwrite the first.
+    /// Records a sequence number and returns whether it is unused. A second message with the same
+    /// number would overwrite the first.
     fn is_new(&mut self, store: &dyn Store, sequence: Sequence) -> bool {
         let stored = Body::Stored { sequence, size: 1 };
         self.sequences.insert(sequence) && store.read_body(&stored, 0, 0).is_err()
@@ -164,7 +167,7 @@ impl Batch {
     }
 }
 
-/// Submits all before it waits for any, so that they share their syncs.
+/// Submits all units before waiting for any, so that they share syncs.
 fn commit(target: &Target<'_>, units: impl IntoIterator<Item = Unit>) -> Result<(), RestoreError> {
     let commits: Vec<_> = units
         .into_iter()

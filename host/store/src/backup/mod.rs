@@ -1,7 +1,8 @@
-//! Backups in a form that knows no engine; `host/docs/design/backup-format.md` describes it.
+//! Backups in a format that is independent of the storage engine.
+//! `host/docs/design/backup-format.md` describes it.
 //!
-//! A store gives a [`Snapshot`], a [`Backup`] turns that into bytes, and a [`Reader`] turns bytes
-//! into checked records again.
+//! A store provides a [`Snapshot`], a [`Backup`] encodes that as bytes, and a [`Reader`] decodes
+//! the bytes into verified records.
 
 mod frame;
 mod load;
@@ -18,28 +19,31 @@ pub use writer::Backup;
 
 use crate::StoreError;
 
-/// Where a walk over a snapshot stands. Only the store knows what the parts mean; the default is
-/// the beginning.
+/// A cursor into a [`Snapshot`]. Only the store interprets its fields. The default value is the
+/// beginning.
 #[derive(Clone, Debug, Default)]
 pub struct Position {
     pub section: usize,
     pub key: Vec<u8>,
-    /// Bytes of the value at `key` that were given already.
+    /// The number of bytes of the value at `key` that have already been emitted.
     pub offset: u64,
 }
 
-/// Takes a record and its data; answers whether it has room for another.
+/// A callback that receives a backup record and its data, and returns whether it has room for
+/// another.
 pub type Emit<'a> = &'a mut dyn FnMut(&Record, &[u8]) -> bool;
 
-/// All that was durable in a store at one moment. It keeps memory and disk from being reused.
+/// A consistent view of all durable data in a store. While it exists, the store cannot reuse the
+/// memory and disk space that it refers to.
 pub trait Snapshot: Send {
-    /// What it holds, in numbers.
+    /// Returns the number of queues, messages and body bytes in the snapshot.
     fn contents(&self) -> Contents;
 
-    /// Gives records until `emit` is full, definitions first, and the same ones whenever it is
-    /// asked again. Answers where to go on, or `None` at the end.
+    /// Passes records to `emit`, starting at `from`, until `emit` is full. Definitions come first,
+    /// and the same position always yields the same records. Returns the position at which to
+    /// continue, or `None` at the end.
     ///
     /// # Errors
-    /// A failed read.
+    /// Fails if the store cannot be read.
     fn read(&self, from: Position, emit: Emit<'_>) -> Result<Option<Position>, StoreError>;
 }

@@ -1,4 +1,4 @@
-//! From bytes to records, each checked by itself and against those before it.
+//! Decodes a backup into records, and validates each one on its own and against the earlier ones.
 
 use std::io::BufRead;
 
@@ -8,23 +8,25 @@ use oncue_core::message::MAX_PRIORITY;
 use super::frame::Frames;
 use super::{FileError, Record, Summary};
 
-/// No store counts so far, and at twice as much its ids would begin again.
+/// The highest plausible sequence number. No store reaches it, and ids would wrap around at twice
+/// this value.
 const MAX_SEQUENCE: u64 = 1 << 63;
 
-/// Reads a backup. It is whole only once [`Reader::read`] has answered `None`.
+/// Reads the records of a backup. The backup is known to be complete only after [`Reader::read`]
+/// has returned `None`.
 pub struct Reader<R> {
     frames: Frames<R>,
     summary: Summary,
     messages: u64,
-    /// Bytes of the last message's body that are still to come.
+    /// The number of bytes of the current message's body that have not been read yet.
     body_bytes_left: u64,
 }
 
 impl<R: BufRead> Reader<R> {
-    /// Reads as far as the summary.
+    /// Opens a backup and reads its summary.
     ///
     /// # Errors
-    /// [`FileError`].
+    /// Fails if the input is not a backup, or if its beginning is damaged.
     pub fn open(input: R) -> Result<Self, FileError> {
         let mut frames = Frames::open(input)?;
         let (Record::Begin(summary), _) = frames.read()? else {
@@ -45,20 +47,20 @@ impl<R: BufRead> Reader<R> {
         &self.summary
     }
 
-    /// Bytes that were found intact so far.
+    /// Returns the number of bytes verified so far.
     pub fn offset(&self) -> u64 {
         self.frames.offset
     }
 
-    /// Messages that were read so far.
+    /// Returns the number of messages read so far.
     pub fn messages(&self) -> u64 {
         self.messages
     }
 
-    /// The next record between the first and the last, with its data.
+    /// Returns the next record and its data, or `None` at the end of the backup.
     ///
     /// # Errors
-    /// [`FileError`].
+    /// Fails if the backup is damaged, truncated or unreadable.
     pub fn read(&mut self) -> Result<Option<(Record, Vec<u8>)>, FileError> {
         let (record, data) = self.frames.read()?;
         self.check(&record, data.len() as u64)

@@ -1,4 +1,5 @@
-//! The records of a backup. Their names are permanent, and a new field needs a default.
+//! The records of a backup. Their serialized names must never change, and a new field needs a
+//! default.
 
 use oncue_core::message::{Attempts, DeadLetter, Header, Message, MessageId};
 use oncue_core::names::QueueName;
@@ -6,7 +7,7 @@ use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{Disposition, LeaseToken, Put, RecordKind, Wait};
 use serde::{Deserialize, Serialize};
 
-/// One fact. Values and bodies travel beside it as its data.
+/// One record of a backup. Values and message bodies are stored separately, as the record's data.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Record {
@@ -15,9 +16,9 @@ pub enum Record {
         kind: RecordKind,
         name: String,
     },
-    /// Its data is the start of the body.
+    /// A message. The record's data is the first part of its body.
     Message(Box<MessageRecord>),
-    /// More of the last message's body.
+    /// The next part of the preceding message's body.
     Body {},
     Key(Key),
     State {
@@ -30,30 +31,31 @@ pub enum Record {
     End {},
 }
 
-/// Which backup this is.
+/// The first record of a backup, which identifies it and summarises its contents.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Summary {
     pub id: String,
-    /// Its moment, by the wall clock.
+    /// The wall-clock time at which the backup was taken.
     pub time: Timestamp,
-    /// The version of oncue that wrote it.
+    /// The version of oncue that wrote the backup.
     pub version: String,
     #[serde(flatten)]
     pub contents: Contents,
 }
 
-/// A store in numbers.
+/// The totals of the data in a backup.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct Contents {
-    /// An id that the store gave to no message. All of the backup's have lower sequences.
+    /// An unused message id whose sequence number is higher than that of every message in the
+    /// backup.
     pub next_id: MessageId,
     pub queues: u64,
     pub messages: u64,
     pub body_bytes: u64,
 }
 
-/// What an idempotency key stands for. The message itself may be gone.
+/// An idempotency key in a backup. The message that was put with it may no longer exist.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Key {
     pub queue: QueueName,
@@ -63,7 +65,8 @@ pub struct Key {
     pub until: Timestamp,
 }
 
-/// Where a message stands. One that a task has in flight is as it was before the task took it.
+/// The state of a message in a backup. An in-flight message has the state that it had before a task
+/// took it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Status {
@@ -81,7 +84,7 @@ pub enum Status {
     Parked,
 }
 
-/// A message without its body.
+/// A message's header and state in a backup, without its body.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct MessageRecord {
@@ -157,7 +160,8 @@ impl MessageRecord {
         }
     }
 
-    /// What brings a message that was just put to where this one stood, if anything is needed.
+    /// Returns the operation that restores this message's state and attempt counts after it is put,
+    /// or `None` if the put is enough.
     pub(super) fn disposition(&self) -> Option<Disposition> {
         let attempts = Attempts {
             backout_count: self.backout_count,

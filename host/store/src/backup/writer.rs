@@ -1,5 +1,5 @@
-//! From a snapshot to bytes, piece by piece. No piece is kept: one that is asked for again is made
-//! again, from a note of where it began.
+//! Encodes a snapshot as a backup file, piece by piece. Pieces are not cached: one that is
+//! requested again is regenerated from its recorded start.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +10,14 @@ use super::{Position, Record, Snapshot, Summary, frame};
 use crate::StoreError;
 use crate::random::Random;
 
-/// A piece ends with the record that brings it to this many bytes.
+/// The approximate size of the pieces in which a backup is generated, in bytes. A piece ends with
+/// the record that reaches this size.
 const PIECE_BYTES: usize = 2 << 20;
 
-/// Pieces by which a reader can go back.
+/// The number of recent pieces that a client can request again.
 const MAX_PIECES: usize = 4096;
 
-/// How things stand where a piece begins.
+/// The encoder's state at the start of a piece, from which the piece can be regenerated.
 #[derive(Clone, Default)]
 struct PieceStart {
     position: Position,
@@ -24,11 +25,11 @@ struct PieceStart {
     messages: u64,
 }
 
-/// The file of one snapshot.
+/// A backup file that is generated on demand from a snapshot.
 pub struct Backup {
     snapshot: Box<dyn Snapshot>,
     summary: Summary,
-    /// By offset; `None` is the end of the file.
+    /// The start of each known piece, by file offset. `None` marks the end of the file.
     pieces: BTreeMap<u64, Option<PieceStart>>,
 }
 
@@ -54,11 +55,11 @@ impl Backup {
         &self.summary
     }
 
-    /// Some bytes from `offset` on, and none at the end. `None` for an offset beyond what was read
-    /// so far, or very far behind it.
+    /// Returns the next bytes of the backup from `offset`, which are empty at the end of the file.
+    /// Returns `None` if the offset is beyond the bytes read so far, or too far behind them.
     ///
     /// # Errors
-    /// A failed read.
+    /// Fails if the store cannot be read.
     pub fn read_at(&mut self, offset: u64) -> Result<Option<Bytes>, StoreError> {
         let is_reached = self.pieces.range(offset..).next().is_some();
         let (begin, start) = match self

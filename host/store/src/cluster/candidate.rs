@@ -1,4 +1,4 @@
-//! When a follower may claim the lease. It goes by its own stopwatch alone.
+//! Decides when a follower may claim the lease, using only the follower's own monotonic clock.
 
 use std::time::Duration;
 
@@ -8,19 +8,22 @@ use super::database::Lease;
 use super::member::Member;
 use super::roster::Reason;
 
-/// A host that should not be next leaves the lease to the others for so many beats.
+/// The number of heartbeat intervals for which a less suitable host waits, so that the others can
+/// claim the lease first.
 const HEAD_START_BEATS: u32 = 2;
 
 #[derive(Default)]
 pub(crate) struct Candidate {
-    /// Epoch and beat at the last look.
+    /// The lease's epoch and heartbeat counter at the last poll.
     seen: (u64, u64),
-    /// When that look was answered, unless one has failed since.
+    /// The time of the last poll, or `None` if that poll failed.
     last_poll: Option<Duration>,
-    /// How long they were seen to stand still. An error starts it anew: the owner may not have
-    /// reached the database either, and after a failover the same numbers can be a new beat.
+    /// How long the lease has been seen without a heartbeat. A failed poll resets this, because the
+    /// owner may have been cut off too, and because a database failover can repeat heartbeat
+    /// numbers.
     unchanged_for: Duration,
-    /// Why the member's check has postponed the claim of this lease, and when to ask it again.
+    /// The reason why the claim check postponed a claim, and the time at which to run the check
+    /// again.
     objection: Option<(String, Duration)>,
 }
 
@@ -37,7 +40,7 @@ impl Candidate {
         }
     }
 
-    /// Returns whether the lease that was observed last has stood still for its whole length.
+    /// Returns whether the lease has gone without a heartbeat for its whole duration.
     pub(crate) fn has_expired(&self, lease: &Lease) -> bool {
         self.unchanged_for >= lease.length
     }
@@ -46,7 +49,8 @@ impl Candidate {
         self.objection.as_ref().map(|(why, _)| why.as_str())
     }
 
-    /// Returns whether the member's check allows a claim. A refusal is kept for a beat.
+    /// Returns whether the registered claim check allows claiming the lease. A refusal is cached
+    /// for one heartbeat interval.
     pub(crate) fn may_claim(&mut self, lease: &Lease, member: &Member) -> bool {
         let Some(check) = member.host_state.lock().claim_check.clone() else {
             return true;
@@ -63,8 +67,8 @@ impl Candidate {
         self.objection.is_none()
     }
 
-    /// Why `member` may claim the lease that was observed last, if it may. One that `is_hindered`
-    /// or is unfit lets the others go first.
+    /// Returns the reason why `member` may claim the lease now, or `None` if it must wait. A host
+    /// that `is_hindered` or unfit waits longer, so that others go first.
     pub(crate) fn reason(
         &self,
         lease: &Lease,

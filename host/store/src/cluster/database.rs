@@ -1,4 +1,4 @@
-//! The seam to the database of a shared store: PostgreSQL, or the simulator's.
+//! The interface to the database of a shared store, implemented by PostgreSQL and by the simulator.
 
 use std::fmt::Debug;
 use std::io;
@@ -11,86 +11,89 @@ use super::roster::{HostReport, Reason, Roster};
 use crate::log::Position;
 
 pub trait Database: Send + Sync + Debug {
-    /// A line of its own, which is opened by its first statement.
+    /// Creates a dedicated connection, which is opened by its first statement.
     fn connect(&self) -> Box<dyn Connection>;
 }
 
-/// Each call is one atomic statement, and answers or fails within a bound.
+/// A connection to the database of a shared store. Each call is one atomic statement that returns
+/// or fails within a timeout.
 ///
-/// An answered write is durable, and so is all that was committed before it. A read may show a
-/// commit that a failover then takes back. After an error the statement may still take effect, at
-/// any later time, on the server that it was sent to. Two calls reach different servers only if an
-/// error lies between them.
+/// A successful write is durable, and so is everything committed before it. A read may show a
+/// commit that a database failover later undoes. After an error, the statement may still take
+/// effect at any later time on the server that received it, unless the error wraps [`Rejected`].
+/// Two calls reach different servers only if an error occurred between them.
 ///
-/// The exception is an error that wraps [`Rejected`]: its statement has had no effect.
-///
-/// An error of the kind `StorageFull` is a full disk; `Unsupported` needs an operator.
+/// An error of kind `StorageFull` means a full disk, and `Unsupported` needs an operator's action.
 pub trait Connection: Send {
     fn look(&mut self) -> io::Result<State>;
 
-    /// If epoch and beat are still those seen: waits for an append under way, raises both by one,
-    /// makes the claimant the holder and records the take-over. Answers what the last beat carried.
+    /// Claims the lease if its epoch and heartbeat counter are still those in `claim.seen`. It
+    /// waits for a running append, increments both numbers and records the change of owner. Returns
+    /// the data that the previous owner left, or `None` if the claim failed.
     fn claim(&mut self, claim: &Claim<'_>) -> io::Result<Option<Vec<u8>>>;
 
-    /// Raises the beat; false when the lease's epoch is above the beat's, or when the database has
-    /// gone back to before it.
+    /// Renews the lease by incrementing its heartbeat counter. Returns `false` if the lease has a
+    /// newer epoch, or if the database has lost the acknowledged entry.
     fn beat(&mut self, beat: &Beat) -> io::Result<bool>;
 
-    /// Waits for an append under way and writes the lease, whoever holds it. If `nonce` does,
-    /// raises the epoch by one and answers it.
+    /// Writes the lease row, whoever holds it, which waits for any running append. If the process
+    /// `nonce` holds the lease, this also increments the epoch and returns the new value.
     fn fence(&mut self, nonce: u64) -> io::Result<Option<u64>>;
 
-    /// If the lease has this epoch: raises it by one, and clears the nonce and what was carried.
+    /// Releases the lease if it still has this epoch. It increments the epoch, and clears the
+    /// holder and the data left for the next owner.
     fn release(&mut self, epoch: u64, successor: Option<&str>) -> io::Result<()>;
 
-    /// Stores an entry; false when the lease's epoch is above the entry's. The lease cannot change
-    /// between that check and the commit. A number that is taken is an error. Also false when the
-    /// database has gone back, and lacks the entry before it.
+    /// Appends an entry to the log, while preventing the lease from changing. Returns `false` if
+    /// the lease has a newer epoch or the database has lost the preceding entry. A duplicate entry
+    /// number is an error.
     fn append(&mut self, entry: &Entry<&[u8]>) -> io::Result<bool>;
 
     /// Tests whether the log would take an entry of about this size, and leaves the log unchanged.
     fn probe(&mut self, bytes: usize) -> io::Result<()>;
 
-    /// The first entries above `after` and up to `last`, in order, of about `bytes` together.
+    /// Reads about `bytes` of consecutive log entries, with numbers above `after` and up to `last`.
     fn read(&mut self, after: u64, last: u64, bytes: u64) -> io::Result<Vec<Entry<Vec<u8>>>>;
 
-    /// Makes `id` the one base that is being written.
+    /// Starts a new base snapshot with this id, abandoning any other unfinished one.
     fn begin_base(&mut self, id: u64) -> io::Result<()>;
 
     fn write_part(&mut self, id: u64, part: u32, rows: &[u8]) -> io::Result<()>;
 
-    /// Makes it the base, if it is the one being written, has all its parts and is newer than the
-    /// present one, and if the log has its position or the lease was never claimed.
+    /// Makes a finished base snapshot the current one, and returns whether it did. The snapshot
+    /// must be the last one started, have all its parts and be newer than the current one. Its
+    /// position must be in the log, unless the store never had an owner.
     fn publish_base(&mut self, base: &BaseSnapshot) -> io::Result<bool>;
 
     fn read_part(&mut self, id: u64, part: u32) -> io::Result<Option<Vec<u8>>>;
 
-    /// Deletes some of the first entries that start before `offset` and have a number below the
-    /// base's, and some parts of neither the base nor the one being written. False when none.
+    /// Deletes some log entries that start before `offset` and precede the base snapshot, and some
+    /// parts of obsolete snapshots. Returns `false` if there was nothing to delete.
     fn prune(&mut self, offset: u64) -> io::Result<bool>;
 
     /// Marks the store as having lost acknowledged commits, and revokes the lease. Does nothing if
-    /// it is marked already, or if a loss was accepted after `last_accepted`: the caller's copy is
-    /// then a leftover of that loss.
+    /// it is already marked, or if a loss was accepted after `last_accepted`, because the caller
+    /// has then only rediscovered that loss.
     fn record_loss(&mut self, what: &str, last_accepted: Timestamp) -> io::Result<()>;
 
-    /// Removes that mark and records the time. Returns false unless `nonce` holds the lease.
+    /// Clears the record of lost commits, and stores the time at which the loss was accepted.
+    /// Returns `false` unless the process `nonce` holds the lease.
     fn accept_loss(&mut self, nonce: u64) -> io::Result<bool>;
 
-    /// Says that a host is there. It need not be durable.
+    /// Publishes a host's status in the list of hosts. The write does not have to be durable.
     fn announce(&mut self, report: &HostReport) -> io::Result<()>;
 
-    /// Takes a host off the roster.
+    /// Removes a host from the list of hosts.
     fn leave(&mut self, nonce: u64) -> io::Result<()>;
 
     fn roster(&mut self) -> io::Result<Roster>;
 
-    /// Lets time pass before the next try.
+    /// Sleeps before the caller's next attempt. The simulator advances its clock instead.
     fn pause(&mut self, time: Duration);
 }
 
-/// The database has answered a statement with an error and rolled it back. It travels inside an
-/// [`io::Error`].
+/// An error with which the database rejected a statement and rolled it back, so the statement
+/// certainly had no effect. It is wrapped in an [`io::Error`].
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Rejected(pub String);
@@ -102,42 +105,44 @@ impl Rejected {
     }
 }
 
-/// The store in one snapshot of the database.
+/// The state of a shared store, as read in one database snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct State {
-    /// Drawn when the store is made; never 0.
+    /// A random non-zero number that identifies the store, chosen when it is created.
     pub origin: u32,
     pub lease: Lease,
-    /// Of the last entry; without one, of the base.
+    /// The position of the last log entry, or of the base snapshot if the log is empty.
     pub end: Position,
-    /// Where the last entry ends; 0 without one.
+    /// The byte offset of the end of the log, or 0 if the log is empty.
     pub end_offset: u64,
     pub base: Option<BaseSnapshot>,
-    /// A base was begun and not published.
+    /// Whether a base snapshot was started and has not been published.
     pub is_base_begun: bool,
-    /// A host has reported that acknowledged commits are lost, and no operator has accepted that.
+    /// A host's report that acknowledged commits are lost, if no operator has accepted the loss
+    /// yet.
     pub loss: Option<String>,
-    /// When a loss was last accepted, by the database's clock; 0 if none was.
+    /// The database's time when a loss was last accepted, or 0 if none ever was.
     pub loss_accepted: Timestamp,
-    /// By the database's clock. The lease does not go by it.
+    /// The current time on the database's clock. Lease expiry does not depend on it.
     pub now: Timestamp,
 }
 
-/// Who owns the store.
+/// The lease that determines which host owns a shared store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lease {
-    /// 0 before the first claim.
+    /// A fencing token that increases whenever the lease changes hands. It is 0 before the first
+    /// claim.
     pub epoch: u64,
     pub beat: u64,
-    /// Of the holder's process; 0 while nobody holds it.
+    /// The random id of the process that holds the lease, or 0 if the lease is free.
     pub nonce: u64,
-    /// The last to claim it.
+    /// The host that claimed the lease most recently.
     pub holder: Identity,
-    /// How long the holder may be silent, by its own setting.
+    /// How long the lease stays valid without a heartbeat, as configured on its holder.
     pub length: Duration,
-    /// The log is durable up to this entry at least.
+    /// The number of a log entry up to which the log is known to be durable.
     pub acknowledged: u64,
-    /// Whom it was released to. A claim clears it.
+    /// The name of the host to which the lease was handed over, until the lease is claimed.
     pub successor: Option<String>,
 }
 
@@ -147,7 +152,8 @@ pub struct Claim<'a> {
     pub nonce: u64,
     pub claimant: &'a Identity,
     pub length: Duration,
-    /// `None` repeats a claim whose answer was lost, and records no take-over.
+    /// The reason to record for the change of owner. It is `None` when retrying a claim whose
+    /// response was lost, so that the change is not recorded twice.
     pub reason: Option<Reason>,
 }
 
@@ -155,38 +161,39 @@ pub struct Claim<'a> {
 pub struct Beat {
     pub epoch: u64,
     pub acknowledged: u64,
-    /// For the next owner; `None` leaves what is there.
+    /// Data to leave for the next owner. `None` keeps the previous data.
     pub carried: Option<Vec<u8>>,
 }
 
-/// A batch in the log.
+/// An entry of the shared log, which holds one batch of commits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry<B> {
     pub position: Position,
-    /// The checksum of the entry before it.
+    /// The checksum of the preceding entry.
     pub previous: u32,
     pub epoch: u64,
-    /// Bytes of all batches before it.
+    /// The total size of all earlier batches, in bytes.
     pub offset: u64,
     pub batch: B,
 }
 
-/// All rows as of a position, in parts that never change. It replaces the log up to there.
+/// Describes a base snapshot: all rows of the store as of one log position, stored in immutable
+/// parts. It replaces the log up to that position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BaseSnapshot {
     pub id: u64,
     pub position: Position,
-    /// About where the log ended then.
+    /// The approximate byte offset of the end of the log when the snapshot was taken.
     pub offset: u64,
     pub parts: u32,
     pub bytes: u64,
-    /// How many of those were messages, about.
+    /// The approximate number of the snapshot's bytes that belong to messages.
     pub message_bytes: u64,
-    /// Of all parts, one after the other.
+    /// The checksum of all parts, concatenated.
     pub checksum: u32,
 }
 
-/// Where `batch` ends if it follows `previous`.
+/// Returns the log position that results from appending `batch` after `previous`.
 pub(super) fn position_after(previous: Position, batch: &[u8]) -> Position {
     let number = previous.number + 1;
     let begun = crc32c::crc32c_append(previous.checksum, &number.to_le_bytes());

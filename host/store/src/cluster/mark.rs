@@ -1,7 +1,7 @@
-//! A copy's high-water mark: which store it is of, and the last entry known to be durable. By it
-//! a host notices a database that has lost commits.
+//! The high-water mark of a local copy: the store that it belongs to, and the last entry known to
+//! be durable. It lets a host detect that the database has lost commits.
 //!
-//! It stands twice, in blocks of its own, so that a power cut leaves one.
+//! The mark is stored twice, in separate disk blocks, so that one survives a power cut.
 
 use std::io;
 use std::path::Path;
@@ -13,21 +13,25 @@ use crate::log::{HIGH_WATER_FILE, Position};
 
 const SLOTS: [u64; 2] = [0, 4096];
 
-/// Origin, number, the entry's checksum, and its own.
+/// The size of a stored high-water mark: the store's origin, the entry's number and checksum, and a
+/// checksum of those.
 const SLOT_BYTES: usize = 20;
 
-/// A time and its checksum follow each slot. Older versions neither read nor write them.
+/// The size of the timestamp and checksum that follow each stored high-water mark. Older versions
+/// neither read nor write them.
 const TRAILER_BYTES: usize = 12;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub(crate) origin: u32,
     pub(crate) position: Position,
-    /// When the store last accepted a loss, as of the last time that the copy agreed with it.
+    /// The time of the store's last accepted loss, as seen when the copy last agreed with the
+    /// database.
     pub(crate) loss_accepted: Timestamp,
 }
 
-/// The origin of the store that the copy in `path` is of, if that can be read. It changes nothing.
+/// Returns the origin number of the shared store whose copy is in `path`, or `None` if it cannot be
+/// read. It changes nothing.
 #[must_use]
 pub fn origin_of_copy(path: &Path) -> Option<u32> {
     if !path.join(HIGH_WATER_FILE).exists() {

@@ -1,4 +1,5 @@
-//! This process among the hosts of a shared store. It outlives its turns as follower and owner.
+//! This process's membership in a shared store, which persists as its role changes between follower
+//! and owner.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,34 +19,36 @@ use super::roster::{Condition, HostReport, Roster, UNFIT};
 use crate::clock::Clock;
 use crate::random::Random;
 
-/// How long an owner may be silent, unless it is set otherwise.
+/// The default duration of the owner's lease.
 pub const LEASE: Duration = Duration::from_secs(5);
 
 const BEATS_PER_LEASE: u32 = 5;
 
-/// An owner that has missed so many beats begins nothing new.
+/// The number of heartbeats that an owner may miss before it stops starting new work.
 const BEATS_TRUSTED: u32 = 3;
 
-/// The owner cannot renew its lease while it sends a batch, so a unit may have this many bytes for
-/// each second of the lease.
+/// The maximum size of a unit of work per second of lease duration, in bytes. The limit exists
+/// because the owner cannot renew its lease while it sends a batch.
 const UNIT_BYTES_PER_SECOND: u64 = 64 << 20;
 
-/// PostgreSQL takes less than 1 GiB in a statement, and a batch holds more than one unit.
+/// The absolute maximum size of a unit of work, in bytes. A PostgreSQL statement must be smaller
+/// than 1 GiB, and a batch can hold several units.
 const UNIT_BYTES_MAX: u64 = 960 << 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
     pub name: String,
-    /// Where other hosts reach it.
+    /// The URL at which other hosts can reach this host.
     pub url: String,
     pub version: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It knows of no owner, for this reason. If it has the store open, it must close it.
+    /// The host knows of no owner, for the given reason. If it has the store open, it must close
+    /// it.
     Waiting(String),
-    /// That process held the lease at the last look. It may have died since.
+    /// Another host held the lease at the last poll. That host may have died since.
     Following {
         owner: Identity,
         nonce: u64,
@@ -57,27 +60,29 @@ type Carry = Arc<dyn Fn() -> Option<Vec<u8>> + Send + Sync>;
 
 type ClaimCheck = Arc<dyn Fn(&Lease) -> Result<(), String> + Send + Sync>;
 
-/// What a process remembers from one turn to the next.
+/// The mutable state that a host keeps while it changes between follower and owner.
 #[derive(Default)]
 pub(crate) struct HostState {
     pub(crate) report: HostReport,
-    /// By the stopwatch.
+    /// The monotonic time at which the local copy was last up to date.
     pub(crate) caught_up: Duration,
-    /// It has made its copy anew because of a bad row.
+    /// Whether the local copy has already been rebuilt once because of a damaged row.
     pub(crate) has_replaced_copy: bool,
-    /// Its copy must be made anew.
+    /// Whether the local copy must be rebuilt before it is used again.
     pub(crate) distrusts_copy: bool,
-    /// Its copy has agreed with the database: a loss from now on is not the one that was accepted.
+    /// Whether the local copy has caught up with the database since startup. From then on,
+    /// `--accept-loss` does not cover newly found losses.
     pub(crate) has_joined: bool,
-    /// It was started to accept the loss that the database is marked with, and so may claim.
+    /// Whether this host was started to accept the loss recorded in the database, and may therefore
+    /// claim the lease.
     pub(crate) accepts_loss: bool,
     pub(super) successor: Option<String>,
     pub(super) carry: Option<Carry>,
     pub(super) claim_check: Option<ClaimCheck>,
     pub(super) inherited: Vec<u8>,
-    /// The database's clock, and the stopwatch then.
+    /// The last known time of the database's clock, and the local monotonic time at that moment.
     database_time: Option<(Timestamp, Duration)>,
-    /// When notes are removed, by the stopwatch.
+    /// The monotonic time at which each temporary status note expires.
     note_ends: BTreeMap<String, Duration>,
     roster: Option<Arc<Roster>>,
     unreachable: Option<String>,
@@ -91,7 +96,7 @@ pub struct Member {
     nonce: u64,
     lease: Duration,
     role: watch::Sender<Role>,
-    /// Milliseconds of the stopwatch.
+    /// The monotonic time in milliseconds until which this host is certain that it owns the store.
     confirmed_until: AtomicU64,
     roster_connection: Mutex<Box<dyn Connection>>,
 }
@@ -103,7 +108,8 @@ impl std::fmt::Debug for Member {
 }
 
 impl Member {
-    /// It asks the database nothing yet. Only the stopwatch of `clock` decides anything.
+    /// Creates a member without contacting the database. All lease decisions use only the monotonic
+    /// time of `clock`.
     #[must_use]
     pub fn new(
         database: Arc<dyn Database>,
@@ -152,7 +158,7 @@ impl Member {
         self.lease
     }
 
-    /// The time from one beat to the next.
+    /// Returns the interval between heartbeats.
     #[must_use]
     pub fn beat(&self) -> Duration {
         self.lease / BEATS_PER_LEASE
@@ -166,31 +172,34 @@ impl Member {
             .min(UNIT_BYTES_MAX)
     }
 
-    /// The role now, and each change of it.
+    /// Returns a receiver for this host's current role and its changes.
     #[must_use]
     pub fn role(&self) -> watch::Receiver<Role> {
         self.role.subscribe()
     }
 
-    /// Whether it owns the store, by a beat so recent that nobody can have taken over.
+    /// Returns whether this host owns the store and has renewed its lease so recently that no other
+    /// host can have taken over.
     #[must_use]
     pub fn is_confirmed(&self) -> bool {
         let until = self.confirmed_until.load(Ordering::Acquire);
         self.clock.stopwatch() < Duration::from_millis(until)
     }
 
-    /// When the store is closed next, this host has the first claim.
+    /// Names the host that gets the first chance to claim the lease when this host closes the
+    /// store.
     pub fn name_successor(&self, name: &str) {
         self.host_state.lock().successor = Some(name.to_owned());
     }
 
-    /// Until this turn as owner ends, each beat leaves what `carry` answers to the next owner.
-    /// The committer calls it.
+    /// Registers a callback whose result is stored with each heartbeat, for the next owner to
+    /// inherit. The committer calls it until this host stops being the owner.
     pub fn carry(&self, carry: impl Fn() -> Option<Vec<u8>> + Send + Sync + 'static) {
         self.host_state.lock().carry = Some(Arc::new(carry));
     }
 
-    /// Has the follower call `check` before each claim. An error postpones the claim, and says why.
+    /// Registers a check that runs before each attempt to claim the lease. An error postpones the
+    /// claim and gives the reason.
     pub fn check_claims_with(
         &self,
         check: impl Fn(&Lease) -> Result<(), String> + Send + Sync + 'static,
@@ -198,13 +207,14 @@ impl Member {
         self.host_state.lock().claim_check = Some(Arc::new(check));
     }
 
-    /// What the last owner carried, if its lease ran out.
+    /// Returns the data that the previous owner stored with its last heartbeat, if its lease
+    /// expired.
     #[must_use]
     pub fn inherited(&self) -> Vec<u8> {
         self.host_state.lock().inherited.clone()
     }
 
-    /// Sets or removes a short text that all hosts see in the roster.
+    /// Sets or removes a short status note that all hosts can see.
     pub fn note(&self, key: &str, text: Option<String>) {
         let notes = &mut self.host_state.lock().report.notes;
         match text {
@@ -213,26 +223,26 @@ impl Member {
         };
     }
 
-    /// Reports the cause of a condition to all hosts, or its end.
+    /// Publishes the cause of a problem to all hosts, or clears the problem if `cause` is `None`.
     pub fn report_cause(&self, condition: Condition, cause: Option<String>) {
         self.note(condition.note(), cause);
     }
 
-    /// Returns whether this host has reported a cause for [`Condition::HostUnfit`].
+    /// Returns whether this host has reported that it could not serve properly as the owner.
     #[must_use]
     pub fn is_unfit(&self) -> bool {
         let host_state = self.host_state.lock();
         host_state.report.cause_of(Condition::HostUnfit).is_some()
     }
 
-    /// Sets a note that is removed after `time`.
+    /// Sets a status note that all hosts can see, and that is removed after `time`.
     pub fn note_for(&self, key: &str, text: String, time: Duration) {
         let end = self.clock.stopwatch() + time;
         self.host_state.lock().note_ends.insert(key.to_owned(), end);
         self.note(key, Some(text));
     }
 
-    /// What this host would announce now.
+    /// Returns this host's current status, as it is published to the other hosts.
     #[must_use]
     pub fn report(&self) -> HostReport {
         let is_owner = *self.role.borrow() == Role::Owning;
@@ -241,7 +251,7 @@ impl Member {
             host_state.report.notes.remove(&key);
         }
         let lag = now.saturating_sub(host_state.caught_up);
-        // As a trouble, so that older versions do not hand the store to this host either.
+        // Also report this as `trouble`, so that older versions do not hand the store to this host.
         let unfit = host_state.report.cause_of(Condition::HostUnfit);
         let unfit = unfit.map(|why| format!("{UNFIT}{why}"));
         HostReport {
@@ -252,7 +262,8 @@ impl Member {
         }
     }
 
-    /// The database's clock: its last reading, and the time since. Never `None` for an owner.
+    /// Estimates the database's current time from its last reading and the time elapsed since. It
+    /// never returns `None` on the owner.
     #[must_use]
     pub fn database_now(&self) -> Option<Timestamp> {
         let (read, then) = self.host_state.lock().database_time?;
@@ -260,19 +271,20 @@ impl Member {
         Some(Timestamp(read.0 + since.as_millis() as u64))
     }
 
-    /// The roster as it was read last.
+    /// Returns the most recently read list of hosts.
     #[must_use]
     pub fn roster(&self) -> Option<Arc<Roster>> {
         self.host_state.lock().roster.clone()
     }
 
-    /// Why the last [`Self::refresh`] failed, if it did.
+    /// Returns the error of the last [`Self::refresh`], if it failed.
     #[must_use]
     pub fn unreachable(&self) -> Option<String> {
         self.host_state.lock().unreachable.clone()
     }
 
-    /// Announces this host and reads the roster. It waits for the database.
+    /// Publishes this host's status and reads the list of hosts. It blocks until the database
+    /// responds.
     pub fn refresh(&self) -> io::Result<Arc<Roster>> {
         let mut connection = self.roster_connection.lock();
         let sent = self.clock.stopwatch();
@@ -286,7 +298,8 @@ impl Member {
         Ok(roster)
     }
 
-    /// Refreshes once a beat, on a thread of its own.
+    /// Starts a thread that calls [`Self::refresh`] once per heartbeat interval, until the returned
+    /// guard is dropped.
     pub fn attend(self: &Arc<Self>) -> io::Result<Presence> {
         let (stop, stopped) = mpsc::sync_channel(0);
         let member = self.clone();
@@ -308,8 +321,9 @@ impl Member {
         Ok(Presence(Some((stop, thread))))
     }
 
-    /// The database has read its clock between `sent` and now. What this host reckons is corrected
-    /// only as far as that proves it wrong: an answer may have waited while the process was frozen.
+    /// Updates the estimate of the database's clock with a reading taken between `sent` and now.
+    /// The estimate is corrected only as far as the reading proves it wrong, because the response
+    /// may have been delayed while this process was frozen.
     pub(super) fn read_time(&self, state: &State, sent: Duration) {
         let mut estimate = self.database_now();
         if canary("late-answer-sets-clock") {
@@ -323,7 +337,8 @@ impl Member {
         }
     }
 
-    /// A write of the lease that was sent at `sent` has been answered.
+    /// Extends the time for which ownership is certain, after a lease renewal that was sent at
+    /// `sent` has succeeded.
     pub(super) fn confirm(&self, sent: Duration) {
         let until = sent + self.beat() * BEATS_TRUSTED;
         let role = self.role.borrow();
@@ -346,7 +361,8 @@ impl Member {
     }
 }
 
-/// Keeps a host on the roster. Dropping it waits for the database.
+/// A guard that keeps this host in the list of hosts. Dropping it removes the host, and blocks
+/// until the database responds.
 pub struct Presence(Option<(mpsc::SyncSender<()>, JoinHandle<()>)>);
 
 impl Drop for Presence {

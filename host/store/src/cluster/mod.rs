@@ -1,16 +1,17 @@
-//! A store that hosts share: one owns it and appends to a log in a database, the others follow
-//! that log into a copy of their own. `docs/design/shared-store.md` has the reasons.
+//! The protocol of a store that several hosts share. One host owns the store and appends to a log
+//! in a database, and the others replicate that log into local copies.
+//! `host/docs/design/shared-store.md` explains the design.
 //!
-//! | file | what it does |
+//! | Module | Purpose |
 //! |---|---|
-//! | `database` | the statements that a database must answer |
-//! | `member`, `roster` | this host among the others, whatever its role |
-//! | `candidate` | when a follower may claim |
-//! | `mark` | by which a loss in the database is noticed |
-//! | `refusal` | a database that refuses commits |
-//! | `shared_log`, `tenure` | the log as followers read it and as its owner writes it |
+//! | `database` | the operations that a database must provide |
+//! | `member`, `roster` | this host's membership, and the list of all hosts |
+//! | `candidate` | decides when a follower may claim the lease |
+//! | `mark` | detects commits that the database has lost |
+//! | `refusal` | tracks a database that refuses commits |
+//! | `shared_log`, `term` | the log as followers read it and as the owner writes it |
 //!
-//! [`Follower`](crate::embedded::Follower) keeps the copy, and becomes the store.
+//! [`Follower`](crate::embedded::Follower) maintains the local copy, and turns it into the store.
 
 mod candidate;
 mod database;

@@ -1,7 +1,7 @@
 //! Remembers that the database has refused a batch, until a test write of that size succeeds.
 //!
-//! Real commits cannot show the recovery: a full store sends none, and a small one may fit into a
-//! page of a database that has no room for anything else.
+//! Real commits cannot prove that the database has recovered. A full store sends none, and a small
+//! one may fit into an existing page although the database has no other space.
 
 use std::io;
 
@@ -12,7 +12,8 @@ use super::member::Member;
 use super::roster::Condition;
 use crate::disk::is_shortage;
 
-/// Bounds for the size of a test write. The least is more than a page of the database holds.
+/// The minimum and maximum size of a test write, in bytes. The minimum is larger than a database
+/// page.
 const PROBE_BYTES: (usize, usize) = (16 * 1024, 1024 * 1024);
 
 #[derive(Default)]
@@ -31,7 +32,8 @@ impl Refusal {
         self.0.lock().bytes = bytes;
     }
 
-    /// Records that the batch is given up, although this host still owns the store.
+    /// Records that the database has refused a batch while this host still owns the store, and
+    /// reports that to all hosts.
     pub(crate) fn begin(&self, member: &Member, error: &io::Error) {
         let mut state = self.0.lock();
         (state.is_refused, state.is_full) = (true, is_shortage(error));
@@ -43,7 +45,8 @@ impl Refusal {
         self.0.lock().is_full
     }
 
-    /// Ends the refusal, if there is one and the database accepts a test write.
+    /// Sends a test write if the database has been refusing commits, and clears that condition if
+    /// the write succeeds.
     pub(crate) fn probe(&self, member: &Member, connection: &mut dyn Connection) {
         let before = *self.0.lock();
         let bytes = before.bytes.clamp(PROBE_BYTES.0, PROBE_BYTES.1);

@@ -1,4 +1,5 @@
-//! What hosts tell each other through the database. It is for people: no safety rests on it.
+//! The roster: the status that hosts publish to each other through the database. It is
+//! informational, and no safety property depends on it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,24 +9,25 @@ use oncue_core::time::Timestamp;
 use super::database::State;
 use super::member::Identity;
 
-/// Starts the `trouble` of a host whose copy is ready, but that would not serve properly.
+/// The prefix of [`HostReport::trouble`] for a host whose copy is ready but that could not serve
+/// properly.
 pub const UNFIT: &str = "unfit: ";
 
-/// What a host says of itself.
+/// The status that a host publishes about itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostReport {
-    /// Drawn by each process.
+    /// A random id that each process chooses at startup.
     pub nonce: u64,
     pub identity: Identity,
-    /// The last entry in its copy.
+    /// The number of the last log entry in the host's local copy.
     pub applied: u64,
-    /// How long ago its copy had all that was acknowledged.
+    /// The time since the host's local copy last contained all acknowledged commits.
     pub lag: Duration,
-    /// Why it could not take over now.
+    /// The reason why the host could not become the owner now, if any.
     pub trouble: Option<String>,
-    /// By its own clock.
+    /// The time of the report, on the host's own clock.
     pub now: Timestamp,
-    /// See [`Member::note`](super::Member::note).
+    /// Short status notes by key, as set by [`Member::note`](super::Member::note).
     pub notes: BTreeMap<String, String>,
 }
 
@@ -71,22 +73,22 @@ impl Condition {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostRow {
     pub report: HostReport,
-    /// By the database's clock.
+    /// The time of the host's last report, on the database's clock.
     pub seen: Timestamp,
 }
 
-/// Why the store has a new owner.
+/// The reason why a shared store has a new owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// It had none yet.
+    /// The store had no owner before.
     First,
-    /// The last one named a successor.
+    /// The previous owner named this host as its successor.
     Handover,
-    /// The last one stopped in order.
+    /// The previous owner shut down cleanly.
     Released,
-    /// The last one was silent for its whole lease.
+    /// The previous owner sent no heartbeat for the whole duration of its lease.
     LeaseExpired,
-    /// The last one had to give up, and nobody else has claimed it since.
+    /// The previous owner had to give up the store, and reclaimed it before any other host did.
     Resumed,
 }
 
@@ -119,38 +121,41 @@ impl Reason {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Takeover {
     pub epoch: u64,
-    /// By the database's clock.
+    /// The time of the change of owner, on the database's clock.
     pub at: Timestamp,
-    /// Empty for the first.
+    /// The name of the previous owner, or an empty string for the store's first owner.
     pub from: String,
     pub to: String,
-    /// A [`Reason::name`], of this version or a later one.
+    /// The [`Reason::name`] of the reason. It is a string because a newer version may have recorded
+    /// it.
     pub reason: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Roster {
     pub state: State,
-    /// By name. One that has died stays for an hour, or until its name comes back.
+    /// The hosts, sorted by name. A dead host stays listed for an hour, or until a host with its
+    /// name starts.
     pub hosts: Vec<HostRow>,
-    /// The last hundred, the newest first.
+    /// The last 100 changes of owner, newest first.
     pub takeovers: Vec<Takeover>,
 }
 
 impl Roster {
-    /// Whether a host was heard within the length of the lease.
+    /// Returns whether a host has reported its status within the duration of the lease.
     #[must_use]
     pub fn is_alive(&self, host: &HostRow) -> bool {
         Duration::from_millis(self.state.now.since(host.seen)) <= self.state.lease.length
     }
 
-    /// The followers that could take over now, the best first.
+    /// Returns the followers that could become the owner now, least lagging first.
     #[must_use]
     pub fn candidates(&self) -> Vec<&HostReport> {
         self.followers(|trouble| trouble.is_none())
     }
 
-    /// Returns the followers that are unfit, and otherwise could take over now.
+    /// Returns the followers that are up to date but have reported that they could not serve
+    /// properly.
     #[must_use]
     pub fn last_resorts(&self) -> Vec<&HostReport> {
         self.followers(|trouble| trouble.is_some_and(|it| it.starts_with(UNFIT)))

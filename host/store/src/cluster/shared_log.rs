@@ -1,5 +1,5 @@
-//! The [`Log`] in a database. A host reads only what is known to be durable, so a database that
-//! contradicts it has lost commits.
+//! The [`Log`] of a shared store, kept in a database. A host reads only entries that are known to
+//! be durable, so a database that later contradicts them has lost commits.
 
 use std::io;
 use std::sync::Arc;
@@ -17,10 +17,11 @@ use super::term::Term;
 use crate::disk::Disk;
 use crate::log::{Appended, Findings, Frame, Log, Position, Visitor};
 
-/// Bytes of the log that are read at once.
+/// The number of log bytes fetched from the database at once.
 const READ_BYTES: u64 = 4 * 1024 * 1024;
 
-/// Why the log does not continue a copy. It travels inside an [`io::Error`].
+/// The reason why the shared log cannot be applied to a local copy. It is wrapped in an
+/// [`io::Error`].
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Mismatch {
     #[error("entry {0} of the shared log is missing or damaged")]
@@ -37,7 +38,9 @@ impl From<Mismatch> for io::Error {
     }
 }
 
-/// Lock order: tenure, line, written, mark.
+/// The log of a shared store, kept in a database.
+///
+/// Lock order: `term`, `connection`, `written`, `mark`.
 pub(crate) struct SharedLog {
     pub(crate) member: Arc<Member>,
     pub(crate) connection: Mutex<Box<dyn Connection>>,
@@ -45,11 +48,11 @@ pub(crate) struct SharedLog {
     term: Mutex<Option<Term>>,
     disk: Arc<dyn Disk>,
     mark: Mutex<Option<Mark>>,
-    /// The mark as it is on disk.
+    /// The high-water mark that was last written to disk.
     written: Mutex<Option<Mark>>,
-    /// Entries up to this number are durable.
+    /// The number of the last entry that is known to be durable, and may therefore be applied.
     readable: AtomicU64,
-    /// Entries that were read since the last look, and are not yet checked or applied.
+    /// The entries prefetched since the last poll, which have not been verified or applied yet.
     ahead: Mutex<Vec<Entry<Vec<u8>>>>,
 }
 
@@ -72,12 +75,13 @@ impl SharedLog {
         *self.mark.lock()
     }
 
-    /// A loss is accepted.
+    /// Discards the copy's high-water mark, after an operator has accepted a loss.
     pub(crate) fn forget_mark(&self) {
         self.mark.lock().take();
     }
 
-    /// Marks the database as having lost commits, so that hosts that never saw them do not serve.
+    /// Records in the database that it has lost commits, so that hosts that never saw them do not
+    /// start serving.
     pub(crate) fn record_loss(&self, what: &str) -> io::Result<()> {
         let name = &self.member.identity().name;
         let what = format!("host \"{name}\" found that {what}");
@@ -85,8 +89,9 @@ impl SharedLog {
         self.connection.lock().record_loss(&what, last_accepted)
     }
 
-    /// Removes that mark if this host is the one to accept the loss. The caller must have logged
-    /// an opening past all lost ones, or the next owner would use their message ids again.
+    /// Clears the database's record of lost commits, if this host was started to accept the loss.
+    /// The caller must first have advanced the startup count past all lost startups, or the next
+    /// owner would reuse their message ids.
     pub(crate) fn accept_loss(&self) -> io::Result<()> {
         if !self.member.host_state.lock().accepts_loss {
             return Ok(());
@@ -100,14 +105,15 @@ impl SharedLog {
         Ok(())
     }
 
-    /// Notes that the copy agrees with the database, so any later contradiction is a new loss.
+    /// Records that the copy agrees with the database, so that any later contradiction counts as a
+    /// new loss.
     pub(crate) fn agree_with(&self, state: &State) {
         if let Some(mark) = &mut *self.mark.lock() {
             mark.loss_accepted = state.loss_accepted;
         }
     }
 
-    /// The copy has come to `position`.
+    /// Records that the local copy has applied the log up to `position`.
     pub(crate) fn reach(&self, position: Position) {
         self.member.host_state.lock().report.applied = position.number;
         if let Some(mark) = &mut *self.mark.lock()
@@ -121,7 +127,8 @@ impl SharedLog {
         self.readable.load(Ordering::Relaxed)
     }
 
-    /// Looks at the database, and learns how far it may be read.
+    /// Reads the store's state from the database, checks it against the high-water mark, and
+    /// updates how far the log may be read.
     pub(crate) fn poll(&self) -> io::Result<State> {
         self.ahead.lock().clear();
         let sent = self.member.clock.stopwatch();
@@ -141,7 +148,7 @@ impl SharedLog {
             return Err(Mismatch::Lost(what).into());
         }
         agree(mark.position, state.end)?;
-        // An entry is appended only when the one before it is durable.
+        // An entry is only appended once its predecessor is durable.
         let mut followed = end.saturating_sub(1);
         if canary("follow-unacknowledged") {
             followed = end;
@@ -155,7 +162,8 @@ impl SharedLog {
         Ok(state)
     }
 
-    /// Fetches about so many bytes for the next [`Log::read_after`], which must begin at `after`.
+    /// Prefetches about `bytes` of entries for the next [`Log::read_after`], which must start after
+    /// entry `after`.
     pub(crate) fn read_ahead(&self, mut after: u64, bytes: u64) -> io::Result<()> {
         let mut left = bytes;
         while left > 0 && after < self.readable() {
@@ -172,7 +180,8 @@ impl SharedLog {
         self.connection.lock().read(after, self.readable(), bytes)
     }
 
-    /// Claims the lease as it was `seen`. If that succeeds, the whole log is readable.
+    /// Tries to claim the lease, provided that it is unchanged since `seen`. On success, the whole
+    /// log becomes readable and the new term is returned.
     pub(crate) fn try_claim(
         &self,
         seen: &State,
@@ -191,7 +200,8 @@ impl SharedLog {
             return Ok(None);
         };
         let epoch = seen.lease.epoch + 1;
-        // The claim's own snapshot lacks the append that it has waited for.
+        // Read again, because the claim's own snapshot does not include an append that it waited
+        // for.
         let state = match canary("claim-in-one-statement") {
             true => seen.clone(),
             false => self.poll()?,
@@ -207,18 +217,19 @@ impl SharedLog {
         Ok(Some(Term::new(member.clone(), epoch, &state)))
     }
 
-    /// From now on it is appended to.
+    /// Starts this host's term as the owner, after which it can append to the log.
     pub(crate) fn hold(&self, term: Term) {
         term.begin();
         *self.term.lock() = Some(term);
     }
 
-    /// Beats when that is due. False when the lease is gone.
+    /// Renews the lease if a heartbeat is due. Returns `false` if this host no longer holds the
+    /// lease.
     pub(crate) fn renew(&self) -> bool {
         self.as_holder(Term::renew).unwrap_or(false)
     }
 
-    /// Lets the next owner claim at once.
+    /// Releases the lease, so that the next owner can claim it immediately.
     pub(crate) fn release(&self) {
         self.as_holder(Term::release);
     }
@@ -286,8 +297,9 @@ impl Log for SharedLog {
         })
     }
 
-    /// The lease's epoch rises at each broken line, too fast for message ids. Every earlier opening
-    /// stands in the log, which has been read to its end.
+    /// Returns the next startup count. The lease's epoch cannot serve as one, because it rises with
+    /// every broken connection and would exhaust the message ids. `seen` is reliable, because the
+    /// log records every earlier startup and has been read to its end.
     fn claim(&self, seen: u32) -> io::Result<u32> {
         self.renew().then_some(seen + 1).ok_or_else(not_held)
     }
@@ -305,7 +317,7 @@ impl Log for SharedLog {
             .unwrap_or_else(|| Appended::Unknown(not_held()))
     }
 
-    /// Other hosts need them until there is a base.
+    /// Does nothing, because other hosts need the entries until a base snapshot replaces them.
     fn cut(&self, _position: Position) -> io::Result<()> {
         Ok(())
     }

@@ -1,7 +1,8 @@
-//! One turn as the owner: beats, fenced appends, and what follows a broken line.
+//! One term as the owner of a shared store: heartbeats, fenced appends, and recovery from a broken
+//! connection.
 //!
-//! After any error the owner writes the lease before it goes on. That write waits for an append
-//! under way, shuts out one that is still on the wire, and makes durable what is then read.
+//! After any error, the owner writes the lease before it continues. That write waits for a running
+//! append, fences off one that is still in transit, and makes durable whatever is read next.
 
 use std::io;
 use std::sync::Arc;
@@ -15,14 +16,15 @@ use super::roster::Condition;
 use crate::disk::is_shortage;
 use crate::log::{Appended, Position, WRITE_AGAIN};
 
-/// An owner that cannot reach the database gives up after so many lengths of its lease.
+/// How long an owner keeps trying to reach the database before it gives up, as a multiple of the
+/// lease duration.
 const RECOVERY_TIMEOUT_LEASES: u32 = 3;
 
 const TRIES_PER_BEAT: u32 = 5;
 
 const REPLACED: &str = "another host has taken the store over";
 
-/// An append whose answer did not come.
+/// An append whose outcome is unknown because no response arrived.
 struct InDoubtAppend {
     position: Position,
     epoch: u64,
@@ -35,7 +37,7 @@ pub(crate) struct Term {
     epoch: u64,
     end: Position,
     offset: u64,
-    /// By the stopwatch.
+    /// The monotonic time at which the next heartbeat is due.
     next_beat: Duration,
     doubt: Option<InDoubtAppend>,
     is_over: bool,
@@ -82,7 +84,7 @@ impl Term {
         match connection.beat(&beat) {
             Ok(true) => self.member.confirm(sent),
             Ok(false) if canary("lost-lease-renewed") => self.member.confirm(sent),
-            // The epoch may also have been raised by a late statement of this host.
+            // The epoch may also have been raised by a delayed statement of this host.
             failed => {
                 if let Err(error) = failed {
                     tracing::warn!(%error, "the lease was not renewed");
@@ -139,7 +141,7 @@ impl Term {
     }
 
     pub(super) fn release(&mut self, connection: &mut dyn Connection) {
-        // First, so that it is not confirmed beside the next owner.
+        // End the term first, so that two hosts never both believe that they own the store.
         self.finish("this host has released the store");
         let successor = self.member.host_state.lock().successor.take();
         if let Err(error) = connection.release(self.epoch, successor.as_deref()) {
@@ -153,8 +155,8 @@ impl Term {
         Appended::Durable(position)
     }
 
-    /// Finds out whether this host still owns the store. Answers whether the batch in doubt is
-    /// stored; the tenure is over if that cannot be told.
+    /// Finds out after an error whether this host still owns the store. Returns whether the append
+    /// in `doubt` was stored. If that cannot be determined, returns `None` and ends the term.
     fn recover(
         &mut self,
         connection: &mut dyn Connection,
@@ -163,7 +165,7 @@ impl Term {
         let member = self.member.clone();
         let deadline = member.clock.stopwatch() + member.lease() * RECOVERY_TIMEOUT_LEASES;
         loop {
-            // Asked before the try: a process that was frozen in it gets another.
+            // Check before the attempt, so that a process that was frozen during one gets another.
             let is_last = member.clock.stopwatch() >= deadline;
             match self.try_to_recover(connection, doubt) {
                 Ok(is_stored) => return is_stored,
@@ -221,7 +223,8 @@ impl Term {
     }
 }
 
-/// Whether a log that others have continued holds the batch; `None` when that part is pruned.
+/// Returns whether the log, which another owner may have continued, contains the append in `doubt`.
+/// Returns `None` if that part of the log has been pruned.
 fn find(
     connection: &mut dyn Connection,
     doubt: &InDoubtAppend,

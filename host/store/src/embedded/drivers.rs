@@ -1,4 +1,5 @@
-//! Who does a store's work: threads of its own, or the caller, step by step.
+//! Runs the store's background work, either on dedicated threads or step by step in the caller's
+//! thread.
 
 use std::io;
 use std::sync::Arc;
@@ -14,12 +15,13 @@ use super::replica::copy::BackgroundCompaction;
 use super::state::StoreState;
 
 pub(super) enum Drivers {
-    /// The committer, and the others.
+    /// The work runs on dedicated threads: the committer's, and those for maintenance.
     Threads(JoinHandle<Progress>, Vec<JoinHandle<()>>),
     Caller(Arc<Stepped>),
 }
 
-/// Each has a lock of its own, so that one can be stepped while another waits for the database.
+/// The background jobs of a store that has no threads. Each job has its own lock, so that one can
+/// run while another waits for the database.
 pub(super) struct Stepped {
     pub(super) committer: Mutex<Option<Committer>>,
     pub(super) guard: Mutex<DiskGuard>,
@@ -27,7 +29,8 @@ pub(super) struct Stepped {
 }
 
 impl Drivers {
-    /// `merge` is what a follower has left running.
+    /// Starts the store's background work. `compaction` may still be running from the host's time
+    /// as a follower.
     pub(super) fn start(
         shared: &Arc<StoreState>,
         progress: Progress,

@@ -1,4 +1,4 @@
-//! The way of `tests/fuzz` to parsers that are private.
+//! Exposes private parsers to the fuzz tests in `tests/fuzz`.
 
 use std::io;
 use std::path::Path;
@@ -28,7 +28,7 @@ pub fn encode_batch(changes: &[Change]) -> Vec<u8> {
     frame.batch().to_vec()
 }
 
-/// Makes the checksum of a row right, if it is long enough to have one.
+/// Recomputes a row's checksum in place, if the row is long enough to have one.
 pub fn reseal_row(space: Space, key: &[u8], row: &mut [u8]) {
     if let Some(payload) = row.get(codec::CHECKSUM_BYTES..) {
         let sealed = codec::seal(space, key, &[payload]);
@@ -36,7 +36,7 @@ pub fn reseal_row(space: Space, key: &[u8], row: &mut [u8]) {
     }
 }
 
-/// Reads a payload as each kind of row, and writes what was read.
+/// Decodes a payload as each row type, and returns the re-encoded bytes or the error for each.
 #[must_use]
 pub fn rewrite_row(payload: &[u8]) -> Vec<Result<Vec<u8>, StoreError>> {
     let kinds = [
@@ -82,7 +82,8 @@ fn rewrite_dead_letter(record: Record) -> Result<Row, StoreError> {
     ))
 }
 
-/// Cuts the old journals of a folder as an upgrade would, and answers what is lost.
+/// Truncates the legacy journals in a folder as an upgrade would, and returns a description of any
+/// loss.
 pub fn cut_journals(folder: &Path) -> io::Result<Option<String>> {
     let findings = journal_check::check(folder)?;
     findings.cut().map(|()| findings.loss())

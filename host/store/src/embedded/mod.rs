@@ -1,31 +1,27 @@
-//! The embedded store: durable, in one directory of one process.
+//! The embedded store: a durable store in a directory that one process owns.
 //!
-//! | file | what it does |
+//! | Module | Purpose |
 //! |---|---|
-//! | `layout`, `codec`, `body_row`, `growth` | keys and rows |
-//! | `engine`, `changes`, `overlay`, `view` | rows go to the log, and are read over the tables |
-//! | `layers`, `fold`, `upkeep`, `reclaim` | rows go on to the tables, and space comes back |
-//! | `window`, `index`, `group` | what is in memory: fronts of indexes, who holds what |
-//! | `cached`, `recent`, `hash` | what spares the hot path a read or a slow hash |
-//! | `select`, `look`, `browse` | takes, claims and looks |
-//! | `snapshot`, `restore` | to a backup and back |
-//! | `uncommitted` | messages that a task may begin on before they are durable |
-//! | `check`, `plan`, `group_plan`, `forget` | units of work become one batch |
-//! | `committer`, `prepared`, `apply` | the batch becomes durable, then visible |
-//! | `opening`, `recovery`, `loading` | opening |
-//! | `verify`, `census`, `losses`, `rebuild`, `archive` | finding damage, and repairing it |
-//! | `legacy`, `salvaged_copy` | older formats; a shared store's copy without its database |
-//! | `data_dir`, `disk_guard`, `options` | the directory, the disk's room |
-//! | `shared`, `drivers` | the threads |
-//! | `follower`, `copy`, `owning`, `base` | on a log that [hosts share](crate::cluster) |
+//! | `format` | keys and rows |
+//! | `engine` | the log, the memtable and the tables as one key-value store |
+//! | `index` | the in-memory state, and the selection of messages for takes and browses |
+//! | `batch` | validates units of work and turns them into rows |
+//! | `commit` | the inbox and the committer thread |
+//! | `maintenance` | flushes, compaction and disk space |
+//! | `directory`, `options` | the data directory and the settings |
+//! | `open`, `legacy` | startup, and the upgrade of older formats |
+//! | `repair` | finds and repairs damage |
+//! | `transfer` | backup, restore and queue moves |
+//! | `replica` | the roles in a [shared store](crate::cluster) |
+//! | `state`, `drivers`, `store` | shared state, threads, and the `Store` implementation |
 //!
-//! A persistent message is on disk before its commit is answered. One that is not lives in memory,
-//! within [`EmbeddedOptions::volatile_bytes_max`]; it is counted and taken like the others and is
-//! gone after the end. `commit` never waits: while 256 MiB of units wait for the disk, an
-//! application's puts are refused with [`CommitError::Busy`](crate::CommitError::Busy).
+//! A persistent message is on disk before its commit is acknowledged. A non-persistent message is
+//! kept in memory, within [`EmbeddedOptions::volatile_bytes_max`]. It is counted and delivered like
+//! any other, and is lost when the store closes. `commit` never blocks: while 256 MiB of units wait
+//! for the disk, applications' puts are refused with
+//! [`CommitError::Busy`](crate::CommitError::Busy).
 //!
-//! Refuses to do: decide anything about messages. Neighbour: `oncue_core::queue::model`, whose
-//! rules it follows.
+//! The store makes no decisions about messages. It follows the rules of `oncue_core::queue::model`.
 
 mod batch;
 mod commit;
@@ -80,10 +76,10 @@ use crate::disk::Disk;
 use crate::tables::Tables;
 use crate::{Recovered, Select, StoreError, Take, fail_point};
 
-/// A durable store in a directory.
+/// A durable store in a local directory.
 ///
-/// Dropping it without [`crate::Store::close`] ends its threads and leaves the directory as an
-/// unclean end would.
+/// Dropping it without calling [`crate::Store::close`] stops its threads and leaves the directory
+/// as a crash would.
 pub struct EmbeddedStore {
     shared: Arc<StoreState>,
     recovered: Mutex<Recovered>,
@@ -91,20 +87,22 @@ pub struct EmbeddedStore {
 }
 
 impl EmbeddedStore {
-    /// Opens the store in `path`, and makes it when there is none. One process at a time has it.
+    /// Opens the store in `path`, creating it if it does not exist. Only one process can have it
+    /// open at a time.
     ///
     /// # Errors
-    /// [`OpenError`]; the directory is then as it was.
+    /// Returns an [`OpenError`] and leaves the directory unchanged.
     pub fn open(path: &Path, options: EmbeddedOptions) -> Result<Self, OpenError> {
         let dir = DataDir::acquire(path, &options)?;
         let tables = open_tables(&dir, &options)?;
         Self::start(dir, tables, options)
     }
 
-    /// Opens the store whose log is on `disk`, or makes it. It touches no other file.
+    /// Opens or creates a store that keeps its log on `disk` and its rows in `tables`, and uses no
+    /// other files.
     ///
     /// # Errors
-    /// [`OpenError`].
+    /// Returns an [`OpenError`] if the store is damaged or cannot be read.
     pub fn open_on(
         disk: Arc<dyn Disk>,
         tables: Arc<dyn Tables>,
@@ -158,20 +156,23 @@ impl EmbeddedStore {
         }
     }
 
-    /// Writes one batch of a [stepped](EmbeddedOptions::stepped) store; false when no unit waited.
+    /// Writes one batch of a store that runs [without threads](EmbeddedOptions::stepped). Returns
+    /// `false` if no unit was waiting.
     pub fn step_committer(&self) -> bool {
         self.stepped()
             .is_some_and(|it| it.committer.lock().as_mut().is_some_and(Committer::step))
     }
 
-    /// Has a [stepped](EmbeddedOptions::stepped) store look at its disk once.
+    /// Runs the periodic disk checks once, in a store that runs
+    /// [without threads](EmbeddedOptions::stepped).
     pub fn step_disk_guard(&self) {
         if let Some(stepped) = self.stepped() {
             stepped.guard.lock().step();
         }
     }
 
-    /// Has a [stepped](EmbeddedOptions::stepped) store fold and compact; false when it need not.
+    /// Runs the pending flush and compactions of a store that runs
+    /// [without threads](EmbeddedOptions::stepped). Returns `false` if no flush was pending.
     pub fn step_flush(&self) -> bool {
         let engine = self.shared.engine.read();
         engine
@@ -179,7 +180,8 @@ impl EmbeddedStore {
             .is_some_and(|engine| self.shared.step_maintenance(engine))
     }
 
-    /// Has a [stepped](EmbeddedOptions::stepped) shared store write a base if due, and prune.
+    /// Writes a base snapshot if one is due and prunes the log, in a shared store that runs
+    /// [without threads](EmbeddedOptions::stepped).
     pub fn step_base(&self) {
         if let Some(stepped) = self.stepped()
             && let Some(base) = &stepped.base
@@ -188,10 +190,10 @@ impl EmbeddedStore {
         }
     }
 
-    /// Folds the whole log into the tables, in the caller's thread.
+    /// Flushes the whole memtable to the tables in the caller's thread.
     ///
     /// # Errors
-    /// A failed write; the log is kept then.
+    /// Fails if a write fails, in which case the log is kept.
     pub fn flush_all(&self) -> Result<(), StoreError> {
         let engine = self.shared.engine.read();
         engine
@@ -201,20 +203,21 @@ impl EmbeddedStore {
         Ok(())
     }
 
-    /// Rows read from disk since the store was opened. A measure of work that no clock distorts.
+    /// Returns the number of rows read since the store was opened. Tests use it as a measure of
+    /// work that does not depend on timing.
     #[must_use]
     pub fn rows_read(&self) -> u64 {
         self.shared.rows_read.load(Ordering::Relaxed)
     }
 
-    /// From now on units are accepted and not written, or are written again. For tests of what
-    /// happens in between.
+    /// Pauses or resumes the writing of commits. Units are still accepted while it is paused, which
+    /// lets tests observe the state before a commit.
     pub fn pause_commits(&self, paused: bool) {
         self.shared.inbox.lock().paused = paused;
         self.shared.arrived.notify_one();
     }
 
-    /// Calls `f` with the engine and the index locked, then tells the sink.
+    /// Calls `f` with the engine and the index locked, then reports any changed queue counts.
     fn with<R>(
         &self,
         f: impl FnOnce(&Engine, &mut Index) -> Result<R, StoreError>,
@@ -227,9 +230,11 @@ impl EmbeddedStore {
         result
     }
 
-    /// Ends the threads. `None` when they have ended before.
+    /// Stops the background threads and returns the committer's counters. Returns `None` if they
+    /// were already stopped.
     fn end_threads(&self) -> Option<Progress> {
-        // Held until they have ended, so that a second caller does not close the engine under them.
+        // Hold the lock until the threads have exited, so that a second caller cannot close the
+        // engine while they use it.
         let mut slot = self.drivers.lock();
         let drivers = slot.take()?;
         self.shared.inbox.lock().closing = true;
@@ -252,16 +257,17 @@ impl EmbeddedStore {
         progress
     }
 
-    /// Notes the end as a clean one, if all of it can be synced.
+    /// Writes the final rows and records a clean shutdown, if all of that can be synced.
     fn end_cleanly(&self, engine: &Engine, progress: Progress) -> Result<(), WriteFault> {
         write_last(&self.shared, engine, progress)?;
         engine.log.checkpoint()?;
-        // A marker that stays loses nothing: the next start takes this end for an unclean one.
+        // A leftover marker loses nothing. The next start merely assumes a crash.
         let cleared = self.shared.dir.clear(Marker::Running);
         cleared.map_err(WriteFault::Write)
     }
 
-    /// Takes messages; with a chain, after the durable ones also those that are not yet.
+    /// Takes messages from a queue. If `chain` is given, messages that are not yet durable may
+    /// follow the durable ones.
     fn take_with(&self, take: &Take, chain: Option<&Chain>) -> Result<Vec<Message>, StoreError> {
         let engine = self.shared.engine.read();
         let engine = engine.as_ref().ok_or_else(closed)?;
@@ -299,8 +305,8 @@ impl EmbeddedStore {
         Ok(messages)
     }
 
-    /// Takes messages that are not yet durable. The index is locked: none of them becomes durable
-    /// meanwhile, so what is taken is behind what is durable.
+    /// Takes messages whose puts are not yet durable. The caller has the index locked, so none of
+    /// them can become durable meanwhile and delivery order is preserved.
     fn take_from_uncommitted(
         &self,
         index: &Index,
@@ -324,7 +330,7 @@ impl EmbeddedStore {
         uncommitted.take(&take.queue, depth, (take.owner, chain), max)
     }
 
-    /// Reads the messages that a take has chosen; gives them all back when one cannot be read.
+    /// Reads the bodies of the selected messages. If one cannot be read, all of them are released.
     fn read_chosen(
         &self,
         engine: &Engine,
@@ -333,7 +339,8 @@ impl EmbeddedStore {
         chosen: Vec<Chosen>,
     ) -> Result<Vec<Message>, StoreError> {
         if chosen.iter().all(|one| one.message.is_some()) {
-            // Collecting would shrink the old list in place, which costs more than a new one.
+            // Collecting would shrink the old list in place, which costs more than allocating a new
+            // one.
             let mut messages = Vec::with_capacity(chosen.len());
             messages.extend(chosen.into_iter().filter_map(|one| one.message));
             return Ok(messages);
@@ -355,8 +362,8 @@ impl EmbeddedStore {
                 Err(error) => {
                     let mut index = self.shared.index.lock();
                     if matches!(error, StoreError::Corrupt(_)) {
-                        // Reported once; from now on takes pass over it, so that it does not block
-                        // the queue.
+                        // Report the damage once. Later takes skip the message, so that it does not
+                        // block the queue.
                         index.damaged.insert(one.sequence);
                     }
                     for sequence in sequences {
@@ -383,7 +390,7 @@ fn closed() -> StoreError {
     StoreError::Unavailable("it is closed".to_owned())
 }
 
-/// Writes the queue rows whose cursors have moved since.
+/// Writes the rows of the queues whose cursors have changed, as the last batch before a shutdown.
 fn write_last(shared: &StoreState, engine: &Engine, progress: Progress) -> Result<(), WriteFault> {
     let index = shared.index.lock();
     let mut batch = Batch::new(progress);
@@ -403,7 +410,7 @@ fn write_last(shared: &StoreState, engine: &Engine, progress: Progress) -> Resul
 impl Drop for EmbeddedStore {
     fn drop(&mut self) {
         self.end_threads();
-        // The engine ends before the lock of the directory is given up.
+        // Close the engine before the directory's lock is released.
         *self.shared.engine.write() = None;
     }
 }

@@ -1,4 +1,4 @@
-//! What can be set when an embedded store is opened, and why one may not open.
+//! The settings of an embedded store, and the errors of opening one.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,40 +9,46 @@ use super::engine::layers::LAYERS_TO_WAIT;
 use crate::clock::{Clock, SystemClock};
 use crate::random::Random;
 
-/// Settings of an embedded store.
+/// The settings of an embedded store.
 #[derive(Clone, Debug)]
 pub struct EmbeddedOptions {
-    /// Open although commits are lost or rows damaged, and make indexes and counts anew.
+    /// Whether to open the store even if commits are lost or rows are damaged. All indexes and
+    /// counts are then rebuilt.
     pub accept_loss: bool,
-    /// Puts are refused while fewer bytes are free on the disk.
+    /// The free disk space below which puts are refused, in bytes.
     pub reserve_bytes: u64,
-    /// A file of this many bytes is given up when the disk is full, so that gets can go on; 0
-    /// makes none.
+    /// The size of the ballast file, which is deleted when the disk is full so that gets can
+    /// continue. 0 disables the file.
     pub ballast_bytes: u64,
-    /// Bodies of messages that are not persistent, in bytes: more are refused.
+    /// The maximum total size of non-persistent message bodies, in bytes. Puts beyond it are
+    /// refused.
     pub volatile_bytes_max: u64,
-    /// Bytes of units that wait for the disk, past which applications' puts are refused.
+    /// The maximum size of the units of work that wait to be written, in bytes. Applications' puts
+    /// beyond it are refused.
     pub waiting_bytes_max: u64,
-    /// Memory for blocks read from disk, in bytes.
+    /// The size of the cache for blocks read from disk, in bytes.
     pub cache_bytes: u64,
-    /// The log is folded in layers of so many bytes. Commits wait while four are unfolded.
+    /// The amount of log that is flushed to the tables at a time, in bytes. Commits wait while four
+    /// times this amount is unflushed.
     pub layer_bytes: u64,
-    /// Rows kept in memory of each index's front.
+    /// The number of rows at the start of each index that are cached in memory.
     pub window_rows: usize,
-    /// How often the disk is looked at and the high-water file is written.
+    /// The interval at which free disk space is checked and the log is checkpointed.
     pub guard_interval: Duration,
-    /// Stands for the free bytes of the disk, for tests.
+    /// Overrides the measured free disk space, for tests.
     pub free_bytes: Option<Arc<AtomicU64>>,
-    /// Times the syncs.
+    /// The clock used to measure how long syncs take.
     pub clock: Arc<dyn Clock>,
-    /// Draws the origin of a new store.
+    /// The source of random numbers, such as the origin number of a new store.
     pub random: Random,
-    /// The store makes no threads: the caller steps its committer, fold and disk guard.
+    /// If set, the store starts no threads, and the caller drives commits, flushes and disk checks
+    /// with the `step_*` methods.
     pub stepped: bool,
 }
 
 impl EmbeddedOptions {
-    /// The layer with which commits wait at so many bytes of log, within 64 KiB and 4 GiB.
+    /// Returns the `layer_bytes` value that limits the unflushed log to `log_bytes`. The limit is
+    /// clamped to between 64 KiB and 4 GiB.
     #[must_use]
     pub fn layer_of(log_bytes: u64) -> u64 {
         log_bytes.clamp(64 << 10, 4 << 30) / LAYERS_TO_WAIT as u64
@@ -69,11 +75,12 @@ impl Default for EmbeddedOptions {
     }
 }
 
-/// Why a store was not opened. Nothing in the directory was changed, unless it says so.
+/// The reason why a store could not be opened. The directory is unchanged unless the error says
+/// otherwise.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// Another process has it.
+    /// Another process has the store open.
     #[error(
         "data directory \"{}\" is in use by process {process}; stop that one or name \
          another directory [store-in-use]",
@@ -81,10 +88,10 @@ pub enum OpenError {
     )]
     InUse {
         path: PathBuf,
-        /// Its process id, when it is known.
+        /// The id of the process that holds the lock, if it is known.
         process: String,
     },
-    /// It is not a data directory.
+    /// The directory contains something other than the expected store.
     #[error(
         "data directory \"{}\" holds something else ({found}); name an empty or a new \
          directory [store-version]",
@@ -92,10 +99,10 @@ pub enum OpenError {
     )]
     Foreign {
         path: PathBuf,
-        /// What stands in it.
+        /// A description of the directory's unexpected contents.
         found: String,
     },
-    /// It was written by another version.
+    /// The store has a format that this version cannot read.
     #[error(
         "data directory \"{}\" has format {found} and this version knows {known}; open \
          it with the version that wrote it, or a later one; if there is none, its file \"format\" \
@@ -105,17 +112,17 @@ pub enum OpenError {
     Version {
         path: PathBuf,
         found: String,
-        /// The newest known format.
+        /// The newest format that this version can read.
         known: u32,
     },
-    /// The file that names the format names none.
+    /// The `format` file does not contain a format version.
     #[error(
         "\"{}\" is damaged: it names no format; unless a later version has used this directory, \
          delete that one file, which holds no data and is written again [store-version]",
         path.display()
     )]
     FormatFile { path: PathBuf },
-    /// Acknowledged commits are gone.
+    /// Commits that were acknowledged are missing from the store.
     #[error(
         "data directory \"{}\" has lost acknowledged commits: {what}; restore a backup, \
          or go on without them: oncue repair --accept-loss [store-corrupt]",
@@ -123,10 +130,10 @@ pub enum OpenError {
     )]
     Lost {
         path: PathBuf,
-        /// What is missing.
+        /// A description of the missing commits.
         what: String,
     },
-    /// The database of a shared store lacks what this host knows to be acknowledged.
+    /// The database of a shared store lacks commits that this host knows were acknowledged.
     #[error(
         "the database lacks acknowledged commits that the copy in \"{}\" has seen: {what}; check \
          --store, and bring back the server that has them. To go on without them, start each host \
@@ -142,30 +149,30 @@ pub enum OpenError {
     )]
     Damaged {
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the damage.
         what: String,
     },
-    /// The damage is of a kind that accepting a loss does not repair.
+    /// The store has damage that `oncue repair` cannot fix.
     #[error(
         "data directory \"{}\" is damaged beyond repair: {what}; keep it, and restore a backup \
          into an empty directory [store-corrupt]",
         path.display()
     )]
     BeyondRepair { path: PathBuf, what: String },
-    /// A file among the store's is not one of them.
+    /// The store's directory contains a file that does not belong to it.
     #[error(
         "\"{}\" does not belong to the store; move it elsewhere [store-corrupt]",
         path.display()
     )]
     Stray { path: PathBuf },
-    /// The disk refused.
+    /// An I/O operation failed.
     #[error(
         "data directory \"{}\" cannot be opened: {error}; check that it exists, is \
          writable and has room [store-stopped]",
         path.display()
     )]
     Disk {
-        /// The directory or file.
+        /// The directory or file that could not be accessed.
         path: PathBuf,
         error: std::io::Error,
     },

@@ -1,7 +1,7 @@
-//! What the callers' threads, the committer and the guard share, and in which order they lock it.
+//! The state that callers, the committer and the maintenance threads share.
 //!
-//! Lock order: engine, then index, then (alone) inbox or stop, then uncommitted (see
-//! `uncommitted.rs`). The engine is locked for writing only when the store closes.
+//! Lock order: engine, then index, then either inbox or stop, then uncommitted (see
+//! `commit/uncommitted.rs`). The engine is locked for writing only when the store closes.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -25,42 +25,44 @@ use crate::cluster::SharedLog;
 use crate::histogram::Histogram;
 use crate::{CommitError, StopReason};
 
-/// Disk space that the removal of a message takes until its tables are rewritten, in bytes. A plain
-/// message needs about 40; a group, an expiry or a correlation id add theirs.
+/// The disk space that removing a message uses until its tables are rewritten, in bytes. A plain
+/// message needs about 40, and a group, an expiry time or a correlation id each add more.
 const REMOVAL_BYTES: u64 = 128;
 
-/// Shared by all threads of a store.
+/// The state that all threads of an embedded store share.
 pub(super) struct StoreState {
     pub(super) options: EmbeddedOptions,
     pub(super) dir: DataDir,
-    /// `None` for a store of one host.
+    /// The log in the database if this is a shared store, or `None` for a local store.
     pub(super) shared_log: Option<Arc<SharedLog>>,
-    /// `None` after the end.
+    /// The storage engine, or `None` once the store is closed.
     pub(super) engine: RwLock<Option<Engine>>,
     pub(super) index: AdaptiveMutex<Index>,
     pub(super) maintenance: Maintenance,
     pub(super) numbers: QueueNumbers,
     pub(super) inbox: AdaptiveMutex<Inbox>,
-    /// Messages that tasks may begin on before they are durable.
+    /// The messages that tasks may take before they are durable.
     pub(super) uncommitted: AdaptiveMutex<Uncommitted>,
-    /// Some queue is followed there.
+    /// Whether any queue's puts are tracked in `uncommitted`. It lets the common case skip that
+    /// lock.
     pub(super) is_tracking: AtomicBool,
-    /// A unit has come, or the store closes.
+    /// Wakes the committer when a unit of work arrives or the store closes.
     pub(super) arrived: Condvar,
-    /// The store closes.
+    /// Wakes the periodic background threads when the store closes.
     pub(super) ending: Condvar,
     stop: Mutex<Option<StopReason>>,
-    /// Why the store has stopped for good, and the fix.
+    /// The error message, including the fix, if the store has stopped permanently.
     failure: OnceLock<String>,
-    /// Held from a change of `stop` until the sink is told, so that it hears the last one last.
+    /// Held from a change of `stop` until it has been reported, so that changes are reported in
+    /// order.
     announcing: Mutex<()>,
     pub(super) origin: u32,
     pub(super) next_sequence: AtomicU64,
-    /// The first sequence of this opening of the store.
+    /// The first sequence number of this run of the store.
     pub(super) first_fresh: u64,
     pub(super) durable_commit: AtomicU64,
-    /// No task row stands below it. The engine walks over rows that are gone, one by one: what asks
-    /// for the last ones below an id must not come where very many were.
+    /// A lower bound for the ids of stored task records. Scans stop there, because the engine would
+    /// otherwise walk over the tombstones of all deleted records.
     pub(super) task_low: AtomicU64,
     pub(super) commits: AtomicU64,
     pub(super) syncs: AtomicU64,
@@ -112,8 +114,8 @@ impl StoreState {
         *self.stop.lock()
     }
 
-    /// The store no longer writes (or, when full, no longer takes puts). A worse reason is not
-    /// replaced by a better.
+    /// Stops writes for the given reason, or only puts if the disk is full. It has no effect if the
+    /// store is already stopped for an equally or more severe reason.
     pub(super) fn stop(&self, why: StopReason) {
         let _in_turn = self.announcing.lock();
         {
@@ -134,7 +136,7 @@ impl StoreState {
         self.emit_stopped(Some(why));
     }
 
-    /// Ends a stop for that reason; false when there is none.
+    /// Resumes the store if it is stopped for the given reason, and returns whether it was.
     pub(super) fn clear_stop(&self, why: StopReason) -> bool {
         let _in_turn = self.announcing.lock();
         {
@@ -148,7 +150,7 @@ impl StoreState {
         true
     }
 
-    /// Waits for one interval of the guard; false when the store closes.
+    /// Sleeps for one interval of the disk guard. Returns `false` if the store is closing.
     pub(super) fn wait_interval(&self) -> bool {
         let mut inbox = self.inbox.lock();
         if !inbox.closing {
@@ -158,7 +160,7 @@ impl StoreState {
         !inbox.closing
     }
 
-    /// The answer to a unit that comes after the end.
+    /// Returns the error for a unit of work that is submitted after the store was closed.
     pub(super) fn closed_refusal(&self) -> CommitError {
         match self.shared_log {
             Some(_) => CommitError::Moved,
@@ -173,7 +175,8 @@ impl StoreState {
         }
     }
 
-    /// Returns the error for a unit that arrives after the store has stopped for good.
+    /// Returns the error for a unit of work that is submitted after the store has stopped
+    /// permanently.
     #[cold]
     pub(super) fn failure_refusal(&self) -> CommitError {
         CommitError::Stopped(self.failure.get().cloned().unwrap_or_default())
@@ -210,7 +213,7 @@ impl StoreState {
         true
     }
 
-    /// Looks at the room on the disk, and stops or resumes puts by it.
+    /// Checks the free disk space, and stops or resumes puts accordingly.
     pub(super) fn check_disk_space(&self) {
         let Ok(free) = self.dir.free_bytes() else {
             return;
@@ -234,7 +237,8 @@ impl StoreState {
         }
     }
 
-    /// The bytes that removing all messages would write. With less, a full disk could stay full.
+    /// Returns the disk space needed to record the removal of all messages. With less free space, a
+    /// full store could never be drained.
     fn room_to_drain(&self) -> u64 {
         let depth = self.index.lock().stored.messages;
         u64::try_from(depth)
@@ -242,7 +246,7 @@ impl StoreState {
             .saturating_mul(REMOVAL_BYTES)
     }
 
-    /// Gives one message back.
+    /// Returns one message that `owner` holds to its queue, unless it is being committed.
     pub(super) fn give_back(
         &self,
         engine: &Engine,
@@ -262,7 +266,8 @@ impl StoreState {
         }
     }
 
-    /// The next sequence. Never the same twice: each opening of the store has a range of its own.
+    /// Allocates a sequence number. Numbers are never reused, because each run of the store has its
+    /// own range.
     pub(super) fn next_sequence(&self) -> u64 {
         self.next_sequence.fetch_add(1, Ordering::Relaxed)
     }
@@ -273,20 +278,21 @@ fn severity(reason: StopReason) -> u8 {
         StopReason::Full => 0,
         StopReason::Unconfirmed => 1,
         StopReason::Moved => 2,
-        // A failure outlasts the closing, so that the host's exit code can report it.
+        // Closing does not replace a failure, so that the host's exit code can report it.
         StopReason::SyncFailed | StopReason::Missing | StopReason::Closed => 3,
     }
 }
 
 impl Index {
-    /// A commit that settles a message begins, or has come to nothing.
+    /// Sets or clears the flag that prevents an in-flight message from being released during its
+    /// commit.
     pub(super) fn mark_committing(&mut self, sequence: u64, committing: bool) {
         if let Some(held) = self.held.get_mut(&sequence) {
             held.committing = committing;
         }
     }
 
-    /// A batch has come to nothing: its messages stay with their owners.
+    /// Clears the committing flag of all messages in a failed batch. They stay with their owners.
     pub(super) fn unmark(&mut self, batch: &Batch) {
         for effect in &batch.effects {
             if let Effect::Settled { sequence, .. } = effect {

@@ -1,4 +1,5 @@
-//! The trait, method by method. What is longer than a few lines stands where its subject is.
+//! Implements the [`Store`] trait for the embedded store. Longer operations are delegated to the
+//! other modules.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -99,7 +100,8 @@ impl Store for EmbeddedStore {
             return Commit::refused(&unit, busy);
         }
         inbox.bytes += bytes;
-        // With the inbox locked: noted is what waits, and nothing else is in flight.
+        // Track the puts while the inbox is locked, so that the tracked puts match the waiting
+        // ones.
         let tracked = match self.shared.is_tracking.load(Ordering::Acquire) {
             true => self.shared.uncommitted.lock().track(&unit),
             false => Vec::new(),
@@ -381,13 +383,13 @@ impl Store for EmbeddedStore {
         drop(engine);
         self.shared.dir.unlock();
         self.shared.stop(StopReason::Closed);
-        // It knows the store, and neither would ever be dropped.
+        // The sink refers to the store, so keeping it would form a reference cycle.
         self.shared.index.lock().sink = None;
     }
 }
 
 impl Index {
-    /// Where a leased message is.
+    /// Returns the address of the message that has this lease token.
     fn leased(&self, engine: &Engine, token: LeaseToken) -> Result<Option<Address>, StoreError> {
         if let Some(sequence) = self.non_persistent.tokens.get(&token.0) {
             return Ok(self

@@ -1,4 +1,5 @@
-//! Recovers the salt and the start of a log from its own files, when the tables have lost them.
+//! Recovers a log's checksum salt and start position from its own files, if the tables have lost
+//! them.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,19 +11,22 @@ use crate::disk::Disk;
 /// The polynomial of CRC32C, with its bits reversed.
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 
-/// The bytes of a slot of the high-water file.
+/// The size of one record in the `high-water` file, in bytes.
 const SLOT_BYTES: usize = 16;
 
-/// What is needed to read a log.
+/// The checksum salt and start position that are needed to read a log.
 pub(crate) struct Anchor {
-    /// `None` if no file holds a checksum.
+    /// The initial value of the log's checksums, or `None` if no file contains a checksum to derive
+    /// it from.
     pub(crate) salt: Option<u32>,
-    /// The position before the oldest batch. Replaying batches that were folded does no harm.
+    /// The position before the oldest batch in the log. Replaying batches that were already flushed
+    /// is harmless.
     pub(crate) start: Position,
 }
 
 impl Anchor {
-    /// Reads the first header of each file and the high-water file. The majority decides the salt.
+    /// Derives the salt and start position from the first header of each log file and from the
+    /// `high-water` file. If they disagree on the salt, the majority wins.
     pub(crate) fn recover(disk: &dyn Disk) -> io::Result<Self> {
         let files = segment::list(disk)?;
         let mut headers = Vec::new();
@@ -52,7 +56,7 @@ impl Anchor {
     }
 }
 
-/// Returns no bytes if the file is too short.
+/// Reads `length` bytes of a file at `offset`. Returns an empty vector if the file is too short.
 fn read(disk: &dyn Disk, name: &str, offset: u64, length: usize) -> io::Result<Vec<u8>> {
     let file = disk.open(name)?;
     if file.size()? < offset + length as u64 {

@@ -1,4 +1,4 @@
-//! The log of one host: files in a directory that its process has locked.
+//! The log of a local store, kept in files in a directory that this process has locked.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,41 +16,44 @@ use super::{Appended, Findings, Frame, Log, Position, Visitor};
 use crate::disk::{Disk, DiskFile, is_shortage, unless_missing};
 use crate::fail_point;
 
-/// A [`Log`] on a [`Disk`].
+/// A write-ahead [`Log`] that is stored in files on a [`Disk`].
 pub struct FileLog {
     disk: Arc<dyn Disk>,
     salt: u32,
-    /// A file of so many bytes is followed by the next.
+    /// The size at which the log starts a new file, in bytes.
     file_bytes: u64,
     writer: Mutex<Writer>,
     checkpoints: Mutex<Option<Checkpoints>>,
-    /// The bytes of each file, by its first batch.
+    /// The size of each log file in bytes, keyed by the number of its first batch.
     sizes: Mutex<BTreeMap<u64, u64>>,
     /// The number of the last durable batch.
     durable: AtomicU64,
-    /// Folded files that could not be deleted, by their first batch. Checkpoints try again.
+    /// The obsolete log files that could not be deleted, by the number of their first batch. Each
+    /// checkpoint retries them.
     undeleted: Mutex<BTreeSet<u64>>,
 }
 
 #[derive(Default)]
 struct Writer {
     tail: Tail,
-    /// `None`: the next batch begins a file.
+    /// The file that is being appended to, or `None` if the next batch starts a new file.
     segment: Option<Segment>,
     high_water: Option<Box<dyn DiskFile>>,
-    /// The disk has failed, and what is on it shows only after a restart.
+    /// The error with which the disk has failed, if it has. The log then refuses all writes until a
+    /// restart.
     failure: Option<String>,
 }
 
 struct Checkpoints {
     file: Box<dyn DiskFile>,
     written: HighWater,
-    /// The next slot comes first.
+    /// The file offsets that checkpoints write to in turn. The first one is written next.
     slots: [u64; 2],
 }
 
 impl FileLog {
-    /// `salt` is drawn when a log is made, and kept with the tables.
+    /// Creates a log on `disk` without reading it. `salt` seeds the checksums; it is chosen when
+    /// the log is first created and is stored in the tables.
     #[must_use]
     pub fn new(disk: Arc<dyn Disk>, salt: u32, file_bytes: u64) -> Self {
         Self {
@@ -65,7 +68,7 @@ impl FileLog {
         }
     }
 
-    /// Makes the files of an empty log.
+    /// Creates the files of an empty log.
     pub fn create(&self) -> io::Result<()> {
         self.disk.open(&segment::name(1))?.sync()?;
         self.reset_high_water(HighWater::default()).map(drop)
@@ -81,7 +84,7 @@ impl FileLog {
         Ok(file)
     }
 
-    /// Whether nothing was ever appended to a log on this disk.
+    /// Returns whether nothing was ever appended to a log on this disk.
     pub fn is_unused(disk: &dyn Disk) -> io::Result<bool> {
         Ok(match segment::list(disk)?[..] {
             [] => true,
@@ -90,8 +93,8 @@ impl FileLog {
         })
     }
 
-    /// Goes on in the newest file. Its last frame is written again: if that frame's sync failed,
-    /// the kernel shows pages that are not on the disk, and takes them for clean.
+    /// Reopens the newest log file for appending, and rewrites its last frame. If that frame's sync
+    /// had failed, the kernel would treat its pages as clean although they are not on disk.
     fn resume(&self, first: u64, mut last: Range<usize>) -> io::Result<Segment> {
         let mut segment = Segment::new(self.disk.open(&segment::name(first))?, last.end as u64);
         segment.truncate()?;
@@ -108,7 +111,8 @@ impl FileLog {
         Ok(segment)
     }
 
-    /// Begins a file. Once that exists the last one takes no more, even if this fails.
+    /// Starts a new log file. Once it exists, nothing more is appended to the previous file, even
+    /// if this call fails.
     fn roll(&self, writer: &mut Writer) -> io::Result<()> {
         let first = writer.tail.end.number + 1;
         let file = self.disk.open(&segment::name(first))?;
@@ -125,8 +129,8 @@ impl FileLog {
         Ok(())
     }
 
-    /// The file for the next batch. Without a descriptor or an inode for a new one the last goes
-    /// on, since gets must be written too.
+    /// Returns the file for the next batch. If a new file cannot be created for lack of descriptors
+    /// or inodes, the current one keeps growing, because gets must still be logged.
     fn next_segment<'a>(&self, writer: &'a mut Writer) -> io::Result<&'a mut Segment> {
         let is_full = |segment: &Segment| segment.end >= self.file_bytes;
         if writer.segment.as_ref().is_none_or(is_full)
@@ -163,7 +167,8 @@ impl FileLog {
         Ok(())
     }
 
-    /// Deletes a folded file. A failure only wastes space, so it does not stop the log.
+    /// Deletes a log file whose batches have been flushed. A failure only wastes space, so it does
+    /// not stop the log.
     fn delete(&self, first: u64) {
         match unless_missing(self.disk.remove(&segment::name(first))) {
             Ok(()) => {
@@ -186,14 +191,15 @@ impl FileLog {
             number: position.number,
         };
         if let Some(file) = &writer.high_water {
-            // The batch is durable all the same, and the next checkpoint reports a failing file.
+            // The batch is durable even if this fails, and the next checkpoint reports the error.
             let _ = known.write(file.as_ref(), high_water::EVERY_BATCH_SLOT, self.salt);
         }
     }
 }
 
 impl Writer {
-    /// Takes a step unless the disk has failed, and notes if it fails now.
+    /// Runs a write step unless the disk has already failed, and records the failure if the step
+    /// causes one.
     fn attempt(&mut self, step: impl FnOnce(&mut Self) -> io::Result<()>) -> io::Result<()> {
         if let Some(why) = &self.failure {
             return Err(io::Error::other(why.clone()));
@@ -218,7 +224,8 @@ impl Writer {
     }
 }
 
-/// A sync that fails for lack of room has dropped its pages too, so it is never a mere shortage.
+/// Converts a sync error so that it never counts as a retryable lack of space. Any failed sync may
+/// have dropped the written pages.
 fn failed_sync(error: io::Error) -> io::Error {
     io::Error::other(error.to_string())
 }
@@ -232,7 +239,7 @@ impl Log for FileLog {
 
     fn claim(&self, seen: u32) -> io::Result<u32> {
         let mut writer = self.writer.lock();
-        // No log gets so far, and a file with a longer name would never be read.
+        // No real log gets this far, and a file with a longer name would never be read.
         if writer.tail.end.number > segment::NUMBER_MAX / 2 {
             let what = "the log has an impossible batch number; look for a stray *.wal file";
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
@@ -283,7 +290,7 @@ impl Log for FileLog {
     fn settle(&self) -> Appended {
         match self.writer.lock().attempt(Writer::clear_partial_frame) {
             Ok(()) => Appended::Absent(io::ErrorKind::StorageFull.into()),
-            // The frame lacks its last byte, and is cleared away before the next one.
+            // The partial frame lacks its last byte, and is removed before the next write.
             Err(error) if is_shortage(&error) => Appended::Absent(error),
             Err(error) => Appended::Unknown(error),
         }
@@ -313,7 +320,7 @@ impl Log for FileLog {
             .map(|(first, _)| *first)
             .collect();
         flushed.pop();
-        // No sync: a file that comes back after a power cut is passed over.
+        // No sync is needed, because replay skips a file that reappears after a power cut.
         for first in flushed {
             self.delete(first);
             fail_point::abort_at(fail_point::CUT_ABORT);

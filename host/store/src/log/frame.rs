@@ -1,15 +1,15 @@
-//! A batch as it stands in a file. Numbers are little-endian, checksums CRC32C.
+//! The frame format of a batch in a log file. Numbers are little-endian, and checksums are CRC32C.
 //!
-//! | bytes | |
+//! | Bytes | Content |
 //! |---|---|
 //! | 4 | `onc3` |
 //! | 8, 8 | the batch's number and length |
-//! | 4, 4 | the checksums of the header before this one, and of the batch |
-//! | 4 | the checksum of all the above, begun with the log's secret salt |
+//! | 4, 4 | the checksums of the previous header and of the batch |
+//! | 4 | the checksum of all the above, seeded with the log's secret salt |
 //! | length, 1 | the batch and a line feed |
 //!
-//! The salt keeps a message's body from passing for a frame. The line feed keeps a frame that was
-//! written in part from being completed by the zeros behind it.
+//! The salt prevents a message body from being mistaken for a frame. The line feed prevents a
+//! partly written frame from being completed by the zeros that follow it.
 
 use oncue_core::canary::canary;
 
@@ -19,10 +19,12 @@ pub(super) const MAGIC: [u8; 4] = *b"onc3";
 pub(super) const HEADER_BYTES: usize = 32;
 const LAST_BYTE: u8 = b'\n';
 
-/// A larger buffer is not kept for the next batch, in bytes. The committer's full batches fit.
+/// The largest buffer capacity that is kept for the next batch, in bytes. A full batch of the
+/// committer fits into it.
 const KEPT_BYTES_MAX: usize = 20 * 1024 * 1024;
 
-/// A batch with room for what the log puts around it, so that it is written in one call.
+/// A buffer for one batch that reserves space for the log's header, so that the frame can be
+/// written with a single call.
 #[derive(Debug)]
 pub struct Frame(Vec<u8>);
 
@@ -33,7 +35,7 @@ impl Default for Frame {
 }
 
 impl Frame {
-    /// Empties it for the next batch.
+    /// Empties the buffer for the next batch.
     pub fn clear(&mut self) {
         self.0.truncate(HEADER_BYTES);
         self.0.shrink_to(KEPT_BYTES_MAX);
@@ -52,7 +54,8 @@ impl Frame {
         &self.0[HEADER_BYTES..]
     }
 
-    /// Calls `write` with the frame that follows `previous`.
+    /// Fills in the header for the position after `previous`, and calls `write` with the new
+    /// position and the complete frame.
     pub(super) fn sealed<R>(
         &mut self,
         salt: u32,
@@ -75,17 +78,17 @@ impl Frame {
     }
 }
 
-/// A header whose checksum is right.
+/// A frame header whose checksum has been verified.
 pub(super) struct Header {
     pub(super) position: Position,
     pub(super) previous_checksum: u32,
-    /// Of the whole frame.
+    /// The length of the whole frame including its header, in bytes.
     pub(super) length: usize,
     batch_checksum: u32,
 }
 
 impl Header {
-    /// The header with which `bytes` begin.
+    /// Parses the frame header at the start of `bytes`. Returns `None` if there is no valid header.
     pub(super) fn read(salt: u32, bytes: &[u8]) -> Option<Self> {
         let (number, rest) = bytes.strip_prefix(&MAGIC)?.split_first_chunk()?;
         let (length, rest) = rest.split_first_chunk()?;
@@ -104,7 +107,8 @@ impl Header {
         })
     }
 
-    /// The batch behind this header in the same `bytes`, if it is whole.
+    /// Returns the batch that follows this header in `bytes`, or `None` if it is incomplete or
+    /// damaged.
     pub(super) fn batch<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
         let batch = bytes
             .get(HEADER_BYTES..self.length)?

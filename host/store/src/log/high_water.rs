@@ -1,9 +1,9 @@
-//! How far the log has come. A log that has lost its end looks like one that ends there, except
-//! that this file knows more.
+//! The `high-water` file, which records how far the log has been written. Without it, a log that
+//! has lost its end would look complete.
 //!
-//! Three slots stand in blocks of their own. The first is written after each batch and not waited
-//! for: it is exact after the death of the process. Checkpoints write the other two in turn and
-//! sync, so that a power cut leaves one of them. No slot ever claims too much.
+//! The file has three slots in separate disk blocks. The first is written after each batch without
+//! a sync, so it is exact after a process crash. Checkpoints write and sync the other two in turn,
+//! so one of them survives a power cut. No slot ever names a batch that is not durable.
 
 use std::io;
 
@@ -15,18 +15,18 @@ pub(super) const EVERY_BATCH_SLOT: u64 = 0;
 pub(super) const CHECKPOINT_SLOTS: [u64; 2] = [4096, 8192];
 pub(super) const SLOTS: [u64; 3] = [EVERY_BATCH_SLOT, CHECKPOINT_SLOTS[0], CHECKPOINT_SLOTS[1]];
 
-/// Number, epoch, checksum.
+/// The size of one record in the `high-water` file: a batch number, an epoch and a checksum.
 const SLOT_BYTES: usize = 16;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct HighWater {
     pub(crate) epoch: u32,
-    /// Of the last batch that is known to be durable.
+    /// The number of the last batch that is known to be durable.
     pub(crate) number: u64,
 }
 
 impl HighWater {
-    /// The highest of the slots that are whole.
+    /// Returns the highest intact record in the `high-water` file, or `None` if there is none.
     pub(super) fn read(disk: &dyn Disk, salt: u32) -> io::Result<Option<Self>> {
         if !disk.list()?.iter().any(|name| name == FILE) {
             return Ok(None);

@@ -1,7 +1,9 @@
-//! The log: numbered batches of bytes. A batch is durable when it is in the log, and not before.
+//! The write-ahead log: a sequence of numbered batches. A batch becomes durable when it is
+//! appended.
 //!
-//! A store reads the log from where its tables end, claims it, and appends. What has been folded
-//! into the tables is cut off. The log does not know what a batch holds.
+//! A store reads the log from the position at which its tables end, claims it, and appends to it.
+//! Batches that have been flushed to the tables are truncated. The log does not interpret the
+//! contents of a batch.
 
 mod anchor;
 mod file;
@@ -20,70 +22,76 @@ pub use self::frame::Frame;
 pub(crate) use self::high_water::{FILE as HIGH_WATER_FILE, HighWater};
 pub(crate) use self::segment::{is_segment, name as segment_name};
 
-/// The end of a batch in the log. The default is the start of an empty log.
+/// The position just after a batch in the log. The default value is the start of an empty log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
-    /// The first batch is 1.
+    /// The number of the batch, counting from 1.
     pub number: u64,
-    /// Covers the batch and all before it, so that two histories of one store are told apart.
+    /// A checksum of this batch and all earlier ones, which distinguishes diverged histories of a
+    /// store.
     pub checksum: u32,
 }
 
-/// The kind of error with which a batch is absent by chance, and worth writing again.
+/// The error kind that marks a transient failure to append, after which the batch should be written
+/// again.
 pub const WRITE_AGAIN: io::ErrorKind = io::ErrorKind::ConnectionAborted;
 
-/// What became of a batch.
+/// The outcome of appending a batch to the log.
 #[derive(Debug)]
 #[must_use]
 pub enum Appended {
     Durable(Position),
-    /// It is not in the log and never will be. Appending may go on.
+    /// The batch is not in the log and never will be. Further batches may be appended.
     Absent(io::Error),
-    /// Nothing more may be appended until [`Log::settle`] has decided.
+    /// The batch may or may not be in the log. Nothing more may be appended until [`Log::settle`]
+    /// has resolved that.
     Unknown(io::Error),
 }
 
-/// What a reading of the log has found beside its batches.
+/// The result of reading a log: where it ends, and any problems found.
 #[derive(Debug, Default)]
 pub struct Findings {
-    /// Where the last readable batch ends.
+    /// The position after the last readable batch.
     pub end: Position,
-    /// Durable batches that cannot be read, in sentences.
+    /// Descriptions of durable batches that cannot be read.
     pub losses: Vec<String>,
-    /// What is amiss without a loss, such as a torn batch for which nobody was answered.
+    /// Descriptions of problems that lost no data, such as a partly written batch that was never
+    /// acknowledged.
     pub remarks: Vec<String>,
 }
 
-/// Is given the batches of a log, one by one.
+/// A callback that receives each batch of a log with its position.
 pub type Visitor<'a> = dyn FnMut(Position, &[u8]) -> io::Result<()> + 'a;
 
-/// Where batches become durable. One thread appends; others may cut and checkpoint meanwhile.
+/// A write-ahead log. One thread appends to it, while others may truncate and checkpoint it.
 pub trait Log: Send + Sync {
-    /// Gives the readable batches after `position` to `visit`, in order: a file all of them, a
-    /// shared log some at each call. Changes nothing.
+    /// Passes the readable batches after `position` to `visit` in order, without changing the log.
+    /// A file log passes all of them, and a shared log passes some with each call.
     fn read_after(&self, position: Position, visit: &mut Visitor<'_>) -> io::Result<Findings>;
 
-    /// Makes the caller the writer. All that it has read is durable afterwards, and nothing else
-    /// will turn up. Answers an epoch above `seen` and above that of every earlier claim.
+    /// Makes the caller the log's only writer. Afterwards, everything that it has read is durable
+    /// and no other batch can appear. Returns an epoch that is higher than `seen` and than that of
+    /// every earlier claim.
     fn claim(&self, seen: u32) -> io::Result<u32>;
 
     fn append(&self, frame: &mut Frame) -> Appended;
 
-    /// Decides on the batch whose fate is unknown, if it can. It does so by a write: what a read
-    /// shows may not last.
+    /// Tries to resolve an append whose outcome is unknown. It does so with a write, because the
+    /// result of a read might not be durable.
     fn settle(&self) -> Appended;
 
-    /// The batches up to `position` are not needed any more.
+    /// Truncates the log by discarding batches up to `position`, which are no longer needed.
     fn cut(&self, position: Position) -> io::Result<()>;
 
-    /// Records durably how far the log has come, so that a loss of its end would be noticed.
+    /// Durably records the log's current end, so that a later loss of its newest batches is
+    /// detected.
     fn checkpoint(&self) -> io::Result<()>;
 
-    /// Rows of any batch so far are about to be written to the tables.
+    /// Prepares for a flush, which may write rows of any batch so far to the tables.
     fn before_flush(&self) -> io::Result<()> {
         Ok(())
     }
 
-    /// Bytes on this host's disk.
+    /// Returns the log's size on this host's disk, in bytes.
     fn size(&self) -> u64;
 }

@@ -1,9 +1,9 @@
-//! Reads the files of a log, and tells a torn end from damage.
+//! Reads the files of a log, and distinguishes a partly written (torn) end from damage.
 //!
-//! One batch is written at a time, so only the last can be torn, and a tear leaves zeros or a short
-//! file. Every other batch that cannot be read was acknowledged: a later batch, the name of a later
-//! file or the high-water file proves it. A file that is not the newest ends with a note that says
-//! so.
+//! Batches are written one at a time, so only the last can be torn, and a torn write leaves zeros
+//! or a short file. Any other unreadable batch was acknowledged, which a later batch, the name of a
+//! later file or the `high-water` file proves. Every file but the newest ends with a marker that
+//! names its successor.
 
 use std::io;
 use std::ops::Range;
@@ -15,30 +15,32 @@ use super::high_water::HighWater;
 use super::{Findings, Position, Visitor, segment};
 use crate::disk::Disk;
 
-/// What a disk writes whole or not at all, in bytes.
+/// The size of a disk sector, the unit that a disk writes atomically, in bytes.
 const SECTOR_BYTES: usize = 512;
 
-/// Losses that are described; more would tell nothing new.
+/// The maximum number of losses that are reported for one log.
 const LOSSES_MAX: usize = 16;
 
-/// No more of a file is read into memory, in bytes. It is far above a file and the largest batch.
+/// The maximum number of bytes read from one log file. It is far more than a normal file plus the
+/// largest batch.
 const FILE_BYTES_MAX: u64 = 4 << 30;
 
-/// What a claim needs to know of a reading.
+/// The end of a log as found by reading it, from which appending continues.
 #[derive(Default)]
 pub(super) struct Tail {
     pub(super) end: Position,
     pub(super) epoch: u32,
-    /// The newest file and its last frame, if appending may go on there.
+    /// The number of the newest file and the byte range of its last frame, if appending can
+    /// continue in that file.
     pub(super) resume: Option<(u64, Range<usize>)>,
 }
 
 pub(super) struct Reader {
     salt: u32,
     findings: Findings,
-    /// Every batch up to it was visited or counted as lost.
+    /// The batch number up to which every batch has been either read or reported as lost.
     accounted: u64,
-    /// The file and the byte at which the last whole frame ended.
+    /// The file number and byte offset at which the last intact frame ended.
     place: Option<(u64, usize)>,
 }
 
@@ -91,14 +93,16 @@ impl Reader {
         }
         let mut end = self.findings.end;
         if !self.findings.losses.is_empty() {
-            // Damaged files stay as they are; the next one gets a name that none of them has.
+            // Leave damaged files untouched, and skip a number so that the next file gets a new
+            // name.
             (resume, end.number) = (None, self.accounted.saturating_add(1));
         }
         let epoch = high_water.unwrap_or_default().epoch;
         Ok((self.findings, Tail { end, epoch, resume }))
     }
 
-    /// Visits the whole frames of a file, and answers where the last one stands.
+    /// Passes the intact batches of one file to `visit`, and returns the byte range of its last
+    /// intact frame.
     fn read_frames(
         &mut self,
         first: u64,
@@ -137,7 +141,7 @@ impl Reader {
         }
     }
 
-    /// Batch `number` is known to have been durable.
+    /// Reports as lost any unread batches up to `number`, which is known to have been durable.
     fn expect_up_to(&mut self, number: u64) {
         if canary("ignore-gap-in-log") {
             return;
@@ -155,7 +159,8 @@ impl Reader {
         }
     }
 
-    /// Judges what stands behind the last whole frame of the newest file.
+    /// Classifies the bytes after the last intact frame of the newest file as padding, a partly
+    /// written batch or a loss.
     fn judge_rest(&mut self, bytes: &[u8], at: usize, has_high_water: bool) {
         if is_zero(&bytes[at..]) || self.accounted > self.findings.end.number {
             return;
@@ -175,7 +180,8 @@ impl Reader {
         }
     }
 
-    /// Whether the frame at `at` lacks its end or a sector.
+    /// Returns whether the frame at offset `at` was only partly written, so that it lacks its end
+    /// or a whole sector.
     fn is_torn(&self, bytes: &[u8], at: usize) -> bool {
         let length = Header::read(self.salt, &bytes[at..]).map_or(HEADER_BYTES, |it| it.length);
         let Some(frame) = bytes[at..].get(..length) else {

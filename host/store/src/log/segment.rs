@@ -1,20 +1,23 @@
-//! One file of the log. Its name is the number of its first batch; zeros may follow its last.
+//! One file of the log. It is named after the number of its first batch, and may be padded with
+//! zeros.
 
 use std::io;
 
 use crate::disk::{Disk, DiskFile, is_shortage};
 
-/// Not `.log`, which people and their tools delete when a disk is full.
+/// The extension of log files. It is not `.log`, because operators and their tools delete such
+/// files when a disk is full.
 const SUFFIX: &str = ".wal";
 const DIGITS: usize = 16;
-/// The last batch that a name has room for.
+/// The highest batch number that fits into a file name.
 pub(super) const NUMBER_MAX: u64 = 10_u64.pow(DIGITS as u32) - 1;
 
-/// Written ahead of small frames. Those then change neither the file's size nor its blocks, which
-/// spares their syncs a commit of the file system's journal.
+/// Zeros for preallocating a log file ahead of small frames. Writing those frames then changes no
+/// file metadata, so their syncs avoid a commit of the file system's journal.
 static ZEROS: [u8; 256 * 1024] = [0; 256 * 1024];
 
-/// Zeros are written only if they serve so many frames like the present one.
+/// A log file is only preallocated if the space would hold at least this many frames of the current
+/// size.
 const FRAMES_AHEAD_MIN: usize = 8;
 
 pub(crate) fn name(first: u64) -> String {
@@ -27,12 +30,12 @@ fn first_batch(name: &str) -> Option<u64> {
     digits.parse().ok().filter(|first| is_plain && *first > 0)
 }
 
-/// Whether a file of this name is part of a log.
+/// Returns whether this is the name of a log file.
 pub(crate) fn is_segment(name: &str) -> bool {
     first_batch(name).is_some()
 }
 
-/// The first batch of each file, in order.
+/// Returns the number of the first batch of each log file, in ascending order.
 pub(super) fn list(disk: &dyn Disk) -> io::Result<Vec<u64>> {
     let mut firsts: Vec<u64> = disk
         .list()?
@@ -43,20 +46,20 @@ pub(super) fn list(disk: &dyn Disk) -> io::Result<Vec<u64>> {
     Ok(firsts)
 }
 
-/// Returns the bytes behind the last frame of a file that is continued by the file `next`.
+/// Returns the marker that ends a log file and names the file `next` as its successor.
 pub(super) fn continuation(salt: u32, next: u64) -> Vec<u8> {
     let mut bytes = [b"next".as_slice(), &next.to_le_bytes()].concat();
     bytes.extend(crc32c::crc32c_append(salt, &bytes).to_le_bytes());
     bytes
 }
 
-/// The file that is appended to.
+/// The log file that is currently being appended to.
 pub(super) struct Segment {
     pub(super) file: Box<dyn DiskFile>,
-    /// Where its last durable frame ends.
+    /// The offset at which the file's last durable frame ends.
     pub(super) end: u64,
     zeroed_until: u64,
-    /// Part of a frame may stand behind `end`.
+    /// Whether a failed write may have left part of a frame after `end`.
     pub(super) has_partial_frame: bool,
 }
 
@@ -70,7 +73,8 @@ impl Segment {
         }
     }
 
-    /// Writes a frame behind the last, and no zeros past `size_max`.
+    /// Writes a frame at the end of the file, and preallocates further space up to a file size of
+    /// `size_max`.
     pub(super) fn write(&mut self, frame: &[u8], size_max: u64) -> io::Result<()> {
         self.has_partial_frame = true;
         self.file.write_at(self.end, frame)?;
@@ -88,15 +92,16 @@ impl Segment {
         }
     }
 
-    /// Notes that the file `next` exists, so that its loss shows even without the high-water file.
-    /// No commit depends on the note, so it is not synced and may fail.
+    /// Appends a marker that names the next log file, so that the loss of that file is detected
+    /// even without the `high-water` file. No commit depends on the marker, so it is not synced and
+    /// errors are ignored.
     pub(super) fn mark_continued(self, salt: u32, next: u64) {
         if let Err(error) = self.file.write_at(self.end, &continuation(salt, next)) {
             tracing::debug!(%error, "a log file cannot be marked as continued");
         }
     }
 
-    /// Drops all behind the last durable frame; a sync has to follow.
+    /// Truncates the file after its last durable frame. The caller must then sync it.
     pub(super) fn truncate(&mut self) -> io::Result<()> {
         self.file.set_size(self.end)?;
         (self.zeroed_until, self.has_partial_frame) = (self.end, false);

@@ -1,7 +1,7 @@
-//! Reads the rows of one table file without its manifest, index or trailer.
+//! Reads the rows of one table file without using its manifest, index or trailer, for repairs.
 //!
-//! Every block has a checksum, so damage costs at most the blocks that it has hit. Every row has a
-//! checksum too, which covers its keyspace and key.
+//! Every block has a checksum, so damage loses at most the blocks that it affects. Every row also
+//! has a checksum, which covers its keyspace and key.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek, SeekFrom};
@@ -19,16 +19,16 @@ use super::lsm_config::to_io;
 use super::{Slice, Space};
 use crate::disk::is_damage;
 
-/// The bytes of one damaged stretch that are searched for intact rows, at most.
+/// The maximum number of bytes of one damaged region that are searched for intact rows.
 const SEARCHED_BYTES_MAX: u64 = 256 * 1024;
 
-/// Returns whether a row was written under this key in this keyspace.
+/// A function that returns whether a row's checksum matches a given keyspace and key.
 pub(crate) type ChecksumCheck = fn(Space, &[u8], &Slice) -> bool;
 
-/// Returns the keyspace that a table was written for, judging by its first `blocks_max` blocks.
+/// Returns the keyspace that a table file belongs to, judging by its first `blocks_max` blocks.
 ///
-/// Returns `None` if those hold only deletions. It stops at the first damage, because the bytes
-/// behind it may be those of a message body.
+/// Returns `None` if those blocks hold only tombstones. It stops at the first damage, because the
+/// bytes after it could be part of a message body.
 pub(super) fn keyspace_of(
     path: &Path,
     has_valid_checksum: ChecksumCheck,
@@ -54,7 +54,7 @@ pub(super) fn keyspace_of(
     Ok(None)
 }
 
-/// Returns `None` if no intact block starts here.
+/// Reads the block at the file's current position. Returns `None` if no intact block starts there.
 fn read_block(file: &mut BufReader<File>) -> io::Result<Option<Block>> {
     match Block::from_reader(file, CompressionType::None).map_err(to_io) {
         Err(error) if is_damage(&error) => Ok(None),
@@ -73,7 +73,7 @@ fn rows_of(block: Block) -> Vec<InternalValue> {
         .collect()
 }
 
-/// The rows of one table that can still be read, in order.
+/// An iterator over the rows of a damaged table file that can still be read.
 pub(super) struct ReadableRows {
     file: BufReader<File>,
     rows: std::vec::IntoIter<InternalValue>,
@@ -95,7 +95,8 @@ impl ReadableRows {
         })
     }
 
-    /// Returns the next intact block, if any, and the offset at which the search for it ended.
+    /// Searches for the next intact block, and returns it, if there is one, with the offset at
+    /// which the search ended.
     fn next_block(&mut self) -> io::Result<(Option<Block>, u64)> {
         loop {
             self.file.skip_until(MAGIC_BYTES[0])?;
@@ -115,8 +116,8 @@ impl ReadableRows {
     fn next_rows(&mut self) -> io::Result<Option<Vec<InternalValue>>> {
         let start = self.file.stream_position()?;
         let (block, end) = self.next_block()?;
-        // One block of meta can hold the names and definitions of all queues. Other keyspaces are
-        // not searched, because their rows hold callers' data, which could imitate a row.
+        // One block of `Meta` can hold the names and definitions of all queues, so it is worth
+        // searching. Other keyspaces hold users' data, which could imitate a row.
         let mut rows = match self.space {
             Space::Meta => self.search(start..end)?,
             _ => Vec::new(),
@@ -131,7 +132,7 @@ impl ReadableRows {
         Ok(Some(rows))
     }
 
-    /// Returns the rows in a damaged stretch of the file whose own checksums are right.
+    /// Returns the rows in a damaged region of the file whose own checksums are valid.
     fn search(&self, stretch: Range<u64>) -> io::Result<Vec<InternalValue>> {
         let mut bytes = vec![0; (stretch.end - stretch.start).min(SEARCHED_BYTES_MAX) as usize];
         self.file
@@ -183,10 +184,11 @@ impl Iterator for ReadableRows {
     }
 }
 
-/// A row as a data block encodes it. Its numbers and lengths are varints, like postcard's.
+/// A row as it is encoded in a data block. Its numbers and lengths are varints in postcard's
+/// format.
 struct Entry<'a> {
     seqno: SeqNo,
-    /// `None` if the key is written in full.
+    /// The prefix that the key shares with an earlier key, or `None` if the key is stored in full.
     prefix: Option<&'a [u8]>,
     suffix: &'a [u8],
     value: &'a [u8],
@@ -194,7 +196,8 @@ struct Entry<'a> {
 }
 
 impl<'a> Entry<'a> {
-    /// Parses a row whose key shares a prefix with `full_key`, or else is written in full.
+    /// Parses a row whose key shares a prefix with `full_key`, or is stored in full if `full_key`
+    /// is `None`.
     fn parse(bytes: &'a [u8], full_key: Option<&'a [u8]>) -> Option<Self> {
         let rest = bytes.strip_prefix(&[u8::from(ValueType::Value)])?;
         let (seqno, mut rest) = postcard::take_from_bytes::<SeqNo>(rest).ok()?;

@@ -1,7 +1,7 @@
-//! The files of one tree, looked at before it opens.
+//! Checks the files of an LSM tree before it is opened.
 //!
-//! A tree takes a missing `current` for a new tree, does not check its manifest, and deletes all
-//! files that the manifest does not name.
+//! The checks are needed because `lsm-tree` treats a missing `current` file as a new tree, does not
+//! verify its manifest, and deletes all files that the manifest does not list.
 
 use std::fs;
 use std::io;
@@ -15,22 +15,23 @@ pub(crate) const BLOBS: &str = "blobs";
 pub(crate) const TABLES: &str = "tables";
 const CURRENT: &str = "current";
 
-/// Why a tree must not be opened.
+/// A problem that makes it unsafe to open an LSM tree.
 pub(crate) enum Flaw {
-    /// A file that it needs is missing, damaged or of an earlier time.
+    /// A required file is missing, damaged or outdated.
     Broken(PathBuf),
-    /// It would stumble over a file that is not its own.
+    /// The tree's folder contains an unrelated file, which would make opening it fail.
     Stray(PathBuf),
 }
 
-/// The first flaw of a tree that was complete once. Changes nothing.
+/// Returns the first problem with an existing LSM tree's manifest or file names. It changes
+/// nothing.
 pub(crate) fn check(tree: &Path) -> io::Result<Option<Flaw>> {
     if !tree.try_exists()? {
         return Ok(Some(Flaw::Broken(tree.to_owned())));
     }
     let number = |path: &PathBuf| name(path).strip_prefix('v')?.parse::<u64>().ok();
     let newest = entries(tree)?.iter().filter_map(number).max().unwrap_or(0);
-    // A manifest is written before `current` names it, but only one at a time.
+    // A manifest is written before `current` refers to it, so at most one can be newer.
     let Some((id, checksum)) = current(tree)?.filter(|(id, _)| newest <= id.saturating_add(1))
     else {
         return Ok(Some(Flaw::Broken(tree.join(CURRENT))));
@@ -47,7 +48,7 @@ pub(crate) fn check(tree: &Path) -> io::Result<Option<Flaw>> {
         .map(Flaw::Stray))
 }
 
-/// The number and the checksum of the present manifest.
+/// Returns the number and checksum of a tree's current manifest.
 pub(super) fn current(tree: &Path) -> io::Result<Option<(u64, u128)>> {
     let bytes = unless_missing(fs::read(tree.join(CURRENT)))?;
     Ok(bytes.split_first_chunk().and_then(|(id, rest)| {
@@ -62,7 +63,7 @@ pub(super) fn has_manifest(tree: &Path, id: u64) -> bool {
     manifest(tree, id).try_exists().unwrap_or(true)
 }
 
-/// Tables and blob files, whether a manifest names them or not.
+/// Returns the paths of a tree's table and blob files, whether or not its manifest lists them.
 pub(crate) fn of_rows(tree: &Path) -> io::Result<Vec<PathBuf>> {
     Ok([entries(&tree.join(TABLES))?, entries(&tree.join(BLOBS))?].concat())
 }

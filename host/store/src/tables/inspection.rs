@@ -1,5 +1,5 @@
-//! Whether the files of a tree are those that its manifest names. Reads check only the blocks that
-//! they touch, and a well-formed file of another tree would simply lack their rows.
+//! Verifies that the files of an LSM tree are those that its manifest lists. Ordinary reads only
+//! check the blocks that they touch, and would not notice a valid file from another tree.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -14,13 +14,13 @@ use super::files::{self, Flaw};
 use super::lsm_config::Shared;
 use crate::disk::is_damage;
 
-/// Bytes read at once.
+/// The size of the read buffer for computing a file's checksum, in bytes.
 const READ_BYTES: usize = 256 * 1024;
 
-/// Rows at the front of a table among which one is looked for that tells its keyspace.
+/// The number of rows at the start of a table that are sampled to identify its keyspace.
 const SAMPLE_ROWS: usize = 64;
 
-/// The first flaw of a closed tree, all of whose bytes are read.
+/// Reads all files of a closed LSM tree completely, and returns the first problem found.
 pub(crate) fn inspect(
     folder: &Path,
     space: Space,
@@ -54,7 +54,8 @@ pub(crate) fn find_misplaced(
     Ok(None)
 }
 
-/// The first flaw among those files of an open tree that fit into `bytes_max` together.
+/// Verifies the checksums of an open LSM tree's files, reading at most `bytes_max` in total, and
+/// returns the first problem found.
 pub(super) fn inspect_open(
     tree: &AnyTree,
     space: Space,
@@ -82,7 +83,7 @@ pub(super) fn inspect_open(
     Ok(is_foreign.then(|| Flaw::Broken(tree.tree_config().path.clone())))
 }
 
-/// The files that hold a tree's rows, with the checksums that they should have.
+/// Returns the path and expected checksum of each table and blob file of a tree.
 pub(super) fn files_of(tree: &AnyTree) -> Vec<(PathBuf, u128)> {
     let version = tree.current_version();
     let tables = version

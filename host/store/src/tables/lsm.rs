@@ -1,6 +1,6 @@
-//! Tables on disk: one LSM tree for each keyspace, in a folder of the keyspace's name.
+//! Tables on disk: one LSM tree for each keyspace, in a folder named after the keyspace.
 //!
-//! The trees have no threads, so every write and sync that fails is reported to who asked for it.
+//! The trees have no background threads, so every failed write or sync is returned to its caller.
 
 use std::cell::Cell;
 use std::io;
@@ -17,40 +17,42 @@ use super::lsm_config::{Shared, catch_failed_sync, to_io};
 use super::{Pair, Pairs, Rows, Size, Slice, Space, Tables, files, removed, stamp};
 use crate::disk::{failed, is_damage, sync_folder, unless_missing};
 
-/// The size at which a compaction begins the next table, in bytes.
+/// The size at which a compaction starts a new table, in bytes.
 const TABLE_BYTES: u64 = 64 * 1024 * 1024;
 
-/// A smaller keyspace is not rewritten just to drop its removed rows, in bytes.
+/// The minimum size of a keyspace that is rewritten just to drop its deleted rows, in bytes.
 const REWRITTEN_BYTES_MIN: u64 = 1024 * 1024;
 
-/// Tables that gather in a tree's first level before they are merged.
+/// The number of level-0 tables at which a tree is compacted.
 const UNMERGED_USUAL: u8 = 8;
-/// With so many, folds wait for a compaction that is under way.
+/// The number of level-0 tables at which flushes wait for a running compaction.
 const UNMERGED_MANY: usize = 64;
-/// With so many, nothing is ingested: a manifest counts them in one byte.
+/// The number of level-0 tables at which flushes fail, because a manifest stores that number in one
+/// byte.
 const UNMERGED_MAX: usize = 240;
 
-/// [`Tables`] in a folder.
+/// An implementation of [`Tables`] with one LSM tree on disk for each keyspace.
 pub struct LsmTables(Arc<Trees>);
 
 struct Trees {
     trees: Vec<Tree>,
     shared: Shared,
-    /// The numbers at which snapshots read.
+    /// The sequence numbers at which the open snapshots read.
     pinned: Mutex<Vec<SeqNo>>,
 }
 
 struct Tree {
     rows: AnyTree,
     folder: PathBuf,
-    /// Shared by whoever writes files; had alone by who clears up after a failure.
+    /// Held shared while files are written, and exclusively while cleaning up after a failed write.
     writing: RwLock<()>,
-    /// Held by an ingestion, and from finding a range empty until it is dropped. Before `writing`.
+    /// Held while rows are ingested, and between finding a key range empty and dropping it. It must
+    /// be locked before `writing`.
     ingesting: Mutex<()>,
 }
 
 impl LsmTables {
-    /// Opens the trees in `folder` and makes those that are missing.
+    /// Opens the LSM trees in `folder`, creating any that are missing.
     pub fn open(folder: &Path, cache_bytes: u64) -> io::Result<Self> {
         let shared = Shared::new(cache_bytes);
         let mut trees = Vec::new();
@@ -77,7 +79,8 @@ impl LsmTables {
         })))
     }
 
-    /// The first flaw among those files of a keyspace that fit into `bytes_max` together.
+    /// Verifies the checksums of a keyspace's files, reading at most `bytes_max` in total, and
+    /// returns the first problem found.
     pub(crate) fn inspect(
         &self,
         space: Space,
@@ -108,7 +111,8 @@ impl Tree {
         self.rows.current_version().id()
     }
 
-    /// Writes to the tree. If that fails, the files that it has begun go: the disk may be full.
+    /// Runs a write on the tree. If it fails, the files that it created are deleted, because the
+    /// disk may be full.
     fn change(&self, write: impl FnOnce(&AnyTree) -> lsm_tree::Result<()>) -> io::Result<()> {
         let before = files::of_rows(&self.folder)?;
         let writing = self.writing.read();
@@ -117,7 +121,7 @@ impl Tree {
         };
         drop(writing);
         let _alone = self.writing.write();
-        // The next write would overwrite a manifest that the disk may take for the present one.
+        // The next write would overwrite a manifest that may already be the current one on disk.
         if files::has_manifest(&self.folder, self.version() + 1)
             && files::current(&self.folder)
                 .ok()
@@ -134,7 +138,7 @@ impl Tree {
                 && used.iter().all(|(used, _)| *used != path)
                 && let Err(error) = unless_missing(std::fs::remove_file(&path))
             {
-                // No manifest names the file, so the next opening deletes it.
+                // No manifest lists the file, so it is deleted when the tree is next opened.
                 tracing::warn!(%error, file = %path.display(), "unlink of a partial table failed");
             }
         }
@@ -147,7 +151,7 @@ impl Trees {
         &self.trees[space as usize]
     }
 
-    /// No reader asks for anything older.
+    /// Returns the oldest sequence number that any reader or snapshot still needs.
     fn oldest_read(&self) -> SeqNo {
         let pinned = self.pinned.lock();
         pinned
@@ -160,7 +164,7 @@ impl Trees {
     /// Returns whether rewriting a keyspace would drop half of its rows. Ordinary compaction waits
     /// for more tables, which an idle store never writes.
     fn is_mostly_removed(&self, space: Space) -> bool {
-        // The store reclaims these two itself, as it must weigh their size against the free space.
+        // The store reclaims these two itself, because it must weigh their size against free space.
         if matches!(space, Space::Body | Space::Ready) || !self.pinned.lock().is_empty() {
             return false;
         }
@@ -187,11 +191,13 @@ impl Trees {
         Ok(())
     }
 
-    /// Replaced files are deleted with the last version that names them.
+    /// Deletes the old versions of a tree that no snapshot needs, along with the files that only
+    /// they refer to.
     fn delete_replaced(&self, tree: &Tree) -> io::Result<()> {
         let oldest = self.oldest_read();
         let mut versions = tree.rows.get_version_history_lock();
-        // Deleting takes long, and readers wait for this lock: it happens as `replaced` drops.
+        // Deleting files is slow and readers wait for this lock, so keep the files alive in
+        // `replaced` until it is released.
         let replaced = versions.get_version_for_snapshot(0);
         let forgotten = versions.maintenance(&tree.folder, oldest);
         drop((versions, replaced));
@@ -242,8 +248,8 @@ impl Tables for LsmTables {
             return Err(io::Error::new(io::ErrorKind::StorageFull, why));
         }
         let _ingesting = self.0.tree(space).ingesting.lock();
-        // The way of a memtable's flush. The trees' own ingestion numbers all blobs alike, and a
-        // fold that is repeated after a crash writes some twice.
+        // Write the rows the way a memtable flush does. The trees' own ingestion gives all blobs
+        // the same number, and a flush that is repeated after a crash writes some blobs twice.
         let number = self.0.shared.next.next();
         let rows = rows.iter().cloned().map(|(key, row)| {
             Ok(match row {
@@ -255,7 +261,8 @@ impl Tables for LsmTables {
             .change(space, |tree| match tree.flush_to_tables(rows)? {
                 Some((tables, blobs)) => {
                     if blobs.as_ref().is_some_and(|blobs| !blobs.is_empty()) {
-                        // The tree syncs the folder of its tables, but not this one.
+                        // The tree syncs the folder of its tables, but not the folder of its blob
+                        // files.
                         sync_folder(&self.0.tree(space).folder.join(files::BLOBS))?;
                     }
                     tree.register_tables(&tables, blobs.as_deref(), None, &[], 0)
@@ -307,7 +314,8 @@ impl Tables for LsmTables {
         );
         let mut merged = Ok(false);
         for space in Space::ALL {
-            // A merge deletes old manifests too, and that error would look like a failed write.
+            // A compaction also deletes old manifests, and that error would look like a failed
+            // write.
             if self.0.delete_replaced(self.0.tree(space)).is_err() {
                 continue;
             }
@@ -318,7 +326,7 @@ impl Tables for LsmTables {
             };
             match self.0.change(space, compact) {
                 Ok(()) => merged = merged.map(|any| any || self.version(space) != before),
-                // The other trees are merged all the same.
+                // Continue, so that the undamaged trees are still compacted.
                 Err(error) if is_damage(&error) => merged = Err(error),
                 Err(error) => return Err(error),
             }
@@ -343,7 +351,7 @@ impl Tables for LsmTables {
         if rows.table_count() > 0 {
             self.0.change(space, merge)?;
         }
-        // The first pass has found the blobs that nothing refers to; the second drops them.
+        // The first pass found the unreferenced blobs, and a second pass drops them.
         if rows.stale_blob_bytes() > 0 {
             self.0.change(space, merge)?;
         }

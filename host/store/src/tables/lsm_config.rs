@@ -1,4 +1,4 @@
-//! How the trees are set up, and what they share.
+//! The configuration of the LSM trees, and the resources that they share.
 
 use std::fs::File;
 use std::io;
@@ -17,23 +17,25 @@ use rustix::process::{Resource, getrlimit};
 use super::{Space, files};
 use crate::disk::{sync_folder, unless_missing};
 
-/// Bodies from this length on are kept apart from their keys, so that compaction does not move
-/// them, in bytes.
+/// The size from which a body is stored in a blob file, so that compaction does not have to copy
+/// it, in bytes.
 const SEPARATION_BYTES: u32 = 16 * 1024;
 
-/// Files that are kept open.
+/// The maximum number of table files that are kept open.
 const DESCRIPTORS_MAX: usize = 256;
 
-/// A quarter of what the process may open, at most: they are not closed when others run short.
+/// Returns how many table files to keep open. It is at most a quarter of the process's descriptor
+/// limit, because they are not closed when descriptors run short.
 fn descriptors_kept() -> usize {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     usize::try_from(limit / 4).map_or(DESCRIPTORS_MAX, |share| share.min(DESCRIPTORS_MAX))
 }
 
 pub(super) struct Shared {
-    /// Numbers rows and versions of all trees.
+    /// The counter that numbers the rows and versions of all trees.
     pub(super) next: SequenceNumberCounter,
-    /// Above the number of every finished version.
+    /// A sequence number that is higher than that of every completed version. Snapshots read at
+    /// this number.
     pub(super) visible: SequenceNumberCounter,
     pub(super) interruption: Interruption,
     cache: Arc<Cache>,
@@ -51,16 +53,17 @@ impl Shared {
         }
     }
 
-    /// Opens a tree, or makes it where there is none.
+    /// Opens the LSM tree in `folder`, creating it if it does not exist.
     pub(super) fn open(&self, folder: &Path, space: Space) -> io::Result<AnyTree> {
-        // Opening deletes what the newest manifest replaced, so that one has to last.
+        // Opening deletes the files that the newest manifest replaced, so make that manifest
+        // durable.
         unless_missing(sync_folder(folder))?;
         let mut hooks = CompactionHooks {
             interruption: self.interruption.clone(),
             blobs: None,
         };
         if space == Space::Body {
-            // Without it the tree does not look whether blob files are missing.
+            // Without this folder, the tree does not check whether blob files are missing.
             std::fs::create_dir_all(folder.join(files::BLOBS))?;
             hooks.blobs = Some(Arc::new(File::open(folder.join(files::BLOBS))?));
         }
@@ -75,7 +78,7 @@ impl Shared {
     }
 }
 
-/// Ends compactions with an error once it is raised.
+/// A flag that makes running and future compactions fail once it is set.
 #[derive(Clone, Default)]
 pub(super) struct Interruption(Arc<AtomicBool>);
 
@@ -85,11 +88,12 @@ impl Interruption {
     }
 }
 
-/// Our part in a compaction. A filter is the only code of ours that the trees call meanwhile.
+/// Hooks that interrupt a compaction and sync its blob folder. They are a compaction filter,
+/// because that is the only callback that the trees offer.
 #[derive(Clone)]
 struct CompactionHooks {
     interruption: Interruption,
-    /// The folder of blob files. It is kept open, so that a sync needs no descriptor.
+    /// The folder of blob files. It is kept open, so that syncing it needs no new file descriptor.
     blobs: Option<Arc<File>>,
 }
 
@@ -112,7 +116,7 @@ impl CompactionFilter for CompactionHooks {
     }
 
     /// Syncs the folder of the blob files that the compaction has created, which the tree does not
-    /// do. This runs before the tree writes its manifest and deletes the originals.
+    /// do itself. This runs before the tree writes its manifest and deletes the original files.
     fn finish(self: Box<Self>) {
         if let Some(Err(error)) = self.blobs.map(|folder| folder.sync_all()) {
             // This hook cannot return an error, and the compaction must not go on.
@@ -123,8 +127,9 @@ impl CompactionFilter for CompactionHooks {
 
 struct FailedSync(io::Error);
 
-/// Runs a write to a tree, and turns a failed sync in a compaction into an error. That error never
-/// counts as a lack of room, because the tree cannot be compacted again until it is reopened.
+/// Runs a write to a tree, and converts a failed sync in a compaction hook into an error. That
+/// error never counts as a lack of space, because the tree cannot be compacted again until it is
+/// reopened.
 pub(super) fn catch_failed_sync(write: impl FnOnce() -> lsm_tree::Result<()>) -> io::Result<()> {
     match catch_unwind(AssertUnwindSafe(write)).map_err(|panic| panic.downcast::<FailedSync>()) {
         Ok(written) => written.map_err(to_io),
@@ -137,7 +142,8 @@ pub(super) fn catch_failed_sync(write: impl FnOnce() -> lsm_tree::Result<()>) ->
     }
 }
 
-/// Whatever is not the system's error is damage.
+/// Converts an `lsm-tree` error to an I/O error. Any error that does not come from the operating
+/// system counts as corruption.
 pub(crate) fn to_io(error: lsm_tree::Error) -> io::Error {
     let what = match error {
         lsm_tree::Error::Io(error) => return error,

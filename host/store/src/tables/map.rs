@@ -1,4 +1,4 @@
-//! Tables in memory, without files or threads: what the simulator folds into.
+//! In-memory tables without files or threads, for the simulator.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,7 +15,8 @@ struct Keyspace {
     version: u64,
 }
 
-/// An ordered map for each keyspace. It outlives the stores that are opened on it.
+/// An implementation of [`Tables`] with an ordered map for each keyspace. It can outlive a store,
+/// which lets tests simulate restarts.
 #[derive(Debug, Default)]
 pub struct MapTables(Mutex<[Keyspace; Space::ALL.len()]>);
 

@@ -1,7 +1,7 @@
-//! What the log folds into: ordered rows in keyspaces. Tables have no journal; they are only given
-//! what is durable in the log already.
+//! The tables to which the memtable is flushed: sorted rows in keyspaces. They have no journal,
+//! because they only receive rows that are already durable in the log.
 //!
-//! Damage is an error of the kind `InvalidData`.
+//! Corruption is reported as an error of kind `InvalidData`.
 
 mod blocks;
 pub(crate) mod files;
@@ -26,43 +26,48 @@ pub use self::map::MapTables;
 pub(crate) use self::salvage::salvage;
 pub use self::space::Space;
 
-/// A key and its row. A large row stands apart from its key, and may be unreadable alone.
+/// A key and its value. A large value is stored apart from its key, so reading it can fail
+/// separately.
 pub type Pair = (Slice, io::Result<Slice>);
 
-/// Rows in the order of their keys. It ends at its first error.
+/// An iterator over rows in key order, which ends at its first error.
 pub type Pairs = Box<dyn DoubleEndedIterator<Item = io::Result<Pair>> + Send>;
 
-/// Rows to read.
+/// Read access to rows in keyspaces.
 pub trait Rows: Send + Sync {
     fn get(&self, space: Space, key: &[u8]) -> io::Result<Option<Slice>>;
 
-    /// The rows from `start` until before `end`, which is greater, as they are at this call.
+    /// Iterates over the rows with keys in `start..end`, as of the time of this call. `end` must be
+    /// greater than `start`.
     fn scan(&self, space: Space, start: &[u8], end: &[u8]) -> Pairs;
 }
 
-/// Bytes on disk, those of removed rows included.
+/// The disk space that a keyspace uses in bytes, including deleted rows that have not been
+/// compacted away.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Size {
     pub total: u64,
-    /// Without the files of large rows.
+    /// The size in bytes without the blob files, which hold large values.
     pub without_blobs: u64,
 }
 
-/// Rows to read and write. One thread ingests, and one compacts.
+/// Read and write access to rows in keyspaces. One thread may ingest while another compacts.
 pub trait Tables: Rows {
-    /// Writes rows durably, all or none. They are sorted by key; `None` deletes.
+    /// Writes rows atomically and durably. They must be sorted by key, and a value of `None`
+    /// deletes its key.
     fn ingest(&self, space: Space, rows: &[(Slice, Option<Slice>)]) -> io::Result<()>;
 
-    /// Drops all rows of a keyspace without reading them.
+    /// Deletes all rows of a keyspace without reading them.
     fn clear(&self, space: Space) -> io::Result<()>;
 
-    /// The present rows, whatever is written later.
+    /// Returns a view of the current rows that ignores later writes.
     fn snapshot(&self) -> Arc<dyn Rows>;
 
-    /// A number that rises with each write, by which files of an earlier time are noticed.
+    /// Returns a number that increases with each write to a keyspace. It is used to detect outdated
+    /// files.
     fn version(&self, space: Space) -> u64;
 
-    /// Records that the keyspace may hold rows of the log's batches up to this number.
+    /// Records that the keyspace may contain rows from log batches up to this number.
     fn set_newest_batch(&self, _space: Space, _batch: u64) -> io::Result<()> {
         Ok(())
     }
@@ -74,31 +79,33 @@ pub trait Tables: Rows {
 
     fn size(&self, space: Space) -> Size;
 
-    /// Merges some files; false when none need it.
+    /// Runs one round of compaction. Returns `false` if there was nothing to compact.
     fn compact(&self) -> io::Result<bool> {
         Ok(false)
     }
 
-    /// Whether so many files wait to be merged that no more should be ingested.
+    /// Returns whether so many tables await compaction that no more should be ingested.
     fn needs_compaction(&self) -> bool {
         false
     }
 
-    /// Rewrites a keyspace without what was removed; false while a snapshot needs that.
+    /// Rewrites a keyspace to free the space of deleted rows. Returns `false` if an open snapshot
+    /// prevents that.
     fn reclaim(&self, _space: Space) -> io::Result<bool> {
         Ok(true)
     }
 
-    /// Drops the files of a keyspace whose rows were all removed. It needs no room.
+    /// Deletes the files of a keyspace that contain only deleted rows. Unlike a rewrite, this needs
+    /// no free disk space.
     fn drop_removed(&self, _space: Space) -> io::Result<()> {
         Ok(())
     }
 
-    /// Deletes the files that were kept for snapshots which have ended.
+    /// Deletes the obsolete files that were kept for snapshots that have since been dropped.
     fn delete_replaced(&self) -> io::Result<()> {
         Ok(())
     }
 
-    /// Has the present compaction and all later ones fail soon, as the store closes.
+    /// Makes the running compaction and all later ones fail promptly, so that the store can close.
     fn interrupt(&self) {}
 }

@@ -1,12 +1,13 @@
-//! Finds tables whose rows were all removed. Unlike a rewrite, dropping them needs no room.
+//! Finds tables whose rows have all been deleted. Unlike a rewrite, dropping them needs no free
+//! disk space.
 //!
-//! A tree drops all tables within a range of keys at once, those with tombstones too.
+//! A tree drops all tables within a key range at once, including tables that hold tombstones.
 
 use std::ops::RangeInclusive;
 
 use lsm_tree::{AbstractTree, AnyTree, Guard, SeqNo, Slice, Table};
 
-/// The tables that have more than tombstones.
+/// Returns the tables that contain at least one value rather than only tombstones.
 pub(super) fn candidates(tree: &AnyTree) -> Vec<Table> {
     let version = tree.current_version();
     version
@@ -25,10 +26,10 @@ fn has_values(table: &Table) -> bool {
     table.metadata.item_count > table.tombstone_count()
 }
 
-/// Whether every read gives the same without the tables within the keys of this one. The answer
-/// holds until the tree is written to.
+/// Returns whether all tables within this table's key range can be dropped without changing the
+/// result of any read. The result is valid until the next write to the tree.
 pub(super) fn can_drop(tree: &AnyTree, table: &Table) -> lsm_tree::Result<bool> {
-    // From the back, where a queue keeps its messages longest.
+    // Search from the end, because a queue's newest messages are removed last.
     if let Some(row) = tree.range(keys(table), SeqNo::MAX, None).next_back() {
         return row.key().map(|_| false);
     }
@@ -41,8 +42,8 @@ pub(super) fn can_drop(tree: &AnyTree, table: &Table) -> lsm_tree::Result<bool> 
             return Ok(false);
         }
     }
-    // A drop leaves the garbage counts of the blob files that go with it, and an opening numbers
-    // files from the newest on. A file that got such a number again would pass for garbage.
+    // Never drop the newest blob file. Its garbage count would remain, and after a restart a new
+    // file would get its number and be mistaken for garbage.
     match version.blob_files.list_ids().max() {
         Some(newest) => is_referred_to(*newest, &kept),
         None => Ok(true),

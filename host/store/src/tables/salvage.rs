@@ -1,7 +1,8 @@
-//! Makes a new tree from the readable rows of a damaged one.
+//! Builds a new LSM tree from the readable rows of a damaged one.
 //!
-//! File names are bare numbers, so files that were put back by hand may be in the wrong folder.
-//! The files of all damaged trees are therefore searched, and assigned by their contents.
+//! File names are plain numbers, so files that were restored by hand may be in the wrong folder.
+//! The files of all damaged trees are therefore searched, and assigned to keyspaces by their
+//! contents.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -16,10 +17,10 @@ use super::lsm_config::{Shared, to_io};
 use super::{Slice, Space, files, stamp};
 use crate::disk::{is_damage, sync_folder};
 
-/// The bytes with which a blob file begins.
+/// The magic bytes at the start of a blob file.
 const BLOB_MAGIC: &[u8] = b"BLOB";
 
-/// The bytes before a blob's key in its file.
+/// The size of the header that precedes each key in a blob file, in bytes.
 const BLOB_HEADER_BYTES: u64 = 38;
 
 /// Writes the readable rows of the tree `from` to a new tree `to`, and returns their number.
@@ -35,7 +36,7 @@ pub(crate) fn salvage(
     let tables = tables.map(|path| ReadableRows::open(path, space, has_valid_checksum));
     let tables = tables.collect::<io::Result<Vec<_>>>()?;
     let (mut last, mut count) = (Slice::empty(), 0);
-    // The newest row of a key comes first.
+    // The merge returns the newest version of each key first.
     let mut keep = |item: InternalValue| -> lsm_tree::Result<Option<InternalValue>> {
         let key = item.key.user_key;
         if key <= last {
@@ -67,7 +68,7 @@ pub(crate) fn salvage(
     Ok(count)
 }
 
-/// The files that hold rows of one keyspace.
+/// The table and blob files that hold the rows of one keyspace.
 #[derive(Default)]
 struct Sources {
     tables: Vec<PathBuf>,
@@ -99,14 +100,15 @@ impl Sources {
         Ok(sources)
     }
 
-    /// Reads a large row from the file that its address names, or else from any other blob file.
+    /// Reads a large value from the blob file that `address` names, or failing that from any other
+    /// blob file.
     fn read_blob(
         &self,
         key: &[u8],
         address: &[u8],
         has_valid_checksum: impl Fn(&Slice) -> bool,
     ) -> io::Result<Option<Slice>> {
-        // Three numbers of variable length, as postcard writes them too.
+        // The address is three varints, in the same encoding that postcard uses.
         let Ok((offset, number, length)) = postcard::from_bytes::<(u64, u64, u32)>(address) else {
             return Ok(None);
         };

@@ -1,41 +1,46 @@
 //! The keyspaces, one for each purpose. `embedded/format/layout.rs` has their keys.
 
-/// A keyspace. Its number stands in the log and in checksums; a fold writes them in this order.
+/// A keyspace, which holds one kind of row. Its number is stored in the log and in checksums, and a
+/// flush writes the keyspaces in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Space {
-    /// Headers and bodies in the order of arrival; the parts of large bodies.
+    /// Message headers and bodies in arrival order, and the parts of large bodies.
     Body,
-    /// Messages never touched since their put, free to take: by queue, priority, sequence.
+    /// The index of available messages that have not changed state since their put, ordered by
+    /// queue, priority and sequence number.
     Ready,
-    /// Messages that are free again, and the heads of free groups: same key.
+    /// The index of messages that have become available again, and of the next deliverable message
+    /// of each group. It is ordered like `Ready`.
     Requeued,
-    /// Members of groups by arrival, the same members by priority, and one row of counts per group.
+    /// The messages of each group, indexed by arrival and by priority, and one row of counts per
+    /// group.
     Group,
-    /// The point index by sequence of all that are not plainly ready; lease tokens; dead-letter
-    /// records.
+    /// The state of each message that has been delayed, leased, requeued or moved. It also holds
+    /// lease tokens and dead-letter records.
     Place,
-    /// What waits for a time (delays, retries, deferrals, leases), at the first time that concerns
-    /// it.
+    /// The index of delayed, retrying, deferred and leased messages, ordered by the time at which
+    /// they next need attention.
     Due,
-    /// What was set aside.
+    /// The index of parked messages, which stay in their queue but are not delivered.
     Parked,
-    /// Ends of lives, of messages that are free or parked.
+    /// The index of available and parked messages that can expire, ordered by expiry time.
     Expiry,
-    /// Idempotency keys, and the times at which they are forgotten.
+    /// Idempotency keys, and an index of their expiry times.
     Dedup,
-    /// Messages by correlation id.
+    /// The index of messages by correlation id.
     Correlation,
-    /// Task records.
+    /// The records of tasks, by task id.
     Tasks,
-    /// State of plugins.
+    /// The key-value state of plugins.
     State,
-    /// Format, origin, queues with counts and cursors, definition records.
+    /// The store's metadata: its format and counters, each queue's counts and cursors, and all
+    /// definitions.
     Meta,
 }
 
 impl Space {
-    /// All of them, in order.
+    /// All keyspaces, in the order of their numbers.
     pub const ALL: [Self; 13] = [
         Self::Body,
         Self::Ready,
@@ -52,7 +57,7 @@ impl Space {
         Self::Meta,
     ];
 
-    /// The keyspace's name on disk.
+    /// Returns the name of the keyspace's folder on disk.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

@@ -1,9 +1,9 @@
-//! The file in each tree that names the newest log batch whose rows the tree may hold.
+//! The stamp: a file in each tree that names the newest log batch whose rows the tree may contain.
 //!
-//! Copying a live store can pair an old log with a tree of a later fold, and the stamp exposes
-//! that. It is written before the tree's manifest, so a copy that lists the new manifest also reads
-//! the new stamp. A missing, damaged or outdated stamp only claims less, so raising it needs no
-//! sync.
+//! Copying a running store can pair an old log with a tree from a later flush, and the stamp
+//! exposes that. It is written before the tree's manifest, so a copy that includes the new manifest
+//! also includes the new stamp. A missing, damaged or outdated stamp can only be too low, so
+//! raising it needs no sync.
 
 use std::fs::{self, File};
 use std::io;
@@ -14,7 +14,8 @@ use crate::disk::unless_missing;
 
 const FILE: &str = "newest-batch";
 
-/// Returns the batch number, or 0 if the tree has no valid stamp.
+/// Returns the number of the newest log batch that a tree may contain, or 0 if the tree has no
+/// valid stamp file.
 pub(super) fn read(tree: &Path) -> io::Result<u64> {
     let bytes = unless_missing(fs::read(tree.join(FILE)))?;
     let batch = bytes.first_chunk().map(|it| u64::from_le_bytes(*it));

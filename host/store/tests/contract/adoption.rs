@@ -1,4 +1,4 @@
-//! A queue is read out for another store, and adopted there.
+//! Tests of exporting a queue from one store and importing it into another.
 
 use oncue_core::message::Attempts;
 use oncue_core::unit_of_work::{Adopted, Disposition, Past, Unit, Wait};

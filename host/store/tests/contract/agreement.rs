@@ -1,5 +1,5 @@
-//! Random units, takes, claims and restarts, done to a store and to the reference model side by
-//! side.
+//! Applies random commits, takes, claims and restarts to a store and to the reference model, and
+//! compares the two.
 
 mod compare;
 mod steps;
@@ -22,15 +22,16 @@ use self::compare::assert_same;
 use self::steps::{Draft, Fate, Pick, StateOp, StoreOp, Which, step};
 use crate::rig::{ENDINGS, Ending, NOW, Rig, record, settle};
 
-/// Runs, and the longest of them. Small, because a durable store syncs each commit.
+/// The number of random runs. It is small because a durable store syncs each commit.
 const RUNS: u32 = 64;
-/// Fewer, because to open a durable store takes much longer than a commit.
+/// The number of random runs that include restarts. It is smaller because opening a durable store
+/// is slow.
 const RUNS_WITH_RESTARTS: u32 = 16;
 const STEPS: usize = 40;
 
 const QUEUES: [&str; 2] = ["a", "b"];
 
-/// Set it to the number that a failure printed to run the same again.
+/// The environment variable that replays a run, given the seed that a failure printed.
 const SEED: &str = "ONCUE_CONTRACT_SEED";
 
 pub fn model_and_store_agree(rig: &mut Rig) {
@@ -63,7 +64,8 @@ fn agree(rig: &Rig, restarts: bool) {
     }
 }
 
-/// A store and the model, and what the caller of both knows.
+/// The state of one random run: the store, the reference model, and the messages that the test has
+/// put and taken.
 struct Run {
     rig: Rig,
     model: Model,
@@ -261,7 +263,8 @@ impl Run {
                 selective,
             } => Disposition::Lease {
                 until: self.now.after(*millis),
-                // Tokens are unique in life; here a new one each time that can still be met again.
+                // Real tokens are unique. These come from a small range, so that later steps can
+                // find them.
                 token: LeaseToken(u128::from(*token)),
                 selective: *selective,
                 attempts,
@@ -276,7 +279,7 @@ impl Run {
     }
 
     fn commit(&mut self, mut unit: Unit, state: Option<&StateOp>) {
-        // A token stands for one message at a time.
+        // A token can identify only one message at a time.
         let mut tokens: Vec<LeaseToken> = Vec::new();
         unit.settles.retain(|settle| match settle.disposition {
             Disposition::Lease { token, .. } => {
@@ -295,7 +298,8 @@ impl Run {
                 key: key.clone(),
                 value,
             };
-            // Each has its own numbers; both are told the present one, or one that never was.
+            // Store and model number revisions differently, so each gets its own current or invalid
+            // one.
             let here = self
                 .rig
                 .store()

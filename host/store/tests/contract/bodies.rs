@@ -1,10 +1,10 @@
-//! Bodies: whole or by range, of any length.
+//! Tests of reading message bodies of any length, whole or by range.
 
 use bytes::Bytes;
 
 use crate::rig::{Rig, requeue};
 
-/// Longer than any store hands out whole.
+/// A body size that is too large for any store to return inline.
 const LARGE: usize = 5 * 1024 * 1024;
 
 fn pattern(length: usize) -> Bytes {

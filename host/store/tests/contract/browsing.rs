@@ -1,4 +1,4 @@
-//! Looking without taking.
+//! Tests of browsing messages without taking them.
 
 use oncue_core::message::{Attempts, MessageId};
 use oncue_core::unit_of_work::{Disposition, Wait};

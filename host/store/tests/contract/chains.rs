@@ -1,4 +1,4 @@
-//! Chains: units submitted before the earlier ones are known to be durable.
+//! Tests of chains, in which units are submitted before the earlier ones are known to be durable.
 
 use bytes::Bytes;
 use oncue_core::message::MessageId;
@@ -8,10 +8,10 @@ use oncue_store::{Commit, CommitError, MessageState};
 
 use crate::rig::{Rig, queue, remove, settle};
 
-/// What each unit of these cases puts to.
+/// The name of the queue to which the units in these tests put messages.
 const OUT: &str = "out";
 
-/// A unit of `chain` that removes a message and puts another.
+/// Builds a unit of `chain` that removes one message and puts another.
 fn link(rig: &Rig, chain: &Chain, owner: OwnerId, q: &QueueName, id: MessageId) -> Unit {
     Unit {
         owner: Some(owner),
@@ -22,7 +22,7 @@ fn link(rig: &Rig, chain: &Chain, owner: OwnerId, q: &QueueName, id: MessageId) 
     }
 }
 
-/// `count` messages of a queue in the hands of one owner.
+/// Creates a queue with `count` messages, all taken by one owner.
 fn in_flight(rig: &mut Rig, count: usize) -> (QueueName, OwnerId, Vec<MessageId>) {
     let q = rig.define("q");
     rig.define(OUT);
@@ -35,7 +35,7 @@ fn in_flight(rig: &mut Rig, count: usize) -> (QueueName, OwnerId, Vec<MessageId>
     (q, owner, taken)
 }
 
-/// A read of a revision that no key has: a conflict.
+/// Returns a state read with a revision that no key has, which causes a conflict.
 fn outdated() -> Vec<StateRead> {
     vec![StateRead {
         namespace: "n".to_owned(),
@@ -44,7 +44,7 @@ fn outdated() -> Vec<StateRead> {
     }]
 }
 
-/// Submits all before it waits for any.
+/// Submits all units before waiting for any, and returns their results.
 fn submit(rig: &Rig, units: Vec<Unit>) -> Vec<Result<u64, CommitError>> {
     let commits: Vec<Commit> = units
         .into_iter()
@@ -79,7 +79,7 @@ pub fn after_a_refused_unit_every_later_one_of_its_chain_is_undone(rig: &mut Rig
         .map(|id| link(rig, &chain, owner, &q, *id))
         .collect();
     units[1].reads = outdated();
-    // One between the others that is of another chain, and one of none.
+    // Among the chain's units, one belongs to another chain and one to none.
     units[3].chain = Some(other.clone());
     units[4].chain = None;
     let answers = submit(rig, units);
@@ -126,7 +126,7 @@ pub fn a_chain_that_was_cut_stays_cut(rig: &mut Rig) {
     let mut first = link(rig, &chain, owner, &q, taken[0]);
     first.reads = outdated();
     assert!(matches!(rig.commit(first), Err(CommitError::Conflict(_))));
-    // Each waited for: in batches of their own.
+    // Wait for each unit, so that they are in separate batches.
     for _ in 0..3 {
         let again = link(rig, &chain, owner, &q, taken[1]);
         assert_eq!(rig.commit(again), Err(CommitError::Undone));
@@ -151,7 +151,7 @@ pub fn any_refusal_undoes_puts_and_state_of_all_later_ones(rig: &mut Rig) {
         key: "k".to_owned(),
         value: Some(Bytes::from(value)),
     };
-    // The first is refused by its put; alone the others would be applied.
+    // The first unit's put is refused. The others would succeed on their own.
     units[0].writes = vec![write("first")];
     units[0].puts[0].max_depth = Some(0);
     units[1].writes = vec![write("second")];

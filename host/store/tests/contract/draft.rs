@@ -1,4 +1,4 @@
-//! A message being written: plain, unless a case says otherwise.
+//! A builder for test messages.
 
 use bytes::Bytes;
 use oncue_core::message::{Header, MessageId};
@@ -9,7 +9,7 @@ use oncue_store::CommitError;
 
 use crate::rig::{NOW, Rig};
 
-/// A message being written.
+/// A builder for a test message, which is persistent and has no optional attributes by default.
 #[must_use]
 pub struct Draft<'r> {
     rig: &'r Rig,
@@ -92,7 +92,7 @@ impl<'r> Draft<'r> {
         self
     }
 
-    /// With an idempotency key, remembered until `until`.
+    /// Sets an idempotency key that is valid until `until`.
     pub fn key(mut self, key: &str, digest: Option<u8>, until: Timestamp) -> Self {
         let body_digest = digest.map(|byte| [byte; 32]);
         self.put.key = Some(IdempotencyKey {
@@ -103,12 +103,12 @@ impl<'r> Draft<'r> {
         self
     }
 
-    /// The put, for a unit of work.
+    /// Returns the put, for use in a unit of work.
     pub fn into_put(self) -> Put {
         self.put
     }
 
-    /// Commits it alone.
+    /// Commits the put in its own unit of work, and returns the result.
     pub fn try_send(self) -> Result<PutAnswer, CommitError> {
         let receipt = self.rig.commit(Unit {
             puts: vec![self.put],
@@ -118,7 +118,7 @@ impl<'r> Draft<'r> {
         Ok(receipt.puts[0])
     }
 
-    /// Commits it alone, which works.
+    /// Commits the put in its own unit of work, and panics if it is refused.
     pub fn send(self) -> MessageId {
         let id = self.put.header.id;
         let answer = self.try_send().expect("the put is accepted");

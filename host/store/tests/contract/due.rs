@@ -1,4 +1,4 @@
-//! Delays, retries, deferrals and lives that end.
+//! Tests of delays, retries, deferrals and expiry.
 
 use oncue_core::message::Attempts;
 use oncue_core::time::Timestamp;

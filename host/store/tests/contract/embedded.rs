@@ -1,4 +1,5 @@
-//! The embedded store under the contract, and what only a store on a disk must do.
+//! Runs the contract tests against the embedded store, and adds tests that only apply to a store on
+//! disk.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -34,10 +35,11 @@ mod uncommitted;
 mod upgrade;
 mod windows;
 
-/// Small windows, so that what is in memory is never all.
+/// The number of cached rows per index. It is small, so that the tests also exercise reads from
+/// disk.
 const WINDOW_ROWS: usize = 4;
 
-/// Options that suit a test: little set aside, no wait for the guard.
+/// Returns store options for tests, with no reserved disk space and frequent disk checks.
 fn options() -> EmbeddedOptions {
     EmbeddedOptions {
         ballast_bytes: 0,
@@ -48,18 +50,19 @@ fn options() -> EmbeddedOptions {
     }
 }
 
-/// How often a test of damage or of a failing disk is repeated: `ONCUE_ROUNDS`, or `usual`.
+/// Returns the rounds of a test of damage or disk failure. Their number is `ONCUE_ROUNDS` if that
+/// is set, and `usual` otherwise.
 fn rounds(usual: u64) -> std::ops::Range<u64> {
     0..std::env::var("ONCUE_ROUNDS").map_or(usual, |rounds| rounds.parse().unwrap())
 }
 
-/// Opens what a rig left, with the same options.
+/// Opens the store in `path` with the test options.
 fn open(path: &Path) -> EmbeddedStore {
     EmbeddedStore::open(path, options()).unwrap()
 }
 
-/// A directory for one store. The rules need no disk, only its cost, so it is in memory where that
-/// can be.
+/// Creates a directory for one store. It is in a memory file system if possible, because these
+/// tests need no real disk.
 fn new_home() -> TempDir {
     let memory = Path::new("/dev/shm");
     if memory.is_dir() {
@@ -70,7 +73,7 @@ fn new_home() -> TempDir {
     .unwrap()
 }
 
-/// Stores in directories of their own.
+/// A test harness that opens embedded stores in temporary directories.
 #[derive(Clone)]
 struct Embedded {
     home: Arc<Mutex<TempDir>>,
@@ -89,7 +92,7 @@ impl Embedded {
         }
     }
 
-    /// A rig over a store with these options, and its directory.
+    /// Creates a store with these options, and returns its test rig and its directory.
     fn rig(options: EmbeddedOptions) -> (Rig, StoreDir) {
         let embedded = Self::with(options);
         let rig = Rig::new(embedded.clone());
@@ -104,7 +107,8 @@ impl Embedded {
     }
 }
 
-/// The directory of a rig's store. It is there as long as this is, also when the rig has ended.
+/// The directory of a test store. It exists as long as this value does, even after the store is
+/// dropped.
 struct StoreDir {
     path: PathBuf,
     _keep: Arc<Mutex<TempDir>>,
@@ -118,8 +122,8 @@ impl std::ops::Deref for StoreDir {
     }
 }
 
-/// Copies a directory as it stands: what the death of its process would leave, since no byte that a
-/// process has given to the kernel depends on it, and none that it has not is there.
+/// Copies the directory of an open store. The copy is what a process crash would leave, because it
+/// has exactly the bytes that were passed to the kernel.
 fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
@@ -133,7 +137,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// The files of a log, the oldest first.
+/// Returns the paths of a store's log files, oldest first.
 fn log_files(home: &Path) -> Vec<PathBuf> {
     let paths = std::fs::read_dir(home)
         .unwrap()
@@ -145,7 +149,7 @@ fn log_files(home: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// The store that stands there.
+/// A test harness that opens the existing store at a given path.
 struct At(PathBuf, EmbeddedOptions);
 
 impl Harness for At {
@@ -165,7 +169,7 @@ impl Harness for Embedded {
     fn reopen(&self, store: Arc<dyn Store>, ending: Ending) -> Arc<dyn Store> {
         let mut home = self.home.lock();
         if ending == Ending::Kill && self.options.layer_bytes < options().layer_bytes {
-            // A copy would race with the fold.
+            // Copying the directory would race with a flush.
             drop(store);
         } else if ending == Ending::Kill {
             let copied = new_home();

@@ -1,5 +1,5 @@
-//! Members of a group: one owner at a time, in arrival order. The rule stands at the head of the
-//! model.
+//! Tests that a group's messages are delivered in arrival order to one owner at a time. The
+//! reference model documents the rule.
 
 use oncue_core::message::{Attempts, MessageId};
 use oncue_core::names::QueueName;
@@ -8,7 +8,7 @@ use oncue_store::{MessageState, Select, Take};
 
 use crate::rig::{END, Rig, ids, later, lease, next, remove, requeue};
 
-/// Puts members of one group, in this order of priorities.
+/// Puts one message of a group for each of the given priorities, in order.
 fn members(rig: &Rig, queue: &QueueName, group: &str, priorities: &[u8]) -> Vec<MessageId> {
     priorities
         .iter()

@@ -1,4 +1,4 @@
-//! Idempotency keys: a put under one happens once while it is remembered.
+//! Tests that a put with an idempotency key takes effect only once while the key is valid.
 
 use oncue_core::unit_of_work::{PutAnswer, Unit};
 use oncue_store::{CommitError, KnownKey};
@@ -103,7 +103,7 @@ pub fn a_key_is_forgotten_at_its_end(rig: &mut Rig) {
             .map(|known| known.id),
         Some(second)
     );
-    // Sweeping the end of the first use does not forget the second.
+    // Expiring the key's first use must not remove its second use.
     assert!(rig.claim(rig.owner(), until.after(1)).is_empty());
     assert_eq!(
         rig.store()

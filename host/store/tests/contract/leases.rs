@@ -1,4 +1,5 @@
-//! Leases of outside consumers: given by a unit, settled by a token, over at their time.
+//! Tests of leases for external consumers: granting them, completing them by token, and their
+//! expiry.
 
 use oncue_core::message::Attempts;
 use oncue_core::time::Timestamp;

@@ -1,13 +1,12 @@
-//! The contract of [`oncue_store::Store`], as cases that every store must pass.
+//! The contract of [`oncue_store::Store`], as test cases that every store must pass.
 //!
-//! A case is one function `fn rule(rig: &mut Rig)` in the file of its subject, and one line in a
-//! list below. A store takes part by a module of its own with a [`rig::Harness`] and the line
-//! `contract!(Harness::new());`, and, when it keeps anything over a restart,
-//! `durable_contract!(Harness::new());`. After every case the rig compares the sum of all told
-//! changes with the counts it finds by browsing.
+//! A case is a function `fn rule(rig: &mut Rig)` in the file for its subject, plus one line in a
+//! list below. To test a store, add a module with a [`rig::Harness`] and the line
+//! `contract!(Harness::new());`. A store that survives restarts also needs
+//! `durable_contract!(Harness::new());`. After every case, the rig compares the sum of all reported
+//! changes with the counts that it finds by browsing.
 //!
-//! What the trait's prose leaves open and the cases settle stands at the head of
-//! `oncue_core::queue::model`.
+//! The documentation of `oncue_core::queue::model` states the rules that the trait leaves open.
 
 #![allow(
     clippy::disallowed_methods,
@@ -36,7 +35,7 @@ mod state;
 mod suspects;
 mod units;
 
-/// Makes one test of each listed case.
+/// Generates one test for each listed case.
 macro_rules! tests {
     ($harness:expr; $($subject:ident: $($case:ident),+ $(,)?;)+) => {$(
         mod $subject {
@@ -54,7 +53,7 @@ macro_rules! tests {
     )+};
 }
 
-/// Every case that any store must pass.
+/// Generates the tests that every store must pass.
 macro_rules! contract {
     ($harness:expr) => {
         tests! { $harness;
@@ -208,7 +207,7 @@ macro_rules! contract {
     };
 }
 
-/// Every case about what outlives the end of a store.
+/// Generates the tests of what survives a restart.
 macro_rules! durable_contract {
     ($harness:expr) => {
         mod lasting {

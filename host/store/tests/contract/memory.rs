@@ -1,4 +1,5 @@
-//! The memory store under the contract; the durable cases too, with restarts that are played.
+//! Runs the contract tests against the memory store, including the durability tests with simulated
+//! restarts.
 
 use std::sync::Arc;
 
@@ -8,7 +9,8 @@ use parking_lot::Mutex;
 
 use crate::rig::{Ending, Harness, Rig, check_sink_is_let_go, remove};
 
-/// The rig hands a store back as a trait object, so the harness keeps the one it made.
+/// A test harness for the memory store. It keeps the concrete store, because the rig only passes
+/// back a trait object.
 #[derive(Default)]
 struct Memory {
     made: Mutex<Option<Arc<MemoryStore>>>,
@@ -44,7 +46,7 @@ fn a_closed_store_lets_go_of_its_sink() {
 contract!(Memory::default());
 durable_contract!(Memory::default());
 
-/// A memory store of very little room.
+/// A test harness for a memory store with a very small size limit.
 struct Small;
 
 impl Harness for Small {

@@ -1,4 +1,4 @@
-//! Moves to another queue, messages set aside, and taking whatever its state.
+//! Tests of moving messages to another queue, parking them, and taking them in any state.
 
 use oncue_core::message::{Attempts, DeadLetter, DeadLetterReason, MessageId};
 use oncue_core::names::QueueName;
@@ -52,7 +52,7 @@ pub fn a_move_keeps_the_identity_and_bears_the_record(rig: &mut Rig) {
     assert_eq!(moved.attempts, CHARGED);
     assert_eq!(moved.dead_letter, Some(dead_letter("q")));
     assert_eq!(rig.store().read_body(&moved.body, 0, 9).unwrap(), "kept");
-    // The redrive: back where it was, clean.
+    // Redrive the message to its original queue, with its attempts reset.
     let back = Disposition::Move {
         to: q.clone(),
         record: None,

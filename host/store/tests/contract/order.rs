@@ -1,4 +1,4 @@
-//! In which order messages come.
+//! Tests of the order in which messages are delivered.
 
 use crate::rig::{Rig, next, remove};
 use oncue_store::{Select, StoreError, Take};

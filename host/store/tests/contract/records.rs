@@ -1,4 +1,4 @@
-//! Definition rows and task rows.
+//! Tests of stored definitions and task records.
 
 use bytes::Bytes;
 use oncue_core::unit_of_work::{KeepTasks, TaskRow, Unit};
@@ -6,7 +6,7 @@ use oncue_store::{CommitError, StoreError};
 
 use crate::rig::{END, NOW, Rig, next, queue, record, remove};
 
-/// Bytes of task rows that these tests have kept.
+/// The limit on the total size of task records in these tests, in bytes.
 const KEPT_BYTES: u64 = 16 << 20;
 
 fn delete(rig: &Rig, name: &str) -> Result<(), CommitError> {

@@ -1,4 +1,5 @@
-//! What outlives the end of a store. What was in flight is ready again; what is volatile is gone.
+//! Tests of what survives a restart. In-flight messages become ready again, and non-persistent
+//! messages are lost.
 
 use bytes::Bytes;
 use oncue_core::message::Attempts;

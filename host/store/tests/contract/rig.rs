@@ -1,8 +1,8 @@
-//! What a case works with: a store, a sink that adds up what it is told, and short words for units
-//! of work.
+//! The test rig: a store, a sink that sums the reported changes, and helpers for building units of
+//! work.
 //!
-//! The rig judges by its own ledger (browse and answers), never by a count that the store keeps
-//! about itself.
+//! The rig checks a store against browse results and commit results, never against the store's own
+//! counts.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -25,40 +25,41 @@ use parking_lot::Mutex;
 
 use crate::draft::Draft;
 
-/// The present, in every case that does not move it.
+/// The current time in all tests that do not advance it.
 pub const NOW: Timestamp = Timestamp(1_000_000);
 
-/// Later than anything that a case waits for.
+/// A time that is later than every timer in the tests.
 pub const END: Timestamp = Timestamp(9_000_000);
 
-/// Messages in one page of the rig's own browsing: small, so that cursors are used.
+/// The page size for the rig's browsing. It is small, so that cursors are exercised.
 const PAGE: usize = 7;
 
-/// A kind of store, and how to get one.
+/// Creates and reopens stores of one kind for the contract tests.
 pub trait Harness {
-    /// A new, empty store in a directory of its own.
+    /// Creates a new, empty store.
     fn open(&self) -> Arc<dyn Store>;
 
-    /// Ends `store` in that way and opens what it left. Only for stores that keep something.
+    /// Closes or kills `store`, and opens its data again. Only stores that survive restarts
+    /// implement this.
     fn reopen(&self, store: Arc<dyn Store>, ending: Ending) -> Arc<dyn Store> {
         drop(store);
         panic!("this store keeps nothing, so it cannot end by {ending:?}");
     }
 }
 
-/// How a store ends.
+/// The way in which a test shuts a store down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// By `Store::close`.
+    /// The store is closed cleanly with `Store::close`.
     Close,
-    /// As the death of the process leaves it: nothing is closed, nothing more is written.
+    /// The store stops as if its process had died, without closing or writing anything more.
     Kill,
 }
 
-/// Both ways.
+/// Both ways of shutting a store down.
 pub const ENDINGS: [Ending; 2] = [Ending::Close, Ending::Kill];
 
-/// The sink: the sum of all changes, and every fault of the telling.
+/// A change sink that sums all reported changes and records invalid notifications.
 #[derive(Default)]
 pub struct RecordingSink {
     inner: Mutex<Telling>,
@@ -123,10 +124,10 @@ fn has_negative(counts: &Counts) -> bool {
     ready.iter().chain(&others).any(|n| *n < 0)
 }
 
-/// A store under test.
+/// A store under test, with helper methods and a record of the changes that it reported.
 pub struct Rig {
     harness: Rc<dyn Harness>,
-    /// `None` only while it is being opened again.
+    /// The store under test. It is `None` only while it is being reopened.
     store: Option<Arc<dyn Store>>,
     reported: Arc<RecordingSink>,
     queues: Vec<QueueName>,
@@ -138,7 +139,7 @@ impl Rig {
         Self::of(Rc::new(harness))
     }
 
-    /// A new store of the same kind.
+    /// Creates a rig with a new store of the same kind.
     pub fn fresh(&self) -> Self {
         Self::of(self.harness.clone())
     }
@@ -156,10 +157,10 @@ impl Rig {
         }
     }
 
-    /// Ends the store, opens what it left, starts the ledger anew from what that says of itself,
-    /// and checks it.
+    /// Shuts the store down and reopens it, resets the recorded counts to the recovered ones, and
+    /// checks them.
     pub fn reopen(&mut self, ending: Ending) {
-        // The rig keeps no handle: a store may lock its directory until the last one is gone.
+        // Keep no handle, because a store may lock its directory until the last one is dropped.
         let store = self.store.take().expect("the rig has a store");
         let store = self.harness.reopen(store, ending);
         self.reported = Arc::new(RecordingSink::default());
@@ -187,27 +188,27 @@ impl Rig {
         queue
     }
 
-    /// Somebody new to hold messages.
+    /// Returns a new owner id for taking messages.
     pub fn owner(&self) -> OwnerId {
         OwnerId(self.next_owner.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Commits and waits for the answer.
+    /// Commits a unit of work and waits for the result.
     pub fn commit(&self, unit: Unit) -> Result<Receipt, CommitError> {
         self.store().commit(unit).wait()
     }
 
-    /// A put to be committed alone or in a unit.
+    /// Starts building a message for the queue.
     pub fn draft(&self, queue: &QueueName) -> Draft<'_> {
         Draft::new(self, queue)
     }
 
-    /// Commits one plain put.
+    /// Puts one default message and returns its id.
     pub fn put(&self, queue: &QueueName) -> MessageId {
         self.draft(queue).send()
     }
 
-    /// Takes up to `max` of the next messages.
+    /// Takes up to `max` messages in delivery order.
     pub fn take(&self, queue: &QueueName, owner: OwnerId, max: usize) -> Vec<Message> {
         self.store()
             .take(&Take {
@@ -217,12 +218,12 @@ impl Rig {
             .expect("a take works")
     }
 
-    /// The ids of what a take takes.
+    /// Takes up to `max` messages and returns their ids.
     pub fn take_ids(&self, queue: &QueueName, owner: OwnerId, max: usize) -> Vec<MessageId> {
         ids(&self.take(queue, owner, max))
     }
 
-    /// Takes one message for a new owner, who is answered with it.
+    /// Takes one message for a new owner, and returns both.
     pub fn take_one(&self, queue: &QueueName) -> (OwnerId, Message) {
         let owner = self.owner();
         let mut taken = self.take(queue, owner, 1);
@@ -238,7 +239,7 @@ impl Rig {
         self.store().take(&take).expect("a take works").pop()
     }
 
-    /// Settles one message in a unit of its own.
+    /// Commits a unit of work that applies `disposition` to one taken message.
     pub fn settle(
         &self,
         owner: OwnerId,
@@ -253,12 +254,12 @@ impl Rig {
         })
     }
 
-    /// Gives one message back.
+    /// Returns one taken message to its queue.
     pub fn release(&self, owner: OwnerId, queue: &QueueName, id: MessageId) {
         self.store().release(owner, &[(queue.clone(), id.sequence)]);
     }
 
-    /// Takes the next message and settles it.
+    /// Takes the next message and commits `disposition` for it.
     pub fn take_and(&self, queue: &QueueName, disposition: Disposition) -> MessageId {
         let (owner, message) = self.take_one(queue);
         let id = message.header.id;
@@ -267,7 +268,7 @@ impl Rig {
         id
     }
 
-    /// Claims everything that is due at `now`, in the order of ids.
+    /// Takes all messages that are due at `now`, sorted by id.
     pub fn claim(&self, owner: OwnerId, now: Timestamp) -> Vec<Due> {
         let mut due = self
             .store()
@@ -277,7 +278,7 @@ impl Rig {
         due
     }
 
-    /// The state of one message.
+    /// Returns the state of one message, or `None` if it does not exist.
     pub fn state(&self, queue: &QueueName, id: MessageId) -> Option<MessageState> {
         self.store()
             .find(queue, id)
@@ -285,12 +286,12 @@ impl Rig {
             .map(|found| found.state)
     }
 
-    /// Everything in a queue, by pages, at a time when nothing has expired.
+    /// Returns all messages in a queue, including expired ones.
     pub fn everything(&self, queue: &QueueName) -> Vec<Browsed> {
         self.browse_all(queue, Timestamp(0), false)
     }
 
-    /// Everything a browse shows.
+    /// Browses a queue page by page and returns all its messages.
     pub fn browse_all(&self, queue: &QueueName, now: Timestamp, ready_only: bool) -> Vec<Browsed> {
         let mut all = Vec::new();
         let mut cursor = None;
@@ -327,7 +328,8 @@ impl Rig {
         })
     }
 
-    /// The counts of a queue as the manager would know them: the sum of all changes.
+    /// Returns a queue's counts as the manager would know them, which is the sum of all reported
+    /// changes.
     pub fn counts(&self, queue: &QueueName) -> Counts {
         self.reported
             .inner
@@ -338,23 +340,23 @@ impl Rig {
             .unwrap_or_default()
     }
 
-    /// How many changes were told so far.
+    /// Returns the number of change notifications so far.
     pub fn changes(&self) -> usize {
         self.reported.inner.lock().changes
     }
 
-    /// What was told about stopping.
+    /// Returns the stop and resume notifications so far.
     pub fn stops(&self) -> Vec<Option<StopReason>> {
         self.reported.inner.lock().stopped.clone()
     }
 
-    /// Fails unless what was told is what a browse finds, in every defined queue.
+    /// Asserts that the reported counts of every queue match the messages that a browse finds.
     pub fn check(&self) {
         let faults = self.reported.inner.lock().faults.clone();
         assert!(faults.is_empty(), "the sink was told wrongly: {faults:#?}");
         assert_eq!(self.store().damage(), None);
         if self.store().status().stopped == Some(StopReason::Closed) {
-            // Its files are closed: nothing can be looked at any more.
+            // The store is closed, so it cannot be browsed.
             return;
         }
         for queue in &self.queues {
@@ -373,7 +375,7 @@ impl Rig {
     fn check_queue(&self, queue: &QueueName) {
         let reported = self.counts(queue);
         let mut found = totals(&self.everything(queue));
-        // A browse does not say which leases are open ones; cases about leases do.
+        // A browse does not show which leases are unselective. The lease tests check that count.
         assert!(
             (0..=found.leased).contains(&reported.leased_open),
             "{queue}: {reported:?}"
@@ -386,8 +388,8 @@ impl Rig {
     }
 }
 
-/// Fails unless a closed store has let go of its sink: who hears of it usually keeps it, and
-/// neither would ever be dropped.
+/// Asserts that a closed store has dropped its change sink. A sink usually refers to its store, so
+/// keeping it would leak both.
 pub fn check_sink_is_let_go(harness: &impl Harness) {
     let (store, reported) = (harness.open(), Arc::new(RecordingSink::default()));
     store.attach(reported.clone());
@@ -396,7 +398,7 @@ pub fn check_sink_is_let_go(harness: &impl Harness) {
     assert_eq!(Arc::strong_count(&reported), 1);
 }
 
-/// Counts from scratch.
+/// Computes a queue's counts from its messages.
 fn totals(messages: &[Browsed]) -> Counts {
     let mut counts = Counts::default();
     for Browsed { message, state } in messages {
@@ -415,7 +417,7 @@ fn totals(messages: &[Browsed]) -> Counts {
     counts
 }
 
-/// A take of one next message.
+/// Builds a request to take the next message of a queue.
 pub fn next(queue: &QueueName, owner: OwnerId) -> Take {
     Take {
         queue: queue.clone(),
@@ -428,12 +430,12 @@ pub fn next(queue: &QueueName, owner: OwnerId) -> Take {
     }
 }
 
-/// A valid name.
+/// Parses a queue name, and panics if it is invalid.
 pub fn queue(name: &str) -> QueueName {
     name.parse().expect("a valid queue name")
 }
 
-/// A queue's definition row.
+/// Builds the change that defines a queue, or deletes it if `value` is `None`.
 pub fn record(queue: &QueueName, value: Option<&'static str>) -> RecordChange {
     RecordChange {
         kind: RecordKind::Queue,
@@ -442,7 +444,7 @@ pub fn record(queue: &QueueName, value: Option<&'static str>) -> RecordChange {
     }
 }
 
-/// What becomes of one message.
+/// Builds the operation that applies `disposition` to one taken message.
 pub fn settle(queue: &QueueName, id: MessageId, disposition: Disposition) -> Settle {
     Settle {
         queue: queue.clone(),
@@ -451,7 +453,8 @@ pub fn settle(queue: &QueueName, id: MessageId, disposition: Disposition) -> Set
     }
 }
 
-/// Back at `until`, uncharged.
+/// Returns the disposition that makes a message wait until `until`, without counting a failed
+/// attempt.
 pub fn later(wait: Wait, until: Timestamp) -> Disposition {
     Disposition::Later {
         until,
@@ -460,7 +463,7 @@ pub fn later(wait: Wait, until: Timestamp) -> Disposition {
     }
 }
 
-/// Leased until then by an unselective get.
+/// Returns the disposition that leases a message until `until`, as a get without a selector does.
 pub fn lease(token: u128, until: Timestamp) -> Disposition {
     Disposition::Lease {
         until,
@@ -470,12 +473,12 @@ pub fn lease(token: u128, until: Timestamp) -> Disposition {
     }
 }
 
-/// Gone.
+/// Returns the disposition that removes a message.
 pub fn remove() -> Disposition {
     Disposition::Remove
 }
 
-/// Back at once, uncharged.
+/// Returns the disposition that requeues a message immediately, without counting a failed attempt.
 pub fn requeue() -> Disposition {
     Disposition::Requeue(Attempts::default())
 }

@@ -1,4 +1,5 @@
-//! State keys: read with a revision, written all or nothing, in conflict when another was faster.
+//! Tests of plugin state: reads with revisions, atomic writes, and conflicts between concurrent
+//! updates.
 
 use bytes::Bytes;
 use oncue_core::unit_of_work::{Revision, StateRead, StateWrite, Unit};

@@ -1,5 +1,5 @@
-//! Suspects: messages that were in flight at an unclean end. One in flight at a time in the whole
-//! store.
+//! Tests of suspects, the messages that were in flight during a crash. Only one may be in flight at
+//! a time in the whole store.
 
 use oncue_core::message::{Attempts, MessageId};
 use oncue_core::names::QueueName;

@@ -1,4 +1,4 @@
-//! Units of work: all or nothing, behind a fence.
+//! Tests that units of work are atomic, and that only a message's owner can settle it.
 
 use bytes::Bytes;
 use oncue_core::message::{Attempts, Sequence};
@@ -63,7 +63,7 @@ pub fn everything_in_a_unit_is_applied(rig: &mut Rig) {
 
 type Spoil<'a> = &'a dyn Fn(&mut Unit);
 
-/// One fault in a unit that does everything, for each kind of fault.
+/// Checks, for each kind of error, that a unit of work with that one error changes nothing.
 pub fn a_unit_with_one_fault_leaves_no_trace(rig: &mut Rig) {
     let (q, out) = (rig.define("q"), rig.define("out"));
     let nowhere = queue("nowhere");

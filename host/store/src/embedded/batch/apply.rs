@@ -1,4 +1,4 @@
-//! What a batch changes in memory, once it is durable.
+//! Applies a batch to the in-memory index after the batch has become durable.
 
 use oncue_core::message::{MAX_PRIORITY, MessageId};
 use oncue_core::quick_hash::QuickMap;
@@ -13,8 +13,10 @@ use crate::embedded::index::message::{HeldMessage, MessageInfo, Placement, own_c
 use crate::embedded::index::{Index, IndexKind, NonPersistentMessage, Queue};
 
 impl Index {
-    /// Applies a batch and tells the sink. The log holds it already, when it is durable at all.
-    /// `held` are messages it puts that somebody has taken before. What is applied is taken out.
+    /// Applies a batch to the in-memory index, draining the batch, and reports the changed queue
+    /// counts. The batch's rows, if it has any, must already be in the log.
+    ///
+    /// `held` maps the new messages that tasks took before they were durable to those tasks.
     pub(crate) fn apply(
         &mut self,
         engine: &Engine,
@@ -66,7 +68,7 @@ impl Index {
             }
             Effect::DeleteQueue(name) => {
                 if let Some(number) = self.numbers.remove(&name) {
-                    // Its last change was told when its last message went.
+                    // The queue is empty, so its last change of counts has already been reported.
                     if let Some(queue) = self.queues.remove(&number) {
                         self.stored.add(&-*queue.durable);
                     }
@@ -141,7 +143,7 @@ impl Index {
         self.recent.insert(sequence);
     }
 
-    /// A message was put that `owner` has taken before.
+    /// Records a new message as in flight, because `owner` took it before its put was durable.
     fn apply_in_flight(&mut self, owner: OwnerId, info: MessageInfo, placement: Placement) {
         self.count(info.queue, &own_counts(&info, None));
         let held = HeldMessage {
@@ -219,7 +221,7 @@ impl Index {
         self.index_non_persistent(&info, &placement);
     }
 
-    /// Keeps the windows in step with a row that was written.
+    /// Updates the cached part of an index to match a row that was written or deleted.
     fn mirror(&mut self, space: Space, key: &[u8], row: Planned) {
         match space {
             Space::Ready | Space::Requeued => {
@@ -310,7 +312,7 @@ fn touch(info: &MessageInfo, touched: &mut Vec<Key>) {
 }
 
 impl Queue {
-    /// What a restart must know of the queue now.
+    /// Returns the row that stores the queue's current counts and cursors for the next restart.
     pub(crate) fn row(&self) -> QueueRow {
         let lanes = self.lanes.iter().enumerate();
         let cursors = lanes.filter_map(|(priority, lane)| {

@@ -1,5 +1,6 @@
-//! What the checks of a unit (`oncue_core::queue::checks`) see of this store, and whether it has
-//! room. Nothing is changed, except that groups are brought into memory.
+//! Validates a unit of work against this store, using the rules in `oncue_core::queue::checks` and
+//! the store's space limits. Validation changes nothing, except that it loads message groups into
+//! memory.
 
 use std::collections::BTreeSet;
 
@@ -21,32 +22,32 @@ use crate::embedded::index::Index;
 use crate::embedded::index::message::HeldMessage;
 use crate::{CommitError, StoreError};
 
-/// What the checks found out.
+/// The result of successfully validating a unit of work.
 pub(crate) struct Checked {
-    /// The messages to settle, in the order of the settles.
+    /// The in-flight messages that the unit removes, moves or requeues, in the unit's order.
     pub(crate) held: Vec<HeldMessage>,
-    /// One answer per put.
+    /// The result of each put in the unit.
     pub(crate) answers: Vec<PutAnswer>,
 }
 
-/// What bounds a unit from outside.
+/// The resource limits and other store-wide values that a unit of work is validated against.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// Persistent puts are refused.
+    /// Whether the disk is full, in which case persistent puts are refused.
     pub(crate) disk_full: bool,
-    /// Bytes of bodies that are not persistent.
+    /// The maximum total size of non-persistent message bodies, in bytes.
     pub(crate) non_persistent_bytes_max: u64,
-    /// No sequence from here on was used before this store was opened.
+    /// The first sequence number of this run of the store. Earlier runs used only lower numbers.
     pub(crate) first_fresh: u64,
 }
 
-/// The store as it will be after the units that the batch has so far.
+/// A view of the store that includes the effects of the units already added to a batch.
 struct BatchLookup<'a> {
     batch: &'a Batch,
     engine: &'a Engine,
     index: &'a Index,
     first_fresh: u64,
-    /// The messages that have passed the fence.
+    /// The messages that validation has confirmed to be held by the unit's owner.
     held: Vec<HeldMessage>,
 }
 
@@ -130,8 +131,8 @@ impl Lookup for BatchLookup<'_> {
         {
             return Ok(true);
         }
-        // What was put since the store was opened is at most the highest put, and the latest are
-        // remembered; a fresh id needs no look.
+        // For an id from this run of the store, the highest sequence put so far and the set of
+        // recent sequences usually prove without a read that it is unused.
         if sequence >= self.first_fresh
             && (sequence > index.highest_put || index.recent.is_new(sequence))
         {
@@ -145,10 +146,8 @@ impl Lookup for BatchLookup<'_> {
 }
 
 impl Batch {
-    /// Checks a unit against memory and against the batch so far.
-    ///
-    /// # Errors
-    /// The first fault.
+    /// Validates a unit of work against the store and the earlier units of this batch. Returns the
+    /// first violation as an error.
     pub(crate) fn check(
         &mut self,
         engine: &Engine,
@@ -209,8 +208,8 @@ impl Batch {
         Ok(())
     }
 
-    /// Brings every group that the unit touches into memory, and those of persistent messages into
-    /// the batch.
+    /// Loads every message group that the unit changes into memory, and adds the groups of
+    /// persistent messages to the batch.
     fn load_groups(
         &mut self,
         engine: &Engine,
@@ -253,7 +252,7 @@ impl Batch {
         Ok(())
     }
 
-    /// The number that the unit will give to a queue which it makes itself.
+    /// Returns the number that a queue will get if this unit of work creates it.
     fn number_to_be(&self, index: &Index, unit: &Unit, name: &QueueName) -> Option<QueueNo> {
         let mut next = self.progress.next_queue;
         let mut made: BTreeSet<&str> = BTreeSet::new();
@@ -279,10 +278,7 @@ impl Batch {
 }
 
 impl Index {
-    /// What a key stands for, whatever the time.
-    ///
-    /// # Errors
-    /// A failed read.
+    /// Returns the record of an idempotency key, even if the key has expired.
     pub(crate) fn stored_key(
         &self,
         engine: &Engine,
@@ -303,7 +299,7 @@ impl Index {
             .transpose()
     }
 
-    /// Whether a key that ends at `until` is remembered at `now`.
+    /// Returns whether an idempotency key that expires at `until` is still valid at `now`.
     pub(crate) fn is_key_live(&self, until: Timestamp, now: Timestamp) -> bool {
         now < until && self.keys_expired_at < until
     }

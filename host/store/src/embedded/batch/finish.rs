@@ -1,4 +1,5 @@
-//! The last rows of a batch: groups, queues with their counts and cursors, and the progress.
+//! Completes a batch with the rows that summarise it: group counts, queue counts and cursors, and
+//! the store's counters.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -13,10 +14,8 @@ use crate::embedded::format::layout::{self, QueueNo, Space};
 use crate::embedded::index::Index;
 
 impl Batch {
-    /// Finishes the rows: groups, queues, progress. After it the batch is ready to be written.
-    ///
-    /// # Errors
-    /// A failed read of a group.
+    /// Adds the rows for group counts, queue counts and the store's counters. The batch is then
+    /// ready to be written.
     pub(crate) fn finish(&mut self, engine: &Engine, index: &Index) -> Result<(), StoreError> {
         self.finish_groups(engine, &index.view)?;
         if !self.is_durable() {
@@ -27,10 +26,8 @@ impl Batch {
         Ok(())
     }
 
-    /// Finishes the rows of groups, and the counts that follow from them.
-    ///
-    /// # Errors
-    /// A failed read.
+    /// Adds the rows of the message groups that the batch changes, and updates their queues'
+    /// counts.
     pub(crate) fn finish_groups(&mut self, engine: &Engine, view: &View) -> Result<(), StoreError> {
         for work in self.groups.values_mut() {
             let (rows, delta) = work.finish(engine, view)?;
@@ -44,7 +41,8 @@ impl Batch {
         Ok(())
     }
 
-    /// Plans the rows of a clean end: queues with their present cursors.
+    /// Adds the rows that a clean shutdown writes: the queues' current cursors and the store's
+    /// counters.
     pub(crate) fn finish_last(&mut self, index: &Index) {
         self.finish_queues(index);
         self.finish_progress(index);
@@ -73,15 +71,14 @@ impl Batch {
             row.counts += delta;
             rows.insert(*number, row);
         }
-        // The cursors in memory are those before this batch: right for what it deletes, too high
-        // for what it adds.
+        // The cursors in memory predate this batch, so they may be too high for the rows it adds.
         self.lower_cursors(&mut rows);
         for (number, row) in rows {
             self.put_row(Space::Meta, layout::queue(number), &row);
         }
     }
 
-    /// Brings cursors down to the rows that the batch adds.
+    /// Lowers the queues' index cursors so that they cover the rows that this batch adds.
     pub(crate) fn lower_cursors(&self, rows: &mut BTreeMap<QueueNo, QueueRow>) {
         let shared = self.rows.iter();
         let shared = shared.map(|((space, key), row)| (*space, key.as_slice(), row));
@@ -136,7 +133,7 @@ impl Batch {
             .take_while(|((other, _), _)| *other == space)
             .find(|(_, row)| matches!(row, Planned::Timed(_)))
             .and_then(|((_, key), _)| layout::first_number(key).zip(layout::last_number(key)));
-        // With no row at all the next one may stand anywhere: the batch that brings it says where.
+        // If the index is empty, use the highest bound. The batch that adds a row will lower it.
         [low, first_planned]
             .into_iter()
             .flatten()
@@ -144,7 +141,7 @@ impl Batch {
             .unwrap_or((layout::LAST_TIME, 0))
     }
 
-    /// The rows as the engine takes them.
+    /// Returns the batch's rows, encoded for the engine.
     pub(crate) fn changes(&self) -> impl Iterator<Item = Change> + '_ {
         let exclusive = self.exclusive.iter();
         let exclusive =

@@ -1,10 +1,10 @@
-//! What one batch does to one group: rows of members, the counts, and which member is in the
-//! requeued index.
+//! Plans the changes that one batch makes to a message group: its members' rows, its counts, and
+//! which member is listed in the `Requeued` index.
 //!
-//! Every free member has a row by arrival, and one row by priority: in the requeued index when
-//! anyone may take it, else among the members. Every member that is set back has a row by arrival
-//! of its own. So the first of each kind is found by one seek, and the row of counts keeps even
-//! that.
+//! Every available member has one row ordered by arrival and one ordered by priority. The latter is
+//! in the `Requeued` index if the member is deliverable, and in the `Group` keyspace otherwise.
+//! Waiting and parked members have separate rows ordered by arrival. One seek therefore finds the
+//! first member of either kind, and the counts row caches even that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,17 +20,17 @@ use crate::embedded::format::layout::{self, Key, MemberKind, QueueNo, Space};
 use crate::embedded::index::group::{add, count_ahead};
 use crate::embedded::index::message::{MessageInfo, Placement};
 
-/// A row to plan.
+/// A pending write: the keyspace and key of a row, and its new value.
 pub(crate) type PlannedRow = ((Space, Key), Planned);
 
-/// A group within a batch.
+/// The changes that a batch makes to one message group.
 #[derive(Debug)]
 pub(crate) struct GroupWork {
     pub(crate) queue: QueueNo,
     name: Arc<str>,
-    /// As it stands on disk.
+    /// The group's stored counts before this batch.
     before: GroupCountsRow,
-    /// As it will stand; complete only after [`GroupWork::finish`].
+    /// The group's counts after this batch. They are complete only after [`GroupWork::finish`].
     pub(crate) group_counts: GroupCountsRow,
     free_in: BTreeMap<u64, IndexRow>,
     free_out: BTreeMap<u64, u8>,
@@ -70,7 +70,7 @@ impl GroupWork {
         )
     }
 
-    /// A member leaves where it stood before the batch.
+    /// Removes a message from its previous state in the group, and returns the rows to delete.
     pub(crate) fn leave(&mut self, info: &MessageInfo, location: Location) -> Vec<PlannedRow> {
         let MessageInfo {
             sequence, priority, ..
@@ -105,7 +105,7 @@ impl GroupWork {
         }
     }
 
-    /// A member comes to where it will stand.
+    /// Adds a message to the group in its new state, and returns the rows to write.
     pub(crate) fn enter(&mut self, info: &MessageInfo, placement: &Placement) -> Vec<PlannedRow> {
         let MessageInfo {
             sequence, priority, ..
@@ -138,10 +138,8 @@ impl GroupWork {
         }
     }
 
-    /// The rest of the rows, and how the queue's durable counts change by this group.
-    ///
-    /// # Errors
-    /// A failed read.
+    /// Returns the group's remaining rows to write, and the resulting change in its queue's stored
+    /// counts.
     pub(crate) fn finish(
         &mut self,
         engine: &Engine,
@@ -208,7 +206,8 @@ impl GroupWork {
         Ok([stored, planned].into_iter().flatten().min())
     }
 
-    /// The first free member on disk from `start` on that stays.
+    /// Returns the group's first stored available message at or after `start` that this batch does
+    /// not remove.
     fn next_free(
         &self,
         engine: &Engine,
@@ -255,8 +254,8 @@ impl GroupWork {
             .min())
     }
 
-    /// Free members before the barrier. Those on disk are walked only when the barrier has moved to
-    /// between them.
+    /// Counts, by priority, the available messages that precede the group's first waiting or parked
+    /// message. Stored rows are scanned only if that boundary has moved into their midst.
     fn ahead(&self, engine: &Engine, view: &View) -> Result<[i64; PRIORITIES], StoreError> {
         let Some(barrier) = self.group_counts.barrier else {
             return Ok(self.group_counts.free);

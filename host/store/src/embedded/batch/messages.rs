@@ -1,5 +1,4 @@
-//! The rows of one persistent message: body, place, and the indexes that follow from where it
-//! stands.
+//! Plans the rows of one persistent message: its body, its state row and its index entries.
 
 use bytes::Bytes;
 use oncue_core::canary::canary;
@@ -15,8 +14,8 @@ use crate::embedded::index::lookup::read_body_row;
 use crate::embedded::index::message::{MessageInfo, Placement, own_counts};
 
 impl Batch {
-    /// Rows of a persistent message that changes its place. `dead_record` is set when its
-    /// dead-letter record changes.
+    /// Plans the rows that move a persistent message to the queue and state in `to`, or delete it
+    /// if `to` is `None`. `dead_record` is `Some` if its dead-letter record changes.
     pub(crate) fn plan_move(
         &mut self,
         info: &MessageInfo,
@@ -56,8 +55,9 @@ impl Batch {
         self.plan_dead_letter(info.sequence, dead_record, placement.dead);
     }
 
-    /// Rewrites the header of a held message without its expiry. Returns false if the row cannot
-    /// be read; the message then stays due, and the next claim reports the error.
+    /// Rewrites the header of an in-flight message to remove its expiry time. Returns `false` if
+    /// the row cannot be read. The message then stays expired, and the next expiry sweep reports
+    /// the error.
     #[cold]
     pub(crate) fn plan_no_expiry(
         &mut self,
@@ -76,8 +76,8 @@ impl Batch {
         header.expires = None;
         let key = layout::body(info.sequence);
         let row = BodyRow::seal(&key, queue, &header, parts, &inline);
-        // The overlay assumes that a new body row has no predecessor in the tables, and drops it
-        // without a tombstone. Deleting first tells the overlay that there may be one.
+        // The memtable assumes that a new body row has no predecessor in the tables, and drops it
+        // without a tombstone. Deleting first tells the memtable that there may be one.
         self.set_exclusive(Space::Body, key, Planned::Delete);
         self.set_exclusive(Space::Body, key, Planned::Encoded(row));
         true
@@ -120,7 +120,7 @@ impl Batch {
         self.plan_dead_letter(sequence, Some(None), placement.dead);
     }
 
-    /// Out of the indexes that say where the message stands.
+    /// Plans the deletion of the index entries for a message's current state.
     fn plan_leave(&mut self, info: &MessageInfo, placement: &Placement) {
         let MessageInfo {
             queue,
@@ -162,7 +162,7 @@ impl Batch {
         }
     }
 
-    /// Into the indexes that say where the message stands.
+    /// Plans the index entries for a message's new state.
     pub(crate) fn plan_enter(&mut self, info: &MessageInfo, placement: &Placement) {
         let MessageInfo {
             queue,
@@ -184,7 +184,7 @@ impl Batch {
                 let key = layout::ordered(queue, priority, sequence);
                 match placement.placed {
                     true => self.set(Space::Requeued, key.to_vec(), row),
-                    // Only a put brings a message that no place row knows.
+                    // Only a new message has no state row, so no other unit can write this key.
                     false => self.set_exclusive(Space::Ready, key, row),
                 }
             }
@@ -227,7 +227,8 @@ impl Batch {
         }
     }
 
-    /// The rows of a body. Gives the first, which has the header and, without parts, the body.
+    /// Plans the rows of a message's body, and returns the first one. That row holds the header,
+    /// and also the body unless it is split into parts.
     pub(crate) fn plan_body(
         &mut self,
         number: QueueNo,

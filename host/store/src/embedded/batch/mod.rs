@@ -1,10 +1,10 @@
-//! One batch: the units that are committed together, as rows to write and effects to apply.
+//! A batch: the units of work that are committed together, as rows to write and changes to apply in
+//! memory.
 //!
-//! Each unit is checked whole before anything of it is planned, against memory (as of the last
-//! batch) and against what earlier units of the same batch have planned. Only the committer plans,
-//! so nothing that is planned on can change before it is applied, except who holds what; and
-//! messages that a planned unit settles are marked. Neighbours: `check.rs` (the checks),
-//! `group_plan.rs` (groups), `apply.rs` (memory, after the write).
+//! Each unit is validated completely before any of it is planned, against the index and against the
+//! earlier units of the same batch. Only the committer plans, so nothing that a plan depends on can
+//! change before it is applied. The exception is who holds a message, so the messages that a
+//! planned unit settles are marked as committing.
 
 mod apply;
 pub(super) mod check;
@@ -37,19 +37,21 @@ use super::index::cache::{CachedMessage, MessageCache};
 use super::index::message::{HeldMessage, MessageInfo, Placement};
 use crate::{CommitError, StoreError};
 
-/// A row to come. Those that windows mirror stay values until they are written.
+/// A row that a batch will write or delete. Index and timer rows stay decoded until they are
+/// written, because the in-memory index needs their values.
 #[derive(Clone, Debug)]
 pub(crate) enum Planned {
     Delete,
     Encoded(Row),
     Index(IndexRow),
     Timed(Address),
-    /// A key that says it all.
+    /// A row with an empty value, whose key holds all its information.
     KeyOnly,
 }
 
 impl Planned {
-    /// The row as bytes. What was encoded before is shared with the engine.
+    /// Encodes the row, or returns `None` for a deletion. A row that is already encoded is shared
+    /// rather than copied.
     pub(crate) fn seal(&self, space: Space, key: &[u8]) -> Option<Row> {
         match self {
             Self::Delete => None,
@@ -61,20 +63,20 @@ impl Planned {
     }
 }
 
-/// What a unit changes in memory once it is durable.
+/// A change that is applied to the in-memory index once its batch is durable.
 #[derive(Debug)]
 pub(crate) enum Effect {
     Settled {
         sequence: u64,
-        /// Where it stands now; `None` when it is gone.
+        /// The message's new queue and state, or `None` if it was removed.
         to: Option<(QueueNo, Placement)>,
-        /// Set on a move of a message that is not persistent.
+        /// The new dead-letter record. It is `Some` only if a non-persistent message was moved.
         dead_letter: Option<Option<Box<DeadLetter>>>,
     },
     Put {
         info: MessageInfo,
         placement: Placement,
-        /// So that its take need not read it.
+        /// The message's cache entry, which saves a read when it is taken.
         cached: Option<CachedMessage>,
     },
     PutNonPersistent {
@@ -93,7 +95,8 @@ pub(crate) enum Effect {
     DeleteQueue(QueueName),
 }
 
-/// A put whose message a task has taken before it is durable.
+/// A put whose message a task has taken before it is durable. Its rows are planned last, because
+/// the same batch may remove the message again.
 #[derive(Debug)]
 pub(crate) struct Deferred {
     pub(crate) put: Put,
@@ -102,7 +105,8 @@ pub(crate) struct Deferred {
 }
 
 impl Deferred {
-    /// The message as if it were there, for the checks of the unit that settles it.
+    /// Describes the message as if it were stored and in flight, for validating the unit that
+    /// removes it.
     pub(crate) fn held(&self) -> HeldMessage {
         let placement = Placement {
             location: Location::Free,
@@ -119,35 +123,37 @@ impl Deferred {
     }
 }
 
-/// What the committer remembers between batches; rows in meta carry it over a restart.
+/// The counters that the committer carries from batch to batch. Metadata rows preserve them across
+/// restarts.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Progress {
     pub(crate) commit: u64,
     pub(crate) next_queue: QueueNo,
     pub(crate) task_low: u64,
     pub(crate) task_bytes: u64,
-    /// Keys that end before it have no rows.
+    /// The time before which all expired idempotency keys have been deleted.
     pub(crate) dedup_low: u64,
 }
 
 pub(crate) struct Batch {
-    /// Rows that a later unit of the same batch may change again: one per key.
+    /// The rows that a later unit in the same batch may overwrite, with one entry per key.
     pub(crate) rows: BTreeMap<(Space, Key), Planned>,
-    /// Rows that no other unit of the batch can touch, as they are of a message that is put by it,
-    /// or was held by it. They are written in this order.
+    /// The rows that only one unit can touch, because they belong to a message that it puts or
+    /// holds. They are written in this order.
     pub(crate) exclusive: Vec<(Space, RowKey, Planned)>,
-    /// Puts that a task has taken already: planned at the end, unless the task's own unit in the
-    /// batch removes them again.
+    /// The puts whose messages a task has already taken. They are planned last, unless that task
+    /// removes the message in the same batch.
     pub(crate) deferred: QuickMap<u64, Deferred>,
-    /// Those that were removed so: nothing of them is written.
+    /// The sequence numbers of messages that this batch both puts and removes. No rows are written
+    /// for them.
     pub(crate) removed: Vec<u64>,
     pub(crate) effects: Vec<Effect>,
     pub(crate) groups: BTreeMap<Key, GroupWork>,
-    /// Change of the durable counts.
+    /// The change in each queue's stored counts.
     pub(crate) queues: BTreeMap<QueueNo, Counts>,
-    /// Queues made and deleted.
+    /// The queues that the batch creates (with their numbers) or deletes (`None`).
     pub(crate) names: BTreeMap<QueueName, Option<QueueNo>>,
-    /// Messages put less messages gone, of any persistence.
+    /// The net change in each queue's depth, including non-persistent messages.
     pub(crate) depths: QuickMap<QueueNo, i64>,
     pub(crate) states: HashMap<Key, Option<Revision>>,
     pub(crate) keys: HashMap<Key, DedupRow>,
@@ -176,16 +182,17 @@ impl Batch {
         }
     }
 
-    /// True when something must be written before the batch can be applied.
+    /// Returns whether the batch has rows that must be written to the log before it is applied.
     pub(crate) fn is_durable(&self) -> bool {
         !self.rows.is_empty() || !self.exclusive.is_empty()
     }
 
-    /// Plans a unit that was found applicable. `encoded` are rows of its puts' bodies, if there are
-    /// any.
+    /// Adds a validated unit of work to the batch. `encoded` holds any body rows that were encoded
+    /// in advance.
     ///
     /// # Errors
-    /// A failed read of an old task row; nothing of the unit is planned then.
+    /// Fails if a stored task record cannot be read. If it is the record that the unit replaces,
+    /// nothing has been planned.
     pub(crate) fn plan(
         &mut self,
         engine: &Engine,
@@ -210,7 +217,8 @@ impl Batch {
             let to = match &mut settle.disposition {
                 Disposition::Move { to, record, .. } => {
                     if let Some(record) = record.as_mut().filter(|record| record.expired) {
-                        // The mark and the header must agree, so neither changes without the other.
+                        // The record's flag and the header must agree, so neither changes without
+                        // the other.
                         record.expired = self.plan_no_expiry(engine, index, &held.info);
                     }
                     self.number(index, to)
@@ -252,7 +260,7 @@ impl Batch {
         })
     }
 
-    /// A put that `owner` has taken already.
+    /// Postpones planning a put whose message `owner` has already taken.
     fn defer(&mut self, put: Put, queue: QueueNo, owner: OwnerId) {
         let sequence = put.header.id.sequence.0;
         *self.depths.entry(queue).or_default() += 1;
@@ -261,7 +269,8 @@ impl Batch {
         self.deferred.insert(sequence, deferred);
     }
 
-    /// Keeps room in their queues for the puts of a unit that begins the next batch.
+    /// Counts the puts of a postponed unit towards their queues' depths, so that later puts cannot
+    /// use up their room.
     pub(crate) fn reserve_depth(&mut self, index: &Index, unit: &Unit) {
         for put in &unit.puts {
             if let Some(number) = self.number(index, &put.queue) {
@@ -270,7 +279,7 @@ impl Batch {
         }
     }
 
-    /// Plans the puts that the batch does not remove again.
+    /// Plans the postponed puts whose messages this batch has not removed.
     pub(crate) fn plan_deferred(&mut self) {
         let mut deferred = std::mem::take(&mut self.deferred);
         for (_, Deferred { put, queue, .. }) in deferred.drain() {
@@ -280,8 +289,8 @@ impl Batch {
         self.deferred = deferred;
     }
 
-    /// True for a unit that does with a put of this batch what its rows must be written for: it
-    /// belongs into the next one.
+    /// Returns whether `unit` must wait for the next batch, because it retries or moves a message
+    /// whose rows this batch has yet to write.
     pub(crate) fn must_come_before(&self, unit: &Unit) -> bool {
         !self.deferred.is_empty()
             && unit.settles.iter().any(|settle| {
@@ -301,7 +310,7 @@ impl Batch {
         self.rows.insert((space, key), row);
     }
 
-    /// Plans a row of which no other unit of the batch can know.
+    /// Adds a row that no other unit in the batch can touch, which avoids a map lookup.
     pub(crate) fn set_exclusive(&mut self, space: Space, key: impl Into<RowKey>, row: Planned) {
         self.exclusive.push((space, key.into(), row));
     }
@@ -428,7 +437,7 @@ impl Batch {
         let id = header.id;
         let parts = parts_of(header.size);
         let info = MessageInfo::new(number, &header, parts);
-        // A delay that is over at the put is none.
+        // A delay that has already ended at the time of the put is ignored.
         let location = match put.due {
             _ if canary("delay-ignored") => Location::Free,
             Some(until) if until > header.put_time => Location::Waiting(Wait::Delay, until),
@@ -526,7 +535,7 @@ impl Batch {
     }
 }
 
-/// A unit that cannot be checked is refused: nothing of it is applied.
+/// Converts a read error into the error with which a unit of work is refused.
 pub(crate) fn stopped(error: StoreError) -> CommitError {
     CommitError::Stopped(error.to_string())
 }

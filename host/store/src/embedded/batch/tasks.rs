@@ -1,4 +1,5 @@
-//! Task records: the newest are kept, within bounds of bytes and ids.
+//! Plans the rows of task records. The newest records are kept, within limits on their total size
+//! and their ids.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +31,8 @@ impl Batch {
         }
     }
 
-    /// Keeps a task row, within the store's own bound.
+    /// Plans the write of a task record, and deletes the oldest records if the store's size limit
+    /// is exceeded.
     pub(crate) fn plan_task(
         &mut self,
         engine: &Engine,
@@ -52,8 +54,8 @@ impl Batch {
         self.trim_tasks(engine, index, keep)
     }
 
-    /// Drops the oldest task rows, of those that are too many or too old; of too many the last one
-    /// always stays.
+    /// Plans the deletion of the oldest task records that exceed the size limit or precede the
+    /// first id to keep. The size limit never deletes the last record.
     pub(crate) fn trim_tasks(
         &mut self,
         engine: &Engine,

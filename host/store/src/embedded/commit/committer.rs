@@ -1,12 +1,13 @@
-//! The one thread that writes: takes all units that wait, makes one batch of them, syncs once,
-//! applies, answers.
+//! The committer, the only thread that writes. It combines all waiting units of work into one
+//! batch, syncs the log once, applies the batch and sends each unit its result.
 //!
-//! No delay is needed to form batches: while one batch is written the next one gathers. A batch is
-//! planned against memory, so no engine transaction is needed; see `plan.rs`.
+//! Batches form without a timer, because units accumulate while the previous batch is written. A
+//! batch is planned against the in-memory index, so the engine needs no transactions; see the
+//! `batch` module.
 //!
-//! A batch that finds the disk full is surely not in the log, and the answer is
-//! [`CommitError::Full`]. When a *sync* fails nothing is tried again: the kernel may have dropped
-//! the pages while the page cache still shows them.
+//! A batch that meets a full disk is certainly not in the log, and fails with
+//! [`CommitError::Full`]. A failed *sync* is never retried, because the kernel may have dropped the
+//! writes while the page cache still shows them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,19 +26,20 @@ use crate::embedded::index::Index;
 use crate::embedded::state::StoreState;
 use crate::{CommitError, StopReason};
 
-/// Puts and settles that are planned before takes and releases get their turn, about a microsecond
-/// each: whole units, so that a large one is planned alone.
+/// The number of message operations, about a microsecond each, that the committer plans before it
+/// lets other threads lock the index. It never unlocks in the middle of a unit.
 const PLANNED_TOGETHER: usize = 16;
 
-/// Bytes of bodies and values in one batch, about: a larger batch would delay everybody in it.
+/// The approximate maximum size of one batch, in bytes. A larger batch would delay all its units.
 const BATCH_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 pub(crate) struct Committer {
     shared: Arc<StoreState>,
     progress: Progress,
-    /// The last batch, of which the next one is made.
+    /// The previous batch, whose buffers are reused for the next one.
     last: Option<Prepared>,
-    /// Changes places with what has gathered, so that neither grows anew for each batch.
+    /// An empty queue that is swapped with the inbox's, so that neither has to grow again for each
+    /// batch.
     spare: VecDeque<QueuedUnit>,
 }
 
@@ -51,11 +53,12 @@ impl Committer {
         }
     }
 
-    /// Works until the store closes. Gives back what a clean end has to write.
+    /// Commits batches until the store closes. Returns the counters that a clean shutdown has to
+    /// write.
     pub(crate) fn run(mut self) -> Progress {
         loop {
-            // Who was just answered, and workers with a message in flight, may wait for this core:
-            // what they bring at once shares the next sync.
+            // Yield to clients that just got their results and to tasks that wait for this core, so
+            // that the units they submit next can share the coming sync.
             std::thread::yield_now();
             if self.step() {
                 continue;
@@ -78,7 +81,7 @@ impl Committer {
         }
     }
 
-    /// Writes one batch and answers its units; false when none waited.
+    /// Writes one batch and sends its results. Returns `false` if no unit was waiting.
     pub(crate) fn step(&mut self) -> bool {
         self.shared.renew_lease();
         let mut units = std::mem::take(&mut self.spare);
@@ -92,7 +95,8 @@ impl Committer {
         has_work
     }
 
-    /// Takes what fits into one batch; false when there is nothing to do.
+    /// Moves as many waiting units as fit into one batch to `units`. Returns `false` if there are
+    /// none.
     fn gather(&self, units: &mut VecDeque<QueuedUnit>) -> bool {
         let mut inbox = self.shared.inbox.lock();
         inbox.in_flight = false;
@@ -117,7 +121,7 @@ impl Committer {
         true
     }
 
-    /// Does with all of them what can be done.
+    /// Plans, writes and applies the units as one batch, or refuses them if the store cannot write.
     fn process(&mut self, units: &mut VecDeque<QueuedUnit>) {
         let shared = self.shared.clone();
         let Some(engine) = &*shared.engine.read() else {
@@ -148,7 +152,7 @@ impl Committer {
         self.finish(engine, prepared);
     }
 
-    /// Plans all units that can be applied; refuses the others.
+    /// Builds a batch from the valid units and refuses the invalid ones.
     fn plan(&mut self, engine: &Engine, units: &mut VecDeque<QueuedUnit>) -> Option<Prepared> {
         let limits = Limits {
             disk_full: self.shared.stop_reason() == Some(StopReason::Full),
@@ -214,7 +218,8 @@ impl Committer {
         None
     }
 
-    /// Plans one unit, or refuses it. `uncommitted` has taken its one put already.
+    /// Adds one unit to the batch, or refuses it. `uncommitted` is the task that has already taken
+    /// the unit's message, if any.
     fn plan_unit(
         &self,
         engine: &Engine,
@@ -254,7 +259,7 @@ impl Committer {
                 answers.push((answer, receipt));
                 all_tracked.extend(tracked);
             }
-            // Cuts the unit's chain, so that later ones of it in this batch are refused too.
+            // Sending the error cuts the unit's chain, so its later units in this batch fail too.
             Err(error) => {
                 self.shared.refuse_uncommitted(&tracked);
                 answer.send(Err(error));
@@ -262,7 +267,7 @@ impl Committer {
         }
     }
 
-    /// The next batch begins with these units.
+    /// Returns units to the front of the inbox, so that the next batch starts with them.
     fn wait_for_the_next_batch(&self, units: VecDeque<QueuedUnit>) {
         if units.is_empty() {
             return;
@@ -288,7 +293,8 @@ impl Committer {
             tracked,
         } = &mut prepared;
         self.progress = batch.progress.clone();
-        // Before memory shows the batch: it may bring a row below those before it.
+        // Update this before the batch becomes visible, because it may add a task record with a
+        // lower id.
         self.shared
             .task_low
             .store(self.progress.task_low, Ordering::Release);
@@ -299,7 +305,7 @@ impl Committer {
                 .store(self.progress.commit, Ordering::Release);
         }
         let mut index = self.shared.index.lock();
-        // With the index locked: for whoever takes, they are in one place or in the other.
+        // The index is locked, so a take finds each message either as uncommitted or as durable.
         let held = match tracked.is_empty() {
             true => QuickMap::default(),
             false => self.shared.uncommitted.lock().applied(tracked),

@@ -1,9 +1,9 @@
-//! Rows that are made by who submits a unit, so that the committer, of which there is one, need
-//! not: the row of a body is its checksum and a copy of it.
+//! Encodes body rows in the submitting thread, to take the checksum and the copy of each body off
+//! the single committer thread.
 //!
-//! What is made here is a guess: the committer uses a row if the queue still has the number that
-//! stands in it, and else makes it anew. Puts that a task may take before they are durable have
-//! none, since most of them are never written (`host/docs/design/durability.md`).
+//! The encoding is speculative. The committer uses a row only if the queue still has the number
+//! stored in it, and otherwise encodes it again. Puts that a task may take before they are durable
+//! are not encoded, because most of them are never written (`host/docs/design/durability.md`).
 
 use std::sync::atomic::Ordering;
 
@@ -15,13 +15,14 @@ use crate::embedded::format::codec::share_from;
 use crate::embedded::format::layout;
 use crate::embedded::state::StoreState;
 
-/// Longer bodies are left to the committer, in bytes: with all that wait for it in two copies, a
-/// host under many large puts would hold twice as much.
+/// The size of the largest body that is encoded by the submitting thread, in bytes. Encoding larger
+/// ones early would double the memory that waiting puts use.
 const ENCODED_BYTES_MAX: usize = 16 * 1024;
 
 impl StoreState {
-    /// Makes the rows of a unit's bodies: one for each put, or none at all. The bodies are seen in
-    /// their rows from then on, so that they are in memory once.
+    /// Encodes the body rows of a unit's puts. Returns one entry per put, or an empty list if
+    /// nothing was encoded. Each encoded body is replaced by a slice of its row, so that it is in
+    /// memory only once.
     pub(crate) fn encode_bodies(&self, unit: &mut Unit) -> Vec<Option<EncodedBody>> {
         if !unit.puts.iter().any(is_simple) || self.is_awaited(unit) {
             return Vec::new();
@@ -41,7 +42,7 @@ impl StoreState {
         Some(EncodedBody { queue, row })
     }
 
-    /// Whether a task waits for the unit's one put and may take it before it is durable.
+    /// Returns whether the unit is a single put that a running task may take before it is durable.
     fn is_awaited(&self, unit: &Unit) -> bool {
         let [put] = &*unit.puts else {
             return false;
@@ -52,12 +53,13 @@ impl StoreState {
     }
 }
 
-/// Whether a put has a row, with the whole of a short body in it.
+/// Returns whether a put is persistent and small enough to be encoded by the submitting thread.
 fn is_simple(put: &Put) -> bool {
     put.header.persistent && put.body.len() <= ENCODED_BYTES_MAX
 }
 
-/// Bytes of rows beside the bodies that they were made of, which their putters may still hold.
+/// Returns the total size of the encoded rows. They count in addition to the original bodies, which
+/// the clients may still hold.
 pub(crate) fn weight(encoded: &[Option<EncodedBody>]) -> u64 {
     let rows = encoded.iter().flatten();
     rows.map(|encoded| encoded.row.len() as u64).sum()

@@ -8,28 +8,29 @@ use super::uncommitted::TrackedPut;
 use crate::embedded::format::body_row::EncodedBody;
 use crate::{Commit, CommitAnswer, CommitError};
 
-/// Units in one batch, at most.
+/// The maximum number of units of work in one batch.
 pub(crate) const BATCH_UNITS_MAX: usize = 4096;
 
-/// Units that wait for the next batches: past so many, or past
-/// [`crate::embedded::EmbeddedOptions::waiting_bytes_max`], a unit that may be refused is. The others are
-/// bounded by who brings them: a task has few units under way, and what they hold was in its memory
-/// before.
+/// The number of waiting units of work at which applications' puts are refused. Units from tasks
+/// are never refused, because a task has only a few in flight and their data was already in its
+/// memory.
 const INBOX_UNITS_MAX: usize = 64 * 1024;
 
-/// What a unit counts beside its bodies and values, in bytes.
+/// The estimated memory overhead of a unit of work, and of each message operation in it, in bytes.
 const UNIT_BYTES: u64 = 256;
 
-/// Units that wait for the committer.
+/// The queue of units of work that wait for the committer.
 #[derive(Default)]
 pub(crate) struct Inbox {
     pub(crate) units: VecDeque<QueuedUnit>,
     pub(crate) bytes: u64,
-    /// No unit comes any more; the committer ends when it has done what waits.
+    /// Whether the store is closing. No more units are accepted, and the committer exits after
+    /// writing those that wait.
     pub(crate) closing: bool,
-    /// Units only gather, until the store closes.
+    /// Whether a test has paused commits. Units then accumulate until it resumes them or the store
+    /// closes.
     pub(crate) paused: bool,
-    /// Units were taken out of here whose fate nobody knows yet.
+    /// Whether the committer has removed units from the inbox that are not yet applied or refused.
     pub(crate) in_flight: bool,
 }
 
@@ -38,7 +39,7 @@ impl Inbox {
         !self.units.is_empty() && (!self.paused || self.closing)
     }
 
-    /// A unit of the store's own, which nobody waits for.
+    /// Queues an internal unit of work, whose result is discarded.
     pub(crate) fn push(&mut self, unit: Unit, tracked: Vec<TrackedPut>) {
         let (answer, _) = Commit::pending(&unit);
         let bytes = weight(&unit);
@@ -53,7 +54,8 @@ impl Inbox {
         });
     }
 
-    /// Whether a unit of so many bytes that may be refused has to be. A large one passes alone.
+    /// Returns a busy error if a unit of `bytes` would exceed the inbox's limits. An empty inbox
+    /// accepts a unit of any size.
     pub(crate) fn refuses(&self, bytes: u64, bytes_max: u64) -> Option<CommitError> {
         let full = self.units.len() >= INBOX_UNITS_MAX
             || (!self.units.is_empty() && self.bytes.saturating_add(bytes) > bytes_max);
@@ -66,20 +68,21 @@ impl Inbox {
     }
 }
 
-/// A unit that waits.
+/// A unit of work that waits for the committer.
 pub(crate) struct QueuedUnit {
     pub(crate) unit: Unit,
     pub(crate) answer: CommitAnswer,
     pub(crate) bytes: u64,
-    /// Its puts that tasks may begin on, or that hold up such.
+    /// The unit's puts that are tracked so that tasks can take messages before they are durable.
     pub(crate) tracked: Vec<TrackedPut>,
-    /// Rows of its puts' bodies, if who submitted it has made them.
+    /// The body rows of the unit's puts, if the submitting thread has already encoded them.
     pub(crate) encoded: Vec<Option<EncodedBody>>,
-    /// A batch went before it, so that whoever holds its message can settle it in the next.
+    /// Whether the unit was already postponed by one batch, so that its put and the removal of its
+    /// message could share a sync.
     pub(crate) waited: bool,
 }
 
-/// About how much memory a unit takes.
+/// Returns the approximate memory use of a unit of work, in bytes.
 pub(crate) fn weight(unit: &Unit) -> u64 {
     let puts = unit
         .puts

@@ -1,6 +1,7 @@
-//! A batch that is planned whole, and what follows its fate. The committer has one, used again
-//! for each batch: the lists that hold something for each message keep their room, which is
-//! otherwise asked for and touched anew some hundred times a second.
+//! A fully planned batch, together with the results to send once it is written.
+//!
+//! The committer reuses one value for all batches. Its per-message lists keep their capacity, which
+//! would otherwise be allocated and faulted in hundreds of times a second.
 
 use oncue_core::unit_of_work::Receipt;
 
@@ -9,16 +10,16 @@ use super::uncommitted::TrackedPut;
 use crate::CommitAnswer;
 use crate::embedded::batch::{Batch, Progress};
 
-/// A planned batch.
+/// A planned batch, with the result to send for each of its units.
 pub(crate) struct Prepared {
     pub(crate) batch: Batch,
     pub(crate) answers: Vec<(CommitAnswer, Receipt)>,
-    /// Puts of it that are noted as uncommitted.
+    /// The batch's puts that are tracked so that tasks can take messages before they are durable.
     pub(crate) tracked: Vec<TrackedPut>,
 }
 
 impl Prepared {
-    /// A first one.
+    /// Creates an empty batch.
     pub(crate) fn new(progress: Progress) -> Self {
         Self {
             batch: Batch::new(progress),
@@ -27,7 +28,7 @@ impl Prepared {
         }
     }
 
-    /// The next one. What of the lists has become longer than [`BATCH_UNITS_MAX`] is given up.
+    /// Empties the batch for reuse. Its lists keep a capacity of at most [`BATCH_UNITS_MAX`].
     pub(crate) fn reset(self, progress: Progress) -> Self {
         let Batch {
             exclusive,

@@ -1,14 +1,14 @@
-//! Messages that were put and are not yet durable, for tasks that may begin on them: what such a
-//! task does is durable only after them, or together with them. The rules are in
+//! Tracks messages whose puts are not yet durable, so that tasks can start on them early. Such a
+//! task's results become durable only after those puts, or together with them. The rules are in
 //! `host/docs/design/durability.md`.
 //!
-//! A queue is followed from the first time a running task asks for such messages. Then every put
-//! to it is noted here from its submission until its unit is applied or refused. Those that no
-//! rule of their own concerns may be taken, in the order of their ids; one that may not be taken
-//! holds up those behind it, so that nothing overtakes it. Bounded by the inbox and by one batch;
-//! a body is shared with the unit that waits.
+//! A queue is tracked from the first time a running task asks for its uncommitted messages. Every
+//! put to it is then recorded here from its submission until it is applied or refused. Plain
+//! messages may be taken in the order of their ids. Any other put blocks those after it, so that
+//! nothing overtakes it. Memory is bounded by the inbox plus one batch, and bodies are shared with
+//! the waiting units.
 //!
-//! Lock order: the index or the inbox first, then this.
+//! Lock order: lock the index or the inbox before this.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -23,14 +23,14 @@ use super::inbox::QueuedUnit;
 use crate::embedded::format::body_row::parts_of;
 use crate::embedded::state::StoreState;
 
-/// A put that is noted here: to which queue, under which sequence.
+/// Identifies a put that is not yet durable by its queue and sequence number.
 pub(crate) type TrackedPut = (QueueName, u64);
 
-/// Stands before the messages of a queue whose earlier puts were not noted. No message has it: the
-/// first opening of a store begins higher.
+/// A placeholder sequence number that blocks a queue until its earlier, untracked puts are
+/// committed. Real sequence numbers are always higher.
 const NO_MESSAGE: u64 = 0;
 
-/// A message as it was put.
+/// A message whose put is not yet durable.
 #[derive(Debug)]
 struct UncommittedMessage {
     header: Header,
@@ -49,28 +49,29 @@ impl UncommittedMessage {
     }
 }
 
-/// A queue that is followed.
+/// The uncommitted puts of one queue.
 #[derive(Debug, Default)]
 struct TrackedQueue {
-    /// Puts that nobody has taken. `None` may not be.
+    /// The uncommitted puts that no task has taken, by sequence number. `None` marks a put that
+    /// must not be taken early.
     waiting: BTreeMap<u64, Option<UncommittedMessage>>,
-    /// How many are taken.
+    /// The number of this queue's uncommitted messages that tasks have taken.
     taken: u64,
 }
 
-/// A message held by a task.
+/// A message that a task has taken before its put is durable.
 #[derive(Debug)]
 struct UncommittedTake {
     owner: OwnerId,
-    /// Cut when the message does not come to be.
+    /// The task's sequence of dependent commits, which is aborted if the put is refused.
     chain: Chain,
     queue: QueueName,
     pending: UncommittedMessage,
-    /// The batch that puts it also removes it.
+    /// Whether the batch that puts the message also removes it.
     removed: bool,
 }
 
-/// What is noted.
+/// The messages that tasks may take, or have taken, before their puts are durable.
 #[derive(Debug, Default)]
 pub(crate) struct Uncommitted {
     queues: QuickMap<QueueName, TrackedQueue>,
@@ -78,9 +79,9 @@ pub(crate) struct Uncommitted {
     owners: QuickMap<OwnerId, usize>,
 }
 
-/// Whether a put of this unit may be taken before it is durable: an application's one message,
-/// with no key, group, delay or end, whose body is in one piece. Who gets by correlation id sees
-/// only what is durable, as everybody does.
+/// Returns whether a put's message may be taken before it is durable. It must be an application's
+/// single persistent put, without an idempotency key, group, delay or expiry, and with a body that
+/// fits into one row. Gets by correlation id only ever see durable messages.
 pub(crate) fn may_be_taken(unit: &Unit, put: &Put) -> bool {
     let Header {
         group,
@@ -103,13 +104,13 @@ pub(crate) fn may_be_taken(unit: &Unit, put: &Put) -> bool {
 }
 
 impl Uncommitted {
-    /// Whether puts to the queue are noted.
+    /// Returns whether the uncommitted puts to this queue are tracked.
     pub(crate) fn is_tracked(&self, queue: &QueueName) -> bool {
         self.queues.contains_key(queue)
     }
 
-    /// From now on puts to the queue are noted. With `others` there are such that were not: none is
-    /// taken until the unit is applied or refused that notes what is given back.
+    /// Starts tracking the puts to a queue. If `others` is set, untracked puts are pending, so this
+    /// returns a placeholder that blocks the queue until it is reported as applied or refused.
     fn start_tracking(&mut self, queue: &QueueName, others: bool) -> Option<TrackedPut> {
         let tracked_queue = self.queues.entry(queue.clone()).or_default();
         others.then(|| {
@@ -118,12 +119,12 @@ impl Uncommitted {
         })
     }
 
-    /// The queue is gone, and with it its messages.
+    /// Stops tracking a queue that was deleted.
     pub(crate) fn forget(&mut self, queue: &QueueName) {
         self.queues.remove(queue);
     }
 
-    /// Notes the puts of a unit that is about to wait. The caller gives them back by
+    /// Starts tracking the puts of a submitted unit. The caller must later pass the result to
     /// [`Uncommitted::applied`] or [`Uncommitted::refused`].
     pub(crate) fn track(&mut self, unit: &Unit) -> Vec<TrackedPut> {
         let mut tracked = Vec::new();
@@ -148,8 +149,8 @@ impl Uncommitted {
         tracked
     }
 
-    /// Takes up to `max` messages of a queue that holds `depth` durable ones. `chain` is cut when
-    /// one of them does not come to be.
+    /// Takes up to `max` uncommitted messages from a queue that holds `depth` durable ones. If the
+    /// put of one of them is refused, `chain` is cut, which aborts the task's dependent commits.
     pub(crate) fn take(
         &mut self,
         queue: &QueueName,
@@ -164,7 +165,7 @@ impl Uncommitted {
         while messages.len() < max
             && let Some(first) = tracked_queue.waiting.first_entry()
         {
-            // One that the queue has no room for is going to be refused.
+            // Do not hand out a message that will be refused because the queue is full.
             let most = match first.get() {
                 Some(pending) => pending.max_depth.unwrap_or(u64::MAX),
                 None => break,
@@ -192,24 +193,25 @@ impl Uncommitted {
         messages
     }
 
-    /// Whether `owner` has taken a message that is not yet durable.
+    /// Returns whether `owner` holds a message that is not yet durable.
     pub(crate) fn has_taken(&self, owner: OwnerId) -> bool {
         self.owners.contains_key(&owner)
     }
 
-    /// Who has taken a message that is not yet durable.
+    /// Returns the owner that has taken this message before it is durable, if any.
     pub(crate) fn holder(&self, sequence: u64) -> Option<OwnerId> {
         self.taken.get(&sequence).map(|taken| taken.owner)
     }
 
-    /// The batch that puts the message also removes it: it is not given back any more.
+    /// Records that the batch that puts a message also removes it, so that it can no longer be
+    /// released.
     pub(crate) fn mark_removed(&mut self, sequence: u64) {
         if let Some(taken) = self.taken.get_mut(&sequence) {
             taken.removed = true;
         }
     }
 
-    /// Its owner gives a message back.
+    /// Makes an uncommitted message that `owner` has taken available again.
     pub(crate) fn release(&mut self, owner: OwnerId, sequence: u64) {
         let is_its = |taken: &UncommittedTake| taken.owner == owner && !taken.removed;
         if !self.taken.get(&sequence).is_some_and(is_its) {
@@ -222,8 +224,8 @@ impl Uncommitted {
         }
     }
 
-    /// These puts are durable, in a batch that is about to be applied. Gives those that somebody
-    /// has taken, with their owners, less those that the batch has removed again.
+    /// Stops tracking puts that have become durable. Returns the messages among them that are still
+    /// in flight, with their owners.
     pub(crate) fn applied(&mut self, tracked: &[TrackedPut]) -> QuickMap<u64, OwnerId> {
         let mut held = QuickMap::default();
         for (queue, sequence) in tracked {
@@ -239,7 +241,8 @@ impl Uncommitted {
         held
     }
 
-    /// These puts were refused: who has taken one is undone.
+    /// Stops tracking puts that were refused, and aborts the dependent commits of any task that has
+    /// taken one.
     pub(crate) fn refused(&mut self, tracked: &[TrackedPut]) {
         for (queue, sequence) in tracked {
             if !self.stops_waiting(queue, *sequence)
@@ -271,8 +274,8 @@ impl Uncommitted {
 }
 
 impl StoreState {
-    /// Has the puts to a queue noted from now on. The index is locked: what is applied, the caller
-    /// has seen.
+    /// Starts tracking the uncommitted puts to a queue. The caller must have the index locked, so
+    /// that it has seen every put that was already applied.
     pub(crate) fn track_uncommitted(&self, queue: &QueueName) {
         if self.uncommitted.lock().is_tracked(queue) {
             return;
@@ -283,17 +286,19 @@ impl StoreState {
         let tracked = self.uncommitted.lock().start_tracking(queue, others);
         self.is_tracking.store(true, Ordering::Release);
         if let Some(tracked) = tracked {
-            // Behind all that was not noted.
+            // Queue an empty unit after all untracked puts. Its commit removes the placeholder.
             inbox.push(Unit::default(), vec![tracked]);
             drop(inbox);
             self.arrived.notify_one();
         }
     }
 
-    /// Which units of a batch may let it go before them, each once: puts whose message is in flight
-    /// and not settled beside them. None at all, when somebody asks whether his messages are
-    /// durable by a unit of his chain that settles nothing; and no put that one behind it would
-    /// overtake. Empty when there is none.
+    /// Returns for each unit whether to postpone it to the next batch, or an empty list if none
+    /// qualifies.
+    ///
+    /// A put is postponed once if a task has taken its message but not yet removed it, unless a
+    /// later put would overtake it. Nothing is postponed while a task waits for its messages to
+    /// become durable, which it signals with a chained unit that settles nothing.
     pub(crate) fn can_wait(&self, units: &[QueuedUnit]) -> Vec<bool> {
         if units.iter().all(|waiting| waiting.tracked.is_empty()) {
             return Vec::new();
@@ -327,7 +332,7 @@ impl StoreState {
         can_wait
     }
 
-    /// Who has taken the one put of a unit before it is durable.
+    /// Returns the owner that has already taken the message of a unit with a single put, if any.
     pub(crate) fn uncommitted_holder(&self, tracked: &[TrackedPut]) -> Option<OwnerId> {
         match tracked {
             [(_, sequence)] => self.uncommitted.lock().holder(*sequence),
@@ -335,7 +340,8 @@ impl StoreState {
         }
     }
 
-    /// From now on these cannot be given back.
+    /// Records that the current batch both puts and removes these messages, so that they can no
+    /// longer be released.
     pub(crate) fn mark_removed(&self, removed: Option<&[u64]>) {
         let Some(removed @ [_, ..]) = removed else {
             return;
@@ -346,7 +352,8 @@ impl StoreState {
         }
     }
 
-    /// These puts were refused.
+    /// Stops tracking puts that were refused, and aborts the dependent commits of any task that has
+    /// taken one.
     pub(crate) fn refuse_uncommitted(&self, tracked: &[TrackedPut]) {
         if !tracked.is_empty() {
             self.uncommitted.lock().refused(tracked);

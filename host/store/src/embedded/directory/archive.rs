@@ -1,6 +1,6 @@
-//! The folder `damaged-N`, which keeps the original files and a report when a loss is accepted.
+//! The folder `damaged-N`, in which a repair keeps the original files and its report.
 //!
-//! The first loss of a repair creates the folder. A repair that is interrupted continues in the
+//! A repair creates the folder when it finds the first loss. An interrupted repair continues in the
 //! same folder, so that its report is complete. The store never deletes the folder.
 
 use std::collections::BTreeSet;
@@ -17,13 +17,14 @@ pub(crate) const PREFIX: &str = "damaged-";
 
 const REPORT_FILE: &str = "report.txt";
 pub(crate) const LIST_FILE: &str = "lost.txt";
-/// Exists until the repair has ended.
+/// The name of the marker file that exists while a repair is unfinished.
 const UNFINISHED_FILE: &str = "unfinished";
 
 const MEANING: &str = "messages, state and definitions that the lost commits wrote may be gone, \
                        and messages that they removed may be back";
 
-/// The default keeps no files.
+/// The report of a repair, and the folder that keeps the damaged files. The default value keeps the
+/// report in memory only.
 #[derive(Default)]
 pub(crate) struct Archive {
     store: Option<PathBuf>,
@@ -61,7 +62,7 @@ impl Archive {
         Ok(())
     }
 
-    /// Marks the repair as ended, so that the next one gets a folder of its own.
+    /// Marks the repair as finished, so that the next repair gets a new folder.
     pub(crate) fn finish(&self) -> io::Result<()> {
         let Some(folder) = self.folder() else {
             return Ok(());
@@ -83,7 +84,8 @@ impl Archive {
         Ok(folder.clone())
     }
 
-    /// Writes losses to the host's log and to the report, unless the report has them already.
+    /// Writes descriptions of lost data to the host's log and to the repair report, skipping those
+    /// that the report already contains.
     pub(crate) fn report(&self, losses: &[String]) -> io::Result<()> {
         let mut reported = self.lines.lock();
         let mut lines = losses.to_vec();
@@ -104,7 +106,7 @@ impl Archive {
         folder.map_or(Ok(()), |it| replace(&it, REPORT_FILE, reported.iter()))
     }
 
-    /// Adds entries to the list of what is lost, and returns the whole list.
+    /// Adds entries to the file that lists lost messages and keys, and returns the whole list.
     pub(crate) fn list(&self, entries: Vec<String>) -> io::Result<BTreeSet<String>> {
         let mut all = BTreeSet::from_iter(entries);
         if !all.is_empty()
@@ -116,13 +118,14 @@ impl Archive {
         Ok(all)
     }
 
-    /// Returns whether this repair has kept an original of that name.
+    /// Returns whether this repair has archived a file or folder with the given name.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.folder().is_some_and(|it| it.join(name).exists())
     }
 
-    /// Has `place` link or move an original to the path that it is given, once a loss is reported.
-    /// An earlier original of the same name is kept too.
+    /// Archives an original file by calling `place`, which must link or move it to the given path.
+    /// An earlier file of the same name is not overwritten. Does nothing until a loss has been
+    /// reported.
     pub(crate) fn keep(
         &self,
         name: &str,

@@ -1,15 +1,15 @@
-//! The data directory as a place: its lock, its small files, and the room on its disk.
+//! The store's directory: its lock, its small files and its free disk space.
 //!
-//! | file | meaning |
+//! | File | Purpose |
 //! |---|---|
-//! | `format` | what kind of directory this is, as text |
-//! | `lock` | locked while a process has the store; holds its id |
+//! | `format` | the format version, as text |
+//! | `lock` | locked while a process has the store open; contains its process id |
 //! | `running`, `rebuilding` | see [`Marker`] |
 //! | `*.wal`, `high-water` | the log |
-//! | `tables/` | what the log was folded into; `tables.new/` while they are made |
-//! | `ballast` | given up when the disk is full |
-//! | `engine/` | formats 1 and 2, until they are taken over |
-//! | `damaged-N/` | files as they were before a loss was accepted, and a report |
+//! | `tables/` | the flushed rows; named `tables.new/` while it is being created |
+//! | `ballast` | reserved space, deleted when the disk is full |
+//! | `engine/` | the data of formats 1 and 2, until it is upgraded |
+//! | `damaged-N/` | the original files and the report of a repair |
 
 pub(super) mod archive;
 
@@ -29,7 +29,7 @@ use crate::log::{HIGH_WATER_FILE, is_segment};
 use crate::tables::files::Flaw;
 use crate::{StoreError, lock_file};
 
-/// The newest format that this version reads and the one it writes.
+/// The format version that this program writes, and the newest that it can read.
 pub(crate) const FORMAT: u32 = 3;
 
 pub(crate) const TABLES_FOLDER: &str = "tables";
@@ -42,16 +42,17 @@ const RUNNING_FILE: &str = "running";
 const REBUILDING_FILE: &str = "rebuilding";
 const BALLAST_FILE: &str = "ballast";
 
-/// What an opening reads beside the rows.
+/// The names of the metadata files that are read when the store opens.
 pub(crate) const SMALL_FILES: [&str; 4] =
     [FORMAT_FILE, HIGH_WATER_FILE, RUNNING_FILE, REBUILDING_FILE];
 
-/// An empty file that says something by being there.
+/// An empty file whose presence records a state of the store.
 #[derive(Clone, Copy)]
 pub(crate) enum Marker {
-    /// From an opening until a clean end.
+    /// Exists from startup until a clean shutdown, so finding it at startup indicates a crash.
     Running,
-    /// While indexes or a copy are made anew; an opening that finds it begins that again.
+    /// Exists while the indexes or a local copy are being rebuilt. If it is found at startup, the
+    /// rebuild starts again.
     Rebuilding,
 }
 
@@ -68,22 +69,24 @@ impl Marker {
 pub(crate) struct DataDir {
     path: PathBuf,
     pub(crate) disk: Arc<dyn Disk>,
-    /// False when `disk` is all there is: no path, no lock, no ballast.
+    /// Whether this is a directory in the file system. A simulated directory has no path, lock or
+    /// ballast file.
     is_real: bool,
     pub(crate) archive: Archive,
-    /// It had a format file when it was entered.
+    /// Whether the `format` file existed when the directory was locked.
     pub(crate) has_format: bool,
-    /// Held for its lock, until the end.
+    /// The open lock file. The directory stays locked until it is closed.
     lock: Mutex<Option<File>>,
     ballast_bytes: u64,
-    /// There was no room for the ballast when it was to be made.
+    /// Whether creating the ballast file was postponed for lack of disk space.
     is_ballast_postponed: AtomicBool,
     reserve_bytes: u64,
     free_bytes: Option<Arc<AtomicU64>>,
 }
 
 impl DataDir {
-    /// Locks a directory that is a store or may become one. Makes it when it does not exist.
+    /// Locks a store's directory, creating it if necessary. Fails if the directory holds other
+    /// files or a newer format.
     pub(crate) fn acquire(path: &Path, options: &EmbeddedOptions) -> Result<Self, OpenError> {
         let disk = |error| OpenError::Disk {
             path: path.to_owned(),
@@ -91,13 +94,14 @@ impl DataDir {
         };
         std::fs::create_dir_all(path).map_err(disk)?;
         check_contents(path)?;
-        // Of another version not even the lock is touched.
+        // Check first, so that not even the lock file of a newer format is touched.
         check_format(path)?;
         let lock = lock(path)?;
-        // Asked again: only now nobody else can make it one.
+        // Check again, because another process may have created the store before we got the lock.
         let has_format = check_format(path)?;
         if !has_format {
-            // Its own name and its parent's may be as new. One that we may not read is not.
+            // The directory and its parent may have just been created, so make their entries
+            // durable. A folder that we cannot read was not created by us.
             for parent in std::path::absolute(path)
                 .map_err(disk)?
                 .ancestors()
@@ -120,7 +124,7 @@ impl DataDir {
         })
     }
 
-    /// A directory that is nothing but `disk`.
+    /// Creates a simulated directory that is backed only by `disk`.
     pub(crate) fn on(disk: Arc<dyn Disk>, options: &EmbeddedOptions) -> Self {
         Self {
             path: PathBuf::new(),
@@ -140,7 +144,7 @@ impl DataDir {
         &self.path
     }
 
-    /// Has the directory say that it is of this format.
+    /// Writes the current format version to the `format` file, atomically.
     pub(crate) fn write_format(&self) -> io::Result<()> {
         let (path, text) = (
             self.path.join(FORMAT_FILE),
@@ -157,13 +161,13 @@ impl DataDir {
         self.disk.sync_directory()
     }
 
-    /// Whether it was deleted under this process, lock and all.
+    /// Returns whether the directory, including its lock file, was deleted while in use.
     pub(crate) fn was_deleted(&self) -> bool {
         self.is_real && matches!(self.path.join(LOCK_FILE).try_exists(), Ok(false))
     }
 
-    /// Returns whether a store with a log of its own has lost its directory, its tables or all of
-    /// its log files while this process has it open.
+    /// Returns whether a local store's directory, its tables or all of its log files have
+    /// disappeared while the store is open.
     pub(crate) fn is_missing(&self) -> bool {
         let lock = self.lock.lock();
         let Some(lock) = lock.as_ref() else {
@@ -176,7 +180,7 @@ impl DataDir {
             })
     }
 
-    /// Another process may have the directory.
+    /// Releases the lock, so that another process can open the directory.
     pub(crate) fn unlock(&self) {
         self.lock.lock().take();
     }
@@ -195,7 +199,7 @@ impl DataDir {
         self.disk.sync_directory()
     }
 
-    /// Bytes free for an ordinary user.
+    /// Returns the free disk space available to an unprivileged user, in bytes.
     pub(crate) fn free_bytes(&self) -> io::Result<u64> {
         if let Some(free) = &self.free_bytes {
             return Ok(free.load(Ordering::Relaxed));
@@ -207,12 +211,13 @@ impl DataDir {
         Ok(found.f_bavail.saturating_mul(found.f_frsize))
     }
 
-    /// True when puts must be refused.
+    /// Returns whether `free` bytes are less than the reserve, so that puts must be refused.
     pub(crate) fn is_full(&self, free: u64) -> bool {
         free < self.reserve_bytes
     }
 
-    /// True when there is room for puts, and for the ballast besides.
+    /// Returns whether `free` bytes are enough to accept puts again and to recreate the ballast
+    /// file.
     pub(crate) fn has_room(&self, free: u64) -> bool {
         let ballast = if self.ballast().exists() {
             0
@@ -226,7 +231,8 @@ impl DataDir {
         self.path.join(BALLAST_FILE)
     }
 
-    /// Sets space aside, when there is enough.
+    /// Creates the ballast file, which reserves disk space for draining a full store, if there is
+    /// room for it.
     pub(crate) fn make_ballast(&self) {
         if self.ballast_bytes == 0 || self.ballast().exists() {
             return;
@@ -251,14 +257,15 @@ impl DataDir {
         }
     }
 
-    /// Tries again only if room was lacking: a file system that cannot do it is warned of once.
+    /// Creates the ballast file if an earlier attempt lacked space. Other failures are not retried,
+    /// so an unsupported file system causes only one warning.
     pub(crate) fn make_postponed_ballast(&self) {
         if self.is_ballast_postponed.swap(false, Ordering::Relaxed) {
             self.make_ballast();
         }
     }
 
-    /// Gives up what was set aside.
+    /// Deletes the ballast file to free the disk space that it reserves.
     pub(crate) fn drop_ballast(&self) {
         if !self.is_real {
             return;
@@ -273,7 +280,7 @@ impl DataDir {
     }
 }
 
-/// Why the directory does not open.
+/// Constructors for the errors of opening this directory.
 impl DataDir {
     pub(crate) fn disk_error(&self, error: io::Error) -> OpenError {
         OpenError::Disk {
@@ -304,7 +311,7 @@ impl DataDir {
         }
     }
 
-    /// Damage that accepting a loss repairs.
+    /// Creates the error for damage that `oncue repair --accept-loss` can repair.
     pub(crate) fn damaged(&self, what: String) -> OpenError {
         OpenError::Damaged {
             path: self.path.clone(),
@@ -312,7 +319,8 @@ impl DataDir {
         }
     }
 
-    /// What is broken. A stray file is an error, as only a person knows what to do with it.
+    /// Describes a missing or damaged file. A file that does not belong to the store is returned as
+    /// an error instead, because only an operator can decide what to do with it.
     pub(crate) fn describe(&self, flaw: Option<Flaw>) -> Result<Option<String>, OpenError> {
         match flaw {
             None => Ok(None),
@@ -326,7 +334,8 @@ impl DataDir {
         }
     }
 
-    /// A copy may be deleted at any time, so a store of its own must not be taken for one.
+    /// Fails if the directory holds a local store. Such a store must never be mistaken for a copy
+    /// of a shared store, which may be deleted at any time.
     pub(crate) fn refuse_own_log(&self) -> Result<(), OpenError> {
         let names = self.disk.list().map_err(|error| self.disk_error(error))?;
         match names
@@ -356,7 +365,7 @@ impl DataDir {
     }
 }
 
-/// Refuses a directory in which something else stands.
+/// Fails if the directory is not a store and contains unrelated files.
 fn check_contents(path: &Path) -> Result<(), OpenError> {
     let known = [
         FORMAT_FILE,
@@ -405,7 +414,8 @@ fn check_contents(path: &Path) -> Result<(), OpenError> {
     }
 }
 
-/// Whether it is a data directory, when it is one that this version can read.
+/// Returns whether the directory has a `format` file. Fails if this version cannot read that
+/// format.
 fn check_format(path: &Path) -> Result<bool, OpenError> {
     let has_rows = || path.join(TABLES_FOLDER).exists() || path.join(ENGINE_FOLDER).exists();
     let text = match std::fs::read(path.join(FORMAT_FILE)) {

@@ -1,7 +1,7 @@
-//! Moves rows from the overlay to the tables.
+//! Flushes rows from the memtable to the tables.
 //!
-//! Each keyspace is written by itself. Meta comes last and carries the row that says how far the
-//! fold has gone, so a fold that is cut short is simply done again from the log.
+//! Each keyspace is written separately. `Meta` comes last and contains the row that records the
+//! flush position, so an interrupted flush is simply repeated from the log.
 
 use std::io;
 
@@ -15,7 +15,8 @@ use crate::fail_point;
 use crate::log::{Log, Position};
 use crate::tables::{Space, Tables};
 
-/// Entries that are taken or evicted before commits and reads get their turn.
+/// The number of memtable entries that a flush processes before it yields the lock to commits and
+/// reads.
 const LOCKED_TOGETHER: usize = 512;
 
 pub(crate) struct Flush<'a> {
@@ -27,7 +28,8 @@ pub(crate) struct Flush<'a> {
 }
 
 impl Flush<'_> {
-    /// Writes all that the log holds up to the position, if that takes no more than `room` bytes.
+    /// Writes all rows up to the flush's log position to the tables. Fails if that needs more than
+    /// `room` bytes.
     pub(crate) fn run(&self, mut room: u64) -> io::Result<()> {
         let mut spaces = Space::ALL;
         if canary("fold-position-first") {
@@ -65,14 +67,14 @@ impl Flush<'_> {
         Ok(())
     }
 
-    /// The rows to write, in the portions in which they are evicted too.
+    /// Collects a keyspace's rows to flush, in the chunks in which they will later be evicted.
     fn take(&self, space: Space) -> Vec<Vec<Item>> {
         let mut taken = Vec::new();
         let Some(last) = self.memtable.read().last_due(space, self.position.number) else {
             return taken;
         };
-        // Bodies that came a little late go along. Then the tables of two folds do not overlap,
-        // and compaction need not rewrite them.
+        // Include bodies that arrived slightly later. The tables of consecutive flushes then do not
+        // overlap, so compaction does not have to rewrite them.
         let number = if space == Space::Body {
             u64::MAX
         } else {
@@ -80,7 +82,8 @@ impl Flush<'_> {
         };
         let mut after = None;
         loop {
-            // Before the lock: a list that grows is copied, to pages that may be new.
+            // Allocate before locking, because growing the list could copy it and cause page
+            // faults.
             let mut some = Vec::with_capacity(LOCKED_TOGETHER);
             let mut memtable = self.memtable.write();
             after = memtable.take(space, (after, &last), number, LOCKED_TOGETHER, &mut some);
@@ -94,7 +97,9 @@ impl Flush<'_> {
         }
     }
 
-    /// Whether the tables may have a row of that key. Where rows cancel in the overlay, they do.
+    /// Returns whether a deletion needs a tombstone because the tables may contain the key. In
+    /// write-once keyspaces they always may, as the memtable has already dropped the other
+    /// deletions.
     fn must_delete(&self, space: Space, key: &[u8]) -> bool {
         if canary("fold-forgets-deletes") {
             return false;

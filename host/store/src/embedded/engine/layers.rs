@@ -1,30 +1,32 @@
-//! The part of the log that is not folded, measured in layers. Their number bounds the overlay's
-//! memory and what a restart replays.
+//! Measures the unflushed part of the log in layers of a fixed size. The number of layers bounds
+//! the memtable's size and the amount that a restart replays.
 
 use std::collections::VecDeque;
 
 use crate::log::Position;
 
-/// What a row takes in memory beside its key and value, about, in bytes.
+/// The approximate memory overhead of a memtable entry, excluding its key and value, in bytes.
 const ROW_BYTES: u64 = 128;
 
-/// Full layers at which the older one is folded.
+/// The number of full log layers (fixed-size spans of unflushed data) at which a flush starts.
 pub(crate) const LAYERS_TO_FLUSH: usize = 2;
-/// Full layers at which commits wait for the fold.
+/// The number of full log layers (fixed-size spans of unflushed data) at which commits wait for a
+/// flush.
 pub(crate) const LAYERS_TO_WAIT: usize = 4;
-/// Full layers at which all commits are refused. Until then gets go on when a fold has no room,
-/// because they are what makes room.
+/// The number of full log layers (fixed-size spans of unflushed data) at which all commits are
+/// refused. Below it, gets continue even if a flush lacks disk space, because they free space.
 pub(crate) const LAYERS_MAX: usize = 16;
 
-/// How much to fold.
+/// How much of the memtable a flush writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Extent {
-    /// All but the newest full layer, whose messages may still be removed in time.
+    /// Flush everything except the newest data, whose messages may be consumed before they need to
+    /// be written.
     Old,
     All,
 }
 
-/// A position, and the weight of all batches up to it since the opening, in bytes.
+/// A log position, and the total size in bytes of the batches from startup to that position.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Boundary {
     pub(crate) position: Position,
@@ -34,7 +36,7 @@ pub(crate) struct Boundary {
 pub(crate) struct Layers {
     layer_bytes: u64,
     flushed: Boundary,
-    /// Where each full layer ends.
+    /// The end of each full layer that has not been flushed.
     full: VecDeque<Boundary>,
     pub(crate) end: Boundary,
 }
@@ -69,7 +71,8 @@ impl Layers {
         self.end.weight - self.flushed.weight
     }
 
-    /// Up to where a fold goes; `None` when there is nothing to fold.
+    /// Returns the log position up to which a flush should write, or `None` if there is nothing to
+    /// flush.
     pub(crate) fn boundary(&self, extent: Extent) -> Option<Boundary> {
         match extent {
             Extent::Old => self.full.iter().nth_back(1).copied(),

@@ -1,8 +1,9 @@
-//! The rows that are in the log and not yet in the tables. A message that comes and goes while its
-//! rows are here never reaches the tables.
+//! The memtable: the rows that are in the log but not yet in the tables. A message that is put and
+//! removed before a flush never reaches the tables.
 //!
-//! A key has one entry, with its newest row. So a fold may write rows that are newer than its
-//! position, which does no harm: they are durable, and replaying the log sets them again.
+//! Each key has one entry, with its newest value. A flush may therefore write rows that are newer
+//! than its log position. That is harmless, because they are durable and a replay writes them
+//! again.
 
 use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -14,10 +15,11 @@ use crate::embedded::format::codec::{Row, RowKey};
 use crate::log::Position;
 use crate::tables::Space;
 
-/// A key and its row; `None` hides the row in the tables.
+/// A key and its value. A value of `None` is a tombstone, which hides the key's row in the tables.
 pub(crate) type Item = (RowKey, Option<Row>);
 
-/// A key behind its first 16 bytes as numbers, which decide most comparisons at once.
+/// A memtable key, prefixed with its first 16 bytes as two integers so that most comparisons are
+/// fast.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct SortKey(u64, u64, RowKey);
 
@@ -34,39 +36,41 @@ impl SortKey {
 #[derive(Clone)]
 struct Entry {
     row: Option<Row>,
-    /// The first batch whose change of this key no fold has taken.
+    /// The number of the earliest batch whose change to this key has not been flushed.
     since: u64,
     state: EntryState,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EntryState {
-    /// The tables have no row of this key.
+    /// The key exists only in the memtable, so deleting it needs no tombstone.
     New,
-    /// They may have an older one.
+    /// The tables may contain an older value for this key.
     Changed,
-    /// A fold has taken this very row.
+    /// A flush has copied the entry's current value, and may evict the entry.
     Taken,
 }
 
-/// Where a batch comes from.
+/// Whether a batch was just written or is replayed from the log.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Source {
     Appended,
-    /// A fold that was cut short may have written any of its rows.
+    /// The batch is replayed from the log. An interrupted flush may already have written any of its
+    /// rows.
     Replayed,
 }
 
 #[derive(Clone, Default)]
 pub(crate) struct Memtable {
     spaces: [BTreeMap<SortKey, Entry>; Space::ALL.len()],
-    /// Of the newest batch.
+    /// The log position of the newest batch in the memtable.
     pub(crate) end: Position,
-    /// Counts the times that rows went to the tables: an older scan of those lacks them.
+    /// Counts how often flushed rows were evicted. A table scan that began before an eviction may
+    /// lack those rows and must be restarted.
     pub(crate) evictions: u64,
 }
 
-/// Whether rows of a keyspace are only ever written under keys that have none.
+/// Returns whether a keyspace only ever inserts new keys and never overwrites a row.
 pub(crate) fn is_written_once(space: Space) -> bool {
     matches!(space, Space::Body | Space::Ready)
 }
@@ -110,13 +114,14 @@ impl Memtable {
         }
     }
 
-    /// `None` when the tables have to be asked.
+    /// Returns a key's value, or `Some(None)` for a tombstone. Returns `None` if the caller must
+    /// look in the tables.
     pub(crate) fn get(&self, space: Space, key: &[u8]) -> Option<Option<Row>> {
         let entry = self.spaces[space as usize].get(&SortKey::new(key.into()))?;
         Some(entry.row.clone())
     }
 
-    /// From `start` until before `end`, which is not less.
+    /// Iterates over the entries with keys in `start..end`. `end` must not be less than `start`.
     pub(crate) fn range(
         &self,
         space: Space,
@@ -128,7 +133,7 @@ impl Memtable {
             .map(|(key, entry)| (key.2.clone(), entry.row.clone()))
     }
 
-    /// The greatest key that a fold up to batch `number` has to take.
+    /// Returns the greatest key that a flush up to batch `number` has to write.
     pub(crate) fn last_due(&self, space: Space, number: u64) -> Option<RowKey> {
         let mut entries = self.spaces[space as usize].iter();
         entries
@@ -136,8 +141,8 @@ impl Memtable {
             .map(|(key, _)| key.2.clone())
     }
 
-    /// Looks at `max` keys behind `after` and up to `last`, and takes those for a fold that have
-    /// been changed since batch `number` or earlier. Answers the last key that it looked at.
+    /// Scans up to `max` keys after `after` and up to `last`, and copies to `taken` the entries
+    /// with unflushed changes from batch `number` or earlier. Returns the last key scanned.
     pub(crate) fn take(
         &mut self,
         space: Space,
@@ -159,17 +164,19 @@ impl Memtable {
         scanned.map(|key| key.2.clone())
     }
 
-    /// The tables have these rows, which one call has taken. What has changed since stays.
+    /// Removes entries that a flush has written to the tables, except those that have changed
+    /// since. `taken` must come from one call to [`Self::take`].
     ///
-    /// One walk instead of a search for each key: every read and every commit waits meanwhile.
+    /// It walks the range once instead of searching for each key, because all reads and commits
+    /// wait meanwhile.
     pub(crate) fn evict(&mut self, space: Space, taken: &[Item]) {
         let (Some((first, _)), Some((last, _))) = (taken.first(), taken.last()) else {
             return;
         };
         self.evictions += 1;
         let range = SortKey::new(first.clone())..=SortKey::new(last.clone());
-        // A fold that failed may have left other entries marked as taken. These are all still
-        // here: only a fold removes an entry that was ever taken.
+        // A failed flush may have left other entries marked as taken. All of our keys are still
+        // present, because only a flush removes an entry that was ever taken.
         let mut keys = taken.iter().map(|(key, _)| key).peekable();
         self.spaces[space as usize]
             .extract_if(range, |key, entry| {

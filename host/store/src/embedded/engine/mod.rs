@@ -1,5 +1,8 @@
-//! The engine: log first, fold later. A batch is appended to the log, then published in the
-//! overlay; reads merge overlay and tables; a fold moves old rows to the tables and cuts the log.
+//! The storage engine: a write-ahead log, a memtable and tables.
+//!
+//! A batch is appended to the log and then published in the memtable. Reads merge the memtable with
+//! the tables. A flush moves older rows to the tables and truncates the log. The engine knows
+//! nothing of messages or queues.
 
 mod flush;
 pub(super) mod layers;
@@ -28,22 +31,23 @@ use crate::disk::{is_damage, is_shortage};
 use crate::log::{Appended, Findings, Frame, Log, Position, WRITE_AGAIN};
 use crate::tables::Tables;
 
-/// How damage in a table's file is told. Unlike a bad row, it cannot have come from the log.
+/// The prefix of error messages about a damaged block in a table file. Unlike a damaged row, such
+/// damage cannot have come from the log.
 pub(crate) const BAD_BLOCK: &str = "a block of";
 
-/// Room for so many rows is kept from one batch to the next.
+/// The number of rows for which the write buffer keeps its capacity between batches.
 const STAGED_ROWS_KEPT: usize = 16 * 1024;
 
-/// How often a batch is written that turns out absent by chance.
+/// The maximum number of attempts to append a batch after transient failures.
 const WRITES_MAX: usize = 4;
 
-/// Why rows are not on disk.
+/// The reason why rows could not be written durably.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WriteFault {
-    /// The disk is full. Nothing was written, and it may be tried again.
+    /// The disk is full. Nothing was written, and the write may be retried.
     #[error(transparent)]
     Write(io::Error),
-    /// A sync failed, or the disk itself. What is on it shows only after a restart.
+    /// A sync or the disk itself failed. The contents of the disk are unknown until a restart.
     #[error(transparent)]
     Sync(io::Error),
 }
@@ -73,7 +77,7 @@ impl From<WriteFault> for StoreError {
     }
 }
 
-/// The first damage that a read has met.
+/// Remembers the first corruption that a read has found.
 #[derive(Default)]
 struct Damage(Mutex<Option<String>>);
 
@@ -96,7 +100,7 @@ impl Damage {
     }
 }
 
-/// The batch between its append and its publication.
+/// A batch that has been appended to the log but is not yet visible to readers.
 #[derive(Default)]
 struct Staged {
     rows: Vec<Change>,
@@ -104,7 +108,7 @@ struct Staged {
     position: Option<Position>,
 }
 
-/// An open engine.
+/// A key-value store made of a write-ahead log, a memtable and tables.
 pub(crate) struct Engine {
     pub(crate) log: Arc<dyn Log>,
     pub(crate) tables: Arc<dyn Tables>,
@@ -113,15 +117,17 @@ pub(crate) struct Engine {
     view: View,
     salt: u32,
     staged: Mutex<Staged>,
-    /// Held during a fold.
+    /// A lock that is held for the duration of a flush.
     flushing: Mutex<()>,
-    /// Asking the tables would wait for the sync of a manifest.
+    /// The cached size of the tables in bytes. Querying the tables could block while a manifest is
+    /// synced.
     table_bytes: AtomicU64,
     damage: Arc<Damage>,
 }
 
 impl Engine {
-    /// An engine that shows the tables alone, until [`Self::replay`].
+    /// Creates an engine with an empty memtable. Call [`Self::replay`] to add the batches that are
+    /// only in the log.
     pub(crate) fn new(
         log: Arc<dyn Log>,
         tables: Arc<dyn Tables>,
@@ -145,12 +151,13 @@ impl Engine {
         engine
     }
 
-    /// Publishes the batches of the log that the engine has not seen.
+    /// Loads the log's remaining batches into the memtable.
     pub(crate) fn replay(&self) -> io::Result<Findings> {
         self.follow(u64::MAX)
     }
 
-    /// The same, when the tables can have no row of a batch above `maybe_folded`.
+    /// Loads further batches from the log into the memtable. The caller guarantees that the tables
+    /// contain no row of a batch numbered above `maybe_flushed`.
     pub(crate) fn follow(&self, maybe_flushed: u64) -> io::Result<Findings> {
         let mut rows = Vec::new();
         self.log.read_after(self.end(), &mut |position, batch| {
@@ -164,18 +171,18 @@ impl Engine {
         })
     }
 
-    /// Of the last batch that is published.
+    /// Returns the log position of the last batch that is visible to readers.
     pub(crate) fn end(&self) -> Position {
         self.layers.lock().end.position
     }
 
-    /// All that is published, now and later.
+    /// Returns a live view, which also shows batches that are published later.
     pub(crate) fn view(&self) -> View {
         self.view.clone()
     }
 
-    /// All that is published now, and nothing later. It copies the overlay's keys, and keeps
-    /// replaced tables on disk.
+    /// Returns a view of the current rows that ignores later writes. It copies the memtable's keys,
+    /// and keeps replaced tables on disk until it is dropped.
     pub(crate) fn snapshot(&self) -> View {
         let memtable = self.view.memtable.read();
         View::new(memtable.clone(), self.tables.snapshot())
@@ -195,7 +202,7 @@ impl Engine {
             .transpose()
     }
 
-    /// A row of meta, or its default when there is none.
+    /// Reads a row of the `Meta` keyspace, or returns the default value if the row does not exist.
     pub(crate) fn meta<T: DeserializeOwned + Default>(&self, key: &[u8]) -> Result<T, StoreError> {
         let record = self.get(&self.view, Space::Meta, key)?;
         record.map_or_else(
@@ -204,7 +211,7 @@ impl Engine {
         )
     }
 
-    /// Rows from `start` until before `end`, in order or from the back.
+    /// Iterates in either direction over the rows with keys in `start..end`.
     pub(crate) fn scan(
         &self,
         view: &View,
@@ -223,7 +230,7 @@ impl Engine {
         })
     }
 
-    /// All keys of a keyspace, whether their rows can be read or not.
+    /// Iterates over all keys of a keyspace, including those whose values cannot be read.
     pub(crate) fn keys(
         &self,
         view: &View,
@@ -236,8 +243,8 @@ impl Engine {
             })
     }
 
-    /// Makes rows durable, all or none; one row per key. They are not seen until
-    /// [`Self::publish`]. Answers how long the log took.
+    /// Appends rows to the log atomically and durably, and returns how long that took. Each key may
+    /// occur only once. Readers do not see the rows until [`Self::publish`] is called.
     pub(crate) fn append(
         &self,
         changes: impl IntoIterator<Item = Change>,
@@ -285,7 +292,7 @@ impl Engine {
         write()
     }
 
-    /// Shows the batch that was appended last.
+    /// Makes the most recently appended batch visible to readers.
     pub(crate) fn publish(&self) {
         let Staged {
             rows,
@@ -305,11 +312,12 @@ impl Engine {
         memtable.apply(position.number, rows.drain(..), source);
         memtable.end = position;
         drop(memtable);
-        // Only now may a fold go up to it.
+        // A flush may include the batch only after its rows are in the memtable.
         self.layers.lock().add(position, bytes, count);
     }
 
-    /// Appends and publishes, while no committer runs.
+    /// Appends rows to the log and makes them visible, without flushing. The committer must not be
+    /// running.
     pub(crate) fn write_unflushed(
         &self,
         rows: impl IntoIterator<Item = Change>,
@@ -319,7 +327,8 @@ impl Engine {
         Ok(())
     }
 
-    /// [`Self::write_unfolded`] for any amount of rows: it folds and compacts as they come.
+    /// Writes rows, then flushes and compacts as needed, so that bulk writes use bounded memory.
+    /// The committer must not be running.
     pub(crate) fn write(&self, rows: impl IntoIterator<Item = Change>) -> Result<(), WriteFault> {
         self.write_unflushed(rows)?;
         if self.flush(Extent::Old, u64::MAX)? {
@@ -328,7 +337,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Folds within `room` bytes and cuts the log; false when there was nothing to fold.
+    /// Flushes the memtable to the tables, writing at most `room` bytes, and truncates the log.
+    /// Returns `false` if there was nothing to flush.
     pub(crate) fn flush(&self, extent: Extent, room: u64) -> Result<bool, WriteFault> {
         let _flushing = self.flushing.lock();
         let Some(boundary) = self.layers.lock().boundary(extent) else {
@@ -357,7 +367,7 @@ impl Engine {
         self.flushing.is_locked()
     }
 
-    /// Hands an error on, and remembers it if it is damage.
+    /// Records the error if it reports corruption, and returns it unchanged.
     pub(crate) fn note(&self, error: StoreError) -> StoreError {
         self.damage.note(error)
     }
@@ -366,7 +376,7 @@ impl Engine {
         self.damage.failed_read(space, error)
     }
 
-    /// The first damage that was met.
+    /// Returns a description of the first corruption that was found, if any.
     pub(crate) fn damage(&self) -> Option<String> {
         self.damage.0.lock().clone()
     }
@@ -375,14 +385,14 @@ impl Engine {
         self.damage.0.lock().take();
     }
 
-    /// The tables have changed.
+    /// Updates the cached size of the tables. Call this after they have changed.
     pub(crate) fn measure_tables(&self) {
         let sizes = Space::ALL.map(|space| self.tables.size(space).total);
         self.table_bytes
             .store(sizes.iter().sum(), Ordering::Relaxed);
     }
 
-    /// Bytes on disk.
+    /// Returns the disk space used by the log and the tables, in bytes.
     pub(crate) fn disk_used(&self) -> u64 {
         self.log.size() + self.table_bytes.load(Ordering::Relaxed)
     }

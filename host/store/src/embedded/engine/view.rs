@@ -1,4 +1,4 @@
-//! Reads: the overlay's rows in front of those of the tables.
+//! Reads rows by merging the memtable with the tables. Entries in the memtable take precedence.
 
 use std::cmp::Ordering;
 use std::collections::VecDeque;
@@ -11,11 +11,11 @@ use super::memtable::{Item, Memtable};
 use crate::embedded::format::codec::Row;
 use crate::tables::{Pair, Pairs, Rows, Space};
 
-/// Entries that a scan copies out of the overlay at once.
+/// The number of entries that a scan copies out of the memtable at once.
 const SCAN_CHUNK: usize = 32;
 
-/// Rows to read. The store's own view shows each batch as it is published, so reads that belong
-/// together are made with the index locked. A frozen one stays as it is.
+/// A read-only view of the memtable and the tables. A snapshot view never changes. The live view
+/// shows each batch as it is published, so related reads must be made with the index locked.
 #[derive(Clone)]
 pub(crate) struct View {
     pub(crate) memtable: Arc<RwLock<Memtable>>,
@@ -31,12 +31,12 @@ impl View {
     }
 
     pub(crate) fn get(&self, space: Space, key: &[u8]) -> io::Result<Option<Row>> {
-        // In this order, as a row leaves the overlay only when the tables have it.
+        // Check the memtable first, because a row leaves it only after the tables have it.
         let found = self.memtable.read().get(space, key);
         found.map_or_else(|| self.tables.get(space, key), Ok)
     }
 
-    /// Rows from `start` until before `end`.
+    /// Iterates over the rows with keys in `start..end`.
     pub(crate) fn scan(&self, space: Space, start: &[u8], end: &[u8]) -> Scan {
         Scan {
             view: self.clone(),
@@ -48,11 +48,11 @@ impl View {
     }
 }
 
-/// A lazy merge that holds no lock between two rows.
+/// An iterator that lazily merges the memtable with the tables. It holds no lock between rows.
 pub(crate) struct Scan {
     view: View,
     space: Space,
-    /// What is left of the range.
+    /// The start of the key range that has not been returned yet.
     start: Vec<u8>,
     end: Vec<u8>,
     merge: Option<Merge>,
@@ -62,7 +62,7 @@ struct Merge {
     backward: bool,
     chunk: VecDeque<Item>,
     is_last_chunk: bool,
-    /// The overlay's count before `stored` was begun.
+    /// The memtable's eviction count when the table scan in `stored` was started.
     evictions: u64,
     stored: Pairs,
     next_stored: Option<Pair>,
@@ -95,7 +95,8 @@ impl Scan {
         None
     }
 
-    /// The merge in that direction, with the overlay's next entries at hand.
+    /// Returns the merge state for the given direction, refilling its buffer from the memtable if
+    /// necessary.
     fn merge(&mut self, backward: bool) -> &mut Merge {
         let merge = match self.merge.take().filter(|merge| merge.backward == backward) {
             Some(merge) if merge.is_last_chunk || !merge.chunk.is_empty() => merge,
@@ -132,7 +133,7 @@ impl Scan {
     }
 }
 
-/// A key with its row, or without if that was deleted.
+/// A key with its value, or with `None` if the key was deleted.
 type Merged = (Row, Option<io::Result<Row>>);
 
 impl Merge {
@@ -184,7 +185,8 @@ mod tests {
 
     const SPACE: Space = Space::Body;
 
-    /// A view, a plain map that it must equal, and a fold that is taken step by step.
+    /// A test fixture with a view, a map that the view must always equal, and a flush that advances
+    /// step by step.
     struct Trial {
         random: fastrand::Rng,
         tables: Arc<MapTables>,
@@ -196,7 +198,8 @@ mod tests {
     }
 
     impl Trial {
-        /// Keys that are each other's beginnings, and longer than what is compared as numbers.
+        /// Returns a random key. Some keys are prefixes of others, and some exceed the 16 bytes
+        /// that are compared as integers.
         fn key(&mut self) -> Vec<u8> {
             let mut key = vec![self.random.u8(..60)];
             key.resize([1, 2, 16, 17, 30][self.random.usize(..5)], 0);

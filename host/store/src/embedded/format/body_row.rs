@@ -1,7 +1,7 @@
-//! The row of a persistent message's header and body.
+//! The row that stores a persistent message's header and body.
 //!
-//! The header is postcard; the body stands behind it as it is, unless it has parts. Both are read
-//! without a copy of the body.
+//! The header is encoded with postcard. The raw body follows it, unless the body is large enough to
+//! be split into rows of its own. Reading the row does not copy the body.
 
 use std::borrow::Cow;
 
@@ -17,35 +17,36 @@ use super::evolution;
 use super::layout::{QueueNo, Space};
 use crate::StoreError;
 
-/// Bodies longer than this stand in parts of this length, in bytes. A part is what one read brings
-/// into memory.
+/// The size of the parts into which a large body is split, in bytes. Each part is a row, so this
+/// also bounds the memory that one read needs.
 pub(crate) const PART_BYTES: u64 = 1024 * 1024;
 
-/// Bytes before the header in a body row's payload.
+/// The number of bytes before the header in a body row's payload.
 const BODY_PREFIX_BYTES: usize = 12;
 
-/// What most headers fit into, in bytes: they are encoded without a detour over the heap.
+/// The size of the stack buffer for encoding a header, in bytes. Most headers fit, which avoids a
+/// heap allocation.
 const SMALL_HEADER_BYTES: usize = 320;
 
-/// Set in the length of a body row's header when its identity stands in two numbers. Format 1
-/// wrote it as text and is still read.
+/// A flag in a body row's header length, set if the message id is stored as two numbers. Format 1
+/// stored the id as text, and such rows can still be read.
 const PLAIN_HEADER: u32 = 1 << 31;
 
-/// A body row: the queue of the put, the number of parts, the header, and the body when it has no
-/// parts.
+/// The decoded row that stores a message's header and, unless it is split into parts, its body.
 #[derive(Debug)]
 pub(crate) struct BodyRow {
-    /// Where it was put. Where it is now the indexes say; this is for when they are lost.
+    /// The queue to which the message was originally put. A repair falls back on this if the
+    /// indexes, which name the current queue, are lost.
     pub(crate) queue: u32,
     pub(crate) header: Header,
-    /// Rows of their own that hold the body; 0 when it stands here.
+    /// The number of separate rows that hold the body, or 0 if the body is in this row.
     pub(crate) parts: u32,
     body_start: usize,
     record: Record,
 }
 
 impl BodyRow {
-    /// A body row.
+    /// Encodes a message's header and body as a row with a checksum.
     pub(crate) fn seal(key: &[u8], queue: u32, header: &Header, parts: u32, body: &[u8]) -> Row {
         let header = HeaderRow::of(header);
         let mut small = [0; SMALL_HEADER_BYTES];
@@ -67,7 +68,7 @@ impl BodyRow {
         seal(Space::Body, key, &[&prefix, header, body])
     }
 
-    /// Reads a body row.
+    /// Decodes a body row, and checks that the size in its header is plausible.
     pub(crate) fn read(key: &[u8], record: Record) -> Result<Self, StoreError> {
         let wrong = || corrupt(Space::Body, key, "cannot be read");
         let payload = record.payload();
@@ -93,7 +94,7 @@ impl BodyRow {
             body_start: BODY_PREFIX_BYTES + length,
             record,
         };
-        // Readers allocate by the size.
+        // Check the size here, because readers allocate that many bytes.
         let size = row.header.size;
         let is_possible = match u64::from(parts) {
             0 => size == row.inline_length() as u64,
@@ -109,14 +110,15 @@ impl BodyRow {
         self.record.payload().len() - self.body_start
     }
 
-    /// The body that stands here; empty when it stands in parts.
+    /// Returns the header and the body. The body is empty if it is stored in separate rows.
     pub(crate) fn into_parts(self) -> (Header, Bytes) {
         let range = self.body_start..self.record.payload().len();
         (self.header, self.record.share(range))
     }
 }
 
-/// Rows that a body of that size needs beside its first.
+/// Returns the number of additional rows that a body of `size` bytes needs, which is 0 if it fits
+/// into one row.
 pub(crate) fn parts_of(size: u64) -> u32 {
     if size <= PART_BYTES {
         return 0;
@@ -124,14 +126,15 @@ pub(crate) fn parts_of(size: u64) -> u32 {
     u32::try_from(size.div_ceil(PART_BYTES)).expect("the manager bounds bodies far below 4 PiB")
 }
 
-/// The row of a body, as it is if its queue has that number when it is written.
+/// A body row that was encoded before the commit. It is valid only if the message's queue still has
+/// the number `queue` when the row is written.
 #[derive(Debug)]
 pub(crate) struct EncodedBody {
     pub(crate) queue: QueueNo,
     pub(crate) row: Row,
 }
 
-/// A header as it stands in a body row, borrowed from where it is.
+/// A message header in its stored form. Its strings are borrowed to avoid copies.
 #[derive(Serialize, Deserialize)]
 struct HeaderRow<'a> {
     origin: u32,
@@ -177,7 +180,7 @@ impl<'a> HeaderRow<'a> {
         }
     }
 
-    /// `None` when the name in it is none.
+    /// Converts the stored form to a header. Returns `None` if the reply-to queue name is invalid.
     fn into_header(self) -> Option<Header> {
         Some(Header {
             id: MessageId {

@@ -1,5 +1,7 @@
-//! The rows of a batch as they stand in the log, one after the other: the keyspace (1 byte), the
-//! lengths of key (2) and row (4; 0 deletes), little-endian, then key and row.
+//! Encodes and decodes the rows of a batch in the log.
+//!
+//! Each row is written as its keyspace (1 byte), its key length (2 bytes) and its value length (4
+//! bytes; 0 means a deletion), all little-endian, followed by the key and the value.
 
 use std::io;
 
@@ -9,7 +11,7 @@ use crate::tables::Space;
 
 const PREFIX_BYTES: usize = 7;
 
-/// A row to write; `None` deletes.
+/// A write of one row: its keyspace and key, and the new value or `None` for a deletion.
 pub(crate) type Change = ((Space, RowKey), Option<Row>);
 
 pub(crate) fn encode(changes: &[Change], frame: &mut Frame) {

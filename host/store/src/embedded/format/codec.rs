@@ -1,9 +1,9 @@
-//! What rows look like: four bytes of CRC32C over keyspace, key and payload, then the payload.
+//! The encoding of rows: a four-byte CRC32C over keyspace, key and payload, then the payload.
 //!
-//! The checksum covers the key, so that a row which the engine returns under a wrong key is noticed
-//! too. It is checked at every read; a mismatch is [`StoreError::Corrupt`], never a panic. Payloads
-//! are postcard, except dead-letter records (JSON: rare, and made of enums that grow) and bodies
-//! (the bytes themselves). `growth.rs` says how to add a field.
+//! The checksum covers the key, so a row that is returned under the wrong key is detected too.
+//! Every read verifies it, and a mismatch is a [`StoreError::Corrupt`], never a panic. Payloads use
+//! postcard, with two exceptions: bodies are raw bytes, and dead-letter records are JSON because
+//! they are rare and their enums gain variants. `evolution.rs` explains how to add a field.
 
 use std::io::Read;
 use std::ops::Range;
@@ -24,25 +24,25 @@ use crate::StoreError;
 use crate::log::Position;
 use crate::tables::Slice;
 
-/// Bytes before the payload.
+/// The length of the checksum at the start of each row, in bytes.
 pub(crate) const CHECKSUM_BYTES: usize = 4;
 
-/// What most small rows fit into, in bytes: they are encoded without a detour over the heap.
+/// The size of the stack buffer for encoding a row, in bytes. Most small rows fit, which avoids a
+/// heap allocation.
 const SMALL_ROW_BYTES: usize = 320;
 
-/// A row as the engine takes it and keeps it: one allocation, shared with whoever else holds it;
-/// none at all up to 20 bytes.
+/// The bytes of a stored row. Clones share one allocation, and rows of up to 20 bytes need none.
 pub(crate) type Row = Slice;
 
-/// A key as the engine takes it: most stand in place, without an allocation.
+/// The key of a stored row. Most keys are short enough to need no allocation.
 pub(crate) type RowKey = Slice;
 
-/// A row as the engine gave it, with its checksum already found right.
+/// A stored row whose checksum has been verified.
 #[derive(Debug)]
 pub(crate) struct Record(Slice);
 
 impl Record {
-    /// Checks a row.
+    /// Verifies a row's checksum and wraps the row.
     pub(crate) fn open(space: Space, key: &[u8], value: Slice) -> Result<Self, StoreError> {
         let encoded = value.split_first_chunk::<CHECKSUM_BYTES>();
         match encoded {
@@ -55,12 +55,12 @@ impl Record {
         }
     }
 
-    /// What was stored.
+    /// Returns the row's contents without the checksum.
     pub(crate) fn payload(&self) -> &[u8] {
         self.0.get(CHECKSUM_BYTES..).unwrap_or_default()
     }
 
-    /// The payload as a value.
+    /// Deserializes the row's payload.
     pub(crate) fn decode<T: DeserializeOwned>(
         &self,
         space: Space,
@@ -69,7 +69,7 @@ impl Record {
         evolution::decode(self.payload()).map_err(|_| corrupt(space, key, "cannot be read"))
     }
 
-    /// A range of the payload, shared instead of copied.
+    /// Returns a range of the payload without copying it.
     pub(crate) fn share(self, range: Range<usize>) -> Bytes {
         let mut bytes = share_from(self.0, CHECKSUM_BYTES + range.start);
         bytes.truncate(range.len());
@@ -77,19 +77,20 @@ impl Record {
     }
 }
 
-/// The end of a row, shared instead of copied. `Bytes::slice` would count a holder up and down.
+/// Returns the bytes of a row from `start` on without copying them. Unlike `Bytes::slice`, this
+/// does not increment and decrement a reference count.
 pub(crate) fn share_from(row: Row, start: usize) -> Bytes {
     let mut bytes = Bytes::from_owner(row);
     bytes.advance(start);
     bytes
 }
 
-/// Whether a row was written under this key in this keyspace.
+/// Returns whether a row's checksum matches this keyspace and key.
 pub(crate) fn has_valid_checksum(space: Space, key: &[u8], row: &Row) -> bool {
     Record::open(space, key, row.clone()).is_ok()
 }
 
-/// The error for a row that is not what was written.
+/// Creates the error that reports a damaged row.
 pub(crate) fn corrupt(space: Space, key: &[u8], what: &str) -> StoreError {
     use std::fmt::Write as _;
     let mut hex = String::new();
@@ -107,7 +108,7 @@ fn checksum(space: Space, key: &[u8], parts: &[&[u8]]) -> u32 {
     sum
 }
 
-/// A row from the parts of its payload, each byte copied once.
+/// Builds a row by concatenating `parts` after their checksum. Each byte is copied once.
 pub(crate) fn seal(space: Space, key: &[u8], parts: &[&[u8]]) -> Row {
     let length: usize = parts.iter().map(|part| part.len()).sum();
     let seal = checksum(space, key, parts).to_le_bytes();
@@ -119,7 +120,7 @@ pub(crate) fn seal(space: Space, key: &[u8], parts: &[&[u8]]) -> Row {
         .expect("reading from memory gives as many bytes as were counted")
 }
 
-/// Pieces of memory read one after the other.
+/// A reader over several byte slices in sequence.
 struct Pieces<'a> {
     first: &'a [u8],
     others: &'a [&'a [u8]],
@@ -136,7 +137,7 @@ impl Read for Pieces<'_> {
     }
 }
 
-/// A row from a value.
+/// Serializes a value as a row with a checksum.
 pub(crate) fn encode<T: Serialize>(space: Space, key: &[u8], value: &T) -> Row {
     let mut small = [0; SMALL_ROW_BYTES];
     if let Ok(payload) = postcard::to_slice(value, &mut small) {
@@ -146,23 +147,24 @@ pub(crate) fn encode<T: Serialize>(space: Space, key: &[u8], value: &T) -> Row {
     seal(space, key, &[&payload])
 }
 
-/// What the indexes say of a message that is free, so that a take can pass over it without its
-/// body.
+/// The index entry of an available message. It holds enough to select or skip the message without
+/// reading its body.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct IndexRow {
     pub(crate) priority: u8,
     pub(crate) put_time: Timestamp,
     pub(crate) expires: Option<Timestamp>,
     pub(crate) attempts: Attempts,
-    /// A place row stands for it: it was not always plainly ready.
+    /// Whether the message has a row in the `Place` keyspace. A message gets one as soon as it is
+    /// delayed, leased, requeued or moved.
     pub(crate) placed: bool,
-    /// A dead-letter record stands beside its body.
+    /// Whether a dead-letter record is stored for the message.
     pub(crate) dead: bool,
     #[serde(with = "shared_text")]
     pub(crate) group: Option<Arc<str>>,
 }
 
-/// Shared text as plain text.
+/// Serializes an optional `Arc<str>` as an ordinary optional string.
 mod shared_text {
     use std::sync::Arc;
 
@@ -182,24 +184,25 @@ mod shared_text {
     }
 }
 
-/// Where a message stands in durable truth. Who has taken it is known in memory only.
+/// The durable state of a message. Whether a task has taken the message is tracked in memory only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Location {
-    /// Free to take, as far as it itself is concerned.
+    /// The message is available, unless another message of its group blocks it.
     Free,
-    /// Set back until then.
+    /// The message is delayed, deferred or awaiting a retry until the given time.
     Waiting(Wait, Timestamp),
-    /// With an outside consumer.
+    /// The message is leased to an external consumer.
     Leased {
         until: Timestamp,
         token: LeaseToken,
         selective: bool,
     },
-    /// Set aside.
+    /// The message is parked: it stays in its queue but is not delivered.
     Parked,
 }
 
-/// The point index.
+/// The stored state and attempt counts of a message that has been delayed, leased, requeued or
+/// moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PlaceRow {
     pub(crate) location: Location,
@@ -207,7 +210,8 @@ pub(crate) struct PlaceRow {
     pub(crate) dead: bool,
 }
 
-/// Where a message of a timed row or of a lease token is.
+/// Identifies a message by queue, priority and sequence number. It is the value of timer rows and
+/// lease token rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Address {
     pub(crate) queue: u32,
@@ -215,35 +219,39 @@ pub(crate) struct Address {
     pub(crate) sequence: u64,
 }
 
-/// A group of a queue, in numbers. There is no row while it has no members.
+/// The stored counts of a message group. An empty group has no row.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GroupCountsRow {
-    /// Free members by priority.
+    /// The number of the group's messages that are not waiting, parked or leased, by priority.
     #[serde(deserialize_with = "stored_counts::by_priority")]
     pub(crate) free: [i64; PRIORITIES],
-    /// Those of them before the barrier.
+    /// The number of the group's available messages that arrived before its first waiting or parked
+    /// message, by priority.
     #[serde(deserialize_with = "stored_counts::by_priority")]
     pub(crate) ahead: [i64; PRIORITIES],
     #[serde(deserialize_with = "stored_counts::one")]
     pub(crate) blocking: i64,
     #[serde(deserialize_with = "stored_counts::one")]
     pub(crate) leased: i64,
-    /// The first member that is set back.
+    /// The sequence number of the group's first waiting or parked message, which blocks all later
+    /// ones.
     pub(crate) barrier: Option<u64>,
-    /// The first free member and its priority.
+    /// The sequence number and priority of the group's first message that is not waiting, parked or
+    /// leased.
     pub(crate) first: Option<(u64, u8)>,
 }
 
 impl GroupCountsRow {
-    /// The member whose row is in the requeued index: whom anyone may take, nothing being in
-    /// flight.
+    /// Returns the sequence number and priority of the group's next deliverable message, assuming
+    /// that none is in flight. This message is the one listed in the `Requeued` index.
     pub(crate) fn open(&self) -> Option<(u64, u8)> {
         let barrier = self.barrier.unwrap_or(u64::MAX);
         self.first
             .filter(|(first, _)| self.leased == 0 && *first < barrier)
     }
 
-    /// What the group adds to its queue's counts, nothing being in flight.
+    /// Returns the group's contribution to its queue's counts, assuming that none of its messages
+    /// is in flight.
     pub(crate) fn counts(&self) -> Counts {
         let free: i64 = self.free.iter().sum();
         if self.leased > 0 {
@@ -260,13 +268,14 @@ impl GroupCountsRow {
         }
     }
 
-    /// True when it has no members.
+    /// Returns whether the group has no messages.
     pub(crate) fn is_empty(&self) -> bool {
         self.blocking == 0 && self.leased == 0 && self.free.iter().all(|count| *count == 0)
     }
 }
 
-/// The lowest sequences that may still stand in a queue's indexes, of one priority. `None`: no row.
+/// The lowest sequence number that each of a queue's indexes may contain for one priority, or
+/// `None` if the index is empty. Scans start there to skip tombstones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cursors {
     pub(crate) priority: u8,
@@ -275,17 +284,18 @@ pub(crate) struct Cursors {
     pub(crate) member: Option<u64>,
 }
 
-/// A queue: what a restart must know of it.
+/// The stored name, counts and index cursors of a queue, which are loaded at startup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct QueueRow {
     pub(crate) name: String,
-    /// Persistent messages, as if nobody had taken any.
+    /// The counts of the queue's persistent messages, as if none were in flight.
     #[serde(deserialize_with = "stored_counts::of_queue")]
     pub(crate) counts: Counts,
     pub(crate) cursors: Vec<Cursors>,
 }
 
-/// What an idempotency key stands for.
+/// The stored record of an idempotency key: the id and digest of the first put, and the key's
+/// expiry time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DedupRow {
     pub(crate) id: MessageId,
@@ -293,43 +303,43 @@ pub(crate) struct DedupRow {
     pub(crate) until: Timestamp,
 }
 
-/// What a restart must know of a keyspace whose rows go from the front.
+/// The stored lower bound and size of a keyspace whose rows are deleted oldest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BoundsRow {
-    /// No row is below it.
+    /// A lower bound for the keys in the keyspace, at which scans start.
     pub(crate) low: (u64, u64),
-    /// Bytes of task rows.
+    /// The total size of the task records in bytes, or 0 for other keyspaces.
     pub(crate) total: u64,
 }
 
-/// The numbers that commits count on.
+/// The stored counters for commit numbers and queue numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProgressRow {
     pub(crate) commit: u64,
     pub(crate) next_queue: u32,
 }
 
-/// What ties the tables to their log.
+/// The record of the last flush, which links the tables to their log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FlushRow {
-    /// With which the log's checksums begin.
+    /// The random initial value of the log's checksums.
     pub(crate) salt: u32,
-    /// The log up to here is not needed.
+    /// The log position up to which all batches are in the tables. Replay starts after it.
     pub(crate) position: Position,
-    /// The tables may hold rows of batches up to this number.
+    /// The number of the newest batch of which the tables may contain rows.
     pub(crate) newest: u64,
-    /// The version that each keyspace has at least.
+    /// The minimum version of each keyspace, used to detect outdated table files.
     pub(crate) versions: Vec<u64>,
 }
 
-/// What kind of directory this is.
+/// The store's format version, and the origin number that is part of every message id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FormatRow {
     pub(crate) version: u32,
     pub(crate) origin: u32,
 }
 
-/// The revision and the value of a state row.
+/// Splits the payload of a plugin state row into its revision and its value.
 pub(crate) fn split_state<'a>(
     key: &[u8],
     payload: &'a [u8],
@@ -340,13 +350,13 @@ pub(crate) fn split_state<'a>(
     }
 }
 
-/// A dead-letter record's row.
+/// Encodes a dead-letter record as a row.
 pub(crate) fn encode_dead_letter(key: &[u8], record: &DeadLetter) -> Row {
     let payload = serde_json::to_vec(record).expect("dead-letter records have text keys only");
     seal(Space::Place, key, &[&payload])
 }
 
-/// A dead-letter record.
+/// Decodes a dead-letter record from its row.
 pub(crate) fn decode_dead_letter(key: &[u8], record: &Record) -> Result<DeadLetter, StoreError> {
     serde_json::from_slice(record.payload())
         .map_err(|_| corrupt(Space::Place, key, "cannot be read"))

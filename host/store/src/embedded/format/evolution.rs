@@ -1,14 +1,15 @@
-//! How rows grow without a new format.
+//! Lets rows gain fields without a new format version.
 //!
-//! A later version may add fields at the end of a row, if a zero byte stands for their absence:
-//! `None`, 0, `false`, empty. An older row is read as if zeros followed it, and an older version
-//! ignores the rest of a longer row. The row's checksum tells a short row from a cut one.
+//! A later version may append fields to a row if a zero byte encodes their default: `None`, 0,
+//! `false` or empty. An older row is decoded as if it were followed by zeros, and an older version
+//! ignores the rest of a longer row. The row's checksum distinguishes a short row from a truncated
+//! one.
 
 use postcard::de_flavors::Flavor;
 use postcard::{Deserializer, Error, Result};
 use serde::Deserialize;
 
-/// Fields that a row may lack.
+/// The maximum number of trailing fields that a row written by an older version may lack.
 const MISSING_MAX: u8 = 32;
 
 struct ThenZeros<'a> {
@@ -48,7 +49,7 @@ impl<'a> Flavor<'a> for ThenZeros<'a> {
     }
 }
 
-/// Reads a row that this version, an older or a later one has written.
+/// Decodes a row that this, an older or a newer version has written.
 pub(crate) fn decode<'a, T: Deserialize<'a>>(rest: &'a [u8]) -> Result<T> {
     T::deserialize(&mut Deserializer::from_flavor(ThenZeros {
         rest,

@@ -1,7 +1,7 @@
-//! Where each kind of row stands: one keyspace per purpose, big-endian keys so that byte order is
-//! the order of use.
+//! The keys of all rows. Each kind of row has its own keyspace, and numbers are big-endian so that
+//! rows sort in the order in which they are used.
 //!
-//! Knows no values (see [`super::codec`]) and reads nothing.
+//! This module knows nothing of values (see [`super::codec`]) and does no I/O.
 
 use std::borrow::Cow;
 
@@ -10,20 +10,22 @@ use oncue_core::unit_of_work::RecordKind;
 
 pub(crate) use crate::tables::Space;
 
-/// A queue's number within the store; a name costs up to 128 bytes in every row, a number four.
+/// A queue's numeric id within the store. Rows use it because it takes 4 bytes, while a name takes
+/// up to 128.
 pub(crate) type QueueNo = u32;
 
-/// A key of a row.
+/// The key of a row.
 pub(crate) type Key = Vec<u8>;
 
-/// Each opening of the store has its own range of sequences, of two to the power of this.
+/// The number of low bits in a sequence number that count messages. The higher bits count how often
+/// the store was opened, so each run has its own range.
 pub(crate) const SEQUENCE_BITS: u32 = 40;
 
-/// Sorts after all keys: no tag, number or time starts with 0xff.
+/// An upper bound for range scans. It sorts after all keys, because no key starts with 0xff.
 pub(crate) const PAST_ALL_KEYS: &[u8] = &[0xff];
 
-/// The longest text that stands in a key as it is, in bytes. The engine's limit for a whole key is
-/// 65535.
+/// The length of the longest string that is stored verbatim in a key, in bytes. The engine limits a
+/// whole key to 65,535 bytes.
 const LONGEST_TEXT: usize = 8 * 1024;
 
 const MEMBER: u8 = b'm';
@@ -39,25 +41,26 @@ const BOUNDS: u8 = b'b';
 const QUEUE: u8 = b'q';
 pub(crate) const RECORD: u8 = b'r';
 
-/// The row with the format version and the origin, in meta.
+/// The key of the metadata row that holds the format version and the store's origin number.
 pub(crate) const FORMAT_KEY: &[u8] = b"f";
-/// The row that counts how often the store was opened, in meta.
+/// The key of the metadata row that counts how often the store has been opened.
 pub(crate) const OPENING_KEY: &[u8] = b"o";
-/// The row with the last commit and the next queue's number, in meta.
+/// The key of the metadata row that holds the last commit number and the next queue number.
 pub(crate) const PROGRESS_KEY: &[u8] = b"p";
-/// The row that says how far the log is folded, in meta. It is never in the log itself.
+/// The key of the metadata row that records how far the log has been flushed. This row is never
+/// written to the log itself.
 pub(crate) const FLUSH_KEY: &[u8] = b"l";
 
-/// The keyspaces that have a row of [`bounds`].
+/// The keyspaces for which a metadata row records the lowest key in use; see [`bounds`].
 pub(crate) const BOUNDED: [Space; 4] = [Space::Due, Space::Expiry, Space::Dedup, Space::Tasks];
 
-/// Key of the row in meta that says where a keyspace's rows begin.
+/// Returns the key of the metadata row that records the lowest key in use in a keyspace.
 pub(crate) fn bounds(space: Space) -> Key {
     vec![BOUNDS, space as u8]
 }
 
-/// Text as it stands in a key. What is too long is cut and made distinct by two checksums and its
-/// length.
+/// Encodes a string for use in a key. An overlong string is truncated, and two checksums and its
+/// length are appended to keep it distinct.
 fn text(text: &str) -> Cow<'_, [u8]> {
     let bytes = text.as_bytes();
     if bytes.len() <= LONGEST_TEXT {
@@ -71,7 +74,7 @@ fn text(text: &str) -> Cow<'_, [u8]> {
     Cow::Owned(cut)
 }
 
-/// Text with its length before it, so that what follows can be told from it.
+/// Appends a length-prefixed string to a key, so that further fields can follow it.
 fn measured(key: &mut Key, part: &str) {
     let part = text(part);
     let length = u16::try_from(part.len()).expect("cut text is shorter than 64 KiB");
@@ -98,7 +101,8 @@ pub(crate) fn body_part(sequence: u64, part: u32) -> [u8; 12] {
     key
 }
 
-/// Key of ready, requeued and parked rows: the highest priority comes first.
+/// Returns a message's key in the `Ready`, `Requeued` and `Parked` indexes. Higher priorities sort
+/// first.
 pub(crate) fn ordered(queue: QueueNo, priority: u8, sequence: u64) -> [u8; 13] {
     let mut key = [0; 13];
     let (front, back) = key.split_at_mut(4);
@@ -109,23 +113,24 @@ pub(crate) fn ordered(queue: QueueNo, priority: u8, sequence: u64) -> [u8; 13] {
     key
 }
 
-/// Key of a group's member by priority: all but the head of a free group.
+/// Returns the key that lists a group's message by priority. Every available message in a group has
+/// this key, except the next deliverable one.
 pub(crate) fn member(queue: QueueNo, priority: u8, sequence: u64) -> Key {
     let mut key = vec![MEMBER];
     key.extend_from_slice(&ordered(queue, priority, sequence));
     key
 }
 
-/// Which members of a group a row by arrival is about.
+/// Distinguishes the two lists in which a group's messages are stored in arrival order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemberKind {
-    /// Free members, with their index rows.
+    /// Messages that are not waiting, parked or leased.
     Free,
-    /// Waiting and parked members: they hold those behind them.
+    /// Waiting and parked messages, which block the later messages of their group.
     Blocking,
 }
 
-/// Key of a group's member by arrival.
+/// Returns the key that lists a group's message in arrival order.
 pub(crate) fn in_group(kind: MemberKind, queue: QueueNo, group: &str, sequence: u64) -> Key {
     let tag = match kind {
         MemberKind::Free => FREE_IN_GROUP,
@@ -137,8 +142,8 @@ pub(crate) fn in_group(kind: MemberKind, queue: QueueNo, group: &str, sequence: 
     key
 }
 
-/// What an [`in_group`] key is about: the stand, the key of the group's [`group_counts`], the
-/// sequence. `None` for the other rows of the group keyspace.
+/// Parses an [`in_group`] key into the list that it belongs to, the key of the group's counts, and
+/// the sequence number. Returns `None` for any other key.
 pub(crate) fn split_in_group(key: &[u8]) -> Option<(MemberKind, Key, u64)> {
     let (tag, rest) = key.split_first()?;
     let kind = match *tag {
@@ -158,15 +163,16 @@ pub(crate) fn group_counts(queue: QueueNo, group: &str) -> Key {
     key
 }
 
-/// Key of the point index. Has the priority before the sequence so that a browse meets the rows in
-/// its order.
+/// Returns the key of a message's state row. The priority precedes the sequence number, so that a
+/// scan returns the rows in browse order.
 pub(crate) fn place(queue: QueueNo, priority: u8, sequence: u64) -> Key {
     let mut key = vec![PLACE];
     key.extend_from_slice(&ordered(queue, priority, sequence));
     key
 }
 
-/// Where a [`place`] key stands; `None` for the other rows of its keyspace.
+/// Parses a [`place`] key into queue, priority and sequence number. Returns `None` for any other
+/// key.
 pub(crate) fn split_place(key: &[u8]) -> Option<(QueueNo, u8, u64)> {
     split_ordered(key.strip_prefix(&[PLACE])?)
 }
@@ -183,11 +189,12 @@ pub(crate) fn dead_letter(sequence: u64) -> Key {
     key
 }
 
-/// The last time that a key can say, in milliseconds since the epoch: its top bit is kept free for
-/// [`PAST_ALL_KEYS`]. No clock reaches it, and a later time means the same: never.
+/// The latest time that a key can hold, in milliseconds since the Unix epoch. The top bit stays
+/// clear so that keys sort before [`PAST_ALL_KEYS`]. No clock reaches this time, so it means
+/// "never".
 pub(crate) const LAST_TIME: u64 = u64::MAX >> 1;
 
-/// Key of due and expiry rows.
+/// Returns a message's key in the `Due` and `Expiry` indexes, which are ordered by time.
 pub(crate) fn timed(time: u64, sequence: u64) -> Key {
     let mut key = time.min(LAST_TIME).to_be_bytes().to_vec();
     key.extend_from_slice(&sequence.to_be_bytes());
@@ -200,7 +207,7 @@ pub(crate) fn dedup(queue: QueueNo, key_text: &str) -> Key {
     key
 }
 
-/// The queue and the text within a [`dedup`] key.
+/// Parses a [`dedup`] key into the queue number and the idempotency key.
 pub(crate) fn split_dedup(key: &[u8]) -> Option<(QueueNo, &str)> {
     let (queue, text) = key.strip_prefix(&[DEDUP_KEY])?.split_first_chunk()?;
     Some((u32::from_be_bytes(*queue), str::from_utf8(text).ok()?))
@@ -213,7 +220,7 @@ pub(crate) fn dedup_until(until: u64, dedup_key: &[u8]) -> Key {
     key
 }
 
-/// The time and the [`dedup`] key within a [`dedup_until`] key.
+/// Parses a [`dedup_until`] key into the expiry time and the [`dedup`] key.
 pub(crate) fn split_dedup_until(key: &[u8]) -> Option<(u64, &[u8])> {
     let (time, rest) = key.strip_prefix(&[DEDUP_UNTIL])?.split_first_chunk::<8>()?;
     Some((u64::from_be_bytes(*time), rest))
@@ -227,7 +234,7 @@ pub(crate) fn correlation(queue: QueueNo, id: &str, priority: u8, sequence: u64)
 }
 
 pub(crate) fn correlation_prefix(queue: QueueNo, id: &str) -> Key {
-    // With room for what follows in a whole key.
+    // Reserve space for the priority and sequence number that a full key appends.
     let mut key = Vec::with_capacity(16 + id.len());
     key.extend_from_slice(&queue.to_be_bytes());
     measured(&mut key, id);
@@ -244,7 +251,7 @@ pub(crate) fn state(namespace: &str, name: &str) -> Key {
     key
 }
 
-/// The namespace and the name within a [`state`] key.
+/// Parses a [`state`] key into its namespace and name.
 pub(crate) fn split_state(key: &[u8]) -> Option<(&str, &str)> {
     let (length, rest) = key.split_first_chunk()?;
     str::from_utf8(rest)
@@ -276,7 +283,7 @@ pub(crate) fn records_prefix() -> Key {
     vec![RECORD]
 }
 
-/// The kind and the name within a [`record`] key.
+/// Parses a [`record`] key into the kind and name of the definition.
 pub(crate) fn split_record(key: &[u8]) -> Option<(RecordKind, &str)> {
     let (tag, name) = key.strip_prefix(&[RECORD])?.split_first()?;
     let kind = KINDS.into_iter().find(|kind| record_tag(*kind) == *tag)?;
@@ -301,7 +308,7 @@ const fn record_tag(kind: RecordKind) -> u8 {
     }
 }
 
-/// The first key after all that start with `prefix`.
+/// Returns the smallest key that sorts after all keys starting with `prefix`.
 pub(crate) fn after_prefix(prefix: &[u8]) -> Key {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
@@ -313,19 +320,21 @@ pub(crate) fn after_prefix(prefix: &[u8]) -> Key {
     end
 }
 
-/// The big-endian number at the end of a key: the sequence, where a key ends in one.
+/// Returns the last eight bytes of a key as a big-endian number, which is usually the sequence
+/// number.
 pub(crate) fn last_number(key: &[u8]) -> Option<u64> {
     key.last_chunk::<8>()
         .map(|bytes| u64::from_be_bytes(*bytes))
 }
 
-/// The big-endian number at the start of a key: the time of a timed one.
+/// Returns the first eight bytes of a key as a big-endian number, such as the time of a timer key.
 pub(crate) fn first_number(key: &[u8]) -> Option<u64> {
     key.first_chunk::<8>()
         .map(|bytes| u64::from_be_bytes(*bytes))
 }
 
-/// The queue number after a tag of one byte. No queue has the last, which nothing could follow.
+/// Returns the queue number that follows a key's one-byte tag. `QueueNo::MAX` is rejected, because
+/// the next queue number would overflow.
 pub(crate) fn tagged_queue(key: &[u8]) -> Option<QueueNo> {
     key.get(1..)?
         .first_chunk::<4>()
@@ -333,7 +342,7 @@ pub(crate) fn tagged_queue(key: &[u8]) -> Option<QueueNo> {
         .filter(|number| *number < QueueNo::MAX)
 }
 
-/// Where an [`ordered`] key stands; for a [`member`] key without its tag too.
+/// Parses an [`ordered`] key into queue, priority and sequence number.
 pub(crate) fn split_ordered(key: &[u8]) -> Option<(QueueNo, u8, u64)> {
     let (queue, rest) = key.split_first_chunk::<4>()?;
     let (turned, sequence) = rest.split_first()?;
@@ -345,7 +354,8 @@ pub(crate) fn split_ordered(key: &[u8]) -> Option<(QueueNo, u8, u64)> {
     ))
 }
 
-/// Where a [`member`] key stands; `None` for the other rows of the group keyspace.
+/// Parses a [`member`] key into queue, priority and sequence number. Returns `None` for any other
+/// key.
 pub(crate) fn split_member(key: &[u8]) -> Option<(QueueNo, u8, u64)> {
     split_ordered(key.strip_prefix(&[MEMBER])?)
 }

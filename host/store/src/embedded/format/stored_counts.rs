@@ -1,11 +1,12 @@
-//! Reads the counts in rows. One that no store reaches is damage, and would overflow a sum.
+//! Deserializes and validates stored counts. An impossibly large count is treated as corruption,
+//! because it would overflow a sum.
 
 use oncue_core::message::PRIORITIES;
 use oncue_core::queue::Counts;
 use serde::de::Error;
 use serde::{Deserialize, Deserializer};
 
-/// Of messages or bytes.
+/// The largest plausible number of messages or bytes.
 const COUNT_MAX: u64 = 1 << 56;
 
 fn check<E: Error>(counts: &[i64]) -> Result<(), E> {

@@ -1,7 +1,7 @@
-//! Looking at messages page by page: section after section by state, each by priority and arrival.
+//! Lists a queue's messages page by page, ordered by state, then priority, then arrival.
 //!
-//! Reads the indexes on disk directly, beside the windows, so that a look does not grow what is in
-//! memory.
+//! A browse reads the indexes on disk directly and bypasses the cached windows, so that it does not
+//! increase the store's memory use.
 
 use std::iter::Peekable;
 use std::ops::Bound;
@@ -18,11 +18,11 @@ use crate::embedded::format::codec::{IndexRow, Location, PlaceRow, Record, corru
 use crate::embedded::format::layout::{self, Key, QueueNo, Space};
 use crate::{Browse, Browsed, MessageState, Page, StoreError};
 
-/// Rows that one page looks at, at most: bounds its time. The cursor then stands where the look
-/// ended.
+/// The maximum number of rows scanned for one page, which bounds its latency. The next page
+/// continues where the scan stopped.
 const SCANNED_ROWS_MAX: usize = 20_000;
 
-/// The states in the order of a browse.
+/// A group of message states. A browse lists the sections in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Section {
     Ready,
@@ -42,33 +42,34 @@ const SECTIONS: [Section; 6] = [
     Section::Parked,
 ];
 
-/// The inverse priority and the sequence: the order within a section.
+/// The sort key of a message within a browse section: its inverted priority, then its sequence
+/// number.
 type Rank = (u8, u64);
 
-/// What a look for the next message of a section came to.
+/// The result of searching a browse section for its next message.
 enum Next {
     Found(Box<FoundMessage>),
-    /// Nothing up to there, after as many rows as one page may look at.
+    /// The scan reached its row limit at this position without finding a message.
     ScanLimit(Rank),
     End,
 }
 
-/// A row of an index, with its place in the order of a section.
+/// An index row, together with its sort key for browsing.
 type LaneRow = Result<(Rank, Key, Record), StoreError>;
 
 type LaneScan = Peekable<Box<dyn Iterator<Item = LaneRow>>>;
 
-/// The indexes that can hold the messages of one section. Their scans stay open for a whole page,
-/// so each row is read once.
+/// Open scans over the indexes that can contain the messages of one browse section. They stay open
+/// for a whole page, so that each row is read once.
 struct Lanes {
     section: Section,
     scans: Vec<(ByLane, LaneScan)>,
-    /// The last result of [`Index::next_stored`], which may not have had its turn yet.
+    /// The last result of [`Index::next_stored`], kept because it may not have been consumed yet.
     ahead: Option<(Rank, bool)>,
 }
 
 impl Lanes {
-    /// Takes the first row of all scans. An error comes before any row.
+    /// Returns the row that sorts first among all scans. A read error is returned before any row.
     fn next(&mut self) -> Option<(ByLane, LaneRow)> {
         let heads = self.scans.iter_mut().filter_map(|(kind, scan)| {
             let rank = scan.peek()?.as_ref().ok().map(|(rank, ..)| *rank);
@@ -79,8 +80,8 @@ impl Lanes {
     }
 }
 
-/// Where a page ended. Written as `SECTION.INVERSE.SEQUENCE`, the last in hexadecimal, and sealed
-/// for its queue.
+/// The position at which a page ended. Its text form is `SECTION.INVERSE.SEQUENCE`, with the
+/// sequence in hexadecimal, and is valid only for its own queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Cursor {
     section: Section,
@@ -112,10 +113,7 @@ impl Cursor {
 }
 
 impl Index {
-    /// One page.
-    ///
-    /// # Errors
-    /// As [`crate::Store::browse`].
+    /// Returns one page of a queue's messages. See [`crate::Store::browse`].
     pub(crate) fn browse(&mut self, engine: &Engine, browse: &Browse) -> Result<Page, StoreError> {
         let number = self
             .number(&browse.queue)
@@ -137,7 +135,7 @@ impl Index {
                 .filter(|cursor| cursor.section == section)
                 .map(|cursor| cursor.rank);
             let mut lanes = self.open_lanes(engine, number, section, rank);
-            // One more than wanted is looked for, so that a page that ends the browse says so.
+            // Search for one more message than requested, so that the last page has no cursor.
             loop {
                 let found =
                     match self.next_in(engine, number, &mut lanes, rank, browse, &mut scanned)? {
@@ -189,7 +187,7 @@ impl Index {
         }
     }
 
-    /// The next unexpired message of a section after `spot`. Damaged ones are passed over.
+    /// Returns the next unexpired message of a section after `rank`, skipping damaged messages.
     fn next_in(
         &mut self,
         engine: &Engine,
@@ -224,8 +222,8 @@ impl Index {
         Ok(Next::End)
     }
 
-    /// The first spot after `spot` with a message in that section's state, and whether it is one:
-    /// it is not when the look has become too long.
+    /// Returns the position of the section's next message after `rank`, and `true`. If the scan
+    /// reaches its row limit first, returns the position at which it stopped, and `false`.
     fn rank_after(
         &mut self,
         engine: &Engine,
@@ -279,7 +277,7 @@ impl Index {
         }
     }
 
-    /// Starts the scans of a section behind `spot`.
+    /// Opens the index scans for a browse section, starting after `rank`.
     fn open_lanes(
         &self,
         engine: &Engine,
@@ -298,7 +296,7 @@ impl Index {
         for &kind in kinds {
             let low = self.lowest_rank(number, kind);
             if low.is_none() && !matches!(kind, ByLane::Place | ByLane::Parked) {
-                // The index is empty, and a scan would walk all that was ever deleted from it.
+                // The index is empty, and scanning it would walk over all its tombstones.
                 continue;
             }
             let (start, end) = kind.range(number, rank, low);
@@ -319,7 +317,8 @@ impl Index {
         }
     }
 
-    /// Returns the next persistent message of the section, as [`Self::spot_after`] does.
+    /// Returns the position of the section's next persistent message and `true`, or the position at
+    /// which the scan reached its row limit and `false`.
     fn next_stored(
         &mut self,
         engine: &Engine,
@@ -332,7 +331,7 @@ impl Index {
             let (here @ (_, sequence), key, record) = row?;
             *scanned += 1;
             if sequence == u64::MAX {
-                // No scan could begin behind it.
+                // A later scan could not start after this sequence number.
                 return Err(corrupt(kind.space(), &key, "has an impossible sequence"));
             }
             if self.held.contains_key(&sequence) {
@@ -359,7 +358,8 @@ impl Index {
         Ok(None)
     }
 
-    /// Where a lane index starts: without it a scan walks what was deleted before.
+    /// Returns the position of an index's first row, so that a scan can skip the tombstones before
+    /// it.
     fn lowest_rank(&self, number: QueueNo, kind: ByLane) -> Option<Rank> {
         if matches!(kind, ByLane::Place | ByLane::Parked) {
             return None;
@@ -390,7 +390,7 @@ fn section_of(state: MessageState) -> Section {
     }
 }
 
-/// An index by queue, priority and sequence.
+/// One of the indexes that are ordered by queue, priority and sequence number.
 #[derive(Clone, Copy)]
 pub(crate) enum ByLane {
     Ready,
@@ -467,7 +467,7 @@ mod tests {
         };
         let q = QueueName::new("q").expect("a name");
         assert_eq!(Cursor::read(&at.write(&q), &q), Ok(at));
-        // Sealed, but no place; and a place of another queue.
+        // First valid seals around malformed positions, then a cursor of another queue.
         for place in ["", "3", "3.4", "9.0.0", "3.4.g", "-1.0.0"] {
             let text = cursor::seal(&["q"], place);
             let read = Cursor::read(&text, &q);

@@ -1,8 +1,8 @@
-//! Messages that were put lately, as they were put: a take of one reads nothing.
+//! A cache of recently put messages, so that taking one needs no read.
 //!
-//! The bytes of a row are shared with the engine's memory until that is flushed. Bounded in bytes;
-//! the oldest go first. A message leaves when somebody holds it, so nothing here can be out of
-//! date.
+//! Each entry shares its bytes with the memtable until that is flushed. The cache is bounded in
+//! bytes and evicts the oldest entry first. A message leaves the cache when it is taken, so no
+//! entry can become stale.
 
 use std::collections::VecDeque;
 
@@ -12,25 +12,27 @@ use oncue_core::quick_hash::QuickMap;
 
 use crate::embedded::format::codec::{Row, share_from};
 
-/// Bytes of rows and headers kept, about.
+/// The approximate capacity of the message cache, in bytes.
 const CACHED_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
-/// A longer row is not kept, in bytes: reading it costs little beside handling it.
+/// The size of the largest row that is cached, in bytes. Reading a larger message costs little
+/// compared with handling it.
 const CACHED_ROW_BYTES_MAX: usize = 64 * 1024;
 
-/// What a message counts beside its row, in bytes: its header, and its places here.
+/// The estimated memory for a cached message's header and bookkeeping, in bytes.
 const ENTRY_BYTES: u64 = 512;
 
-/// Places of those that have left that are not worth a walk.
+/// The number of stale entries that the eviction queue may hold before it is worth cleaning.
 const SLACK: usize = 1024;
 
-/// A message as it was put. Its body is the end of its row.
+/// A cached message: its header, and its stored row, which ends with the body.
 pub(crate) type CachedMessage = Box<(Header, Row)>;
 
 #[derive(Debug, Default)]
 pub(crate) struct MessageCache {
     messages: QuickMap<u64, CachedMessage>,
-    /// By age; those that have left are still in it, up to as many again.
+    /// Sequence numbers in insertion order, for eviction. Up to about half of them may belong to
+    /// messages that are no longer cached.
     order: VecDeque<u64>,
     bytes: u64,
 }
@@ -40,12 +42,12 @@ fn weight(message: &CachedMessage) -> u64 {
 }
 
 impl MessageCache {
-    /// What is worth keeping of a put.
+    /// Creates the cache entry for a new message. Returns `None` if its row is too large to cache.
     pub(crate) fn of(header: Header, row: Row) -> Option<CachedMessage> {
         (row.len() <= CACHED_ROW_BYTES_MAX).then(|| Box::new((header, row)))
     }
 
-    /// A message became visible.
+    /// Caches a message, and evicts the oldest entries if the cache is over its capacity.
     pub(crate) fn insert(&mut self, sequence: u64, message: CachedMessage) {
         self.bytes += weight(&message);
         self.messages.insert(sequence, message);
@@ -62,7 +64,7 @@ impl MessageCache {
         }
     }
 
-    /// A message leaves: its header and its body.
+    /// Removes a message from the cache and returns its header and body.
     pub(crate) fn take(&mut self, sequence: u64) -> Option<(Header, Bytes)> {
         let (header, row) = *self.remove(sequence)?;
         let end = row.len();
@@ -72,7 +74,7 @@ impl MessageCache {
         Some((header, share_from(row, start)))
     }
 
-    /// A message leaves.
+    /// Removes a message from the cache and returns its entry.
     pub(crate) fn remove(&mut self, sequence: u64) -> Option<CachedMessage> {
         let message = self.messages.remove(&sequence)?;
         self.bytes -= weight(&message);

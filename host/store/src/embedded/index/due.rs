@@ -1,4 +1,4 @@
-//! What comes due, and what has been ready for longest.
+//! Finds the messages whose timers have fired, and the oldest ready message of a queue.
 
 use std::ops::Bound;
 
@@ -15,10 +15,8 @@ use crate::embedded::format::layout::{QueueNo, Space};
 use crate::{Due, DueWhat, StoreError};
 
 impl Index {
-    /// Holds up to `max` messages whose time has come, the longest due first.
-    ///
-    /// # Errors
-    /// A failed read, when nothing else could be claimed.
+    /// Takes for `owner` up to `max` messages whose delay, lease or lifetime has ended, earliest
+    /// first. A read error is returned only if no message could be taken.
     pub(crate) fn claim_due(
         &mut self,
         engine: &Engine,
@@ -76,10 +74,8 @@ impl Index {
         }
     }
 
-    /// The first message to come due after `position`: time, queue, sequence.
-    ///
-    /// # Errors
-    /// A failed read.
+    /// Returns the due time, queue and sequence number of the next message to become due after
+    /// `position`.
     pub(crate) fn first_due(
         &mut self,
         engine: &Engine,
@@ -115,10 +111,7 @@ impl Index {
         Ok(first.map(|(time, sequence, queue)| (time, queue, sequence)))
     }
 
-    /// The put time of the oldest ready message of at least `priority`.
-    ///
-    /// # Errors
-    /// A failed read.
+    /// Returns the put time of a queue's oldest ready message with at least the given priority.
     pub(crate) fn oldest(
         &mut self,
         engine: &Engine,
@@ -138,8 +131,8 @@ impl Index {
             }
             let (mut open, mut grouped) = (None, None);
             let mut position = None;
-            // The first that anyone may take, and the first ready member of any group: the trigger
-            // counts both.
+            // The trigger rule counts both the first deliverable message and the first ready member
+            // of any group.
             for _ in 0..SKIPPED_ROWS_MAX {
                 let kinds = [IndexKind::Ready, IndexKind::Requeued, IndexKind::Member];
                 let Some((sequence, row)) =

@@ -1,4 +1,4 @@
-//! Windows are filled here: the front of an index is read from disk when somebody wants to see it.
+//! Loads the first rows of an index from disk into its in-memory window, on demand.
 
 use std::ops::Bound;
 
@@ -8,21 +8,19 @@ use crate::embedded::engine::{Engine, View};
 use crate::embedded::format::codec::{Address, IndexRow, Record, corrupt};
 use crate::embedded::format::layout::{self, QueueNo, Space};
 
-/// Rows read from disk at once when a window is empty.
+/// The number of index rows that are loaded from disk at once.
 const FILL_ROWS: usize = 256;
 
-/// A row of a timed index: time and sequence, and where the message is.
+/// A timer row: its due time and sequence number, and the address of its message.
 pub(crate) type Timed = ((u64, u64), Address);
 
-/// Rows read at once, and the sequence of the first that was not read.
+/// A page of index rows, and the sequence number at which the next page starts.
 pub(crate) type Portion<V> = (Vec<(u64, V)>, Option<u64>);
 
 impl Index {
-    /// The first row of a lane after `position` in any of `kinds` or among the non-persistent
-    /// messages, whoever may take it.
-    ///
-    /// # Errors
-    /// A failed read.
+    /// Returns the first message of a queue and priority after `position`, searching the indexes in
+    /// `kinds` and the non-persistent messages. It does not check whether the message's group
+    /// allows delivery.
     pub(crate) fn peek(
         &mut self,
         engine: &Engine,
@@ -51,8 +49,7 @@ impl Index {
                     offer(sequence, row);
                     break;
                 }
-                // What is unread lies behind everything loaded, and may lie behind the position
-                // too.
+                // Unread rows sort after all loaded ones, and some may be after `position`.
                 let Some(unread) = window.unread() else { break };
                 self.fill_lane(engine, number, priority, *kind, unread)?;
             }
@@ -96,10 +93,7 @@ impl Index {
         Ok(())
     }
 
-    /// The first row of a timed index after `position`.
-    ///
-    /// # Errors
-    /// A failed read.
+    /// Returns the first row after `position` in the `Due` or `Expiry` index.
     pub(crate) fn peek_timed(
         &mut self,
         engine: &Engine,
@@ -132,8 +126,8 @@ impl Index {
     }
 }
 
-/// Rows whose keys end in a sequence: up to [`FILL_ROWS`], and the sequence of the first that was
-/// not read.
+/// Reads up to [`FILL_ROWS`] rows whose keys end in a sequence number. Also returns the sequence
+/// number of the next row, if there is one.
 pub(crate) fn read_sequences<V>(
     engine: &Engine,
     view: &View,

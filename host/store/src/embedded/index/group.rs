@@ -1,10 +1,9 @@
-//! Groups as everybody sees them: the durable counts, and on top of them who holds members and
-//! which members are not persistent. The rule is that of the reference model
-//! (`oncue_core::queue::model`).
+//! The current state of message groups: the stored counts, combined with in-flight and
+//! non-persistent members. The rules are those of the reference model (`oncue_core::queue::model`).
 //!
-//! A group is in memory while somebody holds a member or a member is not persistent, and
-//! otherwise only for speed. Counts move by the stored numbers; members are walked only where
-//! a set-back member that is not persistent stands between persistent ones.
+//! A group must stay in memory while it has an in-flight or non-persistent member, and is otherwise
+//! only cached. Queue counts are derived from the stored counts. Members are scanned only if a
+//! waiting or parked non-persistent member lies between persistent ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,29 +20,31 @@ use crate::embedded::engine::{Engine, View};
 use crate::embedded::format::codec::{GroupCountsRow, IndexRow, Location, Record};
 use crate::embedded::format::layout::{self, Key, MemberKind, QueueNo, Space};
 
-/// Groups kept in memory for speed only.
+/// The number of message groups in memory above which the idle ones are evicted.
 const IDLE_GROUPS: usize = 4096;
 
-/// A group of a queue.
+/// The in-memory state of a message group, whose messages are delivered in order to one owner at a
+/// time.
 #[derive(Debug)]
 pub(crate) struct Group {
     queue: QueueNo,
     name: std::sync::Arc<str>,
-    /// Persistent members, as if nobody had taken any.
+    /// The counts of the group's persistent messages, as if none were in flight.
     pub(crate) group_counts: GroupCountsRow,
-    /// Persistent free members by arrival.
+    /// The group's persistent messages that are not waiting, parked or leased, in arrival order.
     pub(crate) free: Window<u64, IndexRow>,
-    /// Persistent members that are set back, by arrival.
+    /// The group's persistent messages that are waiting or parked, in arrival order. They block
+    /// later messages.
     pub(crate) blocking: Window<u64, ()>,
     holders: BTreeMap<OwnerId, usize>,
-    /// Of the persistent free members, those in flight.
+    /// How many of the messages that are stored as available are currently in flight.
     taken_free: i64,
-    /// Of the persistent leased members, those in flight.
+    /// How many of the messages that are stored as leased are currently in flight.
     taken_leased: i64,
     non_persistent_free: BTreeMap<u64, u8>,
     non_persistent_blocking: BTreeSet<u64>,
     non_persistent_leased: i64,
-    /// What it adds to its queue's counts.
+    /// The group's current contribution to its queue's counts.
     reported: Counts,
 }
 
@@ -70,7 +71,7 @@ impl Group {
         self.group_counts.leased - self.taken_leased + self.non_persistent_leased
     }
 
-    /// True when a member is taken, claimed or leased.
+    /// Returns whether any message of the group is in flight or leased.
     fn is_in_flight(&self) -> bool {
         !self.holders.is_empty() || self.leases() > 0
     }
@@ -82,7 +83,8 @@ impl Group {
             && self.non_persistent_leased == 0
     }
 
-    /// The first member that is set back, nothing being in flight.
+    /// Returns the sequence number of the group's first waiting or parked message, or `u64::MAX` if
+    /// there is none. It ignores whether messages are in flight.
     fn barrier(&self) -> u64 {
         let non_persistent = self.non_persistent_blocking.first().copied();
         [self.group_counts.barrier, non_persistent]
@@ -92,7 +94,8 @@ impl Group {
             .unwrap_or(u64::MAX)
     }
 
-    /// The member that anyone may take.
+    /// Returns the sequence number of the group's next message, if it can be delivered to any owner
+    /// now.
     pub(crate) fn open(&self) -> Option<u64> {
         if self.is_in_flight() {
             return None;
@@ -106,12 +109,12 @@ impl Group {
         first.filter(|first| *first < self.barrier())
     }
 
-    /// Whether a free member is ready; else it is held.
+    /// Returns whether an available message counts as ready, rather than as blocked by its group.
     pub(crate) fn is_ready(&self, sequence: u64) -> bool {
         !self.is_in_flight() && sequence < self.barrier()
     }
 
-    /// What it adds to its queue's counts now.
+    /// Computes the group's current contribution to its queue's counts.
     fn list(&self, engine: &Engine, view: &View) -> Result<Counts, StoreError> {
         let non_persistent_free = i64::try_from(self.non_persistent_free.len()).unwrap_or(i64::MAX);
         let free =
@@ -147,16 +150,18 @@ impl Group {
     }
 }
 
-/// Adds to the count of one priority.
+/// Adds `change` to the count for one priority.
 pub(crate) fn add(counts: &mut [i64; PRIORITIES], priority: u8, change: i64) {
     *counts
         .get_mut(usize::from(priority))
         .expect("priorities were bounded at the put") += change;
 }
 
-/// Of the free members on disk (`all`, by priority) those before `barrier`. Walks from both ends of
-/// the shorter side's luck: in the usual cases the barrier stands before the first member or behind
-/// the last.
+/// Counts, by priority, a group's stored available messages that precede `barrier`. `all` holds the
+/// group's totals.
+///
+/// It scans both sides of the barrier in turn and stops when the shorter side ends, because the
+/// barrier is usually before the first message or after the last.
 pub(crate) fn count_ahead(
     engine: &Engine,
     view: &View,
@@ -199,10 +204,7 @@ pub(crate) fn count_ahead(
 }
 
 impl Index {
-    /// Brings a message's group into memory, if it has one.
-    ///
-    /// # Errors
-    /// A failed read.
+    /// Loads a message's group into memory, if the message belongs to one.
     pub(crate) fn load_group(
         &mut self,
         engine: &Engine,
@@ -214,10 +216,7 @@ impl Index {
         }
     }
 
-    /// A group, brought into memory.
-    ///
-    /// # Errors
-    /// A failed read.
+    /// Returns a message group, loading it from disk if necessary.
     pub(crate) fn group(
         &mut self,
         engine: &Engine,
@@ -249,7 +248,7 @@ impl Index {
         Some((key, group))
     }
 
-    /// A member comes into the hand of `owner`.
+    /// Records that `owner` has taken a message of a group.
     pub(crate) fn add_group_holder(
         &mut self,
         owner: OwnerId,
@@ -268,7 +267,7 @@ impl Index {
         self.groups_by_owner.entry(owner).or_default().insert(key);
     }
 
-    /// A member leaves the hand of `owner`.
+    /// Records that `owner` no longer holds a message of a group.
     pub(crate) fn remove_group_holder(
         &mut self,
         owner: OwnerId,
@@ -298,7 +297,7 @@ impl Index {
         }
     }
 
-    /// A member that is not persistent is in nobody's hand.
+    /// Adds a non-persistent message that is not in flight to its group.
     pub(crate) fn join_group_non_persistent(&mut self, info: &MessageInfo, placement: &Placement) {
         self.change_group_non_persistent(info, placement, true);
     }
@@ -336,14 +335,14 @@ impl Index {
         }
     }
 
-    /// Brings the queue's counts up to a group's present members.
+    /// Updates the queue's counts after a change to the given message's group.
     pub(crate) fn recount_group_of(&mut self, engine: &Engine, info: &MessageInfo) {
         if let Some(name) = &info.group {
             self.recount_group(engine, &layout::group_counts(info.queue, name));
         }
     }
 
-    /// As [`Index::relist`], by key.
+    /// Updates the queue's counts after a change to the group with this key.
     pub(crate) fn recount_group(&mut self, engine: &Engine, key: &[u8]) {
         let Some(group) = self.groups.get_mut(key) else {
             return;
@@ -351,8 +350,7 @@ impl Index {
         let new = match group.list(engine, &self.view) {
             Ok(counts) => counts,
             Err(error) => {
-                // The counts stay as they were: wrong by this group until the restart that the
-                // damage calls for.
+                // The counts stay wrong for this group until the restart that the damage requires.
                 tracing::error!(%error, group = &*group.name, "a group cannot be counted");
                 return;
             }
@@ -366,11 +364,8 @@ impl Index {
         }
     }
 
-    /// What `owner` may take of the groups of which it alone holds members: priority,
-    /// sequence, row.
-    ///
-    /// # Errors
-    /// A failed read.
+    /// Returns the priority and sequence number of the next message in each group that `owner`
+    /// holds exclusively. Only that owner may take these messages.
     pub(crate) fn next_in_own_groups(
         &mut self,
         engine: &Engine,
@@ -428,7 +423,8 @@ impl Index {
         Ok(firsts)
     }
 
-    /// Drops groups that are in memory for speed only, when there are many. Only between batches.
+    /// Evicts idle message groups from memory if there are too many. This must only be called
+    /// between batches.
     pub(crate) fn forget_idle_groups(&mut self) {
         if self.groups.len() > IDLE_GROUPS {
             self.groups.retain(|_, group| !group.is_idle());

@@ -1,4 +1,4 @@
-//! Single messages: where one stands, and what it is as a whole.
+//! Looks up a single message and reads its state, header and body.
 
 use bytes::{Bytes, BytesMut};
 use oncue_core::message::{Body, Message, Sequence};
@@ -12,7 +12,7 @@ use crate::embedded::format::codec::{IndexRow, Location, PlaceRow, corrupt, deco
 use crate::embedded::format::layout::{self, MemberKind, QueueNo, Space};
 use crate::{MessageState, StoreError};
 
-/// A message that is there.
+/// A message that a lookup has found, with its state and its current holder.
 pub(crate) struct FoundMessage {
     pub(crate) info: MessageInfo,
     pub(crate) placement: Placement,
@@ -21,10 +21,7 @@ pub(crate) struct FoundMessage {
 }
 
 impl Index {
-    /// Finds a message of a queue, whoever has it.
-    ///
-    /// # Errors
-    /// A failed read.
+    /// Finds a message in a queue by its sequence number, even if it is in flight.
     pub(crate) fn locate(
         &self,
         engine: &Engine,
@@ -81,10 +78,7 @@ impl Index {
         }))
     }
 
-    /// The state that a browser sees.
-    ///
-    /// # Errors
-    /// A failed read of the group.
+    /// Returns the state that a browse shows for a message.
     pub(crate) fn state_of(
         &mut self,
         engine: &Engine,
@@ -113,7 +107,7 @@ impl Index {
     }
 }
 
-/// A non-persistent message as it is handed out.
+/// Converts a stored non-persistent message to the form that callers receive.
 pub(crate) fn non_persistent_message(non_persistent: &NonPersistentMessage) -> Message {
     Message {
         header: non_persistent.header.clone(),
@@ -134,7 +128,8 @@ pub(crate) fn read_body_row(
     row.map_err(|error| engine.note(error))
 }
 
-/// Where a persistent message that nobody has taken stands; `None` when it is not in that queue.
+/// Reads the stored state of a persistent message. Returns `None` if the message is not in the
+/// queue that `info` names.
 pub(crate) fn read_placement(
     engine: &Engine,
     view: &View,
@@ -182,10 +177,8 @@ pub(crate) fn read_placement(
     }))
 }
 
-/// Reads a persistent message that an index names.
-///
-/// # Errors
-/// [`StoreError::Corrupt`] also when it is not there.
+/// Reads a persistent message that an index refers to. A missing message is reported as
+/// [`StoreError::Corrupt`].
 pub(crate) fn read_message(
     engine: &Engine,
     view: &View,
@@ -239,7 +232,7 @@ fn read_dead_letter(
     }
 }
 
-/// Reads a range of a stored body, part by part.
+/// Reads a byte range of a stored message body.
 pub(crate) fn read_parts(
     engine: &Engine,
     view: &View,

@@ -1,4 +1,5 @@
-//! A message in memory, without its body: what it is, where it stands, who holds it.
+//! The in-memory description of a message: its attributes, its state and its current holder,
+//! without its body.
 
 use std::sync::Arc;
 
@@ -11,7 +12,8 @@ use oncue_core::unit_of_work::{OwnerId, Wait};
 use crate::embedded::format::codec::{Address, IndexRow, Location};
 use crate::embedded::format::layout::{LAST_TIME, QueueNo, Space};
 
-/// What never changes about a message, except the queue by a move.
+/// The attributes of a message that the indexes need. They are fixed when the message is put,
+/// unless it is moved to another queue.
 #[derive(Clone, Debug)]
 pub(crate) struct MessageInfo {
     pub(crate) sequence: u64,
@@ -23,7 +25,7 @@ pub(crate) struct MessageInfo {
     pub(crate) put_time: Timestamp,
     pub(crate) expires: Option<Timestamp>,
     pub(crate) persistent: bool,
-    /// Rows that hold the body beside its first.
+    /// The number of additional rows that hold a large body, or 0 for a small one.
     pub(crate) parts: u32,
 }
 
@@ -56,14 +58,15 @@ impl MessageInfo {
     }
 }
 
-/// Where a message stands when nobody has taken it.
+/// The stored state of a message, to which it returns if its holder releases it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Placement {
     pub(crate) location: Location,
     pub(crate) attempts: Attempts,
-    /// A place row stands for it.
+    /// Whether the message has a row in the `Place` keyspace. A message gets one as soon as it is
+    /// delayed, leased, requeued or moved.
     pub(crate) placed: bool,
-    /// A dead-letter record stands beside its body.
+    /// Whether a dead-letter record is stored for the message.
     pub(crate) dead: bool,
 }
 
@@ -72,7 +75,7 @@ impl Placement {
         self.attempts.interrupted_count > 0
     }
 
-    /// What the indexes say of it.
+    /// Returns the index entry for a message in this state.
     pub(crate) fn index_row(&self, info: &MessageInfo) -> IndexRow {
         IndexRow {
             priority: info.priority,
@@ -85,8 +88,8 @@ impl Placement {
         }
     }
 
-    /// When it is to be claimed if nobody has taken it, and the index that says so. Never later
-    /// than [`LAST_TIME`], so that it is the same here and in the index's keys.
+    /// Returns the keyspace and key of the message's timer, which fires when its wait, lease or
+    /// lifetime ends. The time is capped at [`LAST_TIME`], as it is in stored keys.
     pub(crate) fn due(&self, info: &MessageInfo) -> Option<(Space, (u64, u64))> {
         let (space, time) = match self.location {
             Location::Free | Location::Parked => (Space::Expiry, info.expires?),
@@ -100,18 +103,20 @@ impl Placement {
     }
 }
 
-/// A message that somebody has taken.
+/// A message that is in flight, because a task or another owner has taken it.
 #[derive(Clone, Debug)]
 pub(crate) struct HeldMessage {
     pub(crate) owner: OwnerId,
-    /// A commit that settles it is under way: it can no longer be given back.
+    /// Whether a commit that removes or updates the message is in progress. The message cannot be
+    /// released meanwhile.
     pub(crate) committing: bool,
     pub(crate) info: MessageInfo,
     pub(crate) placement: Placement,
 }
 
-/// What a message adds to its queue's counts by itself; `None` is in a unit. A free member of a
-/// group is counted by its group, except for its bytes.
+/// Returns a message's contribution to its queue's counts. A `location` of `None` means that it is
+/// in flight. An available message in a group contributes only its bytes, because its group counts
+/// it.
 pub(crate) fn own_counts(info: &MessageInfo, location: Option<Location>) -> Counts {
     let bytes = i64::try_from(info.size).expect("a body is shorter than an i64 counts");
     let mut counts = Counts {

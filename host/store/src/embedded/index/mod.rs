@@ -1,10 +1,9 @@
-//! What the store knows in memory: queues with their counts, the fronts of the indexes, who holds
-//! what.
+//! The in-memory index: queues and their counts, the first rows of each on-disk index, and the
+//! messages in flight.
 //!
-//! Its size follows queues, messages in flight and window bounds, never the number of messages on
-//! disk. It is exactly as new as `view`, the engine's snapshot taken when the last batch was
-//! applied: rows that a batch under way has written are not met. Neighbours: `group.rs` (groups),
-//! `select.rs` (takes and claims), `look.rs` (single messages), `apply.rs` (what commits change).
+//! Its size depends on the number of queues, the messages in flight and the window limits, never on
+//! the number of messages on disk. It always reflects the last applied batch, so rows of a batch
+//! that is still being written are not visible. Commits change it through `batch/apply.rs`.
 
 pub(super) mod browse;
 pub(super) mod cache;
@@ -41,13 +40,14 @@ use super::format::codec::{Address, IndexRow, Location};
 use super::format::layout::{self, Key, QueueNo, Space};
 use crate::{ChangeSink, KnownKey, StoreError};
 
-/// Rows in memory in all windows of lanes together, about; each takes some 150 bytes.
+/// The approximate limit on index rows cached for all queues together. Each row takes about 150
+/// bytes.
 const LOADED_ROWS_MAX: usize = 512 * 1024;
 
-/// What a window may hold when there are more.
+/// The number of rows cached per index once the store-wide limit on cached rows is reached.
 const NARROW_ROWS: usize = 16;
 
-/// A message that is not persistent.
+/// A message that is kept only in memory, with its body.
 #[derive(Clone, Debug)]
 pub(crate) struct NonPersistentMessage {
     pub(crate) info: MessageInfo,
@@ -57,7 +57,7 @@ pub(crate) struct NonPersistentMessage {
     pub(crate) dead_letter: Option<Box<DeadLetter>>,
 }
 
-/// All that is not persistent.
+/// All non-persistent messages, with their timers, lease tokens and idempotency keys.
 #[derive(Debug, Default)]
 pub(crate) struct NonPersistent {
     pub(crate) messages: QuickMap<u64, NonPersistentMessage>,
@@ -68,17 +68,17 @@ pub(crate) struct NonPersistent {
     pub(crate) key_ends: BTreeSet<(Timestamp, QueueNo, String)>,
 }
 
-/// The indexes of one queue and priority.
+/// The cached indexes for one priority of one queue.
 #[derive(Debug, Default)]
 pub(crate) struct Lane {
     pub(crate) ready: Window<u64, IndexRow>,
     pub(crate) requeued: Window<u64, IndexRow>,
     pub(crate) member: Window<u64, IndexRow>,
-    /// Free messages that are not persistent.
+    /// The available non-persistent messages, by sequence number.
     pub(crate) non_persistent: BTreeMap<u64, IndexRow>,
 }
 
-/// An index of a lane that is on disk.
+/// One of the three on-disk indexes that list the available messages of a queue and priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IndexKind {
     Ready,
@@ -99,14 +99,14 @@ impl Lane {
 #[derive(Debug)]
 pub(crate) struct Queue {
     pub(crate) name: QueueName,
-    /// As everybody sees them.
+    /// The queue's current counts, including in-flight and non-persistent messages.
     pub(crate) counts: SparseCounts,
-    /// Of persistent messages, as if nobody had taken any: what a restart would find.
+    /// The counts that a restart would find: persistent messages only, with none in flight.
     pub(crate) durable: SparseCounts,
     pub(crate) lanes: [Option<Box<Lane>>; PRIORITIES],
-    /// Every message that is not persistent, in the order of a browse.
+    /// The inverted priority and sequence number of each non-persistent message, in browse order.
     pub(crate) non_persistent: BTreeSet<(u8, u64)>,
-    /// The row on disk has older cursors than memory.
+    /// Whether the queue's stored cursors lag behind those in memory.
     pub(crate) stale: bool,
 }
 
@@ -137,50 +137,56 @@ impl Queue {
     }
 }
 
-/// Everything in memory.
+/// The store's in-memory state: queues, cached index rows and the messages in flight.
 pub(crate) struct Index {
-    /// Boxed: a table has room for twice as many as there are.
+    /// The queues by number. They are boxed because a hash table allocates up to twice as many
+    /// slots as it uses.
     pub(crate) queues: QuickMap<QueueNo, Box<Queue>>,
     pub(crate) numbers: QueueNumbers,
-    /// A guess at the next name that is looked up. It spares the lock that all putters share.
+    /// The queue that was last looked up by name. Trying it first avoids a lock that all producers
+    /// share.
     latest_named: Cell<QueueNo>,
     pub(crate) held: QuickMap<u64, HeldMessage>,
     pub(crate) groups: HashMap<Key, Group>,
-    /// The groups of which each owner holds members.
+    /// The keys of the message groups in which each owner holds messages.
     pub(crate) groups_by_owner: QuickMap<OwnerId, BTreeSet<Key>>,
     pub(crate) due: Window<(u64, u64), Address>,
     pub(crate) expiry: Window<(u64, u64), Address>,
     pub(crate) non_persistent: NonPersistent,
-    /// The engine as of the last batch that was applied here.
+    /// A view of the stored rows as of the last batch that was applied to this index.
     pub(crate) view: View,
-    /// Messages on disk and the bytes of their bodies, in all queues together.
+    /// The number and total body size of the stored messages in all queues.
     pub(crate) stored: StoredTotals,
     pub(crate) suspects_in_flight: usize,
-    /// So many of those hold up no other.
+    /// How many in-flight suspects (messages that were in flight during a crash) have run so long
+    /// that they no longer block other suspects.
     pub(crate) suspects_overdue: usize,
-    /// The highest sequence put since the store was opened.
+    /// The highest sequence number that was put since the store was opened.
     pub(crate) highest_put: u64,
-    /// The latest of them.
+    /// The recently put sequence numbers, used to detect duplicate ids without a read.
     pub(crate) recent: RecentSequences,
     pub(crate) cached: MessageCache,
-    /// Messages whose rows cannot be read: takes and claims pass over them, looking at them says
-    /// why.
+    /// The sequence numbers of messages whose rows cannot be read. They are skipped for delivery,
+    /// and looking one up returns the error.
     pub(crate) damaged: QuickSet<u64>,
-    /// Keys that end at or before it are forgotten.
+    /// Idempotency keys that expire at or before this time are no longer valid.
     pub(crate) keys_expired_at: Timestamp,
-    /// Even a batch that writes nothing else removes the rows of forgotten keys.
+    /// Whether a sweep is in progress, during which even an otherwise empty batch deletes expired
+    /// idempotency keys.
     pub(crate) sweeps_keys: bool,
-    /// Takes have hidden ready messages that expired at or before this time.
+    /// The latest expiry time among the expired messages that were dropped from the cached indexes
+    /// before being deleted.
     pub(crate) expired_hidden: Option<Timestamp>,
-    /// Rows that each window may hold while there is room.
+    /// The number of rows cached per index while the store-wide limit is not reached.
     window_rows: usize,
-    /// Rows in the windows of lanes.
+    /// The number of index rows currently cached for all queues.
     loaded_rows: usize,
     pub(crate) sink: Option<Arc<dyn ChangeSink>>,
     pending_changes: BTreeMap<QueueNo, Counts>,
 }
 
-/// Sums that the disk guard asks for too often to walk the queues.
+/// Totals over all queues. They are kept up to date because the disk guard reads them too often to
+/// sum them each time.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct StoredTotals {
     pub(crate) messages: i64,
@@ -224,8 +230,8 @@ impl Index {
         }
     }
 
-    /// Rows that a window may hold now. When all windows together hold many, each keeps little more
-    /// than the next take needs: many queues must not bring all their messages into memory.
+    /// Returns how many rows may currently be cached per index. The limit drops when many rows are
+    /// cached in total, so that a store with many queues does not load all their messages.
     pub(crate) fn window_rows(&self) -> usize {
         match self.loaded_rows < LOADED_ROWS_MAX {
             true => self.window_rows,
@@ -233,7 +239,8 @@ impl Index {
         }
     }
 
-    /// Changes a lane's window, and keeps count of the rows in memory.
+    /// Applies `change` to the cached rows of one index, and updates the total number of cached
+    /// rows.
     pub(crate) fn change_window(
         &mut self,
         (number, priority, kind): (QueueNo, u8, IndexKind),
@@ -263,15 +270,16 @@ impl Index {
         Some(number)
     }
 
-    /// Changes a queue's counts; the sink hears of it at the next [`Index::emit_changes`].
+    /// Adds `delta` to a queue's counts. The next [`Index::emit_changes`] reports the change.
     pub(crate) fn count(&mut self, number: QueueNo, delta: &Counts) {
         self.queue(number).counts += delta;
         *self.pending_changes.entry(number).or_default() += delta;
     }
 
-    /// Tells the sink what has changed since the last time.
+    /// Reports the accumulated changes of queue counts to the attached [`ChangeSink`].
     pub(crate) fn emit_changes(&mut self) {
-        // One by one: the map then keeps its node, which each take would allocate anew.
+        // Popping entries one by one keeps the map's node, which each take would otherwise
+        // allocate.
         while let Some((number, delta)) = self.pending_changes.pop_first() {
             if let Some(sink) = &self.sink
                 && let Some(queue) = self.queues.get(&number)
@@ -282,10 +290,8 @@ impl Index {
         }
     }
 
-    /// Takes a message for `owner`: out of what can be taken and of what can come due.
-    ///
-    /// # Errors
-    /// When the group's row cannot be read. Nothing has changed then.
+    /// Marks a message as in flight for `owner`, so that it is neither delivered again nor claimed
+    /// by a timer. Fails without any change if the message's group cannot be read.
     pub(crate) fn hold(
         &mut self,
         engine: &Engine,
@@ -319,7 +325,8 @@ impl Index {
         Ok(())
     }
 
-    /// Ends a hold. The message is in no index until somebody puts it into one.
+    /// Removes a message from the set of in-flight messages and returns it. The caller must add it
+    /// back to an index if it still exists.
     pub(crate) fn end_hold(&mut self, sequence: u64) -> Option<HeldMessage> {
         let held = self.held.remove(&sequence)?;
         self.suspects_in_flight -= usize::from(held.placement.is_suspect());
@@ -327,7 +334,7 @@ impl Index {
         Some(held)
     }
 
-    /// Gives a taken message back, as it was and where it was.
+    /// Returns an in-flight message to its previous state and position in its queue.
     pub(crate) fn release(&mut self, engine: &Engine, sequence: u64) {
         let Some(HeldMessage {
             info, placement, ..
@@ -411,7 +418,7 @@ impl Index {
             group.free.give_back(sequence, row.clone(), limit);
         }
         if placement.location == Location::Free {
-            // Only the index that had it takes it back.
+            // Only the window from which the message was taken accepts it back.
             for kind in [IndexKind::Ready, IndexKind::Requeued, IndexKind::Member] {
                 self.change_window((info.queue, info.priority, kind), |window| {
                     window.give_back(sequence, row.clone(), limit);
@@ -420,7 +427,7 @@ impl Index {
         }
     }
 
-    /// Takes a non-persistent message out of what can be taken or come due.
+    /// Removes a non-persistent message from the delivery and timer indexes.
     pub(crate) fn unindex_non_persistent(&mut self, info: &MessageInfo, placement: &Placement) {
         if let Some((_, time)) = placement.due(info) {
             self.non_persistent.due.remove(&time);
@@ -433,7 +440,7 @@ impl Index {
         }
     }
 
-    /// Puts a non-persistent message where it can be taken or come due.
+    /// Adds a non-persistent message to the delivery and timer indexes and to its group.
     pub(crate) fn index_non_persistent(&mut self, info: &MessageInfo, placement: &Placement) {
         if let Some((_, time)) = placement.due(info) {
             self.non_persistent.due.insert(time);

@@ -8,7 +8,8 @@ use parking_lot::RwLock;
 
 use crate::embedded::format::layout::QueueNo;
 
-/// The numbers of queues by their names, for all threads. Who changes them has the index locked.
+/// A thread-safe map from queue names to queue numbers. It is only changed while the index is
+/// locked.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct QueueNumbers(Arc<RwLock<QuickMap<QueueName, QueueNo>>>);
 

@@ -1,24 +1,25 @@
-//! Which of the latest sequences were put: says without a look at the engine that an id is new,
-//! also when it was given out long before its put.
+//! A bitmap of recently put sequence numbers. It proves without a read that a message id is unused,
+//! even if the id was allocated long before its put.
 
 use std::collections::VecDeque;
 
-/// Sequences in one word.
+/// The number of sequence numbers that one word of the bitmap covers.
 const WORD: u64 = 64;
 
-/// Words kept: 65536 sequences in 8 KiB. Ids that are given out are put within far fewer.
+/// The maximum length of the bitmap, which covers 65,536 sequence numbers in 8 KiB. An allocated id
+/// is normally put well within that range.
 const WORDS_MAX: u64 = 1024;
 
-/// The latest sequences.
+/// A sliding bitmap of the most recently put sequence numbers.
 #[derive(Debug, Default)]
 pub(crate) struct RecentSequences {
-    /// The first sequence that is covered; a multiple of a word.
+    /// The first sequence number that the bitmap covers. It is a multiple of 64.
     low: u64,
     words: VecDeque<u64>,
 }
 
 impl RecentSequences {
-    /// A sequence was put.
+    /// Records that a message with this sequence number was put.
     pub(crate) fn insert(&mut self, sequence: u64) {
         let word = sequence / WORD;
         let low = self.low / WORD;
@@ -42,7 +43,7 @@ impl RecentSequences {
         }
     }
 
-    /// True when a sequence was certainly not inserted.
+    /// Returns `true` if the sequence number was certainly never inserted.
     pub(crate) fn is_new(&self, sequence: u64) -> bool {
         let Some(offset) = sequence.checked_sub(self.low) else {
             return false;

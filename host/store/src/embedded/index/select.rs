@@ -1,4 +1,4 @@
-//! Which messages a take or a claim gets, in which order. The rules are those of the reference
+//! Selects the messages that a take returns, and their order. The rules are those of the reference
 //! model.
 
 use oncue_core::canary::canary;
@@ -13,33 +13,38 @@ use crate::embedded::format::codec::{IndexRow, Location};
 use crate::embedded::format::layout::{self, Key, QueueNo, Space};
 use crate::{Select, StoreError, Take};
 
-/// Rows that a search for the oldest message passes over at most, which bounds its time.
+/// The maximum number of rows skipped while searching for the oldest message, which bounds the
+/// search time.
 pub(crate) const SKIPPED_ROWS_MAX: usize = 100_000;
 
-/// A take that has met this many rows hides the expired ones that follow from later takes, so a
-/// backlog that awaits the expiry sweep is read only once.
+/// The number of rows that a take scans before it starts to drop expired ones from the cached
+/// index. A backlog that awaits the expiry sweep is then read only once.
 const HIDE_EXPIRED_AFTER: usize = 256;
 
-/// Expired rows that a take hides before it lets other threads have the index.
+/// The number of expired rows that a take drops from the cached index before it yields the lock to
+/// other threads.
 const HIDDEN_TOGETHER: usize = 10_000;
 
-/// Messages of one correlation id that are read and sorted together.
+/// The number of messages with the same correlation id that are read and sorted at once.
 const CORRELATED_MAX: usize = 10_000;
 
-/// A chosen message: its row, and whether its body is still to be read.
+/// A message that was selected for delivery, and whose body may still have to be read.
 pub(crate) struct Chosen {
     pub(crate) sequence: u64,
     pub(crate) placement: Placement,
-    /// Known already when it is not persistent, was put lately, or was found by id.
+    /// The whole message, if it is already in memory because it is non-persistent, cached or was
+    /// looked up.
     pub(crate) message: Option<Message>,
 }
 
-/// The tests on time and suspicion that every take makes.
+/// Filters out expired messages, and lets only one suspect (a message that was in flight during a
+/// crash) be delivered at a time.
 struct TakeFilter {
     now: Timestamp,
     skip_suspects: bool,
     suspects: usize,
-    /// It met a suspect that has to wait for another; nothing behind that may be taken.
+    /// Whether the take must stop here, because later messages must not overtake one that cannot be
+    /// delivered yet.
     blocked: bool,
 }
 
@@ -73,12 +78,12 @@ fn delivery_order(take: &Take, &(priority, sequence): &(u8, u64)) -> (u8, u64) {
 }
 
 impl Index {
-    /// Chooses and holds messages. Those without a message are to be read without the lock. Also
-    /// answers how many more may be taken behind them.
+    /// Selects messages and marks them as in flight. The caller reads any missing bodies after
+    /// unlocking the index. Also returns how many more messages may be taken after these.
     ///
     /// # Errors
-    /// [`StoreError::UnknownQueue`], [`StoreError::Unfinished`], or a failed read; nothing is held
-    /// then.
+    /// Returns [`StoreError::UnknownQueue`], [`StoreError::Unfinished`] or a read error. No message
+    /// is taken in that case.
     pub(crate) fn take(
         &mut self,
         engine: &Engine,
@@ -163,7 +168,7 @@ impl Index {
                 if hidden < HIDDEN_TOGETHER {
                     continue;
                 }
-                // Durable messages may follow, and no uncommitted one must overtake them.
+                // Durable messages may follow, and no uncommitted message may overtake them.
                 filter.blocked = true;
                 if chosen.is_empty() {
                     return Err(StoreError::Unfinished);
@@ -189,8 +194,8 @@ impl Index {
         Ok(chosen)
     }
 
-    /// Hides a row from later takes if it has expired, and returns whether it did. The expiry
-    /// sweep finds the message through its own index.
+    /// Drops an expired message from the cached index so that later takes skip it, and returns
+    /// whether it did. The expiry sweep still finds the message through the expiry index.
     #[cold]
     fn hide_expired(
         &mut self,
@@ -212,7 +217,8 @@ impl Index {
         is_hidden
     }
 
-    /// Returns whether messages that takes have hidden may still await the expiry sweep.
+    /// Returns whether expired messages that were dropped from the cached indexes may still be
+    /// counted as ready.
     #[cold]
     fn may_hide_expired(&mut self, engine: &Engine) -> bool {
         let Some(hidden) = self.expired_hidden else {
@@ -224,8 +230,8 @@ impl Index {
         }
     }
 
-    /// Chooses among the messages with a correlation id. It reads on until it finds one, because
-    /// the first ones may all be expired, delayed or leased.
+    /// Selects messages by correlation id. It keeps reading until it finds a deliverable one,
+    /// because the first matches may all be expired, delayed or leased.
     fn choose_correlated(
         &mut self,
         engine: &Engine,
@@ -253,7 +259,7 @@ impl Index {
         }
     }
 
-    /// A queue's indexes are empty, so its count must be.
+    /// Records corruption if a queue whose indexes are empty still counts ready messages.
     fn check_none_ready(&mut self, engine: &Engine, number: QueueNo) {
         let ready = self.queue(number).counts.counted(0);
         if ready != 0 && !self.may_hide_expired(engine) {
@@ -263,7 +269,7 @@ impl Index {
         }
     }
 
-    /// The row of a free message that is met out of its lane's order.
+    /// Looks up the index entry of an available message by its sequence number.
     fn row_of(
         &self,
         engine: &Engine,
@@ -316,8 +322,7 @@ impl Index {
                 },
             );
         }
-        // What only the header says is filled in when the body has been read; nothing needs it
-        // before.
+        // The fields that only the header has are filled in after the body is read.
         let info = MessageInfo {
             sequence,
             queue: number,
@@ -380,8 +385,9 @@ impl Index {
         )])
     }
 
-    /// Returns priorities and sequences of messages with a correlation id, whatever their state:
-    /// one page from `resume` on, which is set to the start of the next page if there is one.
+    /// Returns the priority and sequence number of one page of messages with a correlation id,
+    /// whatever their state. The page starts at `resume`, which is updated to the start of the next
+    /// page.
     fn correlated(
         &self,
         engine: &Engine,
@@ -422,11 +428,12 @@ impl Index {
     }
 }
 
-/// The merged order of a queue's lanes and of what the owner may take besides.
+/// Iterates over a queue's messages in delivery order. It merges all priorities with the next
+/// messages of the groups that the owner already holds.
 struct Walk<'a> {
-    /// Which priorities the queue has seen.
+    /// For each priority, whether the queue has ever had a message with it.
     lanes: [bool; PRIORITIES],
-    /// The last sequence met in each lane.
+    /// For each priority, the last sequence number returned.
     positions: [Option<u64>; PRIORITIES],
     own: &'a [(u8, u64)],
     fifo: bool,

@@ -1,15 +1,14 @@
-//! A bounded part of an index in memory: the rows at its front, in order, ready to be taken.
+//! A window: a bounded in-memory cache of the first rows of an on-disk index.
 //!
-//! The index itself is on disk and may be of any length. A window knows three things of it: the
-//! rows it has read (*loaded*), those that somebody has taken (still on disk, not to be given
-//! again), and from where on it has read nothing (*unread*). Everything below `unread` that is on
-//! disk is loaded or taken; so the first loaded row is the first of the index. Reads nothing
-//! itself: see [`super::Index`] for who fills it.
+//! The index may be of any length. A window tracks the rows that it has read (*loaded*), the rows
+//! that are in flight and must not be returned again (*taken*), and the key from which it has read
+//! nothing (*unread*). Every stored row below `unread` is loaded or taken, so the first loaded row
+//! is the first available row of the index. A window does no I/O; [`super::fill`] loads it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-/// The front of an index.
+/// An in-memory cache of the first rows of an on-disk index.
 #[derive(Debug)]
 pub(crate) struct Window<K, V> {
     loaded: BTreeMap<K, V>,
@@ -28,8 +27,8 @@ impl<K, V> Default for Window<K, V> {
 }
 
 impl<K: Ord + Copy, V> Window<K, V> {
-    /// A window that has read nothing of an index with no row below `low`; `None` when there is no
-    /// row at all.
+    /// Creates an empty window for an index whose keys start at `low`. Pass `None` if the index is
+    /// empty.
     pub(crate) fn unread_from(low: Option<K>) -> Self {
         Self {
             unread: low,
@@ -37,17 +36,18 @@ impl<K: Ord + Copy, V> Window<K, V> {
         }
     }
 
-    /// From where on rows must be read from disk; `None` when all are known.
+    /// Returns the key from which rows must still be read from disk, or `None` if all rows have
+    /// been read.
     pub(crate) fn unread(&self) -> Option<K> {
         self.unread
     }
 
-    /// Rows in memory.
+    /// Returns the number of cached rows.
     pub(crate) fn loaded(&self) -> usize {
         self.loaded.len()
     }
 
-    /// No row on disk is below it; `None` when there is none.
+    /// Returns a lower bound for the keys of the on-disk index, or `None` if the index is empty.
     pub(crate) fn low(&self) -> Option<K> {
         let loaded = self.loaded.first_key_value().map(|(key, _)| *key);
         [loaded, self.taken.first().copied(), self.unread]
@@ -56,8 +56,8 @@ impl<K: Ord + Copy, V> Window<K, V> {
             .min()
     }
 
-    /// A row was written that nobody holds. Keeps at most `limit` loaded: what comes behind
-    /// stays on disk only.
+    /// Records that an available row was written. At most `limit` rows are cached, and later ones
+    /// stay on disk only.
     pub(crate) fn insert(&mut self, key: K, value: V, limit: usize) {
         self.taken.remove(&key);
         if self.unread.is_some_and(|unread| key >= unread) {
@@ -71,36 +71,37 @@ impl<K: Ord + Copy, V> Window<K, V> {
         }
     }
 
-    /// A row was written that somebody already holds.
+    /// Records that a row was written for a message that is already in flight.
     pub(crate) fn insert_taken(&mut self, key: K) {
         self.loaded.remove(&key);
         self.taken.insert(key);
     }
 
-    /// A row was deleted.
+    /// Records that a row was deleted from the index.
     pub(crate) fn remove(&mut self, key: &K) {
         self.loaded.remove(key);
         self.taken.remove(key);
     }
 
-    /// Somebody takes a row, loaded or not.
+    /// Marks a row as in flight, whether or not it is cached.
     pub(crate) fn take(&mut self, key: K) {
         self.insert_taken(key);
     }
 
-    /// Treats a loaded row as taken until it is deleted. Returns whether the row was loaded.
+    /// Hides a cached row from readers until it is deleted. Returns whether the row was cached.
     pub(crate) fn hide(&mut self, key: K) -> bool {
         self.loaded.remove(&key).is_some() && self.taken.insert(key)
     }
 
-    /// A taken row is given back. Does nothing when it is not (or no longer) in this index.
+    /// Makes an in-flight row available again. Does nothing if the row was not taken from this
+    /// index or has been deleted.
     pub(crate) fn give_back(&mut self, key: K, value: V, limit: usize) {
         if self.taken.remove(&key) {
             self.insert(key, value, limit);
         }
     }
 
-    /// The first loaded row after `position`.
+    /// Returns the first cached row after `position`.
     pub(crate) fn after(&self, position: Option<K>) -> Option<(K, &V)> {
         let first = match position {
             None => self.loaded.first_key_value(),
@@ -112,8 +113,8 @@ impl<K: Ord + Copy, V> Window<K, V> {
         first.map(|(key, value)| (*key, value))
     }
 
-    /// Takes in rows read from `unread` on, in order. `next` is the first row that was not read;
-    /// `None` at the end.
+    /// Caches rows that were read from disk, in order, starting at the first unread key. `next` is
+    /// the key of the following row, or `None` at the end of the index.
     pub(crate) fn fill(&mut self, rows: impl IntoIterator<Item = (K, V)>, next: Option<K>) {
         for (key, value) in rows {
             if !self.taken.contains(&key) {

@@ -1,4 +1,5 @@
-//! A copy of a store of an older format, for a reader that must not upgrade the original.
+//! Makes a temporary copy of a store in an older format, for readers that must not upgrade the
+//! original.
 
 use std::fs;
 use std::io;
@@ -11,24 +12,26 @@ use crate::embedded::directory::{
 use crate::embedded::{EmbeddedOptions, OpenError};
 use crate::tables::files;
 
-/// Keeps the original locked, and is deleted when dropped.
+/// A temporary copy of a store in an older format. It keeps the original locked, and is deleted
+/// when dropped.
 pub struct OlderCopy {
     path: PathBuf,
     _original: DataDir,
 }
 
 impl OlderCopy {
-    /// Copies the store in `path` if opening it would upgrade it. Only journals take room.
+    /// Copies the store in `path` if opening it would upgrade it, and returns `None` otherwise.
+    /// Tables are hard-linked, so only the journals need disk space.
     ///
     /// # Errors
-    /// It is in use or of a later version, or the disk refuses.
+    /// Fails if the store is in use or has a newer format, or on an I/O error.
     pub fn of(path: &Path, options: &EmbeddedOptions) -> Result<Option<Self>, OpenError> {
         let original = DataDir::acquire(path, options)?;
         if path.join(TABLES_FOLDER).exists() || !path.join(ENGINE_FOLDER).exists() {
             return Ok(None);
         }
         let copy = Self {
-            // An upgrade clears this folder, should a killed reader leave it.
+            // An upgrade clears this folder, in case a killed reader leaves it behind.
             path: path.join(NEW_TABLES_FOLDER),
             _original: original,
         };
@@ -39,7 +42,7 @@ impl OlderCopy {
         Ok(Some(copy))
     }
 
-    /// What to open in place of the original.
+    /// Returns the path of the copy, to be opened instead of the original.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
@@ -63,9 +66,10 @@ fn copy_store(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Copies a folder of trees, or one tree. Only the small files take room.
+/// Copies a folder of LSM trees recursively. Table and blob files are hard-linked, so only the
+/// small files need disk space.
 pub(in crate::embedded) fn copy_folder(from: &Path, to: &Path) -> io::Result<()> {
-    // Tables and blob files are never written again.
+    // Tables and blob files are immutable, so they can be shared.
     if from.ends_with(files::TABLES) || from.ends_with(files::BLOBS) {
         return super::link(from, to);
     }

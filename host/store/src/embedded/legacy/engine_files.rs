@@ -1,7 +1,8 @@
-//! Checks the engine's small files before it opens.
+//! Checks the metadata files of a legacy fjall database before it is opened.
 //!
-//! fjall 3.1 takes a missing one for a creation that was interrupted: it deletes a keyspace without
-//! `current`, all of them when that is keyspace 0, and makes a new database where `version` lacks.
+//! fjall 3.1 treats a missing file as an interrupted creation. It deletes a keyspace that lacks
+//! `current`, deletes all keyspaces if that is keyspace 0, and creates a new database if `version`
+//! is missing.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -15,12 +16,12 @@ const KEYSPACES: &str = "keyspaces";
 const BODIES: &str = "keyspaces/1";
 const VERSION: &[u8] = b"FJL\x03";
 
-/// The first flaw of an engine's folder that was complete once. Changes nothing.
+/// Returns the first missing, damaged or unexpected file of a fjall database. It changes nothing.
 pub(super) fn check(folder: &Path) -> io::Result<Option<Flaw>> {
     let root = folder.join(KEYSPACES);
     let mut keyspaces = entries(&root)?;
     keyspaces.retain(|path| path.is_dir());
-    // Keyspace 0 names the others.
+    // Keyspace 0 is fjall's catalogue of the other keyspaces.
     let required = if keyspaces.len() > Space::ALL.len() {
         0
     } else {
@@ -41,7 +42,7 @@ pub(super) fn check(folder: &Path) -> io::Result<Option<Flaw>> {
     Ok(None)
 }
 
-/// Makes those files again that are the same in every store.
+/// Recreates missing fjall files whose contents are the same in every store.
 pub(super) fn restore_constants(folder: &Path) -> io::Result<()> {
     for (name, content) in [("version", VERSION), ("lock", &[])] {
         let path = folder.join(name);
@@ -52,14 +53,14 @@ pub(super) fn restore_constants(folder: &Path) -> io::Result<()> {
             file.sync_all()?;
         }
     }
-    // Without this folder the engine does not look whether blob files are missing.
+    // Without this folder, fjall does not check whether blob files are missing.
     if folder.join(BODIES).try_exists()? {
         fs::create_dir_all(folder.join(BODIES).join("blobs"))?;
     }
     Ok(())
 }
 
-/// Whether bodies were ever written from the journal to a table.
+/// Returns whether any message bodies were ever flushed from the journal to a table.
 pub(super) fn has_bodies(folder: &Path) -> io::Result<bool> {
     Ok(!entries(&folder.join(BODIES).join("tables"))?.is_empty())
 }

@@ -1,15 +1,15 @@
-//! The engine's journal files, before the engine sees them.
+//! Backs up the journal files of a legacy fjall database before fjall opens them.
 //!
-//! Each is copied to a new file and synced, and the engine gets the copy. Two reasons:
+//! Each journal is copied to a new file and synced, and fjall gets the copy, for two reasons:
 //!
-//! - The last end may have been a failed sync, after which the kernel shows pages as clean that
-//!   never reached the disk: what the engine reads back then would be gone at the next power cut,
-//!   with everything written behind it. What was read is now in new pages, and the sync of new
-//!   pages is a true one. (Tables need no copy: the engine syncs each before it drops the journal
-//!   that stands for it, and stops at the first failure.)
-//! - A torn or damaged journal is cut (`journal_check.rs`), and the engine deletes those that it
-//!   has replayed. When the store does not open, the originals are put back; when it opens with
-//!   a loss, they are archived, so that a person can still look at all of it.
+//! - The last run may have ended with a failed sync, after which the kernel reports pages as clean
+//!   that never reached the disk. Data read from them, and everything written after it, would be
+//!   lost at the next power cut. The copy has new pages, which a sync really writes. Tables need no
+//!   copy, because fjall syncs each one before it drops the corresponding journal, and stops at the
+//!   first failure.
+//! - A torn or damaged journal is truncated (`journal_check.rs`), and fjall deletes the journals
+//!   that it has replayed. If the store fails to open, the originals are restored. If it opens with
+//!   a loss, they are archived for an operator to inspect.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -19,20 +19,21 @@ use super::journal_reader::is_zero;
 use crate::embedded::directory::archive::Archive;
 use crate::tables::files::name;
 
-/// Bytes copied at once.
+/// The size of the buffer for copying a journal, in bytes.
 const COPY_BYTES: usize = 1024 * 1024;
 
 const JOURNAL: &str = "jnl";
 const KEPT: &str = "kept";
 const COPY: &str = "copy";
 
-/// The originals, until the store is open.
+/// The original journal files, kept until the store has been opened successfully.
 pub(super) struct JournalBackup {
     folder: PathBuf,
 }
 
 impl JournalBackup {
-    /// Copies all journals. An opening that did not come to its end before is undone first.
+    /// Replaces each journal with a copy and keeps the original. The originals of an interrupted
+    /// earlier attempt are restored first.
     pub(super) fn set_aside(folder: &Path) -> io::Result<Self> {
         let kept = Self {
             folder: folder.to_owned(),
@@ -44,7 +45,7 @@ impl JournalBackup {
         for path in files(folder, JOURNAL)? {
             let copy = path.with_extension(COPY);
             if let Err(error) = copy_file(&path, &copy) {
-                // The version that wrote the store opens it on a full disk, if this leaves room.
+                // Free the space again, so that the previous version can still open the store.
                 let _ = std::fs::remove_file(copy).and_then(|()| kept.put_back());
                 return Err(error);
             }
@@ -55,11 +56,11 @@ impl JournalBackup {
         Ok(kept)
     }
 
-    /// Puts the originals back.
+    /// Restores the original journals in place of their copies.
     pub(super) fn put_back(&self) -> io::Result<()> {
         for path in files(&self.folder, KEPT)? {
             std::fs::rename(&path, path.with_extension(JOURNAL))?;
-            // Of two names of one file a rename leaves both.
+            // Renaming does nothing if both names are hard links to the same file.
             if path.try_exists()? {
                 std::fs::remove_file(&path)?;
             }
@@ -67,16 +68,16 @@ impl JournalBackup {
         Ok(())
     }
 
-    /// The store is open and the copies are good.
+    /// Deletes the original journals, after the store has been opened from their copies.
     pub(super) fn forget(self) -> io::Result<()> {
         for path in files(&self.folder, KEPT)? {
             std::fs::remove_file(path)?;
         }
-        // An original that came back after a power cut would replace its copy, which has grown.
+        // An original that reappeared after a power cut would replace its copy, which has grown.
         File::open(&self.folder)?.sync_all()
     }
 
-    /// Keeps the originals for a person to look at.
+    /// Links the original journals into the repair archive, for an operator to inspect.
     pub(super) fn archive(&self, archive: &Archive) -> io::Result<()> {
         for path in files(&self.folder, KEPT)? {
             archive.keep(name(&path.with_extension(JOURNAL)), |to| {
@@ -87,7 +88,7 @@ impl JournalBackup {
     }
 }
 
-/// The journals of a folder with their numbers, the oldest first.
+/// Returns the numbers and paths of the journals in a folder, oldest first.
 pub(super) fn numbered(folder: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     if !folder.try_exists()? {
         return Ok(Vec::new());
@@ -112,8 +113,8 @@ fn files(folder: &Path, extension: &str) -> io::Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Copies a file through this process's memory, so that no file system shares the old blocks with
-/// the new file. Zeros are left out: the engine reserves the rest of a journal with them.
+/// Copies a file through a buffer, so that the file system cannot share blocks between the two
+/// files. Runs of zeros, with which fjall preallocates a journal, become holes.
 fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
     let mut source = File::open(from)?;
     let mut target = OpenOptions::new()

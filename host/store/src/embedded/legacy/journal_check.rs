@@ -1,8 +1,8 @@
-//! Checks all journals from end to end before the engine replays them.
+//! Checks all legacy journals completely before fjall replays them.
 //!
-//! The engine takes whatever it cannot parse for the end of a journal, cuts the file there and
-//! goes on with the next one. So it only gets journals in which every checksum is right, its own
-//! numbers rise, and each commit names the one before it.
+//! fjall treats anything that it cannot parse as the end of a journal, truncates the file there and
+//! continues with the next one. It is therefore only given journals in which every checksum is
+//! correct, the sequence numbers increase, and each commit refers to its predecessor.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -12,26 +12,28 @@ use super::journal;
 use super::journal_reader::{JournalReader, Next};
 use super::marks::MetaMarkRow;
 
-/// Gaps that are described; more of them would tell nothing new.
+/// The maximum number of gaps in the journals that are reported.
 const GAPS_MAX: usize = 16;
 
-/// What is wrong with the journals of a folder.
+/// The damage found in the journals of a legacy store.
 #[derive(Default)]
 pub(crate) struct JournalFindings {
-    /// Files that must be cut, each with the length of its good front.
+    /// The journals that must be truncated, each with the length of its intact prefix.
     cuts: Vec<(PathBuf, u64)>,
     damage: Vec<String>,
     gaps: Vec<String>,
 }
 
 impl JournalFindings {
-    /// What is lost of acknowledged commits. A torn last batch is no loss: nobody was answered.
+    /// Describes the acknowledged commits that are lost, if any. A partly written last batch is not
+    /// a loss, because it was never acknowledged.
     pub(crate) fn loss(&self) -> Option<String> {
         let all = [self.damage.as_slice(), self.gaps.as_slice()].concat();
         (!all.is_empty()).then(|| all.join("; "))
     }
 
-    /// Counts a torn last batch as a loss.
+    /// Reports a partly written last batch as a loss. This is for stores that were shut down
+    /// cleanly and so cannot have one.
     pub(super) fn distrust_torn_end(&mut self) {
         if self.loss().is_none() && !self.cuts.is_empty() {
             self.damage
@@ -39,7 +41,7 @@ impl JournalFindings {
         }
     }
 
-    /// Cuts each journal before its first batch that is damaged or torn.
+    /// Truncates each journal before its first damaged or partly written batch.
     pub(crate) fn cut(&self) -> io::Result<()> {
         for (path, length) in &self.cuts {
             tracing::warn!(journal = %path.display(), length, "cut behind its last whole batch");
@@ -55,13 +57,13 @@ impl JournalFindings {
     }
 }
 
-/// Reads all journals of the engine's folder.
+/// Reads all journals in a fjall folder and returns the damage found.
 pub(crate) fn check(folder: &Path) -> io::Result<JournalFindings> {
     let journals = journal::numbered(folder)?;
     let mut check = JournalCheck::default();
     if journals.is_empty() && folder.try_exists()? {
         check.gap("all journals are missing".to_owned());
-        // Without one the engine would begin its numbers anew.
+        // Without a journal, fjall would restart its sequence numbers.
         check.findings.cuts.push((folder.join("0.jnl"), 0));
     }
     let mut expected = None;
@@ -75,7 +77,7 @@ pub(crate) fn check(folder: &Path) -> io::Result<JournalFindings> {
     Ok(check.findings)
 }
 
-/// False when the journals hold no more than a first opening writes.
+/// Returns whether the journals contain anything beyond the initial rows of a new store.
 pub(super) fn may_hold_commits(folder: &Path) -> io::Result<bool> {
     for (number, path) in journal::numbered(folder)? {
         let mut reader = JournalReader::open(&path)?;
@@ -90,7 +92,7 @@ pub(super) fn may_hold_commits(folder: &Path) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Where a batch starts, and the last numbers before it.
+/// The start of a batch in a journal, with the last sequence and commit numbers before it.
 #[derive(Clone, Copy)]
 struct Start<'a> {
     path: &'a Path,
@@ -134,7 +136,8 @@ impl<'a> JournalCheck<'a> {
             };
             let sequence = Some(batch.sequence);
             if sequence <= self.sequence {
-                // If this number would fit without the last batch, that one's is the wrong one.
+                // If this number would be in order without the previous batch, that batch is the
+                // bad one.
                 match self.last.filter(|last| last.sequence < sequence) {
                     Some(last) if last.path != path => self.damaged(last),
                     Some(last) => break last,
@@ -152,7 +155,7 @@ impl<'a> JournalCheck<'a> {
 
     fn follow(&mut self, mark: &MetaMarkRow) {
         if mark.ends_rebuild() {
-            // The loss was accepted.
+            // A repair has already accepted the earlier gaps.
             self.findings.gaps.clear();
         } else if let (Some(found), Some(previous)) = (self.commit, mark.previous())
             && found < previous

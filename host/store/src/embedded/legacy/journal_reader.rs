@@ -1,12 +1,12 @@
-//! Reads one journal file of fjall 3.1, batch by batch, and changes nothing.
+//! Reads one journal file of fjall 3.1 batch by batch, without changing it.
 //!
-//! | entry | bytes, numbers little-endian |
+//! | Entry | Bytes (numbers are little-endian) |
 //! |---|---|
 //! | start | 1, items (4), sequence number (8) |
 //! | item | 2, flags (2), keyspace (8), lengths of key (2) and value (4, 4), key, value |
 //! | end | 3, XXH3 of the items (8), `FJL\x03` |
 //!
-//! Behind the last batch the file may be filled with zeros.
+//! The file may be padded with zeros after the last batch.
 
 use std::fs::File;
 use std::io::{self, Read, Take};
@@ -25,35 +25,37 @@ const END: u8 = 3;
 const START_BYTES: usize = 13;
 const TRAILER: &[u8] = b"FJL\x03";
 
-/// Bytes read at once, unless a batch is longer.
+/// The minimum number of bytes read from a journal at once.
 const READ_BYTES: usize = 256 * 1024;
 
-/// What a disk writes whole or not at all, in bytes.
+/// The size of a disk sector, the unit that a disk writes atomically, in bytes.
 const SECTOR_BYTES: usize = 512;
 
-/// No store counts so far, and the engine panics at twice as much.
+/// The highest plausible sequence number. No store reaches it, and fjall panics at twice this
+/// value.
 const SEQUENCE_MAX: u64 = 1 << 62;
 
-/// A batch whose checksum is right.
+/// A journal batch whose checksum has been verified.
 pub(super) struct Batch {
-    /// The engine's number, which the checksum does not cover.
+    /// The sequence number that fjall gave the batch. The checksum does not cover it.
     pub(super) sequence: u64,
-    /// Absent when the batch holds no unit of work.
+    /// The commit marker in the batch, or `None` if the batch contains no unit of work.
     pub(super) mark: Option<MetaMarkRow>,
     length: usize,
 }
 
-/// What stands at a reader's position.
+/// The result of reading the next batch from a journal.
 pub(super) enum Next {
     Batch(Batch),
     End,
-    /// A last batch that was never written whole, as a kill or a power cut leaves it.
+    /// The last batch was only partly written, as happens after a kill or a power cut.
     Torn,
-    /// Bytes that are not what was written.
+    /// The bytes at this position are corrupt.
     Damaged,
 }
 
-/// Holds one batch in memory; after damage, the rest of the file.
+/// A reader for one journal file. It buffers one batch at a time, or the rest of the file after
+/// finding damage.
 pub(super) struct JournalReader {
     file: Take<File>,
     buffer: Vec<u8>,
@@ -73,7 +75,7 @@ impl JournalReader {
         })
     }
 
-    /// The end of the last good batch.
+    /// Returns the file offset at which the last intact batch ends.
     pub(super) fn position(&self) -> u64 {
         self.position
     }
@@ -102,14 +104,15 @@ impl JournalReader {
         }
     }
 
-    /// A write that was interrupted lacks its end or whole sectors, and nothing follows it: each
-    /// batch is synced before the next is written.
+    /// Decides whether unparsable bytes are an interrupted write or corruption. An interrupted
+    /// write lacks its end or whole sectors, and no batch follows it, because each batch is synced
+    /// before the next is written.
     fn classify_rest(&self, fault: Fault) -> Next {
         let rest = self.buffer.as_slice();
         if rest.is_empty() {
             return Next::End;
         }
-        // A body may hold anything, the batches of another journal too.
+        // Skip the batch's own bytes, because a message body could contain another journal.
         let own = own_length(rest);
         let lacks_end = fault == Fault::Short && (own > rest.len() || !rest.ends_with(TRAILER));
         let in_first = SECTOR_BYTES - (self.position % SECTOR_BYTES as u64) as usize;
@@ -131,7 +134,7 @@ pub(super) fn is_zero(bytes: &[u8]) -> bool {
         .all(|chunk| ZEROS.starts_with(chunk))
 }
 
-/// The length of a file without the zeros at its end.
+/// Returns the length of a file without its trailing zeros.
 fn written_length(file: &File) -> io::Result<u64> {
     let mut buffer = vec![0; READ_BYTES];
     let mut end = file.metadata()?.len();
@@ -150,7 +153,7 @@ fn written_length(file: &File) -> io::Result<u64> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fault {
-    /// The bytes end within the batch.
+    /// The input ends in the middle of the batch.
     Short,
     Invalid,
 }
@@ -172,26 +175,26 @@ impl<'a> Input<'a> {
             .ok_or(Fault::Invalid)
     }
 
-    /// The lengths of an item's key and value.
+    /// Parses an item's header, and returns the lengths of its key and value.
     fn item_head(&mut self) -> Result<(usize, usize), Fault> {
         self.literal(&[ITEM])?;
         let _flags_and_keyspace = self.bytes(10)?;
         let key = usize::from(u16::from_le_bytes(self.array()?));
         let value = self.array()?;
-        // Nothing is compressed, so the length on disk is the same.
+        // Nothing is compressed, so the stored length must equal the value's length.
         self.literal(&value)?;
         Ok((key, u32::from_le_bytes(value) as usize))
     }
 
-    /// The key and the value of an item.
+    /// Parses an item, and returns its key and value.
     fn item(&mut self) -> Result<(&'a [u8], &'a [u8]), Fault> {
         let (key, value) = self.item_head()?;
         Ok((self.bytes(key)?, self.bytes(value)?))
     }
 }
 
-/// How far a batch that cannot be parsed reaches at least. A value's length is written twice and
-/// can be trusted; that of the last key cannot.
+/// Returns a lower bound for the length of a batch that cannot be parsed. Value lengths are stored
+/// twice and can be trusted, but the length of the last key cannot.
 fn own_length(bytes: &[u8]) -> usize {
     let mut input = Input(bytes.get(START_BYTES..).unwrap_or_default());
     let mut length = 1;
@@ -212,7 +215,7 @@ fn parse(bytes: &[u8]) -> Result<Batch, Fault> {
     let items = input.0;
     let mut mark = None;
     for _ in 0..count {
-        // Meta is the last keyspace, so its mark is the last one.
+        // `Meta` is the last keyspace, so its marker is the last one in the batch.
         if let (MARK_KEY, value) = input.item()? {
             mark = Some(value);
         }

@@ -1,4 +1,5 @@
-//! In formats 1 and 2 each keyspace has a row that names the last commit which wrote to it.
+//! The commit markers of formats 1 and 2. Each keyspace has a row that names the last commit that
+//! wrote to it.
 
 use serde::Deserialize;
 
@@ -6,7 +7,7 @@ use crate::tables::Space;
 
 pub(super) const MARK_KEY: &[u8] = &[0xff];
 
-/// The mark of every keyspace but meta.
+/// The legacy row that records the last commit to a keyspace other than `Meta`.
 #[derive(Default, Deserialize)]
 pub(super) struct MarkRow {
     pub(super) commit: u64,
@@ -14,24 +15,28 @@ pub(super) struct MarkRow {
     pub(super) total: u64,
 }
 
-/// The mark of the meta keyspace: the truth with which all others are compared.
+/// The legacy row that records the last commit to the store. The markers of all other keyspaces are
+/// checked against it.
 #[derive(Default, Deserialize)]
 pub(super) struct MetaMarkRow {
     pub(super) commit: u64,
-    /// The last commit of each keyspace, by its number; for meta, see [`MetaMarkRow::previous`].
+    /// The last commit to each keyspace, indexed by keyspace number. For the `Meta` entry, see
+    /// [`MetaMarkRow::previous`].
     pub(super) spaces: Vec<u64>,
     pub(super) next_queue: u32,
 }
 
 impl MetaMarkRow {
-    /// The commit of the mark that this one replaces, by which a missing batch shows. It stands in
-    /// meta's own slot; a writer that does not know it repeats `commit` there.
+    /// Returns the number of the previous commit, which reveals a missing batch. It is stored in
+    /// the `Meta` entry of `spaces`. Returns `None` if the writer did not know it and stored
+    /// `commit` there.
     pub(super) fn previous(&self) -> Option<u64> {
         let slot = self.spaces.get(Space::Meta as usize).copied();
         slot.filter(|previous| *previous != self.commit)
     }
 
-    /// Whether a rebuild wrote it, which sets all marks alike.
+    /// Returns whether a repair wrote this marker. A repair gives all keyspaces the same commit
+    /// number.
     pub(super) fn ends_rebuild(&self) -> bool {
         self.spaces.iter().all(|commit| *commit == self.commit)
     }

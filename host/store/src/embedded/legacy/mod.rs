@@ -1,8 +1,9 @@
-//! Formats 1 and 2: a fjall database in `engine/`, with journals of its own.
+//! Upgrades stores of formats 1 and 2, which are a fjall database in `engine/` with its own
+//! journals.
 //!
-//! Its journals are checked, replayed and flushed. Its keyspaces are the same trees as ours, so
-//! their files are linked and not copied. `engine/` stays whole meanwhile: an upgrade that is
-//! interrupted begins again.
+//! The journals are checked, replayed and flushed. The keyspaces are the same LSM trees that the
+//! current format uses, so their files are linked rather than copied. `engine/` stays intact
+//! meanwhile, so an interrupted upgrade simply starts again.
 
 pub(super) mod copy;
 mod engine_files;
@@ -31,10 +32,11 @@ use crate::fail_point;
 use crate::log::{HIGH_WATER_FILE, HighWater};
 use crate::tables::{self, LsmTables, Space, Tables};
 
-/// Time between two looks at a flush that is awaited.
+/// The interval at which the upgrade polls for a flush to finish.
 const FLUSH_POLL: Duration = Duration::from_millis(1);
 
-/// False also for an engine whose first opening did not come to its end.
+/// Returns whether the directory holds a store of an older format. A store whose creation was
+/// interrupted does not count.
 pub(super) fn exists(dir: &DataDir) -> io::Result<bool> {
     let engine = dir.path().join(ENGINE_FOLDER);
     Ok(engine.try_exists()?
@@ -44,7 +46,7 @@ pub(super) fn exists(dir: &DataDir) -> io::Result<bool> {
             || journal_check::may_hold_commits(&engine)?))
 }
 
-/// What the journals have lost. Changes nothing.
+/// Describes the commits that the legacy journals have lost, if any. It changes nothing.
 pub(super) fn find_loss(dir: &DataDir) -> Result<Option<String>, OpenError> {
     let path = dir.path().join(ENGINE_FOLDER);
     check_files(dir, &path)?;
@@ -59,7 +61,7 @@ fn check_files(dir: &DataDir, engine: &Path) -> Result<(), OpenError> {
         .map_or(Ok(()), |what| Err(dir.beyond_repair(what)))
 }
 
-/// Makes tables in `folder` that hold all that the engine does.
+/// Converts a store of an older format into tables in `folder`.
 pub(super) fn upgrade(
     dir: &DataDir,
     options: &EmbeddedOptions,
@@ -80,7 +82,8 @@ pub(super) fn upgrade(
     convert(engine, meta, folder).map_err(|error| dir.read_error(error))
 }
 
-/// The engine if it has lost nothing or that is accepted, and the rows that replace its marks.
+/// Opens the legacy database, and returns it with the metadata rows that replace its commit
+/// markers. Fails if commits are lost and the loss has not been accepted.
 fn open_checked(
     dir: &DataDir,
     options: &EmbeddedOptions,
@@ -114,7 +117,8 @@ fn open_checked(
     Ok((engine, meta))
 }
 
-/// The file has two slots side by side, without salt, and counts commits.
+/// Reads the legacy `high-water` file, which has two adjacent unsalted slots and counts commits
+/// rather than batches.
 fn high_water(dir: &DataDir) -> io::Result<Option<HighWater>> {
     let bytes = unless_missing(fs::read(dir.path().join(HIGH_WATER_FILE)))?;
     Ok(bytes
@@ -170,7 +174,7 @@ impl OldEngine {
         Ok(Self { spaces, database })
     }
 
-    /// `None` for a row that is missing or damaged.
+    /// Reads and decodes a row. Returns `None` if the row is missing or damaged.
     fn row<T: DeserializeOwned>(&self, space: Space, key: &[u8]) -> io::Result<Option<T>> {
         let row = match self.spaces[space as usize].get(key).map_err(to_io) {
             Err(error) if is_damage(&error) => None,
@@ -179,7 +183,8 @@ impl OldEngine {
         Ok(row.and_then(|row| Record::open(space, key, row).ok()?.decode(space, key).ok()))
     }
 
-    /// Compares the marks with each other and with the high-water file.
+    /// Checks the keyspaces' commit markers against each other and the `high-water` file, adding
+    /// mismatches to `losses`. Returns the metadata rows that replace the markers.
     fn read_marks(&self, known: HighWater, losses: &mut Vec<String>) -> io::Result<Vec<Item>> {
         if self.row::<FormatRow>(Space::Meta, FORMAT_KEY)?.is_none() {
             losses.push("the engine has no format row: its first journal is missing".to_owned());
@@ -222,12 +227,14 @@ impl OldEngine {
         Ok(rows)
     }
 
-    /// Answers the folder of each keyspace, whose tables then hold all its rows.
+    /// Flushes all keyspaces to their tables, closes the database, and returns each keyspace's
+    /// folder.
     fn flush_and_close(self) -> fjall::Result<Vec<PathBuf>> {
         for keyspace in &self.spaces {
             keyspace.rotate_memtable()?;
             while keyspace.tree.sealed_memtable_count() > 0 {
-                // Fails once a worker has; the engine's own wait would never end then.
+                // This call fails if a flush thread has failed. fjall's own wait would hang in that
+                // case.
                 self.database.persist(PersistMode::Buffer)?;
                 std::thread::park_timeout(FLUSH_POLL);
             }

@@ -1,5 +1,5 @@
-//! The disk guard: watches the directory and its free space, checkpoints the log, and has the store
-//! tidied.
+//! The disk guard, a background thread that monitors the directory and its free space, checkpoints
+//! the log, and requests flushes and compactions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,21 +11,23 @@ use crate::embedded::engine::Engine;
 use crate::embedded::state::StoreState;
 use crate::{StopReason, fail_point};
 
-/// A store is quiet that has written less than [`GAIN_MIN`] in this time.
+/// The period over which write activity is measured. A store that writes less than [`GAIN_MIN`]
+/// bytes in it counts as idle.
 const QUIET_TIME: Duration = Duration::from_secs(10);
 
 pub(crate) struct DiskGuard {
     shared: Arc<StoreState>,
-    /// That no checkpoint can be written has been logged.
+    /// Whether the current failure to write a checkpoint has already been logged.
     has_warned: bool,
-    /// The time since it last asked whether the store is quiet, and the log's weight then.
+    /// The time elapsed in the current measuring period, and the bytes logged before that period
+    /// began.
     watched: (Duration, u64),
     reclaim: Reclaim,
 }
 
 impl DiskGuard {
     pub(crate) fn new(shared: Arc<StoreState>) -> Self {
-        // What was replayed is not load: it leaves memory after the first quiet period.
+        // Replayed batches do not count as load, so they are flushed after the first idle period.
         let weight = |engine: &Engine| engine.layers.lock().end.weight;
         let replayed = shared.engine.read().as_ref().map_or(0, weight);
         Self {
@@ -36,7 +38,7 @@ impl DiskGuard {
         }
     }
 
-    /// Steps once an interval, until the store closes.
+    /// Runs the periodic checks until the store closes.
     pub(crate) fn run(mut self) {
         while self.shared.wait_interval() {
             assert!(!fail_point::hit(fail_point::GUARD_PANIC), "a fail point");
@@ -64,7 +66,7 @@ impl DiskGuard {
             None => return,
         };
         if let Err(error) = engine.tables.delete_replaced() {
-            // The next fold tries again, and warns.
+            // The next flush retries the deletion and logs a warning if it fails.
             tracing::debug!(%error, "replaced tables cannot be deleted");
         }
         self.reclaim.consider(&shared, engine, load);
@@ -91,7 +93,8 @@ impl DiskGuard {
         }
     }
 
-    /// The bytes written in a period of [`QUIET_TIME`], if one ends with this step.
+    /// Returns the bytes written during the last [`QUIET_TIME`], or `None` if the current period
+    /// has not ended yet.
     fn written_in_period(&mut self, engine: &Engine) -> Option<u64> {
         self.watched.0 += self.shared.options.guard_interval;
         if self.watched.0 < QUIET_TIME {

@@ -1,5 +1,5 @@
-//! Removes the rows of expired idempotency keys. They go with batches that are written anyway, and
-//! a quiet store sweeps the rest away with batches of their own.
+//! Deletes the rows of expired idempotency keys. Deletions are added to batches that are written
+//! anyway, and an idle store sweeps the rest with dedicated batches.
 
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::Unit;
@@ -12,19 +12,20 @@ use crate::embedded::format::layout::{self, Space};
 use crate::embedded::index::Index;
 use crate::embedded::state::StoreState;
 
-/// Rows looked at by one batch, at most.
+/// The maximum number of expired idempotency keys that an ordinary batch deletes.
 const EXPIRED_PER_BATCH: usize = 512;
 
-/// The same during a sweep, which writes one batch at each step of the disk guard.
+/// The maximum number of expired idempotency keys that one batch deletes during an idle sweep. A
+/// sweep writes one batch per step of the disk guard.
 const EXPIRED_PER_SWEEP: usize = 4096;
 
-/// Keys that are not durable, forgotten by one claim, at most.
+/// The maximum number of expired non-persistent idempotency keys that one call removes from memory.
 const EXPIRED_PER_CLAIM: usize = 1024;
 
-/// Asks for a batch if rows of forgotten keys remain, and ends the sweep otherwise.
+/// Requests a batch that deletes expired idempotency keys, or ends the sweep if none remain.
 pub(crate) fn sweep(shared: &StoreState, engine: &Engine) {
     let keys_expired_at = shared.index.lock().keys_expired_at;
-    // A failed read is remembered by the engine, and the next quiet period tries again.
+    // The engine records a failed read, and the next idle period tries again.
     let has_work = shared.stop_reason().is_none() && has_rows(engine, keys_expired_at) == Ok(true);
     shared.index.lock().sweeps_keys = has_work;
     let mut inbox = shared.inbox.lock();
@@ -34,7 +35,8 @@ pub(crate) fn sweep(shared: &StoreState, engine: &Engine) {
     }
 }
 
-/// Takes the next step of a sweep, if one is under way, and forgets more non-persistent keys.
+/// Removes more expired idempotency keys from memory, and continues the sweep of stored keys if one
+/// is in progress.
 pub(crate) fn continue_sweep(shared: &StoreState, engine: &Engine) {
     let mut index = shared.index.lock();
     let (keys_expired_at, is_sweeping) = (index.keys_expired_at, index.sweeps_keys);
@@ -63,10 +65,8 @@ fn has_rows(engine: &Engine, keys_expired_at: Timestamp) -> Result<bool, StoreEr
 }
 
 impl Batch {
-    /// Plans the end of keys that are forgotten, if the batch is written anyway or sweeps.
-    ///
-    /// # Errors
-    /// A failed read.
+    /// Adds deletions of expired idempotency keys to the batch, if it will be written anyway or a
+    /// sweep is in progress.
     pub(crate) fn plan_key_expiry(
         &mut self,
         engine: &Engine,
@@ -96,7 +96,7 @@ impl Batch {
                 low = until;
                 break;
             }
-            // The key may have been used again since: then another end stands for it.
+            // The key may have been reused since, in which case it has a new expiry time.
             let known = match self.keys.get(dedup_key) {
                 Some(row) => Some(*row),
                 None => match engine.get(&index.view, Space::Dedup, dedup_key)? {
@@ -122,7 +122,8 @@ impl Batch {
 }
 
 impl Index {
-    /// Keys that end at or before `now` stand for nothing from now on.
+    /// Invalidates all idempotency keys that expire at or before `now`, and removes some of the
+    /// non-persistent ones from memory.
     pub(crate) fn expire_keys(&mut self, now: Timestamp) {
         self.keys_expired_at = self.keys_expired_at.max(now);
         for _ in 0..EXPIRED_PER_CLAIM {

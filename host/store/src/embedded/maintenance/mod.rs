@@ -1,5 +1,6 @@
-//! What is done beside the commits: one thread folds, another compacts. Each waits for the next
-//! when that one lags, so memory and files stay within their bounds.
+//! Background maintenance: one thread flushes the memtable, and another compacts the tables.
+//! Commits wait for a lagging flush and flushes wait for a lagging compaction, which bounds both
+//! memory and the number of files.
 
 pub(super) mod disk_guard;
 mod key_expiry;
@@ -17,10 +18,11 @@ use crate::StopReason;
 use crate::disk::is_damage;
 use crate::panics::contain;
 
-/// With less free than so many reserves, each fold is followed by a search for tables to drop.
+/// When free disk space is below this multiple of the reserve, each flush is followed by a search
+/// for tables that can be dropped.
 const RESERVES_WHEN_SHORT: u64 = 4;
 
-/// What the two threads are asked to do.
+/// The pending requests for the flush and compaction threads.
 #[derive(Default)]
 pub(crate) struct Maintenance {
     requests: Mutex<Requests>,
@@ -30,7 +32,7 @@ pub(crate) struct Maintenance {
 #[derive(Default)]
 struct Requests {
     flush: Option<Extent>,
-    /// The last fold failed; only the disk guard asks for the next.
+    /// Whether the last flush failed. Only the disk guard requests a retry.
     flush_failed: bool,
     compact: bool,
     is_compacting: bool,
@@ -38,10 +40,10 @@ struct Requests {
     ending: bool,
 }
 
-/// How far it is with giving the space of removed messages back.
+/// The progress of a request to reclaim the disk space of removed messages.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Reclaiming {
-    /// It was not asked for, or could not be done.
+    /// No rewrite was requested, or the last one could not be done.
     #[default]
     No,
     AfterFlush,
@@ -55,7 +57,7 @@ impl Maintenance {
         self.changed.notify_all();
     }
 
-    /// Waits until `is_ready`; false when the store ends first.
+    /// Blocks until `is_ready` returns `true`. Returns `false` if the store stops first.
     fn wait_until(&self, is_ready: impl Fn(&Requests) -> bool) -> bool {
         let mut requests = self.requests.lock();
         self.changed
@@ -79,14 +81,15 @@ impl Maintenance {
         self.requests.lock().flush_failed
     }
 
-    /// Nothing more is begun, and nobody waits.
+    /// Tells the maintenance threads to stop, and wakes all threads that wait for them.
     pub(crate) fn end(&self) {
         self.change(|it| it.ending = true);
     }
 }
 
 impl StoreState {
-    /// Before a batch: asks for a fold, and waits if that lags. False when there is no room.
+    /// Requests a flush if the memtable is large, and blocks if flushing lags. Returns `false` if
+    /// the memtable cannot take another batch.
     pub(crate) fn make_room_in_memtable(&self, engine: &Engine) -> bool {
         let layers = || engine.layers.lock().full();
         if layers() < LAYERS_TO_FLUSH {
@@ -102,7 +105,7 @@ impl StoreState {
             self.maintenance
                 .wait_until(|it| it.flush_failed || layers() < LAYERS_TO_WAIT);
         } else if layers() >= LAYERS_TO_WAIT && !engine.is_flushing() {
-            // A simulation commits from within a fold, too.
+            // The simulator can also commit in the middle of a flush.
             self.step_maintenance(engine);
         }
         layers() < LAYERS_MAX
@@ -123,7 +126,8 @@ impl StoreState {
         }
     }
 
-    /// Does in the caller's thread what both were asked to; false when that is nothing.
+    /// Runs the requested flush and compactions in the caller's thread. Returns `false` if no flush
+    /// was requested.
     pub(crate) fn step_maintenance(&self, engine: &Engine) -> bool {
         let has_flushed = self.flush(engine);
         while self.compact(engine) {}
@@ -137,7 +141,7 @@ impl StoreState {
         };
         let reclaims = requests.reclaim == Reclaiming::AfterFlush;
         drop(requests);
-        // The log must be able to go on meanwhile.
+        // Leave some disk space for the log, which keeps growing during the flush.
         let room = self
             .dir
             .free_bytes()
@@ -148,7 +152,8 @@ impl StoreState {
         self.maintenance.change(|it| {
             it.flush_failed = flushed.is_none();
             if !it.flush_failed && engine.layers.lock().full() >= LAYERS_TO_WAIT {
-                // The committer may wait without having asked, if the fold before this one failed.
+                // If the previous flush failed, the committer may be waiting without having
+                // requested one.
                 it.flush.get_or_insert(Extent::Old);
             }
             it.compact |= reclaims || flushed != Some(false);
@@ -208,18 +213,20 @@ impl StoreState {
         self.stop_reason() == Some(StopReason::Full) || self.dir.free_bytes().is_ok_and(is_short)
     }
 
-    /// Does work on the tables, and answers each kind of failure.
+    /// Runs `work` on the tables and returns its result. On failure it logs the error, records
+    /// corruption or stops the store as appropriate, and returns `None`.
     pub(crate) fn attempt<T>(
         &self,
         engine: &Engine,
         failure: &str,
         work: impl FnOnce() -> Result<T, WriteFault>,
     ) -> Option<T> {
-        // The tables open files by path, which may lead into another store by now.
+        // The tables open files by path, and the path may now lead to another store.
         if self.stop_if_missing() {
             return None;
         }
-        // Damaged tables can cause a panic, and a host that exited would meet them again.
+        // Damaged tables can cause a panic, and a host that exited would hit it again after a
+        // restart.
         let panicked = |_| Err(WriteFault::Sync(io::Error::other("a panic")));
         match contain(work).unwrap_or_else(panicked) {
             Ok(done) => return Some(done),

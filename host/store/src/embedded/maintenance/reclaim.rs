@@ -1,52 +1,56 @@
-//! When to give the space of removed messages back.
+//! Decides when to reclaim the disk space of removed messages.
 //!
-//! Tables are merged as folds add more of them. So a store that is quiet or full, or whose messages
-//! go before a fold, would keep a drained backlog unless the disk guard asked for a rewrite.
+//! Ordinary compaction runs only when flushes add tables. A store that is idle or full, or whose
+//! messages are consumed before a flush, would therefore keep the files of a drained backlog unless
+//! the disk guard requested a rewrite.
 
 use super::Reclaiming;
 use crate::embedded::engine::Engine;
 use crate::embedded::format::layout::Space;
 use crate::embedded::state::StoreState;
 
-/// What a message takes on disk beside its body, about, in bytes.
+/// The approximate disk space that a message needs in addition to its body, in bytes.
 const MESSAGE_BYTES: i64 = 256;
 
-/// Less is not worth a fold or a rewrite, in bytes.
+/// The smallest amount of data that is worth a flush or a rewrite, in bytes.
 pub(crate) const GAIN_MIN: u64 = 1024 * 1024;
 
-/// What a slow disk rewrites in one period of the guard, in bytes.
+/// The number of bytes that a slow disk is assumed to rewrite in one measuring period of the disk
+/// guard.
 const REWRITTEN_PER_PERIOD: u64 = 256 * 1024 * 1024;
 
-/// Layers that may be written during a rewrite. No other tables are merged meanwhile, and commits
-/// would wait at four times as many.
+/// The number of log layers that may be flushed during a rewrite. No other compaction runs
+/// meanwhile, and commits would stall at four times this number.
 const LAYERS_MEANWHILE_MAX: u64 = 16;
 
-/// A rewrite that gains one part in so many may be followed by another.
+/// A rewrite that shrinks the tables by at least 1/N, where N is this value, may be followed by
+/// another.
 const WORTH_REPEATING: u64 = 64;
 
-/// How the disk guard has found the store.
+/// The store's write load, as observed by the disk guard.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Load {
     Full,
     Quiet,
-    /// With the bytes written in the last period.
+    /// The store is busy, and wrote this many bytes in the last period.
     Busy(u64),
 }
 
-/// What a rewrite needs beside its rows, for manifests and the ends of tables, in bytes.
+/// The extra disk space that a rewrite needs for manifests and table trailers, in bytes.
 const REWRITE_OVERHEAD: u64 = 32 * 1024;
 
 #[derive(Default)]
 pub(crate) struct Reclaim {
-    /// Bytes of messages, and of their tables, when it was last asked for.
+    /// The size of the live messages and the size of their tables when a rewrite was last
+    /// requested.
     asked_at: Option<(u64, u64)>,
-    /// Bytes of messages when a full disk last had a fold in place of a rewrite.
+    /// The size of the live messages when a full disk last caused a flush instead of a rewrite.
     flushed_at: Option<u64>,
 }
 
 impl Reclaim {
-    /// Asks for it when half is to be gained, on a full disk an eighth, and there is room to
-    /// rewrite what stays.
+    /// Requests a rewrite of the body tables if it would free half of their space (an eighth on a
+    /// full disk) and there is room to rewrite the live data.
     pub(crate) fn consider(&mut self, shared: &StoreState, engine: &Engine, load: Load) {
         self.flushed_at = self.flushed_at.filter(|_| load == Load::Full);
         match shared.maintenance.reclaiming() {
@@ -66,7 +70,7 @@ impl Reclaim {
         }
         let live = live_bytes(shared);
         let share = if load == Load::Full { 8 } else { 2 };
-        // A rewrite moves a quarter of the blob files at most.
+        // A rewrite moves at most a quarter of the blob files.
         let rewritten = live.min(size.without_blobs + live / 4);
         if let Load::Busy(written) = load {
             let layer = shared.options.layer_bytes;
@@ -77,7 +81,8 @@ impl Reclaim {
                 return;
             }
         }
-        // The estimate knows nothing of large headers, so the gain may not have come true.
+        // The estimate ignores large headers, so the last rewrite may have freed less than
+        // expected.
         let has_changed = self.asked_at.is_none_or(|(before, total)| {
             live < before - before / share || size.total > total + total / share
         });
@@ -96,7 +101,8 @@ impl Reclaim {
                 .flushed_at
                 .is_none_or(|before| live + GAIN_MIN.max(before / share) <= before)
         {
-            // Tables are dropped after a fold, and removing large bodies logs too little for one.
+            // Tables are dropped after a flush, and removing large bodies logs too little to cause
+            // one.
             self.flushed_at = Some(live);
             shared.maintenance.ask_to_flush_all();
         }

@@ -1,5 +1,5 @@
-//! What a store keeps in memory, read from its rows: as many as there are queues and definitions,
-//! never as many as there are messages.
+//! Loads the in-memory index at startup. The number of rows read depends on the number of queues
+//! and definitions, never on the number of messages.
 
 use bytes::{Bytes, BytesMut};
 use oncue_core::names::QueueName;
@@ -13,7 +13,8 @@ use crate::embedded::index::window::Window;
 use crate::embedded::index::{Index, Lane, Queue};
 use crate::{Recovered, StoreError};
 
-/// Reads the index, and adds counts and definitions to `recovered`.
+/// Loads the index and the store's counters, and adds the queue counts and definitions to
+/// `recovered`.
 pub(crate) fn load(
     engine: &Engine,
     window_rows: usize,
@@ -38,7 +39,7 @@ pub(crate) fn load(
         numbers.push(number);
         add_queue(&mut index, number, name, &row);
     }
-    // At its final size: what a growing list leaves behind stays resident for a while.
+    // Allocate the list at its final size, because memory freed by growing it stays resident.
     let queues = numbers.iter().map(|number| &index.queues[number]);
     recovered
         .counts
@@ -58,15 +59,15 @@ pub(crate) fn load(
     Ok((index, progress))
 }
 
-/// Every definition row.
+/// Reads all stored definitions.
 fn read_records(
     engine: &Engine,
     view: &View,
 ) -> Result<Vec<(RecordKind, String, Bytes)>, StoreError> {
     let start = layout::records_prefix();
     let mut found = Vec::new();
-    // All in one piece of memory, which goes in one piece when they have been read: among what
-    // stays they would leave holes of no use.
+    // Use one buffer, which is freed as a whole once the definitions are parsed. Separate
+    // allocations would fragment the heap between long-lived ones.
     let mut all = BytesMut::new();
     for row in engine.scan(view, Space::Meta, &start, &layout::after_prefix(&start)) {
         let (key, record) = row?;

@@ -1,5 +1,5 @@
-//! From tables and a log to an open store: the log is replayed, losses are refused or accepted, and
-//! the log is claimed. Nothing is written before the losses are known.
+//! Recovers a store at startup: replays the log, refuses or accepts any losses, and claims the log
+//! for writing. Nothing is written until the losses are known.
 
 use std::io;
 use std::sync::Arc;
@@ -22,17 +22,19 @@ use crate::log::{Anchor, FileLog, Findings, is_segment};
 use crate::tables::Tables;
 use crate::{Recovered, fail_point};
 
-/// Openings that are passed over after a loss, which may have taken the count of some with it.
+/// How far the count of store startups is advanced after a loss. The lost data may have included
+/// some startups, whose message ids must not be reused.
 pub(crate) const LOST_OPENINGS_MAX: u32 = 256;
 
-/// Files of the log that make up a layer, at least. Only whole files are cut.
+/// The minimum number of log files per flushed layer. It matters because the log is truncated by
+/// deleting whole files.
 const FILES_PER_LAYER: u64 = 2;
 
-/// No file of the log goes on past so many bytes. Syncs wait while one is deleted: on a disk that
-/// is told of freed blocks, about a millisecond for each MiB.
+/// The size at which the log starts a new file, in bytes. Syncs stall while a file is deleted, for
+/// about a millisecond per MiB on a disk that discards freed blocks.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// An open store, before its threads run.
+/// A recovered store whose threads have not been started yet.
 pub(crate) struct Opened {
     pub(crate) engine: Engine,
     pub(crate) index: Index,
@@ -64,7 +66,7 @@ pub(crate) fn open(
     };
     let origin = match stored(dir, engine.tables.as_ref(), FORMAT_KEY)? {
         Some(FormatRow { origin, .. }) => origin,
-        // It went with a damaged table. Any origin will do that no other store has.
+        // The origin was lost with a damaged table. Any value that no other store uses will do.
         None => random_u32(options),
     };
     let unclean = dir.has(Marker::Running).map_err(disk)?;
@@ -85,7 +87,8 @@ pub(crate) fn open(
     })
 }
 
-/// Returns an engine that shows all that can be read, and a description of what cannot.
+/// Replays the log over the tables. Returns an engine with all readable data, the problems found,
+/// and the keyspaces that may be inconsistent.
 pub(crate) fn replay(
     dir: &DataDir,
     tables: Arc<dyn Tables>,
@@ -122,7 +125,8 @@ pub(crate) fn replay(
     Ok((engine, findings, suspects))
 }
 
-/// Finds the keyspaces that are older than meta, or newer than both meta and the log.
+/// Finds the keyspaces that are older than the metadata, or newer than both the metadata and the
+/// log, and adds them to `losses`.
 fn compare_tables(
     dir: &DataDir,
     engine: &Engine,
@@ -135,7 +139,7 @@ fn compare_tables(
         let name = space.name();
         let expected = flushed.versions.get(space as usize).copied().unwrap_or(0);
         if dir.archive.has(name) {
-            // A salvaged tree counts its versions anew, and its loss is reported already.
+            // A salvaged tree restarts its version numbers, and its loss has already been reported.
             suspects.stale.insert(space);
         } else if engine.tables.version(space) < expected {
             suspects.stale.insert(space);
@@ -164,7 +168,8 @@ fn file_log(dir: &DataDir, salt: u32, options: &EmbeddedOptions) -> FileLog {
     )
 }
 
-/// Makes an empty log, then ties the tables to it. From then on neither opens without the other.
+/// Creates an empty log and records its salt in the tables. From then on, neither can be opened
+/// without the other.
 fn begin_log(
     dir: &DataDir,
     tables: &dyn Tables,
@@ -201,7 +206,8 @@ fn begin_log(
     Ok(flushed)
 }
 
-/// A row of meta that is never in the log.
+/// Reads a metadata row directly from the tables. This is for rows that are never written to the
+/// log.
 pub(crate) fn stored<T: DeserializeOwned>(
     dir: &DataDir,
     tables: &dyn Tables,
@@ -216,7 +222,8 @@ pub(crate) fn stored<T: DeserializeOwned>(
         .map_err(|error| dir.store_error(error))
 }
 
-/// Answers the number of this opening. It is durable before any of its sequences is given out.
+/// Claims the log for writing, and returns the new count of store startups. The count is durable
+/// before any message id is derived from it.
 fn claim(dir: &DataDir, engine: &Engine, seen: u32) -> Result<u32, OpenError> {
     let opening = engine
         .log
@@ -239,8 +246,11 @@ pub(crate) fn opening_row(opening: u32) -> Change {
     ((Space::Meta, OPENING_KEY.into()), Some(row))
 }
 
-/// Claims the log, makes the store agree with what is left, and says what that has cost. The
-/// store gets a new origin: what it has sent to other managers or had from them is in doubt.
+/// Repairs the store so that it is consistent with the surviving data, reports the losses, and
+/// claims the log.
+///
+/// The store gets a new origin number, because its record of the messages exchanged with other
+/// queue managers is no longer reliable.
 fn accept_loss(
     dir: &DataDir,
     engine: &Engine,
@@ -295,7 +305,8 @@ fn accept_loss(
     Ok(opening)
 }
 
-/// Returns the opening in which the newest message was put. Meta may have lost the count.
+/// Returns the number of the store startup during which the newest message was put. It is a lower
+/// bound for the startup count, which may have been lost.
 fn last_opening_with_messages(engine: &Engine) -> u32 {
     let mut bodies = engine.view().scan(Space::Body, &[], PAST_ALL_KEYS);
     let last = bodies.next_back().and_then(Result::ok);
@@ -303,7 +314,8 @@ fn last_opening_with_messages(engine: &Engine) -> u32 {
     sequence.map_or(0, |sequence| (sequence >> SEQUENCE_BITS) as u32)
 }
 
-/// A number that two stores share with a chance of one in four thousand million.
+/// Returns a random non-zero number. Two stores get the same one with a probability of one in four
+/// billion.
 fn random_u32(options: &EmbeddedOptions) -> u32 {
     u32::try_from(options.random.secret() >> 96)
         .unwrap_or(1)

@@ -1,5 +1,5 @@
-//! From a directory to its tables: they are there, or are made, or are taken over from an older
-//! format. New tables are prepared under another name, so the folder is complete or missing.
+//! Opens the tables of a data directory, creating them or upgrading an older format if necessary.
+//! New tables are prepared under a temporary name, so their folder is either complete or absent.
 
 use std::fs;
 use std::io;
@@ -17,7 +17,7 @@ use crate::fail_point;
 use crate::log::FileLog;
 use crate::tables::{self, LsmTables, Space, files};
 
-/// Of each keyspace so many bytes of files are checked whole at every start.
+/// The number of bytes per keyspace whose file checksums are verified at every start.
 const INSPECTED_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 pub(crate) fn open_tables(
@@ -60,7 +60,7 @@ pub(crate) fn is_log_unused(dir: &DataDir) -> Result<bool, OpenError> {
     let is_unused = FileLog::is_unused(dir.disk.as_ref()).map_err(|error| dir.disk_error(error))?;
     let engine = dir.path().join(ENGINE_FOLDER);
     if !is_unused && engine.exists() {
-        // A copy of the older format was put over this store: neither may replace the other.
+        // A store of the older format was copied over this one. Neither may replace the other.
         return Err(OpenError::Stray { path: engine });
     }
     Ok(is_unused)
@@ -86,7 +86,8 @@ pub(crate) fn open_checked(
     }
     let tables = LsmTables::open(folder, options.cache_bytes).map_err(unreadable)?;
     for space in Space::ALL {
-        // These are the large ones, and a row that they lack is noticed when it is needed.
+        // Skip the two large keyspaces. A row that is missing from them is detected when it is
+        // read.
         let is_counted = matches!(space, Space::Body | Space::Ready);
         let bytes_max = if is_counted { 0 } else { INSPECTED_BYTES_MAX };
         refuse(
@@ -98,7 +99,8 @@ pub(crate) fn open_checked(
     Ok(tables)
 }
 
-/// Replaces each damaged tree by one with its readable rows, and moves it to the archive.
+/// Replaces each damaged LSM tree with a new one that holds its readable rows, and moves the
+/// original to the repair archive.
 fn salvage_damaged(dir: &DataDir, folder: &Path) -> Result<(), OpenError> {
     let disk = |error| dir.disk_error(error);
     let mut damaged = Vec::new();
@@ -106,14 +108,14 @@ fn salvage_damaged(dir: &DataDir, folder: &Path) -> Result<(), OpenError> {
         let tree = folder.join(space.name());
         let new = tree.with_extension("new");
         if !tree.exists() && new.exists() {
-            // An earlier try has died between its two renames.
+            // An earlier attempt was interrupted between its two renames.
             fs::rename(&new, &tree).map_err(disk)?;
         }
         let flaw = tables::inspect(&tree, space, has_valid_checksum).map_err(disk)?;
         damaged.extend(dir.describe(flaw)?.map(|what| (space, what)));
     }
     for (index, (space, what)) in damaged.iter().enumerate() {
-        // A file of this tree may be in one that is archived already, or in one that will be.
+        // A file of this tree may be in another damaged tree, whether that is archived yet or not.
         let archived = dir.archive.folder();
         let archived = archived.as_deref().map_or(Ok(Vec::new()), entries);
         let mut others = archived.map_err(disk)?;
@@ -138,7 +140,7 @@ fn salvage(
     fs::create_dir_all(&tree)?;
     let rows =
         tables::salvage((&tree, others), &new, space, has_valid_checksum).inspect_err(|_| {
-            // It may have filled the disk.
+            // Remove the partial tree, because it may have filled the disk.
             let _ = fs::remove_dir_all(&new);
         })?;
     sync_folder(folder)?;
@@ -155,7 +157,8 @@ fn salvage(
     sync_folder(folder)
 }
 
-/// Returns what unreadable rows of a keyspace can cost, or `None` for an index that is rebuilt.
+/// Describes the consequences of losing rows of a keyspace. Returns `None` for an index that can be
+/// rebuilt.
 fn risk(space: Space) -> Option<&'static str> {
     Some(match space {
         Space::Body => "messages may be missing, and removed ones may be back",
@@ -186,7 +189,7 @@ fn make_tables(dir: &DataDir, options: &EmbeddedOptions) -> Result<(), OpenError
     unless_missing(fs::remove_dir_all(&new)).map_err(disk)?;
     if legacy::exists(dir).map_err(disk)? {
         legacy::upgrade(dir, options, &new)?;
-        // From here on an older version must not add to its engine.
+        // From here on, an older version must refuse the store instead of writing to it.
         dir.write_format().map_err(disk)?;
     } else if dir.has_format {
         return Err(dir.beyond_repair("its tables and its log are missing".to_owned()));

@@ -1,8 +1,9 @@
-//! Names the messages that a repair gives up, and finds their idempotency keys.
+//! Lists the messages that a repair cannot recover, and finds their idempotency keys.
 //!
-//! A key whose message is absent usually belongs to a message that was handled, and must stay. A
-//! message counts as lost only if its body is damaged, or an index still has an entry for it. This
-//! module changes no row: the list is on disk before the rebuild destroys that evidence.
+//! A key whose message is absent usually belongs to a message that was handled, and must be kept. A
+//! message counts as lost only if its body is damaged, or if its body is missing but an index still
+//! lists it. This module changes no rows, so the list is on disk before the rebuild destroys that
+//! evidence.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +21,8 @@ const DROPPED_KEY: &str = "dropped-key";
 const DOUBTFUL_KEY: &str = "doubtful-key";
 pub(crate) const DEFINITION: &str = "lost-definition";
 
-/// The first word of each kind of entry in the list, and its line in the report.
+/// The kinds of entries in the list of losses: each kind's first word, and its description in the
+/// report.
 const KINDS: [(&str, &str); 4] = [
     (MESSAGE, "messages known to be lost"),
     (
@@ -38,9 +40,10 @@ const KINDS: [(&str, &str); 4] = [
 /// The keyspaces whose tables may disagree with the log.
 #[derive(Default)]
 pub(crate) struct SuspectKeyspaces {
-    /// Salvaged, or older than the other tables: rows may be missing, and removed ones be back.
+    /// The keyspaces that were salvaged or are older than the others. They may lack rows, and
+    /// deleted rows may have reappeared.
     pub(crate) stale: BTreeSet<Space>,
-    /// Newer than the log.
+    /// The keyspaces that contain batches newer than the end of the log.
     pub(crate) ahead: BTreeSet<Space>,
 }
 
@@ -50,14 +53,15 @@ impl SuspectKeyspaces {
     }
 }
 
-/// The rows that a rebuild has to remove.
+/// The lost messages and idempotency keys whose rows a repair has to remove.
 #[derive(Default)]
 pub(crate) struct Losses {
-    /// The sequences of lost messages, with their queues if an index names those.
+    /// The sequence number of each lost message, with its queue if an index still names that.
     pub(crate) messages: BTreeMap<u64, Option<QueueNo>>,
-    /// The idempotency keys of those messages.
+    /// The row keys of the idempotency keys that belong to lost messages.
     pub(crate) keys: Vec<Key>,
-    /// Above the queue number of every key, so that a new queue does not inherit keys.
+    /// A queue number higher than any that an idempotency key refers to, so that a new queue does
+    /// not inherit old keys.
     pub(crate) next_queue: QueueNo,
 }
 
@@ -65,13 +69,13 @@ struct LossScan<'a> {
     engine: &'a Engine,
     view: View,
     queues: BTreeMap<QueueNo, QueueRow>,
-    /// The sequences of intact messages, sorted.
+    /// The sorted sequence numbers of the intact messages.
     intact: Vec<u64>,
     origins: Origins,
     losses: Losses,
 }
 
-/// Finds what is lost, and adds it to the list and the report of the archive.
+/// Finds the lost messages and their idempotency keys, and records them in the repair archive.
 pub(crate) fn find_losses(
     engine: &Engine,
     suspects: &SuspectKeyspaces,
@@ -93,7 +97,7 @@ pub(crate) fn find_losses(
     Ok(found.losses)
 }
 
-/// Adds entries to the list, and reports the total of each kind that is among them.
+/// Adds entries to the list of losses, and adds the total for each kind of entry to the report.
 pub(crate) fn record(archive: &Archive, entries: Vec<String>) -> Result<(), StoreError> {
     let all = archive.list(entries).map_err(WriteFault::from)?;
     let mut lines = Vec::new();
@@ -106,7 +110,7 @@ pub(crate) fn record(archive: &Archive, entries: Vec<String>) -> Result<(), Stor
     Ok(archive.report(&lines).map_err(WriteFault::from)?)
 }
 
-/// Returns the ending of the report's lines that refer to the list.
+/// Returns the suffix with which a line of the repair report refers to the list of losses.
 pub(crate) fn list_hint() -> String {
     format!(", listed in {LIST_FILE}")
 }
@@ -125,7 +129,7 @@ impl LossScan<'_> {
             Ok(())
         })?;
         for space in INDEXES {
-            // If only the index is stale, an entry without a body is that of a handled message.
+            // If only the index is stale, an entry without a body belongs to a handled message.
             let is_evidence = !suspects.stale.contains(&space) || suspects.has(Space::Body);
             scan::scan_entries(self.engine, &self.view, space, |queue, sequence| {
                 if self.intact.binary_search(&sequence).is_err()
@@ -138,7 +142,8 @@ impl LossScan<'_> {
         Ok(())
     }
 
-    /// Returns whether a message may be lost, together with its index entry, while its key is not.
+    /// Returns whether a message may have been lost without a trace, leaving only its idempotency
+    /// key.
     fn may_miss_messages(&self, suspects: &SuspectKeyspaces) -> bool {
         let counted: i64 = self.queues.values().map(|row| row.counts.depth()).sum();
         let found = self.intact.len() + self.losses.messages.len();
@@ -163,7 +168,7 @@ impl LossScan<'_> {
             let (id, mut line) = (self.origins.describe(sequence), MESSAGE.to_owned());
             line += &format!(" id={id}");
             if let (None, Some(FormatRow { origin, .. })) = (self.origins.id(sequence), format) {
-                // It is wrong if the store was restored or repaired since the put.
+                // This guess is wrong if the store was restored or repaired since the put.
                 let sequence = Sequence(sequence);
                 line += &format!(" probably={}", MessageId { origin, sequence });
             }
@@ -183,7 +188,7 @@ impl LossScan<'_> {
             };
             next_queue = next_queue.max(number + 1);
             let sequence = id.sequence.0;
-            // A key that came with a moved queue has the id of another queue manager.
+            // A key that arrived with a moved queue holds an id from another queue manager.
             let is_ours = self.origins.id(sequence).is_none_or(|known| known == id);
             let kind = if is_ours && self.losses.messages.contains_key(&sequence) {
                 dropped.push(key.to_vec());

@@ -1,9 +1,10 @@
-//! After an accepted loss: every index and every count is made anew from bodies and places.
+//! Rebuilds all indexes and counts from the message bodies and state rows, after a loss was
+//! accepted.
 //!
-//! A body says in which queue its message was put; a place row says where it stands when that is
-//! not simply there and ready. A message whose removal was lost with the rest comes again; one
-//! whose body was lost does not. One whose queue was lost stands in `recovered-N`. Takes time with
-//! the number of messages: nothing else in the store does.
+//! A body row names the queue to which the message was put. A state row, if there is one, gives its
+//! current queue and state. A message whose removal was lost is delivered again, and a message
+//! whose body was lost is dropped. Messages of a lost queue go to a queue named `recovered-N`.
+//! Unlike normal startup, this takes time proportional to the number of messages.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -27,13 +28,14 @@ use crate::embedded::format::codec::{
 use crate::embedded::format::layout::{self, Key, QueueNo, Space};
 use crate::embedded::index::message::{MessageInfo, Placement};
 
-/// Rows or messages in one batch.
+/// The number of rows or messages that a repair writes in one batch.
 const CHUNK: usize = 4096;
 
-/// Commit numbers that are passed over, so that no revision of a state is given twice.
+/// How many commit numbers a repair skips, so that no state revision of a lost commit is used
+/// again.
 const LOST_COMMITS_MAX: u64 = 1 << 32;
 
-/// Keyspaces that hold nothing but what follows from bodies and places.
+/// The keyspaces that can be rebuilt entirely from the message bodies and state rows.
 const DERIVED: [Space; 7] = [
     Space::Ready,
     Space::Requeued,
@@ -46,18 +48,16 @@ const DERIVED: [Space; 7] = [
 
 struct Rebuild<'a> {
     engine: &'a Engine,
-    /// The sequence and the queue of each place row, sorted.
+    /// The sequence number and queue of each message that has a state row, sorted.
     places: Vec<(u64, QueueNo)>,
     progress: ProgressRow,
     queues: BTreeMap<QueueNo, QueueRow>,
     counts_by_group: HashMap<Key, GroupCountsRow>,
 }
 
-/// Removes what is left of lost messages, and rebuilds all indexes and counts. Reports each queue
-/// whose depth has changed or whose definition is lost.
-///
-/// # Errors
-/// A failed read or write; it can be tried again.
+/// Removes the remaining rows of lost messages, and rebuilds all indexes and counts. Reports each
+/// queue whose depth has changed or whose definition is lost. After an error it can be called
+/// again.
 pub(crate) fn rebuild(engine: &Engine, lost: &Losses, archive: &Archive) -> Result<(), StoreError> {
     remove_lost(engine, lost)?;
     engine.flush(Extent::All, u64::MAX)?;
@@ -89,7 +89,8 @@ pub(crate) fn rebuild(engine: &Engine, lost: &Losses, archive: &Archive) -> Resu
     rebuild.index_messages(&view)?;
     rebuild.drop_stale_places(&view)?;
     rebuild.add_defined_queues(&view)?;
-    // The old counts are overwritten next, and an interrupted repair could not compare them again.
+    // Report first, because the old counts are overwritten next and a resumed repair could not
+    // compare them.
     rebuild.report(&view, &depths, archive)?;
     rebuild.finish(&view)?;
     engine.flush(Extent::All, u64::MAX)?;
@@ -124,7 +125,8 @@ fn empty_queue(name: String) -> QueueRow {
     }
 }
 
-/// A queue whose deletion was lost has the name of the one that was defined after it.
+/// Renames the older of two queues with the same name to `recovered-N`. Such duplicates arise if a
+/// queue's deletion was lost and the name was reused.
 fn rename_duplicates(queues: &mut BTreeMap<QueueNo, QueueRow>) {
     let mut names = BTreeSet::new();
     for (number, row) in queues.iter_mut().rev() {
@@ -135,7 +137,8 @@ fn rename_duplicates(queues: &mut BTreeMap<QueueNo, QueueRow>) {
 }
 
 impl Rebuild<'_> {
-    /// Returns the queue that a place row names for a message. If several do, the last one counts.
+    /// Returns the queue that a message's state row names. If there are several such rows, the
+    /// highest queue number wins.
     fn placed_in(&self, sequence: u64) -> Option<QueueNo> {
         let behind = self.places.partition_point(|(it, _)| *it <= sequence);
         let (found, queue) = self.places[..behind].last()?;
@@ -156,7 +159,7 @@ impl Rebuild<'_> {
         self.write(batch)
     }
 
-    /// Removes places whose messages are gone, or stand in another queue too.
+    /// Deletes the state rows of messages that no longer exist or that belong to another queue.
     fn drop_stale_places(&self, view: &View) -> Result<(), StoreError> {
         let mut stale = Vec::new();
         for key in self.engine.keys(view, Space::Place) {
@@ -198,7 +201,7 @@ impl Rebuild<'_> {
         losses::record(archive, undefined)
     }
 
-    /// A queue whose definition has outlived its row is there, and empty.
+    /// Creates an empty queue for each queue definition whose counts row was lost.
     fn add_defined_queues(&mut self, view: &View) -> Result<(), StoreError> {
         let known: BTreeSet<String> = self.queues.values().map(|row| row.name.clone()).collect();
         for key in self.engine.keys(view, Space::Meta) {
@@ -216,7 +219,7 @@ impl Rebuild<'_> {
         Ok(())
     }
 
-    /// Plans the indexes of one message.
+    /// Plans the index entries for one message.
     fn plan(&mut self, batch: &mut Batch, view: &View, body: &BodyRow) -> Result<(), StoreError> {
         let sequence = body.header.id.sequence.0;
         let placed_in = self.placed_in(sequence);
@@ -310,7 +313,8 @@ impl Rebuild<'_> {
         Ok(())
     }
 
-    /// Returns the highest revision of any state. Meta may have lost the count of commits.
+    /// Returns the highest revision of any plugin state value. It is a lower bound for the commit
+    /// counter, which may have been lost.
     fn last_revision(&self, view: &View) -> u64 {
         let rows = self
             .engine

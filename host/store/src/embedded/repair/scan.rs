@@ -15,11 +15,11 @@ use crate::embedded::format::codec::{IndexRow, PlaceRow, QueueRow, Record};
 use crate::embedded::format::layout::{self, Key, PAST_ALL_KEYS, QueueNo, SEQUENCE_BITS, Space};
 use crate::embedded::index::lookup::read_parts;
 
-/// Each stored message has exactly one entry in these keyspaces together.
+/// The keyspaces that index messages. Each stored message has exactly one entry in one of them.
 pub(crate) const INDEXES: [Space; 3] = [Space::Ready, Space::Group, Space::Place];
 
-/// Visits the rows of a range, except damaged ones. A read that fails for another reason is an
-/// error, because it is no reason to give a row up.
+/// Calls `visit` for each row in a key range, skipping damaged rows. Any other read failure is
+/// returned as an error, because it does not justify dropping the row.
 pub(crate) fn scan_rows<T: DeserializeOwned>(
     engine: &Engine,
     view: &View,
@@ -62,7 +62,7 @@ pub(crate) fn is_defined(engine: &Engine, view: &View, name: &str) -> Result<boo
     }
 }
 
-/// Visits the queue and the sequence of each entry in one of the [`INDEXES`].
+/// Calls `visit` with the queue number and sequence number of each message in the given index.
 pub(crate) fn scan_entries(
     engine: &Engine,
     view: &View,
@@ -93,8 +93,8 @@ pub(crate) fn scan_entries(
     })
 }
 
-/// Visits each message in the order of sequences, with its first row if the whole body is intact,
-/// or else with a description of the damage. Returns the number of rows.
+/// Calls `visit` for each message in sequence order, passing its body row if the whole body is
+/// intact and a description of the damage otherwise. Returns the number of rows scanned.
 pub(crate) fn scan_bodies(
     engine: &Engine,
     view: &View,
@@ -123,8 +123,9 @@ pub(crate) fn scan_bodies(
     Ok(rows)
 }
 
-/// Derives the ids of messages whose bodies are gone. The indexes hold only sequences, but all
-/// messages of one opening of the store have the same origin.
+/// Reconstructs the ids of messages whose bodies are lost. An id is an origin and a sequence
+/// number. The indexes store only the sequence number, but all messages put between two restarts
+/// share one origin.
 #[derive(Default)]
 pub(crate) struct Origins(BTreeMap<u64, u32>);
 
@@ -133,14 +134,15 @@ impl Origins {
         self.0.insert(id.sequence.0 >> SEQUENCE_BITS, id.origin);
     }
 
-    /// Returns `None` if no message of the same opening is known.
+    /// Returns the id of the message with this sequence number, or `None` if no intact message from
+    /// the same run of the store reveals its origin.
     pub(crate) fn id(&self, sequence: u64) -> Option<MessageId> {
         let origin = *self.0.get(&(sequence >> SEQUENCE_BITS))?;
         let sequence = Sequence(sequence);
         Some(MessageId { origin, sequence })
     }
 
-    /// Returns the id as text, or its known part.
+    /// Formats a message's id for a report, with `*` in place of an unknown origin.
     pub(crate) fn describe(&self, sequence: u64) -> String {
         self.id(sequence)
             .map_or_else(|| format!("*{sequence:016x}"), |id| id.to_string())

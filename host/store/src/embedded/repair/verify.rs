@@ -1,4 +1,4 @@
-//! Reads a whole store that no host has open, and says what is wrong with it.
+//! Verifies a store that no host has open, and reports any damage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -20,36 +20,38 @@ use crate::embedded::open::trees;
 use crate::embedded::options::{EmbeddedOptions, OpenError};
 use crate::tables::{self, LsmTables};
 
-/// Faults that are described.
+/// The maximum number of faults that a verification reports.
 const FAULTS_MAX: usize = 32;
 
 const MORE_FAULTS: &str = "there are more faults than are listed here";
 
-/// Each block is read once, so a large cache would only take memory.
+/// The block cache size for a verification, in bytes. Each block is read once, so a larger cache
+/// would only waste memory.
 const CACHE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// The number of buckets of a [`Balance`].
+/// The number of hash buckets used to compare message bodies with index entries.
 const BUCKETS: usize = 1 << 16;
 
-/// What was found in a store.
+/// The result of verifying a store.
 #[derive(Debug, Default, Serialize)]
 pub struct Verdict {
-    /// Empty for a sound store.
+    /// Descriptions of the damage found. The list is empty if the store is intact.
     pub faults: Vec<String>,
-    /// What is worth knowing and is no fault.
+    /// Observations that are not damage but may interest the operator.
     pub remarks: Vec<String>,
     pub queues: usize,
-    /// Messages that were read whole.
+    /// The number of messages that were read completely.
     pub messages: u64,
     pub rows: u64,
 }
 
 impl EmbeddedStore {
-    /// Checks every file and row of the store in `path`, and its counts against its messages. It
-    /// changes no data; only tables that a crash has left unfinished are deleted.
+    /// Verifies every file and row of the store in `path`, and compares the queue counts with the
+    /// messages. It changes no data, but deletes tables that a crash left unfinished.
     ///
     /// # Errors
-    /// It is in use, of a later version, or cannot be read at all. Damage is no error.
+    /// Fails if the store is in use, has a newer format or cannot be read at all. Damage is
+    /// reported in the result instead.
     pub fn verify(path: &Path, options: &EmbeddedOptions) -> Result<Verdict, OpenError> {
         let dir = DataDir::acquire(path, options)?;
         let mut verdict = Verdict::default();
@@ -69,7 +71,7 @@ impl EmbeddedStore {
         Ok(verdict)
     }
 
-    /// What this opening has given up because a loss was accepted, in sentences.
+    /// Returns the report of the data that was lost, if the store was repaired when it was opened.
     #[must_use]
     pub fn accepted_losses(&self) -> Vec<String> {
         self.shared.dir.archive.lines()
@@ -87,7 +89,7 @@ impl Verdict {
         }
     }
 
-    /// Damage becomes a fault.
+    /// Records a corruption error as a fault and returns `None`. Other results are passed through.
     fn read<T>(&mut self, result: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
         match result {
             Err(StoreError::Corrupt(what)) => {
@@ -131,7 +133,7 @@ impl Verdict {
             .map_err(|error| dir.store_error(error))
     }
 
-    /// Checks all rows except bodies.
+    /// Verifies the checksums of all rows except message bodies.
     fn check_rows(&mut self, engine: &Engine) -> Result<(), StoreError> {
         for space in Space::ALL.into_iter().filter(|it| *it != Space::Body) {
             for row in engine.scan(&engine.view(), space, &[], PAST_ALL_KEYS) {
@@ -183,7 +185,8 @@ impl Verdict {
         self.name_unmatched(engine, &balance)
     }
 
-    /// Scans again for the messages in the first buckets that do not balance.
+    /// Reports the messages that lack a body or an index entry, by rescanning the hash buckets that
+    /// do not match.
     fn name_unmatched(&mut self, engine: &Engine, balance: &Balance) -> Result<(), StoreError> {
         let uneven = (0..BUCKETS).filter(|bucket| balance.0[*bucket] != 0);
         let uneven: BTreeSet<usize> = uneven.take(FAULTS_MAX + 1).collect();
@@ -221,8 +224,9 @@ impl Verdict {
     }
 }
 
-/// Compares the sequences of bodies with those of index entries, which come in another order, in
-/// constant memory. Each bucket sums the hashes of its sequences, and is 0 if both sides agree.
+/// Compares the sequence numbers of bodies with those of index entries in constant memory, although
+/// they arrive in different orders. Each bucket adds the hashes of one side and subtracts the
+/// other's, so it is 0 if they agree.
 struct Balance(Vec<i64>);
 
 impl Balance {

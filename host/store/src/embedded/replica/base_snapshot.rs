@@ -1,6 +1,7 @@
-//! The base of a shared store: all rows as of one position, written by the owner so that the log
-//! can be pruned. It is written when the log has outgrown the last one, so at most two bytes of
-//! bases come to a byte of log.
+//! Writes base snapshots of a shared store, so that its log can be pruned.
+//!
+//! A base snapshot holds all rows as of one log position. The owner writes one when the log has
+//! outgrown the previous snapshot, so each byte of log costs at most two bytes of snapshots.
 
 use std::io;
 use std::sync::Arc;
@@ -20,16 +21,18 @@ use crate::{StopReason, StoreError};
 
 const PART_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// What a message takes in a base beside its body, about, in bytes.
+/// The approximate size of a message in a base snapshot, excluding its body, in bytes.
 const MESSAGE_BYTES: u64 = 96;
 
-/// Layers of the log that stay behind its end: more than a host replays after a restart.
+/// The number of log layers that pruning keeps. It is more than a host replays after a restart.
 const LAYERS_KEPT: u64 = LAYERS_TO_WAIT as u64 + 1;
 
-/// Steps that are left out after a failure.
+/// The number of steps that the snapshot writer skips after a failure.
 const STEPS_AFTER_FAILURE: u32 = 10;
 
-/// The note by which a follower that cannot read the database asks for a base up to some entry.
+/// The key of the roster note with which a follower requests a new base snapshot, because it cannot
+/// read the log or the current snapshot. The note's value is the log entry that the snapshot must
+/// include.
 pub(crate) const WANTED: &str = "wants-base";
 
 pub(crate) struct BaseSnapshotWriter {
@@ -40,7 +43,7 @@ pub(crate) struct BaseSnapshotWriter {
 }
 
 impl BaseSnapshotWriter {
-    /// `None` for a store of one host.
+    /// Creates the snapshot writer of a shared store. Returns `None` for a local store.
     pub(crate) fn of(shared: &Arc<StoreState>) -> Option<Self> {
         let member = shared.shared_log.as_ref()?.member.clone();
         Some(Self {
@@ -87,7 +90,7 @@ impl BaseSnapshotWriter {
         if canary("log-never-pruned") {
             return Ok(());
         }
-        // After a failure too: each try leaves parts behind.
+        // Prune after a failure too, because each failed attempt leaves snapshot parts behind.
         let kept = self.shared.options.layer_bytes.saturating_mul(LAYERS_KEPT);
         while is_running(&self.shared)
             && self
@@ -119,7 +122,8 @@ impl BaseSnapshotWriter {
 }
 
 impl EmbeddedStore {
-    /// Makes this store's rows those of a shared store that never had an owner, all or none.
+    /// Copies all rows of this store into an unused shared store, atomically. Fails if the database
+    /// already holds a store.
     pub fn upload(&self, database: &dyn Database) -> io::Result<()> {
         let mut connection = database.connect();
         let state = connection.look()?;
@@ -134,7 +138,7 @@ impl EmbeddedStore {
         }
     }
 
-    /// Where the store ends, and a checksum of all its rows.
+    /// Returns the store's log position and a checksum of all its rows, for comparing two copies.
     pub fn digest(&self) -> Result<(Position, u32), StoreError> {
         digest(self.shared.engine.read().as_ref().ok_or_else(closed)?)
     }
@@ -150,7 +154,8 @@ fn message_bytes(shared: &StoreState) -> u64 {
     stored.bytes.unsigned_abs() + stored.messages.unsigned_abs() * MESSAGE_BYTES
 }
 
-/// Writes and publishes a base. Without an `offset` it is the beginning of a new log.
+/// Writes a base snapshot to the database and publishes it. If `offset` is `None`, the snapshot
+/// initialises a new shared store. Returns whether the database accepted the snapshot.
 fn write(
     shared: &StoreState,
     connection: &mut dyn Connection,
@@ -207,8 +212,10 @@ pub(crate) fn digest(engine: &Engine) -> Result<(Position, u32), StoreError> {
     Ok((position, checksum))
 }
 
-/// Gives all rows to `take`, encoded as batches. It fails unless each matches its checksum and the
-/// messages match the queues' counts: a bad base would replace the log that could mend it.
+/// Encodes all rows in parts of about `part_bytes` and passes each part to `take`.
+///
+/// Fails if a row has a wrong checksum or if the number of messages differs from the queues'
+/// counts, because a bad snapshot would replace the log that could repair it.
 fn each_part(
     engine: &Engine,
     view: &View,

@@ -1,5 +1,5 @@
-//! A host's copy of a shared store: tables without a log of their own. The database has all that
-//! they have, so any doubt about them is answered by making them anew.
+//! A host's local copy of a shared store: tables without a local log. The database holds all of
+//! their data, so a copy that may be inconsistent is simply rebuilt.
 
 use std::io;
 use std::sync::Arc;
@@ -23,23 +23,23 @@ use crate::log::Log as _;
 use crate::panics::contain;
 use crate::tables::{LsmTables, Tables};
 
-/// A merge of tables on a thread of its own.
+/// The handle of a thread that compacts tables.
 pub(crate) type CompactionThread = JoinHandle<io::Result<()>>;
 
 pub(crate) enum CopyState {
-    /// Whatever the tables hold must go.
+    /// There is no usable copy. Any rows in the tables must be discarded.
     Empty,
     Filling(Filling),
     Complete(Box<Engine>),
 }
 
-/// Tables that are given a base, part by part.
+/// A local copy that is being loaded from a base snapshot, part by part.
 pub(crate) struct Filling {
     tables: Arc<dyn Tables>,
     pub(crate) base: BaseSnapshot,
     pub(crate) next_part: u32,
     pub(crate) checksum: u32,
-    /// The next parts, read while the last ones were written.
+    /// The next parts of the snapshot, prefetched while the previous ones were written.
     pub(crate) ahead: Vec<Vec<u8>>,
 }
 
@@ -47,12 +47,12 @@ pub(crate) struct LocalCopy {
     pub(crate) stage: CopyState,
     pub(crate) compaction: BackgroundCompaction,
     pub(crate) log: Arc<SharedLog>,
-    /// Tables that are not in the directory.
+    /// Tables that the caller supplied, which are used instead of those in the directory.
     external_tables: Option<Arc<dyn Tables>>,
-    /// The last base that its size was compared with.
+    /// The id of the last base snapshot whose size was compared with the copy's disk use.
     compared: u64,
     pub(crate) options: EmbeddedOptions,
-    /// Last, as it holds the lock.
+    /// The locked data directory. It is the last field, so that the lock is released last.
     pub(crate) dir: DataDir,
 }
 
@@ -160,7 +160,7 @@ impl LocalCopy {
         Ok(())
     }
 
-    /// Declares tables that have all parts to be a copy.
+    /// Marks the copy as complete, after all parts of the base snapshot have been loaded.
     pub(crate) fn end_fill(&mut self, origin: u32) -> io::Result<()> {
         let CopyState::Filling(Filling { tables, base, .. }) = &self.stage else {
             return Ok(());
@@ -180,10 +180,10 @@ impl LocalCopy {
         Ok(())
     }
 
-    /// Folds what is due, and gives space back once the store has shrunk.
+    /// Flushes and compacts the copy as needed, and reclaims disk space if the store has shrunk.
     pub(crate) fn maintain(&mut self, state: &State) -> io::Result<()> {
         let maintained = self.flush_and_compact(state);
-        // A copy that cannot be folded would never come to the entries that shrink it.
+        // A copy that has no room to flush would never reach the entries that shrink it.
         if maintained.as_ref().is_err_and(is_shortage)
             && let (Some(engine), Some(base)) = (self.engine(), state.base)
             && engine.end().number < base.position.number
@@ -217,7 +217,8 @@ impl LocalCopy {
 }
 
 impl Filling {
-    /// False when a part is damaged. An error is the tables', and it may be given the parts again.
+    /// Writes snapshot parts to the tables. Returns `false` if a part is damaged. After an error,
+    /// which comes from the tables, the same parts may be passed again.
     pub(crate) fn add(&mut self, parts: &[Vec<u8>]) -> io::Result<bool> {
         let mut rows = Vec::new();
         if parts
@@ -243,7 +244,7 @@ impl Filling {
     }
 }
 
-/// Merges tables beside the follower, so that a take-over need not wait for that.
+/// Compacts a follower's tables on a background thread, so that a failover does not wait for it.
 #[derive(Default)]
 pub(crate) struct BackgroundCompaction(Option<(Arc<dyn Tables>, CompactionThread)>);
 
@@ -272,7 +273,8 @@ impl BackgroundCompaction {
         Ok(())
     }
 
-    /// Reports how a merge has ended, and `waits` for that if asked to.
+    /// Returns whether a compaction is still running, or the error of one that has failed. If
+    /// `waits` is set, blocks until the compaction ends.
     pub(crate) fn is_running(&mut self, waits: bool) -> io::Result<bool> {
         if let Some((_, compaction)) = self
             .0

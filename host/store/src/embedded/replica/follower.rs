@@ -1,5 +1,5 @@
-//! A host that does not own the shared store: it applies the log to its copy, and claims the lease
-//! when it may.
+//! The follower role in a shared store. A follower applies the shared log to its local copy, and
+//! claims the lease when it becomes available.
 
 use std::io;
 use std::panic::resume_unwind;
@@ -21,23 +21,23 @@ use crate::embedded::options::{EmbeddedOptions, OpenError};
 use crate::log::{Log as _, Position};
 use crate::tables::Tables;
 
-/// The time between two looks at the database. A handover waits for the next one.
+/// The interval at which a follower polls the database. It adds to the duration of a handover.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Parts of a base that are read ahead, and then written with one round of syncs.
+/// The number of snapshot parts that are prefetched and then written with one round of syncs.
 const PARTS_AHEAD: usize = 4;
 
-/// What a follower's step has come to.
+/// The outcome of one step of a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// The next one can wait a moment.
+    /// There is no pending work, so the caller can pause before the next step.
     Idle,
     Busy,
-    /// It holds the lease: [`Follower::promote`] it.
+    /// The follower has acquired the lease. The caller should call [`Follower::promote`].
     Claimed,
 }
 
-/// Why a step has failed.
+/// The reason why a follower's step failed.
 enum Fault {
     Database(io::Error),
     Disk(io::Error),
@@ -47,21 +47,23 @@ pub struct Follower {
     copy: LocalCopy,
     log: Arc<SharedLog>,
     candidate: Candidate,
-    /// Where the log ended at the first look. A fold may have written rows up to there.
+    /// The number of the last log entry at the first poll. The tables may already contain rows up
+    /// to that entry.
     first_end: Option<u64>,
-    /// Of the last claim that was sent.
+    /// The reason given in this follower's most recent attempt to claim the lease.
     reason: Option<Reason>,
     is_claimed: bool,
-    /// The base that did not match its checksum.
+    /// The id of a base snapshot that was found to be damaged.
     damaged_base: Option<u64>,
-    /// By the stopwatch.
+    /// The monotonic time at which the next checkpoint is due.
     next_checkpoint: Duration,
-    /// What the last step has failed with.
+    /// The error message of the last step, if it failed.
     trouble: Option<String>,
 }
 
 impl Follower {
-    /// Opens the copy in `path`, or makes room for one. It asks the database nothing yet.
+    /// Opens the local copy in `path`, or prepares the directory for a new one. It does not contact
+    /// the database yet.
     pub fn open(
         path: &Path,
         member: Arc<Member>,
@@ -70,7 +72,7 @@ impl Follower {
         Self::new(DataDir::acquire(path, &options)?, None, member, options)
     }
 
-    /// The same with a copy that is nothing but `disk` and `tables`.
+    /// Opens a follower whose copy is kept in the given `disk` and `tables`, for simulations.
     pub fn open_on(
         disk: Arc<dyn Disk>,
         tables: Arc<dyn Tables>,
@@ -102,7 +104,9 @@ impl Follower {
         })
     }
 
-    /// Follows until this host owns the store, or `stop` is set. For a copy in a directory.
+    /// Follows the shared log until this host becomes the owner, and returns the opened store.
+    /// Returns `None` if `stop` is set first. The follower must have been created by
+    /// [`Self::open`].
     pub fn run(mut self, stop: &AtomicBool) -> Result<Option<EmbeddedStore>, OpenError> {
         let (path, options) = (self.copy.dir.path().to_owned(), self.copy.options.clone());
         let member = self.log.member.clone();
@@ -139,10 +143,11 @@ impl Follower {
         }
     }
 
-    /// Looks at the database once, and does a bounded amount of what follows from that.
+    /// Polls the database once and does a bounded amount of the resulting work.
     ///
     /// # Errors
-    /// The database has lost commits, or this host's disk fails. All else is tried again.
+    /// Fails if the database has lost commits or this host's disk fails. Other failures are retried
+    /// by the next step.
     pub fn step(&mut self) -> Result<Step, OpenError> {
         if self.is_claimed {
             return Ok(Step::Claimed);
@@ -167,7 +172,8 @@ impl Follower {
         Ok(step)
     }
 
-    /// The store, after [`Step::Claimed`]; `None` when this host has lost it again.
+    /// Opens the local copy as the store, after a step has returned [`Step::Claimed`]. Returns
+    /// `None` if this host has lost the lease again.
     pub fn promote(self) -> Result<Option<EmbeddedStore>, OpenError> {
         match self.reason.filter(|_| self.is_claimed) {
             Some(reason) => EmbeddedStore::from_copy(self.copy, reason),
@@ -175,7 +181,7 @@ impl Follower {
         }
     }
 
-    /// Where the copy ends, and a checksum of all its rows.
+    /// Returns the copy's log position and a checksum of all its rows, for comparing two copies.
     pub fn digest(&self) -> Result<(Position, u32), StoreError> {
         let filling = || StoreError::Unavailable("the copy is being filled".to_owned());
         base_snapshot::digest(self.copy.engine().ok_or_else(filling)?)
@@ -229,7 +235,8 @@ impl Follower {
             .candidate
             .reason(&state.lease, &member, self.obstacle().is_some())
         {
-            // The lease was revoked, and its last holder may rely on it until it would have ended.
+            // The lease was revoked, and its last holder may rely on it until it would have
+            // expired.
             Some(Reason::Released) if accepts_loss => {
                 match self.candidate.has_expired(&state.lease) {
                     true => self.claim(&state, Reason::LeaseExpired),
@@ -241,7 +248,8 @@ impl Follower {
         }
     }
 
-    /// Folds what is due. A host that is behind fetches the next layer meanwhile.
+    /// Flushes and compacts the copy as needed. A follower that lags prefetches more of the log
+    /// meanwhile.
     fn maintain(&mut self, state: &State) -> Result<(), Fault> {
         let (log, options) = (&self.log, &self.copy.options);
         let flushing = self.copy.engine().filter(|engine| {
@@ -253,7 +261,7 @@ impl Follower {
     }
 
     fn checkpoint(&self) -> io::Result<()> {
-        // Until tables that are given up are marked so, the old mark must stand against them.
+        // Keep the old high-water mark until discarded tables are marked, so that it rejects them.
         self.copy.engine().map_or(Ok(()), |_| self.log.checkpoint())
     }
 
@@ -281,7 +289,7 @@ impl Follower {
         Ok(state)
     }
 
-    /// Brings a copy that is not whole some parts further.
+    /// Loads the next parts of the base snapshot into an incomplete copy.
     fn fill(&mut self, state: &State) -> Result<(), Fault> {
         let base = state.base.unwrap_or_default();
         if self.damaged_base == Some(base.id) {
@@ -301,7 +309,8 @@ impl Follower {
             }
         };
         if filling.next_part < base.parts {
-            // If not, the base may just have been replaced, which the next look shows.
+            // If this fails, the snapshot may just have been replaced. The next poll will show
+            // that.
             if add_parts(filling, &self.log, self.copy.options.stepped)? {
                 return Ok(());
             }
@@ -312,7 +321,7 @@ impl Follower {
         Ok(())
     }
 
-    /// Applies some of the log; true when that was all that may be read.
+    /// Applies the next log entries to the copy. Returns `true` if the copy has caught up.
     fn apply(&mut self, state: &State) -> Result<bool, Fault> {
         let Some(engine) = self.copy.engine() else {
             return Ok(false);
@@ -362,7 +371,8 @@ impl Follower {
         Ok(Step::Claimed)
     }
 
-    /// Does what a fault calls for, and puts it into words.
+    /// Reacts to a failed step and returns a description of the failure. Returns an error if the
+    /// follower must stop.
     fn handle_fault(&mut self, fault: Fault) -> Result<String, OpenError> {
         match fault {
             Fault::Disk(error) if is_shortage(&error) => {
@@ -381,7 +391,8 @@ impl Follower {
                     .observe(None, self.log.member.clock.stopwatch());
                 match mismatch(&error) {
                     Some(Mismatch::Lost(what)) => {
-                        // This host may be the only one that knows, so it stays until that is told.
+                        // This host may be the only one that knows of the loss, so it stays until
+                        // it is recorded.
                         if let Err(error) = self.log.record_loss(what) {
                             self.checkpoint()
                                 .map_err(|error| self.copy.dir.disk_error(error))?;
@@ -403,7 +414,7 @@ impl Follower {
     fn accept_loss(&mut self, what: &str) -> Result<(), OpenError> {
         let has_joined = self.log.member.host_state.lock().has_joined;
         if has_joined || !self.copy.options.accept_loss {
-            // So that a restart does not forget it.
+            // Write the high-water mark, so that a restart detects the loss again.
             self.checkpoint()
                 .map_err(|error| self.copy.dir.disk_error(error))?;
             return Err(OpenError::Diverged {
@@ -417,7 +428,7 @@ impl Follower {
     }
 }
 
-/// False when a part is missing or damaged.
+/// Loads the next snapshot parts into the tables. Returns `false` if a part is missing or damaged.
 fn add_parts(filling: &mut Filling, log: &SharedLog, is_stepped: bool) -> Result<bool, Fault> {
     let base = filling.base;
     let read = |first: u32, most: usize| -> io::Result<Vec<Vec<u8>>> {
@@ -442,7 +453,8 @@ fn add_parts(filling: &mut Filling, log: &SharedLog, is_stepped: bool) -> Result
     Ok(is_added)
 }
 
-/// Has disk and database work at the same time. Without a thread nothing is read.
+/// Runs a disk write and a database read concurrently. The read is skipped if no thread can be
+/// spawned for it.
 fn write_and_read<W, R: Default + Send>(
     write: impl FnOnce() -> io::Result<W>,
     read: Option<impl FnOnce() -> io::Result<R> + Send>,
@@ -460,7 +472,7 @@ fn write_and_read<W, R: Default + Send>(
         );
         match (written, read) {
             (Ok(written), Ok(read)) => Ok((written, read)),
-            // A full disk is met again, but a broken line would go unnoticed.
+            // A full disk will be detected again, but a broken connection would go unnoticed.
             (Err(error), Err(broken)) if is_shortage(&error) => Err(Fault::Database(broken)),
             (Err(error), _) => Err(Fault::Disk(error)),
             (_, Err(broken)) => Err(Fault::Database(broken)),

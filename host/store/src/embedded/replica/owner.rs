@@ -1,4 +1,5 @@
-//! What the owner of a shared store does beyond a store of one host.
+//! The additional duties of a shared store's owner: starting from a copy, renewing the lease and
+//! handing over.
 
 use oncue_core::unit_of_work::Unit;
 
@@ -20,7 +21,8 @@ use crate::log::Log as _;
 use crate::{CommitError, Recovered, StopReason, StoreError};
 
 impl EmbeddedStore {
-    /// Makes the store of a copy that has the whole log and holds the lease.
+    /// Opens a local copy as the store, after it has applied the whole log and this host has won
+    /// the lease. Returns `None` if the host cannot start as the owner and should follow again.
     pub(crate) fn from_copy(copy: LocalCopy, reason: Reason) -> Result<Option<Self>, OpenError> {
         let LocalCopy {
             dir,
@@ -52,7 +54,7 @@ impl EmbeddedStore {
         started
     }
 
-    /// Ends a turn as the owner, once the committer has ended.
+    /// Ends this host's term as the owner and releases the lease. The committer must have stopped.
     pub(crate) fn hand_over(&self, log: &SharedLog, engine: &Engine, progress: Progress) {
         let mut is_cut_off = self.shared.stop_reason() == Some(StopReason::Moved);
         if !is_cut_off && let Err(error) = write_last(&self.shared, engine, progress) {
@@ -61,7 +63,7 @@ impl EmbeddedStore {
         }
         log.release();
         let is_sound = !log.member.host_state.lock().distrusts_copy;
-        // After a planned handover the database has every entry, and a fold would only add tables.
+        // After a planned handover the database has every entry, and a flush would only add tables.
         if is_cut_off && is_sound && !self.shared.options.stepped {
             flush_before_closing(&self.shared.dir, engine);
         }
@@ -101,7 +103,8 @@ fn open(
     })
 }
 
-/// Refuses a unit that the database could not take. Sending it would hold up all other commits.
+/// Returns an error if a unit of work is too large for the database. Sending it would stall all
+/// other commits.
 pub(crate) fn oversize_refusal(log: &SharedLog, unit: &Unit) -> Option<CommitError> {
     let volatile = unit.puts.iter().filter(|put| !put.header.persistent);
     let bytes = weight(unit) - volatile.map(|put| put.body.len() as u64).sum::<u64>();
@@ -109,13 +112,14 @@ pub(crate) fn oversize_refusal(log: &SharedLog, unit: &Unit) -> Option<CommitErr
     (bytes > max).then_some(CommitError::TooLarge { bytes, max })
 }
 
-/// A bad row that a new copy has too is in the log, and every other host would meet it.
+/// Returns whether rebuilding the local copy may fix the damage. A damaged row that survives one
+/// rebuild must come from the shared log, so every other host would have it too.
 fn new_copy_may_help(log: &SharedLog, damage: &str) -> bool {
     damage.starts_with(BAD_BLOCK)
         || !std::mem::replace(&mut log.member.host_state.lock().has_replaced_copy, true)
 }
 
-/// Has the copy made anew when it is opened next.
+/// Marks the local copy to be rebuilt when it is next opened.
 fn distrust_copy(dir: &DataDir, log: &SharedLog) {
     log.member.host_state.lock().distrusts_copy = true;
     if let Err(error) = dir.set(Marker::Rebuilding) {
@@ -124,7 +128,8 @@ fn distrust_copy(dir: &DataDir, log: &SharedLog) {
 }
 
 impl StoreState {
-    /// The committer's part: beats when that is due, so a committer that is stuck loses the lease.
+    /// Renews the lease if a heartbeat is due. Only the committer calls this, so that a stuck
+    /// committer loses the lease.
     pub(crate) fn renew_lease(&self) {
         let Some(log) = &self.shared_log else { return };
         if self.stop_reason() == Some(StopReason::Moved) || !log.renew() {
@@ -138,14 +143,15 @@ impl StoreState {
         }
     }
 
-    /// Returns whether a write has failed for lack of room that the local disk's free space does
-    /// not show.
+    /// Returns whether a flush or the database has run out of space, which the local disk's free
+    /// space may not show.
     pub(crate) fn lacks_room(&self) -> bool {
         let log = self.shared_log.as_ref();
         self.maintenance.has_flush_failed() || log.is_some_and(|log| log.refusal.is_database_full())
     }
 
-    /// The guard's part, as the committer may be waiting for the database.
+    /// Pauses new work if the lease renewal is overdue, and resigns if the copy is damaged. The
+    /// disk guard calls this, because the committer may be blocked on the database.
     pub(crate) fn watch_lease(&self, engine: &Engine) {
         let Some(log) = &self.shared_log else { return };
         if let Some(what) = engine.damage().filter(|what| new_copy_may_help(log, what)) {
@@ -155,7 +161,7 @@ impl StoreState {
         }
     }
 
-    /// Leaves the store to another host, because this one's copy has failed.
+    /// Gives up ownership of the store, because this host's local copy has failed.
     pub(crate) fn resign(&self, log: &SharedLog, fault: &dyn std::fmt::Display) {
         distrust_copy(&self.dir, log);
         if self.stop_reason() != Some(StopReason::Moved) {
@@ -166,7 +172,8 @@ impl StoreState {
         }
     }
 
-    /// The answer to a batch that a shared log did not take, unless it is that of a full disk.
+    /// Returns the error for a batch that could not be appended to the shared log. Returns `None`
+    /// for a local store or a full disk.
     pub(crate) fn shared_refusal(&self, fault: &WriteFault) -> Option<CommitError> {
         let log = self.shared_log.as_ref()?;
         self.renew_lease();

@@ -20,7 +20,8 @@ use crate::embedded::repair::losses;
 use crate::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
 use crate::log::segment_name;
 
-/// A temporary store with the contents of a copy. It keeps the copy locked.
+/// A temporary store with the contents of a host's copy of a shared store. It keeps that copy
+/// locked.
 pub struct SalvagedCopy {
     store: EmbeddedStore,
     warnings: Vec<String>,
@@ -28,14 +29,15 @@ pub struct SalvagedCopy {
     _original: DataDir,
 }
 
-/// A folder that is deleted when this is dropped.
+/// A temporary folder that is deleted when this value is dropped.
 struct Scratch(PathBuf);
 
 impl SalvagedCopy {
-    /// Opens the copy in `path`. Only the rebuilt indexes take room.
+    /// Opens the copy of a shared store in `path`, without its database. Only the rebuilt indexes
+    /// need extra disk space.
     ///
     /// # Errors
-    /// The copy is in use or was never complete, or the disk fails.
+    /// Fails if the copy is in use or was never completed, or on an I/O error.
     pub fn open(path: &Path, options: &EmbeddedOptions) -> Result<Self, OpenError> {
         let original = DataDir::acquire(path, options)?;
         original.refuse_own_log()?;
@@ -52,7 +54,7 @@ impl SalvagedCopy {
         let mut is_one_moment = false;
         let end = match read_flush_row(&scratch.0, options) {
             Ok(Some(flushed)) => {
-                // An empty log that continues the tables.
+                // Create an empty log that starts where the tables end.
                 let number = flushed.position.number;
                 File::create(scratch.0.join(segment_name(number + 1))).map_err(disk)?;
                 is_one_moment = flushed.newest == number;
@@ -79,7 +81,7 @@ impl SalvagedCopy {
                            while what its handler put is missing";
             warnings.push(warning.to_owned());
         }
-        // The report's files, which its first line names, are deleted with the temporary store.
+        // Drop references to the report's files, which are deleted with the temporary store.
         let (lines, hint) = (store.accepted_losses(), losses::list_hint());
         warnings.extend(lines.iter().skip(1).map(|line| line.replace(&hint, "")));
         Ok(Self {
@@ -95,15 +97,15 @@ impl SalvagedCopy {
         &self.store
     }
 
-    /// Returns what the copy lacks or may lack, in sentences.
+    /// Returns warnings that describe the data that the copy lacks or may lack.
     #[must_use]
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 }
 
-/// Writes the entries that a copy holds only in memory to its tables, before the copy is closed.
-/// The database may be gone, and the copy then has the only messages left.
+/// Flushes a copy's memtable before the copy is closed. If the database is lost, the copy holds the
+/// only remaining messages.
 pub(crate) fn flush_before_closing(dir: &DataDir, engine: &Engine) {
     let room = dir.free_bytes().map_or(u64::MAX, |free| free / 2);
     if let Err(error) = engine.flush(Extent::All, room) {

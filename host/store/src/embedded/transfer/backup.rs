@@ -1,4 +1,5 @@
-//! The rows of a frozen view as the records of a backup. It takes no lock that a commit needs.
+//! Converts a snapshot of the store's rows into backup records. It takes no lock that a commit
+//! needs.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -21,7 +22,8 @@ use crate::embedded::state::StoreState;
 use crate::embedded::{EmbeddedStore, closed};
 use crate::{Store as _, StoreError};
 
-/// What is walked. A message has a place row, or else is ready or a free member of its group.
+/// The keyspaces that a backup scans, in order, each with an optional key prefix. A message is
+/// found through its state row if it has one, and otherwise through the `Ready` or `Group` index.
 const SECTIONS: [(Space, Option<u8>); 7] = [
     (Space::Meta, Some(layout::RECORD)),
     (Space::Ready, None),
@@ -63,7 +65,7 @@ impl BackupSnapshot {
             }
         }
         let contents = Contents {
-            // Drawn after the view, so it is above all in there.
+            // Allocated after the snapshot, so that it is higher than every id in the backup.
             next_id: store.next_id(),
             queues: names.len() as u64,
             messages: total.depth().unsigned_abs(),
@@ -77,7 +79,8 @@ impl BackupSnapshot {
         })
     }
 
-    /// Gives the record of a row that is no message; false when `emit` is full.
+    /// Emits the backup record for a definition, idempotency key, state value or task. Returns
+    /// `false` if `emit` is full.
     fn emit_row(
         &self,
         space: Space,
@@ -94,7 +97,7 @@ impl BackupSnapshot {
             }
             Space::Dedup => {
                 let (number, text) = layout::split_dedup(key).ok_or_else(wrong)?;
-                // Keys outlive their queue until their own time is over.
+                // The keys of a deleted queue remain stored until they expire.
                 let Some(queue) = self.queues.get(&number).cloned() else {
                     return Ok(true);
                 };
@@ -121,8 +124,8 @@ impl BackupSnapshot {
         })
     }
 
-    /// Gives the message at `at`, or the rest of it; false when `emit` is full. Leaves an offset in
-    /// `at` if that is within the body.
+    /// Emits the message at `at`, or the rest of its body. Returns `false` if `emit` is full, and
+    /// stores the offset in `at` if the body is incomplete.
     fn emit_message(
         &self,
         engine: &Engine,
@@ -182,7 +185,7 @@ impl Snapshot for BackupSnapshot {
                 };
                 if !has_room {
                     if at.offset == 0 {
-                        // The least key after this one.
+                        // Resume at the smallest key after this one.
                         at.key.push(0);
                     }
                     return Ok(Some(at));
@@ -195,7 +198,7 @@ impl Snapshot for BackupSnapshot {
     }
 }
 
-/// Queue, sequence and placement of the message that a row names.
+/// Decodes the queue, sequence number and state of a message from its index entry or state row.
 fn locate(
     space: Space,
     key: &[u8],

@@ -1,4 +1,5 @@
-//! A queue on its way to another store: read out here, adopted there.
+//! Moves a queue between stores: reads its messages and idempotency keys from the source store, and
+//! plans their rows in the destination store.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,8 @@ use crate::embedded::index::message::Placement;
 use crate::{Browsed, StoreError};
 
 impl Index {
-    /// See [`crate::Store::earliest`].
+    /// Returns up to `max` of a queue's oldest messages, whatever their state. See
+    /// [`crate::Store::earliest`].
     pub(crate) fn earliest(
         &mut self,
         engine: &Engine,
@@ -45,7 +47,7 @@ impl Index {
         Ok(messages)
     }
 
-    /// The first `max` sequences of each index and priority.
+    /// Returns the first `max` sequence numbers of each of a queue's indexes and priorities.
     fn fronts(
         &self,
         engine: &Engine,
@@ -88,7 +90,7 @@ impl Index {
         Ok(sequences)
     }
 
-    /// See [`crate::Store::keys`].
+    /// Returns up to `max` of a queue's idempotency keys that sort after `after`.
     pub(crate) fn used_keys(
         &self,
         engine: &Engine,
@@ -156,7 +158,8 @@ impl Batch {
 }
 
 impl Placement {
-    /// As a settle would have left the message.
+    /// Restores the attempt counts and the waiting or parked state that an imported message had in
+    /// its previous store.
     pub(crate) fn adopt(&mut self, past: &Past) {
         self.attempts = past.attempts;
         self.location = match past.waits {

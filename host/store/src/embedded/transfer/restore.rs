@@ -1,4 +1,5 @@
-//! A new store from a backup: the two things that units of work cannot do.
+//! Creates a store from a backup. This module does the two things that units of work cannot: it
+//! advances the sequence numbers, and it adds idempotency keys without messages.
 
 use std::io::BufRead;
 use std::path::Path;
@@ -14,12 +15,12 @@ use crate::embedded::{EmbeddedOptions, EmbeddedStore, OpenError, closed};
 use crate::{Store as _, StoreError};
 
 impl EmbeddedStore {
-    /// Makes a store in an empty directory, fills it, and closes it. It has an origin of its own,
-    /// and its new messages stand behind the restored ones.
+    /// Creates a store in an empty directory, fills it from a backup, and closes it. The store gets
+    /// a new origin number, and new messages are ordered after the restored ones.
     ///
     /// # Errors
-    /// [`RestoreError`]. The directory then holds a part of the backup, as it does after a kill:
-    /// the caller must keep it from being used.
+    /// After an error or a kill, the directory holds part of the backup. The caller must prevent it
+    /// from being used.
     pub fn restore<R: BufRead>(
         path: &Path,
         options: &EmbeddedOptions,
@@ -29,11 +30,8 @@ impl EmbeddedStore {
         Self::restore_into(|| Self::open_threaded(path, options), reader, progress)
     }
 
-    /// Does what [`Self::restore`] does and fails where it would fail, but cuts every body short.
-    /// The resulting store must only be inspected and then deleted.
-    ///
-    /// # Errors
-    /// [`RestoreError`].
+    /// Performs a trial restore that truncates every body to save space, but fails wherever
+    /// [`Self::restore`] would. The resulting store must only be inspected and then deleted.
     pub fn restore_without_bodies<R: BufRead>(
         path: &Path,
         options: &EmbeddedOptions,
@@ -52,7 +50,8 @@ impl EmbeddedStore {
         Self::open(path, options)
     }
 
-    /// The same into whichever new store `open` opens, each time that it is called.
+    /// Restores a backup into the new store that `open` returns. `open` is called twice and must
+    /// open the same store each time.
     #[doc(hidden)]
     pub fn restore_into<R: BufRead>(
         open: impl Fn() -> Result<Self, OpenError>,
@@ -82,7 +81,8 @@ impl EmbeddedStore {
         Ok(())
     }
 
-    /// Closes the store so that its next opening gives only sequences above that of `id`.
+    /// Closes the store so that, once reopened, it only allocates sequence numbers above that of
+    /// `id`.
     fn close_above(self, id: MessageId) -> Result<(), RestoreError> {
         if self.next_id().origin == id.origin {
             return Err(RestoreError::store(

@@ -1,4 +1,4 @@
-//! What must be the same after each step.
+//! Compares the store with the reference model after each step.
 
 use oncue_core::message::Message;
 use oncue_store::MessageState;
@@ -69,7 +69,7 @@ impl Run {
     }
 }
 
-/// Compares what was handed out, but for where the body is.
+/// Asserts that two lists of messages are equal, ignoring whether a body is inline or stored.
 pub(super) fn assert_same(taken: &[Message], expected: &[Message]) {
     let shown = |messages: &[Message]| {
         let parts = |m: &Message| {

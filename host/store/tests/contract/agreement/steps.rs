@@ -1,9 +1,9 @@
-//! What a run may do, and how such steps are drawn.
+//! The operations of a random run, and the strategies that generate them.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-/// Picks one of the things that there are at the time.
+/// A random index into a collection whose size is only known during the run.
 pub(super) type Pick = prop::sample::Index;
 
 #[derive(Clone, Debug)]
@@ -134,7 +134,7 @@ fn draft() -> impl Strategy<Value = Draft> {
         delay: times.0,
         life: times.1,
         max_depth: rest.1,
-        // Whether the key of a volatile message outlives a restart is not settled.
+        // It is unspecified whether the key of a non-persistent message survives a restart.
         persistent: rest.2 || key.is_some(),
         key,
         size: rest.3,

@@ -1,4 +1,5 @@
-//! Backups: what comes back, what is refused, and going on after a break.
+//! Tests of backups: what a restore brings back, which files it refuses, and resuming an
+//! interrupted download.
 
 use oncue_core::message::{Attempts, Message};
 use oncue_core::unit_of_work::{
@@ -15,7 +16,7 @@ fn begin(store: &dyn Store) -> Backup {
     Backup::new(store.snapshot().unwrap().unwrap(), NOW, &Random::default())
 }
 
-/// Appends the rest of a backup to the start of its file.
+/// Reads the rest of a backup and appends it to the partial `file`.
 fn finish(backup: &mut Backup, mut file: Vec<u8>) -> Vec<u8> {
     loop {
         let piece = backup.read_at(file.len() as u64).unwrap().unwrap();
@@ -57,7 +58,8 @@ fn messages(rig: &Rig) -> Vec<(Message, MessageState)> {
     all.map(|found| (found.message, found.state)).collect()
 }
 
-/// Two queues with messages in every state, in groups and without, mixed by chance.
+/// Creates a store with two queues that hold a random mix of messages in every state, with and
+/// without groups.
 fn filled(count: u32) -> Rig {
     let mut rig = Rig::new(Embedded::new());
     let [b, a] = ["b", "a"].map(|name| rig.define(name));

@@ -1,4 +1,4 @@
-//! A disk that does not keep up: what waits is bounded, and nobody who submits waits.
+//! Tests with a disk that cannot keep up: waiting commits are bounded, and submitting never blocks.
 
 use std::sync::Arc;
 
@@ -12,11 +12,11 @@ use super::{Embedded, options};
 use crate::draft::Draft;
 use crate::rig::Rig;
 
-/// Bytes that may wait in this test's store, and of one message.
+/// The limit on bytes that wait to be written in this test's store.
 const WAITING: u64 = 100_000;
 const LENGTH: usize = 1000;
 
-/// Holds whoever tells it of a change: the committer, with everything behind it.
+/// A change sink that can block the committer, and with it all later commits.
 #[derive(Default)]
 struct Gate {
     is_closed: Mutex<bool>,
@@ -61,7 +61,7 @@ fn what_waits_for_the_disk_is_bounded_and_nobody_who_submits_waits() {
     gate.set(true);
     let mut accepted = Vec::new();
     let mut refused = None;
-    // Bounded: each takes more than its body.
+    // The loop is bounded, because each put counts as more than its body.
     for _ in 0..=WAITING / LENGTH as u64 + 10_000 {
         let mut commit = submit(true);
         match commit.try_answer() {
@@ -78,7 +78,7 @@ fn what_waits_for_the_disk_is_bounded_and_nobody_who_submits_waits() {
     assert!(bytes <= WAITING, "{bytes} bytes wait");
     let sentence = refused.map(|error| error.to_string()).unwrap_or_default();
     assert!(sentence.ends_with("[store-busy]"), "{sentence}");
-    // A task's own unit is not refused: its bytes are in memory anyway.
+    // A task's unit is not refused, because its bytes are in memory anyway.
     accepted.push(submit(false));
     gate.set(false);
     let written = accepted.len();

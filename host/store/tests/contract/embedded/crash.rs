@@ -1,6 +1,6 @@
-//! A process that dies, or whose disk fails, at a named point. The process is this test binary
-//! itself, started again for one entry; what it has been answered it writes to its standard output,
-//! which is the ledger.
+//! Tests in which a process dies, or its disk fails, at a fail point. The child process is this
+//! test binary, started for a single test. It prints the result of each commit to its standard
+//! output.
 
 #![cfg(feature = "fail-points")]
 
@@ -16,26 +16,27 @@ use oncue_store::{CommitError, StopReason, Store, Take};
 use super::{At, new_home, open, options};
 use crate::rig::{Rig, ids, next, queue, remove, settle};
 
-/// Says to [`the_other_process`] where its store is; without it there is nothing to do.
+/// The environment variable that passes the store's path to [`the_other_process`], which does
+/// nothing without it.
 const HOME: &str = "ONCUE_CONTRACT_CRASH_HOME";
 
-/// Puts of the other process, each in a unit of its own; after every third a message is taken and
-/// removed.
+/// The number of puts that the child process commits, one at a time. After every third put it
+/// removes a message.
 const PUTS: u64 = 30;
 
-/// What the other process was answered.
+/// The commit results that the child process reported.
 #[derive(Debug, Default)]
 struct Ledger {
     put: Vec<MessageId>,
     removed: Vec<MessageId>,
-    /// Puts that were not refused for certain.
+    /// The puts whose outcome is unknown.
     doubtful: Vec<MessageId>,
     refused: Vec<String>,
     stopped: String,
     ended: bool,
 }
 
-/// Runs the other process with a fail point armed, until it dies or is done.
+/// Runs the child process with a fail point enabled, until it dies or finishes.
 fn run(home: &Path, fail_point: &str) -> Ledger {
     let output = Command::new(std::env::current_exe().unwrap())
         .args([
@@ -72,7 +73,7 @@ fn run(home: &Path, fail_point: &str) -> Ledger {
     ledger
 }
 
-/// Not a rule of its own: what the process does that the tests below start.
+/// Acts as the child process of the crash tests. It does nothing when run on its own.
 #[test]
 #[expect(clippy::print_stdout, reason = "the ledger")]
 fn the_other_process() {
@@ -114,7 +115,7 @@ fn the_other_process() {
         if let Some(why) = rig.store().status().stopped {
             say("STOPPED", &format!("{why:?}"));
         }
-        // Else a quick process has ended before the guard has looked at the disk again.
+        // Wait, or a fast process would exit before the disk guard has checked the disk again.
         let timeout = Instant::now() + Duration::from_secs(30);
         while rig.store().status().stopped == Some(StopReason::Full) && Instant::now() < timeout {
             std::thread::yield_now();
@@ -123,7 +124,7 @@ fn the_other_process() {
     say("ENDED", &"well");
 }
 
-/// A directory with a queue in it.
+/// Creates a store directory with one queue.
 fn home() -> tempfile::TempDir {
     let home = new_home();
     let store = open(home.path());
@@ -139,7 +140,7 @@ fn home() -> tempfile::TempDir {
     home
 }
 
-/// Every message that is there, in order.
+/// Returns the ids of all messages in the store, in order.
 fn everything(home: &Path) -> Vec<MessageId> {
     let store = open(home);
     let taken = store
@@ -151,8 +152,8 @@ fn everything(home: &Path) -> Vec<MessageId> {
     ids(&taken)
 }
 
-/// What was acknowledged is there and what was removed is not, except the one removal that may have
-/// been under way.
+/// Asserts that every acknowledged put is present and every acknowledged removal is not, allowing
+/// for one removal that was in progress.
 fn audit(home: &Path, ledger: &Ledger) {
     let there = everything(home);
     for id in &ledger.removed {
@@ -166,7 +167,7 @@ fn audit(home: &Path, ledger: &Ledger) {
     );
 }
 
-/// What was put and not removed.
+/// Returns the ids of the messages that were put and not removed.
 fn expected(ledger: &Ledger) -> Vec<MessageId> {
     ledger
         .put
@@ -179,7 +180,7 @@ fn expected(ledger: &Ledger) -> Vec<MessageId> {
 #[test]
 fn death_before_and_after_the_sync_loses_nothing_that_was_answered() {
     for point in ["commit.before-sync.abort", "commit.after-sync.abort"] {
-        // The first passing is the opening itself, the second the first put.
+        // The fail point is first passed when the store opens, and next by the first put.
         for count in [3, 7, 20] {
             let home = home();
             let ledger = run(home.path(), &format!("{point}:{count}"));
@@ -245,7 +246,7 @@ fn a_failed_sync_stops_writing_says_so_and_a_restart_reads_back_what_is_there() 
         "{ledger:?}"
     );
     audit(home.path(), &ledger);
-    // It writes again.
+    // The store accepts writes again.
     let store = open(home.path());
     let taken = store.take(&next(&queue("q"), OwnerId(1))).unwrap();
     let settles = vec![settle(&queue("q"), taken[0].header.id, remove())];

@@ -1,4 +1,4 @@
-//! Bytes that are not what was written.
+//! Tests with corrupted rows.
 
 use oncue_core::names::QueueName;
 use oncue_core::unit_of_work::OwnerId;
@@ -10,7 +10,7 @@ use super::files::tamper;
 use super::{Embedded, StoreDir, open, options};
 use crate::rig::{Rig, ids, next, queue, remove};
 
-/// A directory with a queue, closed.
+/// A closed store that has one queue.
 struct Closed {
     path: StoreDir,
     q: QueueName,
@@ -59,7 +59,7 @@ fn a_flipped_byte_in_a_body_is_an_error_about_that_message_alone() {
         store.find(&home.q, put[1]),
         Err(StoreError::Corrupt(_))
     ));
-    // It was said once; the others are not held up by it.
+    // The damage was reported once, and does not block the other messages.
     assert_eq!(ids(&take(&store, &home.q).unwrap()), [put[0], put[2]]);
     assert_eq!(store.recovered().counts[0].1.depth(), 3);
 }
@@ -91,7 +91,7 @@ fn an_accepted_loss_leaves_counts_and_order_that_are_true() {
         rig.take_and(q, remove());
     });
     let counts_before = open(&home.path).recovered().counts;
-    // One keyspace lost what the others kept.
+    // Make one keyspace lose a row that the others still refer to.
     tamper(&home.path, Space::Group, |_| Some(None));
     let store = EmbeddedStore::open(&home.path, accepting()).unwrap();
     assert_eq!(store.recovered().counts, counts_before);

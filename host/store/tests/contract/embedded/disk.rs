@@ -1,4 +1,4 @@
-//! A disk without room, and bounds on what is in memory.
+//! Tests of a full disk and of the limits on memory use.
 
 use std::process::Command;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::rig::{Rig, ids, next, remove};
 
 const MEBIBYTE: u64 = 1024 * 1024;
 
-/// Waits until the guard has looked at the disk and come to `wanted`.
+/// Waits until the disk guard has put the store into the `wanted` state.
 fn wait_for(rig: &Rig, wanted: Option<StopReason>) {
     const LOOKS_MAX: usize = 200_000;
     for _ in 0..LOOKS_MAX {

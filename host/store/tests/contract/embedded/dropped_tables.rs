@@ -1,4 +1,5 @@
-//! Tables whose rows were all removed go without a rewrite, and no read can tell.
+//! Tests that tables whose rows were all deleted are dropped without a rewrite and without
+//! affecting reads.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -7,10 +8,10 @@ use oncue_store::tables::{LsmTables, Rows, Slice, Space, Tables};
 
 use super::new_home;
 
-/// Enough to stand in a blob file, in bytes.
+/// A value size that is large enough to be stored in a blob file, in bytes.
 const LARGE: usize = 17_000;
 
-/// Writes one table: rows of that length, or their removal.
+/// Writes one table that holds values of the given length, or tombstones if `length` is `None`.
 fn write(tables: &LsmTables, keys: Range<u8>, length: Option<usize>) {
     let row = |key| {
         (

@@ -1,4 +1,4 @@
-//! Takes behind more expired messages than the expiry sweep has removed yet.
+//! Tests of takes from a queue with a large backlog of expired messages.
 
 use oncue_core::names::QueueName;
 use oncue_core::time::Timestamp;
@@ -8,7 +8,7 @@ use oncue_store::{Select, Take};
 use super::{Embedded, options};
 use crate::rig::{NOW, Rig, next, settle};
 
-/// Puts so many thousands of messages that have expired.
+/// Puts `thousands` times 1,000 messages that have already expired.
 fn put_expired(rig: &Rig, queue: &QueueName, thousands: usize, correlation: Option<&str>) {
     for _ in 0..thousands {
         let puts = (0..1000).map(|_| {

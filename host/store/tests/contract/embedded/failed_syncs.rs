@@ -1,4 +1,4 @@
-//! Whichever sync fails: the store stops, and nothing is acknowledged on top.
+//! Tests that the store stops after any failed sync, and acknowledges no later commit.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -23,7 +23,8 @@ struct Trial {
 }
 
 impl Trial {
-    /// Without the disk guard's looks, so that the committer has to notice by itself.
+    /// Creates a store whose disk guard is effectively off, so that the committer has to detect the
+    /// failure.
     fn unguarded() -> Self {
         Self::with(EmbeddedOptions {
             guard_interval: Duration::from_secs(3600),
@@ -60,7 +61,7 @@ impl Trial {
         Ok(())
     }
 
-    /// Puts until the disk has failed.
+    /// Puts messages until the injected disk fault has occurred.
     fn fill(&mut self, length: u64) {
         for _ in 0..1000 {
             if has_failed(&self.home) || self.put(length).is_err() {

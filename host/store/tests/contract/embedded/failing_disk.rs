@@ -1,5 +1,5 @@
-//! A disk that fails on request. This program defines `fsync`, `fdatasync` and the writes itself,
-//! so the tables' own calls come here too, where no fail point reaches.
+//! Injects disk faults. This test binary defines `fsync`, `fdatasync` and the write calls itself,
+//! so it also intercepts the calls of the LSM library, which has no fail points.
 
 #![expect(unsafe_code, reason = "stands in for four functions of the C library")]
 
@@ -26,8 +26,8 @@ struct Fault {
 
 static FAULTS: Mutex<Vec<Fault>> = Mutex::new(Vec::new());
 
-/// After `passes` good calls on that file, or on files in that folder, one fails. Later ones
-/// succeed, as they do on Linux.
+/// Makes one call on a file, or on any file in a folder, fail after `passes` successful ones. Later
+/// calls succeed again, as they do on Linux.
 pub fn fail_once(call: Call, under: &Path, passes: u64, error: Errno) {
     let under = under.canonicalize().unwrap();
     FAULTS.lock().push(Fault {
@@ -38,7 +38,7 @@ pub fn fail_once(call: Call, under: &Path, passes: u64, error: Errno) {
     });
 }
 
-/// Whether all that was to fail in a folder has failed.
+/// Returns whether all faults that were set up for a folder have occurred.
 pub fn has_failed(folder: &Path) -> bool {
     let folder = folder.canonicalize().unwrap();
     !FAULTS
@@ -64,13 +64,14 @@ unsafe extern "C" {
     fn __errno_location() -> *mut c_int;
 }
 
-/// `real` goes to the kernel through rustix, which does without the C library.
+/// Fails a system call if a fault is due, and otherwise runs `real`, which must use rustix to
+/// bypass the C library.
 fn intercept<T>(
     call: Call,
     descriptor: c_int,
     real: impl FnOnce(BorrowedFd<'_>) -> Result<T, Errno>,
 ) -> Option<T> {
-    // SAFETY: whoever calls the C library keeps the descriptor open meanwhile.
+    // SAFETY: the caller of the C function keeps the descriptor open during the call.
     let file = unsafe { BorrowedFd::borrow_raw(descriptor) };
     let result = due(call, descriptor).map_or_else(|| real(file), Err);
     // SAFETY: the C library's pointer to this thread's errno is always valid.
@@ -94,7 +95,7 @@ extern "C" fn fdatasync(descriptor: c_int) -> c_int {
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn write(descriptor: c_int, bytes: *const c_void, length: usize) -> isize {
-    // SAFETY: the caller gives so many readable bytes.
+    // SAFETY: the caller passes `length` readable bytes.
     let bytes = unsafe { std::slice::from_raw_parts(bytes.cast(), length) };
     intercept(Call::Write, descriptor, |file| {
         rustix::io::write(file, bytes)
@@ -102,7 +103,7 @@ unsafe extern "C" fn write(descriptor: c_int, bytes: *const c_void, length: usiz
     .map_or(-1, usize::cast_signed)
 }
 
-/// One that fails has written its first half.
+/// Replaces the C library's `pwrite64`. A call that fails still writes the first half of its bytes.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pwrite64(
     descriptor: c_int,
@@ -110,7 +111,7 @@ unsafe extern "C" fn pwrite64(
     length: usize,
     offset: u64,
 ) -> isize {
-    // SAFETY: the caller gives so many readable bytes, and keeps the descriptor open.
+    // SAFETY: the caller passes `length` readable bytes, and keeps the descriptor open.
     let (bytes, file) = unsafe {
         (
             std::slice::from_raw_parts(bytes.cast(), length),

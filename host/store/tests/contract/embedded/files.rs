@@ -1,4 +1,4 @@
-//! Files beside the log that are missing or damaged.
+//! Tests with missing or damaged files other than the log.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,10 +14,11 @@ use super::upgrade::open_elsewhere;
 use super::{At, Embedded, StoreDir, copy, new_home, open, options};
 use crate::rig::{Rig, ids, next, queue};
 
-/// Enough for tables of several blocks.
+/// A number of messages that fills several table blocks.
 pub(super) const MESSAGES: usize = 300;
 
-/// A closed store whose messages are in tables, the first one in a blob file.
+/// Creates a closed store whose messages have been flushed to tables. The first message is in a
+/// blob file.
 fn flushed() -> StoreDir {
     let (mut rig, home) = Embedded::rig(options());
     let q = rig.define("q");
@@ -30,14 +31,14 @@ fn flushed() -> StoreDir {
     home
 }
 
-/// Folds the whole log of a closed store.
+/// Flushes the whole log of a closed store to its tables.
 pub(super) fn fold(home: &Path) {
     let store = open(home);
     store.flush_all().unwrap();
     store.close();
 }
 
-/// Changes the first row that `change` has an answer for, as no store would.
+/// Corrupts the first row for which `change` returns a replacement or a deletion.
 pub(super) fn tamper(home: &Path, space: Space, change: impl Fn(&[u8]) -> Option<Option<Vec<u8>>>) {
     fold(home);
     let tables = LsmTables::open(&home.join("tables"), 0).unwrap();
@@ -48,7 +49,7 @@ pub(super) fn tamper(home: &Path, space: Space, change: impl Fn(&[u8]) -> Option
     tables.ingest(space, &[changed.unwrap()]).unwrap();
 }
 
-/// All that can be taken, which must be all that is counted.
+/// Takes all messages and returns their ids, asserting that their number matches the queue's count.
 pub(super) fn messages(store: &EmbeddedStore) -> Vec<MessageId> {
     let taken = store
         .take(&Take {

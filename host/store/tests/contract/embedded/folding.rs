@@ -1,4 +1,4 @@
-//! What reaches the tables, and how long the log gets.
+//! Tests of flushing: which rows reach the tables, and how long the log gets.
 
 use oncue_store::embedded::EmbeddedOptions;
 
@@ -43,7 +43,7 @@ fn a_backlog_leaves_a_short_log_and_is_all_there_after_a_restart() {
     let mut puts = Vec::new();
     for _ in 0..400 {
         puts.push(rig.draft(&q).body(vec![b'x'; 2000]).send());
-        // Four layers that wait and three that are being cut, each two files.
+        // Four layers may await a flush and three their deletion, with two files each.
         assert!(log_files(&home).len() <= 16);
     }
     drop(rig);
@@ -66,7 +66,7 @@ fn files_of_the_log_stay_small_however_large_a_layer_is() {
     assert_eq!(messages(&open(&home)), puts);
 }
 
-/// The whole contract once more, with a fold after nearly every batch.
+/// Runs the whole contract suite again, with a flush after nearly every batch.
 mod at_once {
     use super::*;
 

@@ -1,4 +1,5 @@
-//! A torn end of the log is cut. Any other damage refuses the start, until its loss is accepted.
+//! Tests that a partly written end of the log is dropped, and that any other damage prevents a
+//! start until the loss is accepted.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,7 +13,7 @@ use super::files::{contents, messages, try_open};
 use super::{At, Embedded, StoreDir, copy, log_files, new_home, open, options, rounds};
 use crate::rig::{Rig, queue};
 
-/// Fills three files, and less than what is folded.
+/// A number of puts that fills three log files without causing a flush.
 const PUTS: usize = 12;
 const BODY_BYTES: usize = 2000;
 
@@ -28,15 +29,15 @@ fn put(rig: &Rig) -> MessageId {
     rig.draft(&queue("q")).body(vec![b'x'; BODY_BYTES]).send()
 }
 
-/// A store that was killed.
+/// The files of a store whose process was killed.
 struct Killed {
     home: StoreDir,
     puts: Vec<MessageId>,
-    /// The high-water file as a power cut may leave it.
+    /// An outdated version of the `high-water` file, as a power cut may leave it.
     stale_high_water: Vec<u8>,
 }
 
-/// A copy of it, and where the frame of each put stands.
+/// A copy of a killed store, with the file and byte range of each put's log frame.
 struct Trial {
     home: TempDir,
     frames: Vec<(PathBuf, std::ops::Range<usize>)>,
@@ -69,7 +70,7 @@ impl Killed {
                 at += length;
             }
         }
-        // The opening and the definition come first.
+        // The first two frames record the startup and the queue's definition.
         Trial {
             home,
             frames: frames.split_off(2),
@@ -91,7 +92,8 @@ impl Trial {
         fs::write(file, bytes).unwrap();
     }
 
-    /// The way of an operator: refused, accepted, started as usual. Gives what is left.
+    /// Acts as an operator would: sees the start refused, accepts the loss, and starts normally.
+    /// Returns the remaining messages.
     fn refuse_then_accept(&self, cause: &str) -> Vec<MessageId> {
         let home = self.home.path();
         let (before, log) = (contents(home), read_log(home));

@@ -1,4 +1,4 @@
-//! The log where its files cannot be made, opened or deleted.
+//! Tests of the log when its files cannot be created, opened or deleted.
 
 use std::io;
 use std::sync::Arc;
@@ -35,7 +35,8 @@ impl Disk for Crowded {
     }
 }
 
-/// A log of which each batch fills a file, and the batches that it holds.
+/// Opens a log that starts a new file for each batch, and returns it with the batches that it
+/// holds.
 fn read(disk: &Arc<Crowded>) -> (FileLog, Vec<u8>) {
     let (log, mut batches) = (FileLog::new(disk.clone(), 7, 1), Vec::new());
     let findings = log.read_after(Position::default(), &mut |_, batch| {

@@ -1,4 +1,4 @@
-//! What may be opened, and what opening costs.
+//! Tests of which directories can be opened, and of how many rows a start reads.
 
 use oncue_store::Store;
 use oncue_store::embedded::{EmbeddedOptions, EmbeddedStore, OpenError};
@@ -65,7 +65,7 @@ fn a_newer_format_is_refused_with_the_way_forward_and_left_alone() {
             "{refused}"
         );
     }
-    // An older one is opened, and from then on belongs to this version.
+    // A store of an older format is opened and upgraded.
     std::fs::write(&file, "oncue store format 1\n").unwrap();
     let store = open(&path);
     assert_eq!(std::fs::read_to_string(&file).unwrap(), text);

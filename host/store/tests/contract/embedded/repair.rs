@@ -1,4 +1,4 @@
-//! What `verify` and `repair` find, save and report.
+//! Tests of what `verify` and `repair` find, recover and report.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,10 +14,12 @@ use super::upgrade::open_elsewhere;
 use super::{At, Embedded, StoreDir, copy, new_home, open, options};
 use crate::rig::{END, NOW, Rig, queue, remove};
 
-/// A closed and folded store. The message with the key "handled" was removed.
+/// A closed and flushed store whose messages have idempotency keys. The message with the key
+/// "handled" was removed.
 struct Keyed {
     home: StoreDir,
-    /// The key of each message is its index. The first body is in a blob file.
+    /// The ids of the messages, each of which has its index as its idempotency key. The first body
+    /// is in a blob file.
     ids: Vec<MessageId>,
 }
 
@@ -139,7 +141,7 @@ fn a_keyspace_that_is_newer_than_the_log_is_refused() {
     }
 }
 
-/// Merges meta into one table, and returns that.
+/// Compacts the `Meta` keyspace into one table, and returns that table's path.
 fn merged_meta(home: &Path) -> PathBuf {
     let tables = LsmTables::open(&home.join("tables"), 0).unwrap();
     assert!(tables.reclaim(Space::Meta).unwrap());

@@ -1,4 +1,4 @@
-//! The files of bodies: they last, and their space comes back.
+//! Tests that blob files are durable and that their disk space is reclaimed.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::{new_home, open, options};
 use crate::rig::{END, Harness, NOW, Rig, ids, next, queue, remove, settle};
 
 const LARGE: usize = 500_000;
-/// Just enough to stand in a blob file.
+/// A body size that is just large enough to be stored in a blob file.
 const SMALL: usize = 17_000;
 
 struct Opened(Arc<EmbeddedStore>);
@@ -32,7 +32,8 @@ fn blob_bytes(home: &Path) -> usize {
         .sum()
 }
 
-/// Opens a store whose guard ends a period with each step, and removes all messages of "q".
+/// Opens a store and removes all messages from queue "q". Each step of its disk guard completes a
+/// measuring period.
 fn drained(home: &Path, options: EmbeddedOptions) -> EmbeddedStore {
     let settings = EmbeddedOptions {
         stepped: true,
@@ -123,7 +124,7 @@ fn a_full_disk_of_small_bodies_gets_space_back_while_most_of_them_stay() {
         }
         store.flush_all().unwrap();
     }
-    // It stays in the log, which is then long enough for a fold.
+    // This message stays in the log, which is then long enough to be flushed.
     rig.draft(&other).body(vec![b'x'; 3 * LARGE]).send();
     store.close();
     let table_bytes = || -> usize {
@@ -197,7 +198,7 @@ fn a_fold_syncs_the_folder_of_a_new_blob_file() {
 
     let home = new_home();
     let tables = LsmTables::open(home.path(), 0).unwrap();
-    // The first sync there is that of the file.
+    // The first sync in that folder is for the blob file itself.
     fail_once(
         Call::Fsync,
         &home.path().join("body/blobs"),

@@ -1,5 +1,5 @@
-//! Many threads that put, take uncommitted messages and pass on at once, with nothing held up:
-//! batches are planned during the syncs of those before them.
+//! A stress test in which many threads put messages, take them uncommitted and forward them
+//! concurrently.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,13 +18,13 @@ const TAKERS: usize = 2;
 const EACH: usize = 400;
 const ALL: usize = PUTTERS * EACH;
 
-/// Units of one thread that wait for their answers.
+/// The maximum number of pending commits per thread.
 const UNDER_WAY: usize = 48;
 
-/// Longer than any machine takes.
+/// A timeout that is longer than the test takes on any machine.
 const BOUND: Duration = Duration::from_secs(120);
 
-/// Waits for the oldest while there are more than `most`.
+/// Waits for the oldest commits until at most `most` are pending.
 fn catch_up(commits: &mut VecDeque<Commit>, most: usize) {
     while commits.len() > most
         && let Some(oldest) = commits.pop_front()
@@ -45,7 +45,7 @@ fn put_all(store: &dyn Store, puts: Vec<Put>) {
     catch_up(&mut commits, 0);
 }
 
-/// Takes what comes to `q`, and puts one of `outs` for each.
+/// Consumes the messages of `q`, and commits one put from `outs` for each.
 fn pass_on(
     store: &dyn Store,
     q: &QueueName,
@@ -78,7 +78,8 @@ fn pass_on(
     catch_up(&mut commits, 0);
 }
 
-/// Most are plain; some have what ties a unit to those before it.
+/// Creates an output message. Most are plain, and some have attributes that make a unit depend on
+/// earlier ones.
 fn out(rig: &Rig, queue: &QueueName, number: usize) -> Put {
     let draft = rig.draft(queue);
     let draft = match number % 20 {

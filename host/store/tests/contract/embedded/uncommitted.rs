@@ -1,7 +1,6 @@
-//! Messages that a task takes before they are durable.
+//! Tests of messages that a task takes before they are durable.
 //!
-//! The cases say when units are written: in between, what was put waits and can be taken
-//! uncommitted.
+//! The tests pause commits, so that puts wait and can be taken uncommitted.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -19,7 +18,7 @@ use super::{new_home, open};
 use crate::draft::Draft;
 use crate::rig::{END, Ending, Harness, Rig, ids, later, next, record, remove, requeue, settle};
 
-/// A store whose commits the case holds up.
+/// A harness for a store whose commits a test can pause.
 struct PausedStore {
     home: tempfile::TempDir,
     store: Arc<parking_lot::Mutex<Option<Arc<EmbeddedStore>>>>,
@@ -42,7 +41,7 @@ impl Harness for PausedStore {
     }
 }
 
-/// One queue, and a task that asks for its messages.
+/// A test fixture with one queue, and a task that takes its messages.
 struct Case {
     rig: Rig,
     store: Arc<parking_lot::Mutex<Option<Arc<EmbeddedStore>>>>,
@@ -53,7 +52,7 @@ struct Case {
 }
 
 impl Case {
-    /// With commits held up, and the queue followed.
+    /// Creates the fixture with commits paused and the queue's uncommitted puts tracked.
     fn new() -> Self {
         let store = Arc::default();
         let mut rig = Rig::new(PausedStore {
@@ -71,7 +70,7 @@ impl Case {
             chain: Chain::default(),
         };
         assert_eq!(case.take(1), []);
-        // From the next unit on that is answered the queue is followed.
+        // The queue is tracked once the next unit has been committed.
         case.rig.commit(Unit::default()).expect("it is empty");
         case.pause(true);
         case
@@ -121,14 +120,15 @@ impl Case {
         }
     }
 
-    /// The unit of a handler that puts a message on.
+    /// Submits the unit of a handler that removes a message and puts a new one.
     fn passes_on(&self, id: MessageId) -> Commit {
         let mut unit = self.unit(id, remove());
         unit.puts.push(self.rig.draft(&self.out).into_put());
         self.rig.store().commit(unit)
     }
 
-    /// Holds commits up again once `commit` is answered, and tells then.
+    /// Pauses commits again as soon as `commit` completes, and signals that on the returned
+    /// channel.
     fn pauses_after(&self, commit: &mut Commit) -> Receiver<()> {
         let (answered, answer) = sync_channel(1);
         let store = self.store.lock().clone().expect("it is open");
@@ -138,7 +138,7 @@ impl Case {
         answer
     }
 
-    /// The queue's deletion.
+    /// Submits the deletion of the queue.
     fn delete(&self) -> Commit {
         self.rig.store().commit(Unit {
             records: vec![record(&self.q, None)],
@@ -235,7 +235,7 @@ fn a_put_in_flight_lets_one_batch_go_first_and_no_more() {
     case.rig.check();
 }
 
-/// Holds commits up again as soon as the answer that it waits for is there.
+/// A waker that pauses the store's commits when it is woken.
 struct Pauses {
     store: Arc<EmbeddedStore>,
     answered: SyncSender<()>,
@@ -424,7 +424,7 @@ fn an_uncommitted_message_that_failed_is_retried_parked_or_moved_like_any_other(
     }
 }
 
-/// Submits a put of one kind.
+/// A function that submits one kind of put.
 type PutKind<'a> = &'a dyn Fn(&Case) -> (MessageId, Commit);
 
 #[test]
@@ -489,7 +489,7 @@ fn takes_by_id_and_closed_stores_know_nothing_of_uncommitted_messages() {
     assert_eq!(case.rig.take_ids(&case.q, case.owner, 9), [id]);
 }
 
-/// What one message of the walk below is to be at the end.
+/// The expected final state of a message in the randomised test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Ready,
@@ -497,7 +497,8 @@ enum Fate {
     Retried,
 }
 
-/// Many orders of puts, takes, settles and returns, with commits held up and let go between them.
+/// Runs random sequences of puts, takes, commits and releases, pausing and resuming commits in
+/// between.
 #[test]
 fn any_order_of_uncommitted_takes_leaves_what_it_should() {
     for seed in 0..40 {

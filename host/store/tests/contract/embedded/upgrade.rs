@@ -1,4 +1,4 @@
-//! Stores of format 2 are taken over: whole, or not without a word.
+//! Tests that stores of format 2 are upgraded completely, and that any loss is reported.
 
 use std::fs;
 use std::process::Command;
@@ -12,11 +12,11 @@ use super::{copy, new_home, open};
 
 mod journals;
 
-/// Says to [`the_process_that_opens`] where its store is.
+/// The environment variable that passes the store's path to [`the_process_that_opens`].
 const HOME: &str = "ONCUE_CONTRACT_UPGRADE_HOME";
 const ACCEPTS: &str = "ONCUE_CONTRACT_ACCEPTS_LOSS";
 
-/// One of the fixture's stores.
+/// Unpacks one of the format 2 stores in the fixture archive.
 fn unpack(folder: &str) -> TempDir {
     let packed = concat!(
         env!("CARGO_MANIFEST_DIR"),
@@ -32,7 +32,7 @@ fn unpack(folder: &str) -> TempDir {
     home
 }
 
-/// Not a rule of its own: what the process does that the next test kills.
+/// Acts as the child process that the next test kills. It does nothing when run on its own.
 #[test]
 fn the_process_that_opens() {
     if let Some(home) = std::env::var_os(HOME) {
@@ -40,7 +40,8 @@ fn the_process_that_opens() {
     }
 }
 
-/// Whether a process that opens the store has outlived the fail point.
+/// Opens the store in a child process with a fail point enabled, and returns whether the process
+/// survived.
 pub(super) fn open_elsewhere(home: &std::path::Path, fail_point: &str, accept_loss: bool) -> bool {
     let output = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "embedded::upgrade::the_process_that_opens"])

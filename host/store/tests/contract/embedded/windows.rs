@@ -1,4 +1,5 @@
-//! Memory holds the front of an index only: order and cost do not show it.
+//! Tests that caching only the start of each index affects neither delivery order nor the number of
+//! reads.
 
 use oncue_core::message::MessageId;
 use oncue_core::unit_of_work::{Disposition, OwnerId, Unit};
@@ -25,7 +26,7 @@ fn put_many(rig: &Rig, q: &oncue_core::names::QueueName, count: usize) -> Vec<Me
     put
 }
 
-/// Takes up to `max` and removes them in one unit.
+/// Takes up to `max` messages and removes them in one unit of work.
 fn drain(rig: &Rig, q: &oncue_core::names::QueueName, max: usize) -> Vec<MessageId> {
     let owner = rig.owner();
     let taken = rig.take_ids(q, owner, max);
@@ -81,8 +82,7 @@ fn what_is_held_at_the_head_does_not_make_takes_walk() {
         }
         drop(rig);
         let store = open(&path);
-        // Each message is read once as a row and once as a body, and rows are read ahead in
-        // portions.
+        // Each message costs one index read and one body read, and index rows are read in pages.
         let before = store.rows_read();
         let taken = store.take(&next(&q, OwnerId(1))).unwrap();
         assert_eq!(ids(&taken), if leased { vec![] } else { vec![put[0]] });

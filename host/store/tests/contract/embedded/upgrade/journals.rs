@@ -1,4 +1,5 @@
-//! Damage in any journal, sealed or not: the start is refused, and an accepted loss is spelled out.
+//! Tests that damage in any legacy journal prevents a start, and that an accepted loss is reported
+//! in full.
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,24 +13,24 @@ use crate::embedded::files::messages;
 use crate::embedded::{copy, new_home, open, options, rounds};
 
 const JOURNALS: usize = 3;
-/// In each journal.
+/// The number of batches in each journal.
 const BATCHES: usize = 6;
 
-/// The batches of each journal.
+/// The bytes of each batch in each journal.
 type Journals = Vec<Vec<Vec<u8>>>;
 
-/// A store that was killed before its high-water file knew of any commit. The engine seals a
-/// journal at 64 MB; here a short one is dealt out to three files.
+/// A legacy store that was killed before its `high-water` file recorded any commit. fjall starts a
+/// new journal only at 64 MB, so the test splits a short one into three files.
 struct Killed {
     home: TempDir,
     journals: Journals,
-    /// What each batch puts.
+    /// The id of the message that each batch puts, if any.
     puts: Vec<Option<MessageId>>,
 }
 
 impl Killed {
     fn new() -> Self {
-        // The opening and the definition come first.
+        // The first two batches record the startup and the queue's definition.
         let mut puts = vec![None, None];
         puts.extend(
             messages(&open(unpack("killed").path()))
@@ -55,7 +56,7 @@ impl Killed {
         }
     }
 
-    /// A copy with changed journals; one without batches has no file.
+    /// Creates a copy of the store with modified journals. A journal without batches gets no file.
     fn with(&self, change: impl FnOnce(&mut Journals)) -> TempDir {
         let home = new_home();
         copy(self.home.path(), home.path());
@@ -85,7 +86,8 @@ fn journals_in(folder: PathBuf) -> Vec<Option<Vec<u8>>> {
         .collect()
 }
 
-/// The way of an operator: refused, accepted, started as usual. Gives what is left and the report.
+/// Acts as an operator would: sees the start refused, accepts the loss, and starts normally.
+/// Returns the remaining messages and the report.
 fn refuse_then_accept(home: &TempDir, cause: &str) -> (Vec<MessageId>, String) {
     let home = home.path();
     let originals = journals_in(home.join("engine"));
@@ -111,12 +113,13 @@ fn refuse_then_accept(home: &TempDir, cause: &str) -> (Vec<MessageId>, String) {
     (left, report)
 }
 
-/// Changes the byte that `choose` names by its batch's length, in another batch each round.
+/// Corrupts one byte of a different batch in each round, and checks the outcome. `choose` picks the
+/// byte, given the batch's length.
 fn check_changed_bytes(choose: impl Fn(&mut fastrand::Rng, usize) -> usize) {
     let killed = Killed::new();
     for round in rounds(4) {
         let mut random = fastrand::Rng::with_seed(round);
-        // The very first, one in a sealed journal, and in time all the others.
+        // Start with the first batch and one in an older journal. Later rounds cover the others.
         let number = round as usize * 7 % (JOURNALS * BATCHES);
         let journal = number / BATCHES;
         let home = killed.with(|journals| {
