@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use oncue_manager::contract::cluster::Member;
-use oncue_manager::contract::hosts::HostsView;
+use oncue_manager::contract::hosts::{HostsView, hosts_view};
 use tokio::sync::Mutex;
 
 /// How long a request waits for the database, before it takes the last roster.
@@ -23,5 +23,5 @@ pub(crate) async fn view(member: &Arc<Member>) -> HostsView {
         // A failure stands in the view.
         let _ = tokio::time::timeout(PATIENCE, refresh).await;
     }
-    HostsView::of(member)
+    hosts_view(member)
 }

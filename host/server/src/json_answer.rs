@@ -18,7 +18,7 @@ use crate::parsing::{self, IN_PLACE};
 use crate::pool::Holder;
 use crate::response_memory::{self, Counted, UNCOUNTED};
 use crate::routes::RouteResult;
-use crate::wire::message::{MessageContext, MessageJson};
+use crate::wire::message::{MessageContext, MessageJson, to_json};
 
 /// Bytes of bodies in one answer, before base64 and escapes. What does not fit is left out and
 /// marked.
@@ -56,7 +56,7 @@ impl JsonAnswer {
             let body = (message.body.len() <= left).then(|| message.body.clone());
             left -= body.as_ref().map_or(0, Body::len);
             metadata += metadata_bytes(message);
-            (MessageJson::new(message, context), body)
+            (to_json(message, context), body)
         });
         let messages = messages.collect();
         Self {

@@ -77,12 +77,13 @@ fn only_the_runtime_names_wasmtime() {
 /// What each crate may depend on, of ours.
 const DIRECTION: &[(&str, &[&str])] = &[
     ("core", &[]),
+    ("api-types", &["core"]),
     ("store", &["core"]),
     ("postgres", &["core", "store"]),
-    ("manager", &["core", "store"]),
+    ("manager", &["core", "api-types", "store"]),
     ("runtime", &["core", "manager", "store"]),
     ("net", &["core", "manager"]),
-    ("server", &["core", "manager", "store", "net"]),
+    ("server", &["core", "manager", "store", "net", "api-types"]),
     ("terminal", &["core"]),
     (
         "authors",
@@ -97,8 +98,16 @@ const DIRECTION: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
-            "core", "store", "postgres", "manager", "runtime", "server", "terminal", "authors",
+            "core",
+            "store",
+            "postgres",
+            "manager",
+            "runtime",
+            "server",
+            "terminal",
+            "authors",
             "daemon",
+            "api-types",
         ],
     ),
 ];

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use oncue_manager::Handle;
 use oncue_manager::contract::cluster::Member;
-use oncue_manager::contract::hosts::HostsView;
+use oncue_manager::contract::hosts::hosts_view;
 use oncue_runtime::SandboxLimits;
 use oncue_server::{Doctor, Finding};
 
@@ -64,7 +64,7 @@ pub(crate) fn within(
         let mut lines = process(&config, pool, handle.as_ref());
         lines.extend(handle.iter().flat_map(|it| channels::check(&config, it)));
         if let Some(member) = &member {
-            lines.extend(shared::hosts(&HostsView::of(member)));
+            lines.extend(shared::hosts(&hosts_view(member)));
         }
         lines.into_iter().map(Finding::from).collect()
     })

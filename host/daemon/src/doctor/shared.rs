@@ -7,7 +7,6 @@ use std::path::Path;
 use oncue_core::alarm::Alarm;
 use oncue_manager::contract::hosts::HostsView;
 use oncue_postgres::{Check, Postgres};
-use oncue_store::cluster::Condition;
 
 use super::line::Line;
 use crate::config::Config;
@@ -67,14 +66,14 @@ pub(super) fn hosts(view: &HostsView) -> Vec<Line> {
         let (fact, cure) = (view.unreached.join("; "), Alarm::HostUnreachable.cure(""));
         lines.push(Line::warn("host connections", fact, cure));
     }
-    for (condition, cause) in &view.causes {
-        lines.push(match condition {
-            Condition::HostUnfit => Line::warn("host fitness", cause, Alarm::HostUnfit.cure("")),
-            Condition::DatabaseRefusing => {
+    for (alarm, cause) in &view.causes {
+        lines.push(match alarm {
+            Alarm::HostUnfit => Line::warn("host fitness", cause, Alarm::HostUnfit.cure("")),
+            Alarm::DatabaseRefusing => {
                 Line::fail("database writes", cause, Alarm::DatabaseRefusing.cure(""))
             }
             // The checks of the database find these by themselves.
-            Condition::DatabaseSplit | Condition::DatabaseBloat => continue,
+            _ => continue,
         });
     }
     let off = view.hosts.iter().filter(|host| host.is_clock_off());

@@ -133,6 +133,7 @@ impl Handle {
             without_record: 0,
             more: false,
             now: self.shared.wall(),
+            backout_queues: Default::default(),
         };
         let mut cursor = None;
         loop {

@@ -1,14 +1,15 @@
 //! Channels as doors see them: the seam to the network, a sender's rights, orders and views.
 
-use std::collections::BTreeMap;
 use std::pin::Pin;
 
 use bytes::Bytes;
+pub use oncue_api_types::{
+    ChannelView, ChannelsView, InDoubtView, PingView, ResetView, SenderView,
+};
 pub use oncue_core::channel::StopCause;
 use oncue_core::definition::limits::MAX_MESSAGE_LENGTH;
-use oncue_core::definition::{ChannelAttributes, ChannelPatch, Origin};
-use oncue_core::names::{ManagerName, QueueName};
-use oncue_core::time::{Millis, Timestamp};
+use oncue_core::definition::{ChannelAttributes, ChannelPatch};
+use oncue_core::names::ManagerName;
 use serde::{Deserialize, Serialize};
 
 use super::command::Answer;
@@ -100,86 +101,3 @@ pub enum ChannelOrder {
 
 /// The states of a channel.
 pub const CHANNEL_STATES: [&str; 4] = ["idle", "running", "retrying", "stopped"];
-
-/// The sending end of a channel. Counts are since the host started, except `dead_letters`.
-#[derive(Clone, Debug, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct ChannelView {
-    pub name: ManagerName,
-    /// One of [`CHANNEL_STATES`].
-    pub state: &'static str,
-    /// Why it has stopped.
-    pub cause: Option<StopCause>,
-    /// Why it is stopped or retrying, and what to do.
-    pub detail: Option<String>,
-    /// Since when it is.
-    pub since: Option<Timestamp>,
-    pub next_try: Option<Timestamp>,
-    pub transmission_queue: QueueName,
-    /// Messages that are not confirmed, those in doubt included.
-    pub depth: u64,
-    /// The age of the oldest of them.
-    pub lag: Option<Millis>,
-    /// The number of the last confirmed batch.
-    pub last_batch: u64,
-    pub in_doubt: Option<InDoubtView>,
-    pub sent_batches: u64,
-    pub sent_messages: u64,
-    pub failed_tries: u64,
-    /// Messages that became dead letters at the receiver. Durable.
-    pub dead_letters: u64,
-    pub attributes: ChannelAttributes,
-    /// The attributes that an operator has set.
-    pub origins: BTreeMap<String, Origin>,
-}
-
-/// A batch that may have been sent and is not confirmed.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub struct InDoubtView {
-    pub number: u64,
-    pub messages: u64,
-    pub since: Timestamp,
-}
-
-/// The receiving end of another manager's channel. Counts are durable.
-#[derive(Clone, Debug, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct SenderView {
-    pub name: ManagerName,
-    /// To whom the name is bound.
-    pub identity: Option<String>,
-    pub last_batch: u64,
-    pub last_received: Timestamp,
-    pub messages: u64,
-    /// Those of them that went to the dead-letter queue.
-    pub dead_letters: u64,
-}
-
-/// Both directions, each by name.
-#[derive(Clone, Debug, Serialize)]
-pub struct ChannelsView {
-    pub channels: Vec<ChannelView>,
-    pub senders: Vec<SenderView>,
-}
-
-/// What a reset did.
-#[derive(Clone, Debug, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct ResetView {
-    pub set_aside: u64,
-    pub channel: ChannelView,
-}
-
-/// The right manager has answered and accepts the token.
-#[derive(Clone, Debug, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct PingView {
-    pub name: ManagerName,
-    pub round_trip: Millis,
-    /// The last batch that it has of this manager.
-    pub last_batch: u64,
-    /// Why the channel would stop if it sent now.
-    pub mismatch: Option<String>,
-    /// For each of several addresses that does not answer so, why.
-    pub failing: Vec<String>,
-}

@@ -1,6 +1,7 @@
 //! Homes as doors see them, and what two managers say about one. On the wire names are permanent,
 //! and a new field needs a default.
 
+pub use oncue_api_types::{HomeView, MoveView};
 use oncue_core::home::{Move, MovePhase, Needs, Safeguards};
 use oncue_core::message::MessageId;
 use oncue_core::names::{ManagerName, QueueName};
@@ -30,29 +31,6 @@ pub struct MoveOrder {
     pub reuse_state: bool,
     /// Changes this manager alone, at once, and ends its side of any move.
     pub force: bool,
-}
-
-/// Where a queue lives, as this manager knows it.
-#[derive(Clone, Debug, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct HomeView {
-    pub queue: QueueName,
-    pub home: String,
-    pub is_here: bool,
-    pub sentence: String,
-    pub moving: Option<MoveView>,
-}
-
-#[derive(Clone, Debug, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct MoveView {
-    pub to: String,
-    pub phase: MovePhase,
-    /// Messages that have arrived.
-    pub moved: u64,
-    /// Those that have not; only the old home knows.
-    pub left: Option<u64>,
-    pub hindrance: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -6,14 +6,13 @@
 
 use std::collections::BTreeMap;
 
+pub use oncue_api_types::{IgnoredFile, NEXT_VERSION, PINNED, PluginView};
 use oncue_core::definition::{ProcessPatch, QueuePatch};
 use oncue_core::names::{PluginName, ProcessName, QueueName};
 use oncue_core::process_table::ComponentState;
-use serde::Serialize;
 use tokio::sync::watch;
 
-use super::failures::FailuresView;
-use super::rollout::{NextVersion, RolloutReport, RolloutView};
+use super::rollout::{NextVersion, RolloutReport};
 use super::task::{ComponentVersion, TaskId};
 
 /// What the plugins directory tells of one plugin. Each update replaces the one before.
@@ -34,12 +33,6 @@ pub struct PluginUpdate {
     pub facts: Vec<(String, String)>,
 }
 
-/// The fact of a plugin that serves while its next version is being read and compiled.
-pub const NEXT_VERSION: &str = "next version";
-
-/// The fact of a plugin that a rollback holds at a version.
-pub const PINNED: &str = "pinned";
-
 /// The fact of a version whose toolchain needs a guard that does not fit it. Its text is a warning.
 pub const UNGUARDED: &str = "unguarded";
 
@@ -59,12 +52,8 @@ impl PluginUpdate {
     /// served before.
     #[must_use]
     pub fn awaits_next(&self) -> bool {
-        awaits_next(&self.facts)
+        self.facts.iter().any(|(name, _)| name == NEXT_VERSION)
     }
-}
-
-fn awaits_next(facts: &[(String, String)]) -> bool {
-    facts.iter().any(|(name, _)| name == NEXT_VERSION)
 }
 
 /// What a manifest defines.
@@ -154,43 +143,6 @@ impl From<super::error::ApiError> for PluginRefusal {
     }
 }
 
-/// A plugin for people.
-#[derive(Clone, Debug, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct PluginView {
-    pub name: PluginName,
-    /// The component's file.
-    pub file: String,
-    /// `compiling`, `ready`, `quarantined`, `missing`.
-    pub state: &'static str,
-    /// Why it is quarantined.
-    pub reason: Option<String>,
-    /// Digest of the version that serves.
-    pub digest: Option<String>,
-    /// How it is called.
-    pub style: Option<oncue_core::definition::Style>,
-    /// What failed lately on the queues that it serves.
-    pub failures: Option<FailuresView>,
-    /// Its process definition.
-    pub process: ProcessName,
-    /// Queues bound to it by its manifest.
-    pub queues: Vec<QueueName>,
-    /// Digests of earlier good versions.
-    pub previous: Vec<String>,
-    /// Size, imports, exports, compile time.
-    pub facts: Vec<(String, String)>,
-    /// Both versions, while a new one gets a share of the messages.
-    pub rollout: Option<RolloutView>,
-}
-
-impl PluginView {
-    /// Whether it serves while its next version is being read and compiled.
-    #[must_use]
-    pub fn awaits_next(&self) -> bool {
-        awaits_next(&self.facts)
-    }
-}
-
 impl From<&PluginUpdate> for PluginView {
     fn from(update: &PluginUpdate) -> Self {
         let serving = update.state.serving();
@@ -221,14 +173,6 @@ impl From<&PluginUpdate> for PluginView {
 
 /// Begins the keys of the roster's notes in which a host says what it cannot share.
 pub const UNSHARED: &str = "unshared-";
-
-/// A component or manifest whose name no plugin can have.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct IgnoredFile {
-    pub file: String,
-    /// What is wrong with the name, and what to do.
-    pub reason: String,
-}
 
 /// How far the files of a plugin are that are neither serving nor refused yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

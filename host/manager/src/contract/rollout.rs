@@ -2,11 +2,10 @@
 //!
 //! The directory begins and ends it, and keeps it over a restart. The manager counts and judges.
 
+pub use oncue_api_types::{RolloutView, VersionView};
 use oncue_core::definition::Style;
 use oncue_core::names::PluginName;
-use oncue_core::rollout::{Calls, Regression, Tally, Verdict};
-use oncue_core::time::Millis;
-use serde::Serialize;
+use oncue_core::rollout::{Tally, Verdict};
 
 /// The version that is being rolled out.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,29 +25,4 @@ pub struct RolloutReport {
     pub digest: String,
     pub tally: Tally,
     pub verdict: Verdict,
-}
-
-/// A rollout for people.
-#[derive(Clone, Debug, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct RolloutView {
-    pub current: VersionView,
-    pub next: VersionView,
-    /// Messages that the next version failed and the current one then handled.
-    pub regressions: u64,
-    pub last_regression: Option<Regression>,
-    /// How long the next version has had a share, in milliseconds.
-    pub time: Millis,
-    /// What it takes to end it.
-    pub waits_for: String,
-}
-
-/// One version of a rollout.
-#[derive(Clone, Debug, Serialize)]
-pub struct VersionView {
-    pub digest: String,
-    /// Percent of the messages.
-    pub share: u8,
-    #[serde(flatten)]
-    pub calls: Calls,
 }

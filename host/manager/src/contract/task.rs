@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+pub use oncue_api_types::{Refusal, TaskCost};
 use oncue_core::definition::{ProcessAttributes, QueueAttributes};
 use oncue_core::message::{Body, Message};
 use oncue_core::names::{ProcessName, QueueName};
@@ -66,33 +67,4 @@ pub struct CallReport {
     pub fuel: u64,
     /// The end of what the guest wrote so far: it goes into the dead-letter record.
     pub log_tail: String,
-}
-
-/// What a whole task cost, for its record.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub struct TaskCost {
-    /// Fuel burnt.
-    pub fuel: u64,
-    /// Largest linear memory of any instance, in bytes.
-    pub peak_memory: u64,
-    /// Time inside the guest, in microseconds, waits in the host excluded where they can be told.
-    pub guest_micros: u64,
-    /// The end of standard output, standard error and log calls.
-    pub log_tail: String,
-    /// Bytes of log that were cut.
-    pub log_cut: u64,
-    /// What was asked for without a grant, each once, with how often.
-    pub refused: Vec<Refusal>,
-    /// What the host noticed that may explain the result, a sentence each.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub notes: Vec<String>,
-}
-
-/// Something asked for without a grant.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Refusal {
-    /// `put orders`, `connect 10.0.0.1:80`, ...
-    pub what: String,
-    pub times: u64,
 }

@@ -7,7 +7,7 @@ use oncue_store::{StopReason, StoreStatus};
 
 use super::{ManagerState, Phase};
 use crate::contract::cluster::{Member, Role};
-use crate::contract::hosts::HostsView;
+use crate::contract::hosts::{HostsView, hosts_view};
 
 pub(crate) struct Tenure {
     member: Arc<Member>,
@@ -40,7 +40,7 @@ impl ManagerState {
 
     pub(crate) fn hosts(&self) -> HostsView {
         match self.member() {
-            Some(member) => HostsView::of(member),
+            Some(member) => hosts_view(member),
             None => HostsView::alone(&self.name),
         }
     }

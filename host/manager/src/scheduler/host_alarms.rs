@@ -9,7 +9,7 @@ use oncue_store::cluster::{Condition, Member, UNFIT};
 
 use super::alarms::Subject;
 use super::context::Context;
-use crate::contract::hosts::{HostRole, HostsView};
+use crate::contract::hosts::{HostRole, HostsView, alarm_of, hosts_view};
 use crate::contract::plugin::UNSHARED;
 
 /// Delays the alarms about hosts until their causes have lasted long enough.
@@ -37,7 +37,7 @@ impl HostAlarms {
         let Some(member) = cx.shared.member().filter(|_| !cx.shared.has_moved()) else {
             return;
         };
-        let (view, lease) = (HostsView::of(member), member.lease().as_millis() as Millis);
+        let (view, lease) = (hosts_view(member), member.lease().as_millis() as Millis);
         let unshared = unshared(member);
         let is_away = stopped == Some(StopReason::Unconfirmed);
         let away = (is_away || view.database_error.is_some()).then(|| {
@@ -74,8 +74,8 @@ impl HostAlarms {
             self.set_after(cx, alarm, cause, leases * lease, now);
         }
         for condition in Condition::ALL {
-            let (alarm, leases) = alarm_of(condition);
-            let causes = view.causes.iter().filter(|(its, _)| *its == condition);
+            let (alarm, leases) = (alarm_of(condition), leases_before_alarm(condition));
+            let causes = view.causes.iter().filter(|(its, _)| *its == alarm);
             let cause = listed(causes.map(|(_, cause)| cause.clone()));
             self.set_after(cx, alarm, cause, leases * lease, now);
         }
@@ -99,13 +99,11 @@ impl HostAlarms {
     }
 }
 
-/// Returns the alarm of a condition, and for how many leases the condition must last.
-fn alarm_of(condition: Condition) -> (Alarm, u64) {
+/// Returns for how many leases a condition must last before its alarm is raised.
+fn leases_before_alarm(condition: Condition) -> u64 {
     match condition {
-        Condition::HostUnfit => (Alarm::HostUnfit, 2),
-        Condition::DatabaseRefusing => (Alarm::DatabaseRefusing, 1),
-        Condition::DatabaseSplit => (Alarm::DatabaseSplit, 1),
-        Condition::DatabaseBloat => (Alarm::DatabaseBloat, 2),
+        Condition::HostUnfit | Condition::DatabaseBloat => 2,
+        Condition::DatabaseRefusing | Condition::DatabaseSplit => 1,
     }
 }
 

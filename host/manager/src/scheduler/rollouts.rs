@@ -67,16 +67,8 @@ impl Entry {
         };
         let (share, tally) = (standing.share(), &standing.tally);
         RolloutView {
-            current: VersionView {
-                digest: self.current.clone(),
-                share: 100 - share,
-                calls: tally.current,
-            },
-            next: VersionView {
-                digest: self.rollout.next.digest.clone(),
-                share,
-                calls: tally.next,
-            },
+            current: VersionView::new(&self.current, 100 - share, tally.current),
+            next: VersionView::new(&self.rollout.next.digest, share, tally.next),
             regressions: tally.regressions,
             last_regression: tally.last_regression,
             time: tally.time,

@@ -131,7 +131,7 @@ fn a_message_that_both_versions_fail_is_charged_once_and_is_no_regression() {
     assert_eq!(rig.bodies("oncue.dead-letter"), ["bad"]);
     assert_eq!(rig.records()[0].failed, 1);
     let view = view(&mut rig);
-    assert_eq!((view.next.calls.failed, view.regressions), (1, 0));
+    assert_eq!((view.next.failed, view.regressions), (1, 0));
 }
 
 #[test]
@@ -159,8 +159,8 @@ fn a_group_stays_with_one_version() {
     let by_next = out.iter().filter(|it| it.starts_with("Next")).count() as u64;
     assert!((40..=120).contains(&by_next), "{by_next}");
     let view = view(&mut rig);
-    assert_eq!(view.next.calls.handled, by_next);
-    assert_eq!(view.current.calls.handled, 160 - by_next);
+    assert_eq!(view.next.handled, by_next);
+    assert_eq!(view.current.handled, 160 - by_next);
 }
 
 #[test]

@@ -118,7 +118,7 @@ pub(super) async fn send(
                 copy.id, copy.queue
             );
             let response = back(app, &format!("/queues/{queue}"), Ok(said));
-            return Ok(copy.audit_detail().with(response));
+            return Ok(crate::routes::repairs::audit_detail(&copy).with(response));
         }
         Ok(copy) => {
             let put = format!("The copy {} was put to \"{}\"", copy.id, copy.queue);
@@ -128,7 +128,7 @@ pub(super) async fn send(
                 format!("{put}. This is the original.")
             };
             let response = back(app, &format!("/queues/{queue}/messages/{id}"), Ok(said));
-            return Ok(copy.audit_detail().with(response));
+            return Ok(crate::routes::repairs::audit_detail(&copy).with(response));
         }
         Err(error) => error,
     };

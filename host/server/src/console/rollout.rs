@@ -28,16 +28,16 @@ impl Panel {
         let rows = vec![
             row("Version", |it| format::digest(&it.digest)),
             row("Share", |it| format!("{} %", it.share)),
-            row("Handled", |it| format::count(it.calls.handled)),
+            row("Handled", |it| format::count(it.handled)),
             row("Failed", |it| {
-                let percent = 100.0 * per_call(it, it.calls.failed);
-                format!("{} ({percent:.1} %)", format::count(it.calls.failed))
+                let percent = 100.0 * per_call(it, it.failed);
+                format!("{} ({percent:.1} %)", format::count(it.failed))
             }),
             row("Time per call", |it| {
-                format!("{:.2} ms", per_call(it, it.calls.micros) / 1e3)
+                format!("{:.2} ms", per_call(it, it.micros) / 1e3)
             }),
             row("Fuel per call", |it| {
-                format::count(per_call(it, it.calls.fuel) as u64)
+                format::count(per_call(it, it.fuel) as u64)
             }),
         ];
         Some(Self { view, rows })
@@ -45,7 +45,7 @@ impl Panel {
 }
 
 fn per_call(version: &VersionView, sum: u64) -> f64 {
-    sum as f64 / version.calls.count().max(1) as f64
+    sum as f64 / (version.handled + version.failed).max(1) as f64
 }
 
 /// Promotes the version that the page showed, and no other.

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use oncue_manager::contract::cluster::{Member, Reason, Role};
-use oncue_manager::contract::hosts::{HostRole, HostsView};
+use oncue_manager::contract::hosts::{HostRole, HostsView, hosts_view};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 
@@ -30,7 +30,7 @@ impl Membership {
                 clock_offset_seconds: 0.0,
             };
         };
-        let (report, view) = (member.report(), HostsView::of(member));
+        let (report, view) = (member.report(), hosts_view(member));
         let database = member.database_now().unwrap_or(report.now);
         let role = match *member.role().borrow() {
             Role::Owning if member.is_confirmed() => "owner",

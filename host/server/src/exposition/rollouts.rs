@@ -2,36 +2,35 @@
 
 use std::fmt;
 
-use oncue_core::rollout::Calls;
-use oncue_manager::contract::rollout::RolloutView;
+use oncue_manager::contract::rollout::{RolloutView, VersionView};
 use prometheus_client::encoding::NoLabelSet;
 use prometheus_client::metrics::MetricType;
 
 use super::{Labels, MetricsPage};
 
 /// A counter of each version: its name, what it tells, its value.
-type Counter = (&'static str, &'static str, fn(&Calls) -> f64);
+type Counter = (&'static str, &'static str, fn(&VersionView) -> f64);
 
 const COUNTERS: [Counter; 4] = [
     (
         "oncue_rollout_calls",
         "Calls of a version for its own share",
-        |calls| calls.count() as f64,
+        |version| (version.handled + version.failed) as f64,
     ),
     (
         "oncue_rollout_failures",
         "Calls of a version that did not end ok",
-        |calls| calls.failed as f64,
+        |version| version.failed as f64,
     ),
     (
         "oncue_rollout_fuel",
         "Fuel that the calls of a version burnt",
-        |calls| calls.fuel as f64,
+        |version| version.fuel as f64,
     ),
     (
         "oncue_rollout_call_seconds",
         "Time that the calls of a version took",
-        |calls| calls.micros as f64 / 1e6,
+        |version| version.micros as f64 / 1e6,
     ),
 ];
 
@@ -50,7 +49,7 @@ pub(super) fn encode(page: &mut MetricsPage<'_>, all: &[(String, RolloutView)]) 
                     let labels: Labels<'_> = &[("plugin", plugin), ("version", side)];
                     family
                         .encode_family(&labels)?
-                        .encode_counter::<NoLabelSet, _, u64>(&value(&version.calls), None)?;
+                        .encode_counter::<NoLabelSet, _, u64>(&value(version), None)?;
                 }
             }
             Ok(())

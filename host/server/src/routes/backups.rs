@@ -4,9 +4,8 @@ use axum::Json;
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::StatusCode;
+use oncue_api_types::{Backup, Backups};
 use oncue_store::backup::Summary;
-use serde::Serialize;
-use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -23,39 +22,15 @@ pub(super) fn routes() -> OpenApiRouter<App> {
         .routes(routes!(read_backup, end_backup))
 }
 
-/// A moment of the store that the host holds.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-struct Backup {
-    id: String,
-    /// The moment, in milliseconds since the Unix epoch.
-    time: u64,
-    queues: u64,
-    /// Persistent messages.
-    messages: u64,
-    /// Bytes of their bodies; the file is longer.
-    body_bytes: u64,
-    /// Milliseconds since it was last read.
-    idle: u64,
-}
-
-impl Backup {
-    fn new(summary: Summary, idle: u64) -> Self {
-        Self {
-            id: summary.id,
-            time: summary.time.0,
-            queues: summary.contents.queues,
-            messages: summary.contents.messages,
-            body_bytes: summary.contents.body_bytes,
-            idle,
-        }
+fn describe(summary: Summary, idle: u64) -> Backup {
+    Backup {
+        id: summary.id,
+        time: summary.time.0,
+        queues: summary.contents.queues,
+        messages: summary.contents.messages,
+        body_bytes: summary.contents.body_bytes,
+        idle,
     }
-}
-
-/// The backups that the host holds: two at most.
-#[derive(Serialize, ToSchema)]
-struct Backups {
-    backups: Vec<Backup>,
 }
 
 /// Lists the backups that were begun and have not ended.
@@ -67,7 +42,7 @@ async fn list_backups(State(app): State<App>, query: Query) -> RouteResult<Json<
     query.nothing()?;
     let held = app.handle.backups().into_iter();
     let backups = held
-        .map(|(summary, idle)| Backup::new(summary, idle))
+        .map(|(summary, idle)| describe(summary, idle))
         .collect();
     Ok(Json(Backups { backups }))
 }
@@ -86,7 +61,7 @@ async fn begin_backup(
 ) -> RouteResult<(StatusCode, Json<Backup>)> {
     query.nothing()?;
     let summary = off_the_loop(move || app.handle.begin_backup()).await??;
-    Ok((StatusCode::CREATED, Json(Backup::new(summary, 0))))
+    Ok((StatusCode::CREATED, Json(describe(summary, 0))))
 }
 
 /// The next piece of a backup's file, about 2 MiB. Append pieces until one is empty. The same

@@ -2,11 +2,11 @@
 
 use axum::extract::State;
 use axum::{Extension, Json};
+use oncue_api_types::{Discarded, Redriven};
 use oncue_core::definition::{Raw, nearest};
 use oncue_core::message::{DeadLetterReason, MessageId};
-use oncue_core::names::{PluginName, QueueName};
+use oncue_core::names::QueueName;
 use oncue_manager::api::{DeadLetterFilter, MAX_REDRIVE};
-use serde::Serialize;
 use serde_json::Value;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -56,9 +56,8 @@ async fn show_dead_letters(
     let handle = app.handle.clone();
     let mut view = content::off_the_loop(move || handle.dead_letters(&queue)).await??;
     sight::dead_letters(&identity, &mut view);
-    let mut answer = json(&view)?;
-    answer.0["backout-queues"] = json(&app.handle.backout_queues())?.0;
-    Ok(answer)
+    view.backout_queues = app.handle.backout_queues();
+    json(&view)
 }
 
 /// Which dead letters are meant; all of them without a condition.
@@ -84,42 +83,6 @@ pub(super) struct FilterSchema {
     include_expired: Option<bool>,
     /// A redrive also takes those that are marked as `resent`, which delivers them a second time.
     include_resent: Option<bool>,
-}
-
-/// How many messages went back.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-pub(super) struct Redriven {
-    /// Messages that are back on the queue they came from.
-    redriven: u64,
-    /// Messages that were meant and are still there: their queue is gone, or somebody has them in
-    /// hand.
-    stayed: u64,
-    /// Messages that were skipped because they have expired. Left out when there is none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    skipped_expired: Option<u64>,
-    /// Messages that were skipped because they were resent. Left out when there is none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    skipped_resent: Option<u64>,
-    /// Plugins whose next version is still being compiled: until it is ready, the version before it
-    /// handles what went back.
-    #[schema(value_type = Vec<String>)]
-    compiling: Vec<PluginName>,
-    /// Plugins whose latest file was refused: the version before it handles what went back. Left
-    /// out when there is none.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(value_type = Vec<String>, required = false)]
-    quarantined: Vec<PluginName>,
-}
-
-/// How many messages were removed.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-pub(super) struct Discarded {
-    /// Messages that are gone.
-    discarded: u64,
-    /// Messages that were meant and are still there: somebody has them in hand.
-    stayed: u64,
 }
 
 /// Puts dead letters back on the queues they came from, with their attempts at zero.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use axum::extract::State;
+use oncue_api_types::Changes;
 use oncue_core::code::Code;
 use oncue_core::definition::limits::MAX_FAULTS;
 use oncue_core::definition::{ChannelPatch, Fault, ProcessPatch, QueuePatch, Raw};
@@ -11,8 +12,6 @@ use oncue_core::names::{ManagerName, ProcessName, QueueName};
 use oncue_manager::contract::definition_set::{
     Defined, DefinitionChange, DefinitionSet, MAX_DEFINITIONS,
 };
-use serde::Serialize;
-use serde_json::Value;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -48,41 +47,6 @@ pub(super) struct DefinitionsSchema {
     queue: Option<BTreeMap<String, QueueAttributesSchema>>,
     /// Channels. They need the right `admin`.
     channel: Option<BTreeMap<String, ChannelAttributesSchema>>,
-}
-
-/// What changed, or would.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-pub(super) struct Changes {
-    /// Each change, processes first; none when all is as asked already.
-    #[schema(value_type = Vec<ChangeSchema>)]
-    changes: Vec<DefinitionChange>,
-}
-
-/// One change of one attribute of the operator's values, or a definition that is new.
-#[derive(ToSchema)]
-#[serde(rename_all = "kebab-case")]
-#[schema(as = DefinitionChange)]
-#[expect(
-    dead_code,
-    reason = "only describes; the manager's view serialises itself"
-)]
-pub(super) struct ChangeSchema {
-    /// `+` set, `~` set to another value, `-` taken away.
-    change: String,
-    /// `process`, `queue` or `channel`.
-    what: String,
-    /// Of which.
-    name: String,
-    /// Which attribute; absent when the definition itself is new.
-    #[schema(required = false)]
-    attribute: Option<String>,
-    /// The operator's value before.
-    #[schema(required = false)]
-    from: Option<Value>,
-    /// The operator's value afterwards.
-    #[schema(required = false)]
-    to: Option<Value>,
 }
 
 /// Gives each definition that is named exactly these values of the operator's: others of theirs

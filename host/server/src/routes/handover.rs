@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use axum::{Extension, Json};
+use oncue_api_types::Handover;
 use oncue_core::code::Code;
-use serde::Serialize;
-use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -20,16 +19,6 @@ use crate::wire::fields::text;
 
 pub(super) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::default().routes(routes!(hand_over))
-}
-
-/// A change of owner that has been made.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-struct Handover {
-    /// The host that owned the store.
-    from: String,
-    /// The host that owns it, and serves.
-    to: String,
 }
 
 /// Makes another host the owner of a shared store. Running tasks end first, within the shutdown

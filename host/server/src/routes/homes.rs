@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
+use oncue_api_types::HomeView;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
 use oncue_core::names::{ManagerName, QueueName};
@@ -26,42 +27,6 @@ pub(super) fn routes() -> OpenApiRouter<App> {
         .routes(routes!(move_queue))
 }
 
-/// Where a queue lives, as this manager knows it.
-#[derive(ToSchema)]
-#[serde(rename_all = "kebab-case")]
-#[schema(as = Home)]
-#[expect(dead_code, reason = "only describes; the view is the manager's")]
-pub(super) struct HomeSchema {
-    /// The queue.
-    queue: String,
-    /// The manager that holds it; the old one until a move has ended.
-    home: String,
-    /// Whether that is this manager.
-    is_here: bool,
-    /// All of it in words.
-    sentence: String,
-    /// While it moves from or to this manager.
-    moving: Option<MoveSchema>,
-}
-
-/// How far a move is.
-#[derive(ToSchema)]
-#[schema(as = Move)]
-#[expect(dead_code, reason = "only describes; the view is the manager's")]
-pub(super) struct MoveSchema {
-    /// The new home.
-    to: String,
-    /// `copying`, `pausing`, `switching`, `opening` or `cancelling`; at the new home `receiving` or
-    /// `flushing`.
-    phase: String,
-    /// Messages that have arrived.
-    moved: u64,
-    /// Messages that have not; only the old home knows.
-    left: Option<u64>,
-    /// What it waits for, or why its last try failed.
-    hindrance: Option<String>,
-}
-
 /// Where a queue is to live.
 #[derive(ToSchema)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
@@ -82,7 +47,7 @@ pub(super) struct OrderSchema {
 #[utoipa::path(
     get, path = "/v1/queues/{queue}/home", tag = "queues",
     params(("queue" = String, Path, description = "The queue")),
-    responses((status = 200, description = "Its home", body = HomeSchema), Common, Absent)
+    responses((status = 200, description = "Its home", body = HomeView), Common, Absent)
 )]
 async fn show_home(
     State(app): State<App>,
@@ -99,7 +64,7 @@ async fn show_home(
     params(("queue" = String, Path, description = "The queue")),
     request_body = OrderSchema,
     responses(
-        (status = 200, description = "The move goes on by itself", body = HomeSchema),
+        (status = 200, description = "The move goes on by itself", body = HomeView),
         Common, Absent, Conflict, WithBody
     )
 )]

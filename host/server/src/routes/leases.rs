@@ -4,6 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
+use oncue_api_types::Extended;
 use oncue_core::code::Code;
 use oncue_core::definition::Raw;
 use oncue_core::names::QueueName;
@@ -13,7 +14,6 @@ use oncue_core::trace::{PARENT, TraceContext};
 use oncue_manager::api::{DEFAULT_LEASE, GetRequest, Handle, MAX_GET, MAX_LEASE, MIN_LEASE};
 use oncue_manager::contract::port::MAX_WAIT;
 use oncue_manager::contract::status::Leased;
-use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -330,14 +330,6 @@ async fn nack_lease(
 pub(super) struct ExtendSchema {
     /// A time from now, `100ms` to `12h`; `30s` if left out.
     lease: Option<String>,
-}
-
-/// When a lease ends now.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-pub(super) struct Extended {
-    /// Milliseconds since the Unix epoch.
-    until: u64,
 }
 
 /// Makes a lease hold for longer, counted from now. The field may stand in the query instead.

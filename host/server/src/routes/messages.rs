@@ -5,6 +5,7 @@ use axum::extract::{FromRequestParts as _, Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
+pub(crate) use oncue_api_types::PageJson;
 use oncue_core::code::Code;
 use oncue_core::definition::Fault;
 use oncue_core::names::QueueName;
@@ -12,8 +13,6 @@ use oncue_core::search::SearchText;
 use oncue_core::unit_of_work::PutAnswer;
 use oncue_manager::api::{Repeatable, Search, SearchPage};
 use oncue_manager::contract::port::{PutOptions, PutRequest};
-use serde::Serialize;
-use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -28,7 +27,7 @@ use crate::parsing;
 use crate::pool::Holder;
 use crate::wire::cloud_event::{self, BATCH, STRUCTURED, is_type};
 use crate::wire::fields::{boolean, integer, text};
-use crate::wire::message::{MessageContext, MessageJson};
+use crate::wire::message::{MessageContext, MessageJson, listed};
 use crate::wire::unit::PutAnswerJson;
 use crate::wire::{header as names, put};
 
@@ -238,21 +237,6 @@ fn put_code(faults: &[Fault]) -> Code {
     }
 }
 
-/// One page of a queue's messages, without their bodies.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-pub(super) struct PageJson {
-    /// The messages, by priority and then arrival; those that wait come last. Gets differ: they
-    /// take the members of a group, and all of a `fifo` queue, by arrival alone.
-    pub(super) messages: Vec<MessageJson>,
-    /// How many messages were looked at; only with `search` or `preview`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) scanned: Option<usize>,
-    /// Where the next page starts; absent at the end.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) next: Option<String>,
-}
-
 /// Looks at messages without taking them. Bodies are left out.
 ///
 /// A page ends at 4 MiB of properties and dead-letter records, and one request reads no more than
@@ -316,7 +300,7 @@ async fn browse_messages(
         let messages = page.messages.into_iter().map(|(mut browsed, preview)| {
             crate::homes::name_reply_for(&shared, &headers, &mut browsed.message.header);
             let error = shared.handle.last_error(&browsed.message, browsed.state);
-            MessageJson::listed(&queue, &browsed, preview).with_last_error(error)
+            listed(&queue, &browsed, preview).with_last_error(error)
         });
         let page = PageJson {
             messages: messages.collect(),

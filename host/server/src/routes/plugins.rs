@@ -2,14 +2,13 @@
 
 use axum::Json;
 use axum::extract::State;
+use oncue_api_types::{Promoted, RolledBack};
 use oncue_core::definition::Raw;
 use oncue_core::names::PluginName;
 use oncue_core::quantity::format_millis;
 use oncue_core::time::Millis;
 use oncue_manager::api::MAX_LOAD_WAIT;
-use serde::Serialize;
 use serde_json::Value;
-use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -30,14 +29,6 @@ pub(super) fn routes() -> OpenApiRouter<App> {
         .routes(routes!(show_plugin))
         .routes(routes!(roll_back_plugin))
         .routes(routes!(promote_plugin))
-}
-
-/// What serves after a rollback.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-pub(super) struct RolledBack {
-    /// Digest of the version that serves now, until the plugin's file changes.
-    digest: String,
 }
 
 /// What a cursor of the list belongs to.
@@ -129,13 +120,6 @@ async fn roll_back_plugin(
     query.nothing()?;
     let digest = app.handle.rollback(plugin).await?;
     Ok(Json(RolledBack { digest }))
-}
-
-/// What serves after a promotion.
-#[derive(Serialize, ToSchema)]
-pub(super) struct Promoted {
-    /// Digest of the version that gets all messages now.
-    digest: String,
 }
 
 /// Gives all messages to the next version of a rollout, even if the host has taken it back.

@@ -4,14 +4,13 @@ use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
+use oncue_api_types::Cleared;
 use oncue_core::code::Code;
 use oncue_core::cursor;
 use oncue_core::definition::{QueuePatch, Raw};
 use oncue_core::names::QueueName;
 use oncue_manager::contract::status::{QueueFilter, QueuePlace, QueueSort, VisibleQueues};
-use serde::Serialize;
 use serde_json::Value;
-use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -36,14 +35,6 @@ pub(super) fn routes() -> OpenApiRouter<App> {
         .routes(routes!(list_queues))
         .routes(routes!(define_queue, show_queue, alter_queue, delete_queue))
         .routes(routes!(clear_queue))
-}
-
-/// How many messages were removed.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-pub(super) struct Cleared {
-    /// Messages removed. Those in a task's or a consumer's hand stay.
-    cleared: u64,
 }
 
 fn patch(raw: Raw) -> RouteResult<QueuePatch> {

@@ -3,12 +3,12 @@
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::{Extension, Json};
+pub(crate) use oncue_api_types::Resent;
+use oncue_api_types::{Imported, Retried};
 use oncue_core::code::Code;
 use oncue_core::message::MessageId;
 use oncue_core::names::QueueName;
 use oncue_manager::api::{Edit, resend_target};
-use serde::Serialize;
-use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -34,13 +34,6 @@ pub(super) fn routes() -> OpenApiRouter<App> {
         .routes(routes!(import_messages))
 }
 
-/// How many messages stopped waiting.
-#[derive(Serialize, ToSchema)]
-struct Retried {
-    /// Messages whose retry delay was ended.
-    retried: u64,
-}
-
 /// Ends the delay of every message that waits for a retry. Backout counts stay, and delayed,
 /// deferred and parked messages are left alone.
 #[utoipa::path(
@@ -62,24 +55,11 @@ async fn retry_messages(
     ))
 }
 
-/// The copy that was put.
-#[derive(Serialize, ToSchema)]
-pub(crate) struct Resent {
-    /// Its identity.
-    pub(crate) id: String,
-    /// The queue that it was put to.
-    pub(crate) queue: String,
-    /// True when an earlier put with the same idempotency key had made it.
-    pub(crate) repeated: bool,
-}
-
-impl Resent {
-    /// Tells the audit log where the copy went.
-    pub(crate) fn audit_detail(&self) -> AuditDetail {
-        AuditDetail {
-            copy: Some(format!("{}/{}", self.queue, self.id)),
-            ..AuditDetail::default()
-        }
+/// Tells the audit log where the copy went.
+pub(crate) fn audit_detail(copy: &Resent) -> AuditDetail {
+    AuditDetail {
+        copy: Some(format!("{}/{}", copy.queue, copy.id)),
+        ..AuditDetail::default()
     }
 }
 
@@ -132,7 +112,7 @@ async fn resend_message(
     } else {
         StatusCode::CREATED
     };
-    Ok((status, Extension(resent.audit_detail()), Json(resent)))
+    Ok((status, Extension(audit_detail(&resent)), Json(resent)))
 }
 
 /// Resends a message for somebody who may browse it. The console does it here too.
@@ -173,19 +153,6 @@ pub(crate) async fn send_copy(
         queue: to,
         repeated: answer.repeated,
     })
-}
-
-/// What became of the dead letters of an import.
-#[derive(Serialize, ToSchema)]
-struct Imported {
-    /// Put on the queue.
-    imported: u64,
-    /// Skipped: the original is still on this queue, or on one that the caller may browse.
-    present: u64,
-    /// Skipped: imported to this queue within the last year, under the same label.
-    repeated: u64,
-    /// Skipped: past their expiry.
-    expired: u64,
 }
 
 /// Brings exported dead letters back, with their records, in one unit of work. A repeat doubles

@@ -2,12 +2,12 @@
 
 use axum::Json;
 use axum::extract::State;
+use oncue_api_types::ManualRun;
+pub(crate) use oncue_api_types::{QueueSchedule, ScheduledRun, SchedulesPage};
 use oncue_core::names::QueueName;
 use oncue_core::schedule::{Schedule, on_clocks_of};
 use oncue_core::time::Timestamp;
 use oncue_manager::contract::status::{QueueFilter, QueuePlace, QueueView, VisibleQueues};
-use serde::Serialize;
-use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -29,47 +29,6 @@ pub(super) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::default()
         .routes(routes!(list_schedules))
         .routes(routes!(run_schedule))
-}
-
-/// A page of the schedules.
-#[derive(Serialize, ToSchema)]
-pub(crate) struct SchedulesPage {
-    /// The schedules, by queue.
-    pub(crate) schedules: Vec<QueueSchedule>,
-    /// When this was true.
-    now: u64,
-    /// The cursor of the next page; absent at the end.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) next: Option<String>,
-}
-
-/// The schedule of a queue.
-#[derive(Serialize, ToSchema)]
-pub(crate) struct QueueSchedule {
-    /// Where the messages are put.
-    #[schema(value_type = String)]
-    pub(crate) queue: QueueName,
-    /// The cron expression.
-    pub(crate) cron: String,
-    /// The time zone in which it is read.
-    pub(crate) zone: &'static str,
-    /// `once` or `skip`: what becomes of missed times.
-    pub(crate) missed: &'static str,
-    /// `allow` or `skip`: whether a message is put while the previous one is still on the queue.
-    pub(crate) overlap: &'static str,
-    /// The next three runs.
-    pub(crate) runs: Vec<ScheduledRun>,
-    /// Why a run may come to nothing.
-    pub(crate) warnings: Vec<String>,
-}
-
-/// A time at which a message will be put.
-#[derive(Serialize, ToSchema)]
-pub(crate) struct ScheduledRun {
-    /// When.
-    pub(crate) time: u64,
-    /// The same on the clocks of the schedule's zone, for people.
-    pub(crate) local: String,
 }
 
 /// A schedule's runs from the `first` on.
@@ -151,13 +110,6 @@ async fn list_schedules(
     query.read(&["cursor", "max"], |name, value| page.read(name, value))?;
     let seen = VisibleQueues::by(move |queue| identity.sees(queue));
     page_of(&app, seen, &page).await.map(Json)
-}
-
-/// A run that was started by hand.
-#[derive(Serialize, ToSchema)]
-struct ManualRun {
-    /// The id of its message.
-    id: String,
 }
 
 /// Puts the schedule's message now, whatever `overlap` says. The next scheduled time stays.

@@ -17,7 +17,7 @@ use crate::openapi::Common;
 use crate::parsing::on_a_thread;
 use crate::pool::Holder;
 use crate::wire::fields::{integer, text};
-use crate::wire::message::MessageJson;
+use crate::wire::message::listed;
 
 pub(super) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::default().routes(routes!(search_messages))
@@ -58,8 +58,7 @@ async fn search_messages(State(app): State<App>, who: Who, query: Query) -> Rout
     let read = move || {
         let (page, queues) = handle.search_all(&visible, &search)?;
         let found = page.messages.into_iter().zip(&queues);
-        let messages =
-            found.map(|((browsed, preview), queue)| MessageJson::listed(queue, &browsed, preview));
+        let messages = found.map(|((browsed, preview), queue)| listed(queue, &browsed, preview));
         let page = PageJson {
             messages: messages.collect(),
             scanned: Some(page.scanned),

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use oncue_api_types::Property;
 use oncue_core::definition::TriggerType;
 use oncue_core::message::{Header, MessageId};
 use oncue_core::names::QueueName;
@@ -19,7 +20,7 @@ use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
-use super::message::{PropertySchema, properties};
+use super::message::properties;
 
 /// Priority of a message when a case says nothing.
 const USUAL_PRIORITY: u8 = 0;
@@ -155,7 +156,7 @@ struct FieldsJson {
     priority: Option<u8>,
     /// Free names and texts.
     #[serde(skip_serializing_if = "Map::is_empty")]
-    #[schema(value_type = BTreeMap<String, PropertySchema>, required = false)]
+    #[schema(value_type = BTreeMap<String, Property>, required = false)]
     properties: Map<String, Value>,
 }
 

@@ -1,18 +1,15 @@
 //! A message as an answer shows it: as headers around its body, or as JSON.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use oncue_core::message::{DeadLetter, Header, Message};
+pub(crate) use oncue_api_types::MessageJson;
+use oncue_api_types::{DeadLetterJson, LeaseJson};
+use oncue_core::message::{Header, Message};
 use oncue_core::names::QueueName;
 use oncue_core::quantity::format_millis;
 use oncue_core::time::Timestamp;
 use oncue_core::unit_of_work::{LeaseToken, Wait};
 use oncue_manager::api::{Browsed, MessageState};
-use oncue_manager::contract::failures::LastFailure;
-use serde::Serialize;
 use serde_json::{Map, Value};
-use utoipa::ToSchema;
 
 use super::{NON_PERSISTENT, PERSISTENT, header, lease, property_headers, text};
 
@@ -37,190 +34,6 @@ impl MessageContext<'_> {
         match self.names_queue {
             true => format!("{}.{}", lease::write(token), self.queue),
             false => lease::write(token),
-        }
-    }
-}
-
-/// A message. Times are milliseconds since the Unix epoch.
-#[derive(Clone, Debug, Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-#[schema(as = Message)]
-pub(crate) struct MessageJson {
-    /// Its identity: 24 hexadecimal digits.
-    id: String,
-    /// The queue it is in.
-    queue: String,
-    /// `ready`, `in-unit`, `leased`, `delayed`, `retrying`, `deferred`, `group-held` or `parked`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    state: Option<&'static str>,
-    /// When the state ends: of a lease, a delay, a retry or a deferral.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    until: Option<u64>,
-    /// Ties a reply to its request.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    correlation_id: Option<String>,
-    /// The queue where a reply is wanted.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reply_to: Option<String>,
-    /// Members of a group are never handled two at once, and keep their order.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    group: Option<String>,
-    /// The putter's own number within the group.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    group_sequence: Option<u32>,
-    /// 0 to 9; higher is got first.
-    priority: u8,
-    /// `persistent` or `non-persistent`.
-    persistence: &'static str,
-    /// The media type of the body.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    content_type: Option<String>,
-    /// Free names and texts; a name given several times has a list of texts.
-    #[schema(value_type = std::collections::BTreeMap<String, PropertySchema>)]
-    properties: Map<String, Value>,
-    /// When it was put.
-    put_time: u64,
-    /// When it will be removed unread.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expires: Option<u64>,
-    /// Failed attempts charged to it.
-    backout_count: u32,
-    /// Unclean ends of the host while it was in hand.
-    interrupted_count: u32,
-    /// Handlers between it and an outside putter.
-    hop_count: u8,
-    /// Who put it: `process/NAME` for a handler.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    put_by: Option<String>,
-    /// Length of the body in bytes.
-    size: u64,
-    /// Why it is in a backout or dead-letter queue.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    dead_letter: Option<DeadLetterJson>,
-    /// Why its last attempt failed, when it is browsed. The host forgets this when it restarts.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<LastErrorJson>)]
-    last_error: Option<Box<LastErrorJson>>,
-    /// The lease under which it was got.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    lease: Option<LeaseJson>,
-    /// A line of the body, where asked for: its start, or what surrounds a match. Absent for a
-    /// binary body without a match.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    preview: Option<String>,
-    /// The body, if it is UTF-8.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    body: Option<String>,
-    /// The body in base64, if it is not UTF-8.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    body_base64: Option<String>,
-    /// True when the body was left out, because it or the bodies of the list together are longer
-    /// than 16 MiB: `GET /v1/queues/{queue}/messages/{id}` has it.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
-    body_omitted: bool,
-}
-
-/// The values of one property.
-#[derive(ToSchema)]
-#[schema(as = Property)]
-#[serde(untagged)]
-#[expect(
-    dead_code,
-    reason = "only describes; the values are made as serde_json's"
-)]
-pub(crate) enum PropertySchema {
-    One(String),
-    Several(Vec<String>),
-}
-
-/// A lease: the message comes back when it ends.
-#[derive(Clone, Debug, Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-#[schema(as = Lease)]
-pub(crate) struct LeaseJson {
-    /// What it is settled by, at `/v1/leases/{token}`.
-    token: String,
-    /// When it ends.
-    until: u64,
-}
-
-/// The last failed attempt on a message that is not a dead letter.
-#[derive(Clone, Debug, Serialize, ToSchema)]
-#[schema(as = LastError)]
-pub(crate) struct LastErrorJson {
-    /// How the attempt ended, or `consumer`.
-    reason: &'static str,
-    /// A one-line summary of the error message.
-    detail: String,
-    /// The task that made the attempt.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    task: Option<String>,
-    /// When it failed.
-    time: u64,
-}
-
-/// Why a message was moved to a backout or dead-letter queue.
-#[derive(Clone, Debug, Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-#[schema(as = DeadLetter)]
-pub(crate) struct DeadLetterJson {
-    /// `backout`, `rejected`, `consumer`, `deferred`, `hop-limit`, `undeliverable`, `in-doubt` or
-    /// `not-permitted`.
-    reason: &'static str,
-    /// How the last attempt ended, for `backout`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    outcome: Option<&'static str>,
-    /// The queue it was taken from, where a redrive puts it back.
-    queue: String,
-    /// The process definition that failed on it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    process: Option<String>,
-    /// The digest of the component that failed on it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    digest: Option<String>,
-    /// Charged attempts.
-    attempts: u32,
-    /// The handler's own words, or the trap's.
-    detail: String,
-    /// The backtrace of a trap.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    backtrace: Option<String>,
-    /// The end of what the task wrote to its log.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    log_tail: Option<String>,
-    /// The task that failed last.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    task: Option<String>,
-    /// When it was moved.
-    time: u64,
-    /// True when the message expired as a dead letter. A redrive skips it unless asked.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
-    expired: bool,
-    /// True when a copy of it was resent. A redrive skips it unless asked.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
-    resent: bool,
-}
-
-impl From<&DeadLetter> for DeadLetterJson {
-    fn from(record: &DeadLetter) -> Self {
-        let (reason, outcome) = record.reason.words();
-        Self {
-            reason,
-            outcome,
-            queue: record.queue.to_string(),
-            process: record.process.clone(),
-            digest: record.digest.clone(),
-            attempts: record.attempts,
-            detail: record.detail.clone(),
-            backtrace: record.backtrace.clone(),
-            log_tail: record.log_tail.clone(),
-            task: record.task.clone(),
-            time: record.time.0,
-            expired: record.expired,
-            resent: record.resent,
         }
     }
 }
@@ -263,89 +76,59 @@ pub(super) fn properties(header: &Header) -> Map<String, Value> {
     map
 }
 
-impl MessageJson {
-    /// The message without its body.
-    pub(crate) fn new(message: &Message, place: MessageContext<'_>) -> Self {
-        let Message {
-            header,
-            attempts,
-            dead_letter,
-            ..
-        } = message;
-        let (state, until) = place.state.map(state_words).unzip();
-        Self {
-            id: header.id.to_string(),
-            queue: place.queue.to_string(),
-            state,
-            until: until.flatten(),
-            correlation_id: header.correlation_id.clone(),
-            reply_to: header.reply_to.as_ref().map(ToString::to_string),
-            group: header.group.clone(),
-            group_sequence: header.group_sequence,
-            priority: header.priority,
-            persistence: persistence(header),
-            content_type: header.content_type.clone(),
-            properties: properties(header),
-            put_time: header.put_time.0,
-            expires: header.expires.filter(|end| *end != NO_END).map(|end| end.0),
-            backout_count: attempts.backout_count,
-            interrupted_count: attempts.interrupted_count,
-            hop_count: header.hop_count,
-            put_by: header.put_by.clone(),
-            size: header.size,
-            dead_letter: dead_letter.as_deref().map(DeadLetterJson::from),
-            last_error: None,
-            lease: place.lease.map(|(token, until)| LeaseJson {
-                token: place.token_text(token),
-                until: until.0,
-            }),
-            preview: None,
-            body: None,
-            body_base64: None,
-            body_omitted: false,
-        }
+/// Returns the message without its body.
+pub(crate) fn to_json(message: &Message, place: MessageContext<'_>) -> MessageJson {
+    let Message {
+        header,
+        attempts,
+        dead_letter,
+        ..
+    } = message;
+    let (state, until) = place.state.map(state_words).unzip();
+    MessageJson {
+        id: header.id.to_string(),
+        queue: place.queue.to_string(),
+        state,
+        until: until.flatten(),
+        correlation_id: header.correlation_id.clone(),
+        reply_to: header.reply_to.as_ref().map(ToString::to_string),
+        group: header.group.clone(),
+        group_sequence: header.group_sequence,
+        priority: header.priority,
+        persistence: persistence(header),
+        content_type: header.content_type.clone(),
+        properties: properties(header),
+        put_time: header.put_time.0,
+        expires: header.expires.filter(|end| *end != NO_END).map(|end| end.0),
+        backout_count: attempts.backout_count,
+        interrupted_count: attempts.interrupted_count,
+        hop_count: header.hop_count,
+        put_by: header.put_by.clone(),
+        size: header.size,
+        dead_letter: dead_letter.as_deref().map(DeadLetterJson::from),
+        last_error: None,
+        lease: place.lease.map(|(token, until)| LeaseJson {
+            token: place.token_text(token),
+            until: until.0,
+        }),
+        preview: None,
+        body: None,
+        body_base64: None,
+        body_omitted: false,
     }
+}
 
-    /// A browsed message as a list has it.
-    pub(crate) fn listed(queue: &QueueName, browsed: &Browsed, preview: Option<String>) -> Self {
-        let place = MessageContext {
-            queue,
-            state: Some(browsed.state),
-            lease: None,
-            names_queue: false,
-        };
-        Self {
-            preview,
-            ..Self::new(&browsed.message, place)
-        }
-    }
-
-    /// Adds the error of the last attempt.
-    pub(crate) fn with_last_error(mut self, error: Option<LastFailure>) -> Self {
-        self.last_error = error.map(|error| {
-            Box::new(LastErrorJson {
-                reason: error.reason,
-                detail: error.words,
-                task: error.task.map(|task| task.to_string()),
-                time: error.time.0,
-            })
-        });
-        self
-    }
-
-    /// Adds the body, as text if it is one.
-    pub(crate) fn with_body(mut self, body: &[u8]) -> Self {
-        match std::str::from_utf8(body) {
-            Ok(text) => self.body = Some(text.to_owned()),
-            Err(_) => self.body_base64 = Some(STANDARD.encode(body)),
-        }
-        self
-    }
-
-    /// Says that the body was left out of a list.
-    pub(crate) fn without_body(mut self) -> Self {
-        self.body_omitted = true;
-        self
+/// Returns a browsed message as an entry of a list.
+pub(crate) fn listed(queue: &QueueName, browsed: &Browsed, preview: Option<String>) -> MessageJson {
+    let place = MessageContext {
+        queue,
+        state: Some(browsed.state),
+        lease: None,
+        names_queue: false,
+    };
+    MessageJson {
+        preview,
+        ..to_json(&browsed.message, place)
     }
 }
 
@@ -502,7 +285,7 @@ mod tests {
     #[test]
     fn json_has_the_same_names() {
         let queue = QueueName::new("orders").expect("a name");
-        let json = MessageJson::new(&message(), place(&queue)).with_body(b"hi");
+        let json = to_json(&message(), place(&queue)).with_body(b"hi");
         let json = serde_json::to_value(json).expect("serialises");
         assert_eq!(json["id"], "000000010000000000000002");
         assert_eq!(json["persistence"], "non-persistent");
@@ -514,7 +297,7 @@ mod tests {
         assert_eq!(json["lease"]["until"], 9_000);
         assert_eq!(json["expires"], 61_000);
         assert_eq!(json.get("body-base64"), None);
-        let json = MessageJson::new(&message(), place(&queue)).with_body(b"\xff\x00");
+        let json = to_json(&message(), place(&queue)).with_body(b"\xff\x00");
         assert_eq!(
             serde_json::to_value(json).expect("serialises")["body-base64"],
             "/wA="

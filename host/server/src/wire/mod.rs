@@ -6,7 +6,6 @@
 pub(crate) mod case;
 pub(crate) mod cloud_event;
 pub(crate) mod event_json;
-mod failures;
 pub(crate) mod fields;
 pub(crate) mod header;
 pub(crate) mod import;
@@ -14,7 +13,6 @@ pub(crate) mod lease;
 pub(crate) mod message;
 mod message_fields;
 pub(crate) mod page;
-pub(crate) mod plugin_schema;
 mod property_headers;
 pub(crate) mod put;
 pub(crate) mod recording;

@@ -1,15 +1,11 @@
 //! Lists page by page: `max` and `cursor` in the query, `next` in the answer.
 
+pub(crate) use oncue_api_types::{PluginsPage, ProcessesPage, QueuesPage};
 use oncue_core::code::Code;
 use oncue_core::cursor;
 use oncue_core::definition::Raw;
-use oncue_manager::contract::plugin::{IgnoredFile, PluginView};
-use oncue_manager::contract::status::{ProcessView, QueueView};
-use serde::Serialize;
-use utoipa::ToSchema;
 
 use super::fields::{integer, text};
-use super::schema::{PluginSchema, ProcessSchema, QueueSchema};
 use crate::error::Problem;
 
 /// Entries of one page when nothing else is asked for.
@@ -76,50 +72,6 @@ impl Paging {
             Problem::new(Code::InvalidCursor, detail)
         })
     }
-}
-
-/// A page of the queues.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) struct QueuesPage {
-    /// The queues, in the order that was asked for.
-    #[schema(value_type = Vec<QueueSchema>)]
-    pub(crate) queues: Vec<QueueView>,
-    /// How many queues fit what was asked for, on all pages.
-    pub(crate) matching: u64,
-    /// How many queues there are, of those that the identity may see.
-    pub(crate) defined: u64,
-    /// The cursor of the next page; absent at the end.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) next: Option<String>,
-}
-
-/// A page of the process definitions.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) struct ProcessesPage {
-    /// The definitions, by name.
-    #[schema(value_type = Vec<ProcessSchema>)]
-    pub(crate) processes: Vec<ProcessView>,
-    /// The cursor of the next page; absent at the end.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) next: Option<String>,
-}
-
-/// A page of the plugins.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) struct PluginsPage {
-    /// The plugins, by name.
-    #[schema(value_type = Vec<PluginSchema>)]
-    pub(crate) plugins: Vec<PluginView>,
-    /// Files whose names no plugin can have, at most 100, on every page; absent if there is none.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(value_type = Vec<super::plugin_schema::IgnoredFile>)]
-    pub(crate) ignored: Vec<IgnoredFile>,
-    /// The cursor of the next page; absent at the end.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) next: Option<String>,
 }
 
 /// Cuts a list that was asked for one entry more than a page has, and says where the page ends.

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use oncue_api_types::Property;
 use oncue_core::definition::{Fault, Raw};
 use oncue_manager::api::Edit;
 
 use super::fields::Faults;
-use super::message::PropertySchema;
 use super::message_fields::{MessageFields, PROPERTY_ROOM, message_schema};
 
 message_schema! {
@@ -18,7 +18,7 @@ message_schema! {
         body: Option<String>,
         body_base64: Option<String>,
         /// They replace those of the same name; an empty list removes one.
-        properties: Option<BTreeMap<String, PropertySchema>>,
+        properties: Option<BTreeMap<String, Property>>,
     }
 }
 

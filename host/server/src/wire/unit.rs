@@ -3,9 +3,10 @@
 use axum::http::HeaderMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use oncue_api_types::Property;
+pub(crate) use oncue_api_types::{PutAnswerJson, UnitAnswerJson};
 use oncue_core::definition::{Fault, Raw};
 use oncue_manager::contract::port::PutRequest;
-use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
@@ -36,35 +37,8 @@ message_schema! {
         /// The body in base64.
         body_base64: Option<String>,
         /// Free names and texts; a name given several times has a list of texts.
-        properties: Option<std::collections::BTreeMap<String, super::message::PropertySchema>>,
+        properties: Option<std::collections::BTreeMap<String, Property>>,
     }
-}
-
-/// What became of a put.
-#[derive(Clone, Debug, Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-#[schema(as = PutAnswer)]
-pub(crate) struct PutAnswerJson {
-    /// The message's identity: 24 hexadecimal digits.
-    pub(crate) id: String,
-    /// True when an earlier put with the same idempotency key had made it.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
-    pub(crate) repeated: bool,
-}
-
-/// What became of a unit's puts, in their order.
-#[derive(Clone, Debug, Serialize, ToSchema)]
-#[serde(rename_all = "kebab-case")]
-#[schema(as = UnitAnswer)]
-pub(crate) struct UnitAnswerJson {
-    /// Queues whose home is elsewhere, as `QUEUE@HOME`. A unit never spans stores: their messages
-    /// are durable on a transmission queue, and arrive later under other ids.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false)]
-    pub(crate) transmitted: Vec<String>,
-    /// One for each put.
-    pub(crate) puts: Vec<PutAnswerJson>,
 }
 
 /// Reads a unit.

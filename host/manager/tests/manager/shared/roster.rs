@@ -1,6 +1,6 @@
 //! What people see of the hosts, and the alarms about them.
 
-use oncue_manager::contract::hosts::HostsView;
+use oncue_manager::contract::hosts::hosts_view;
 
 use super::{HOUR, Owner, World};
 
@@ -24,7 +24,7 @@ fn a_follower_is_missed_after_a_grace_and_shown_as_ready_lagging_or_silent() {
     let mut b = world.join("b", -HOUR);
     world.pass(1, &mut a, || _ = b.follow());
     assert!(raised(&mut a).is_empty());
-    for view in [a.rig.handle.hosts(), HostsView::of(&b.member)] {
+    for view in [a.rig.handle.hosts(), hosts_view(&b.member)] {
         assert_eq!(view.summary, "a owns the store; 1 follower can take over");
         assert_eq!(
             (view.hosts[1].lag, view.hosts[1].clock_offset),

@@ -1,10 +1,13 @@
-//! The attributes of queues and processes, described from the lists of them.
+//! The attributes of definitions. Their schemas come from core's attribute tables, and a client
+//! reads them as plain JSON because each release has its own set.
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
 
 use oncue_core::definition::{
     AttributeInfo, CHANNEL_ATTRIBUTES, PROCESS_ATTRIBUTES, QUEUE_ATTRIBUTES,
 };
+use serde_json::Value;
 use utoipa::openapi::schema::AdditionalProperties;
 use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
@@ -46,7 +49,16 @@ fn attributes(table: &[AttributeInfo], what: &str) -> RefOr<Schema> {
 macro_rules! attribute_schema {
     ($(#[$doc:meta])* $name:ident = $schema:literal, $table:ident, $what:literal) => {
         $(#[$doc])*
-        pub(crate) struct $name;
+        #[derive(Clone, Debug, Default, serde::Deserialize)]
+        pub struct $name(Value);
+
+        impl Deref for $name {
+            type Target = Value;
+
+            fn deref(&self) -> &Value {
+                &self.0
+            }
+        }
 
         impl PartialSchema for $name {
             fn schema() -> RefOr<Schema> {
@@ -64,20 +76,20 @@ macro_rules! attribute_schema {
 
 attribute_schema!(
     /// Attributes of a queue.
-    QueueAttributesSchema = "QueueAttributes",
+    QueueAttributesJson = "QueueAttributes",
     QUEUE_ATTRIBUTES,
     "Attributes of a queue. In a request, those left out stay; null takes an operator's value away."
 );
 attribute_schema!(
     /// Attributes of a process definition.
-    ProcessAttributesSchema = "ProcessAttributes",
+    ProcessAttributesJson = "ProcessAttributes",
     PROCESS_ATTRIBUTES,
     "Attributes of a process. In a request, those left out stay; null takes an operator's value \
      away."
 );
 attribute_schema!(
     /// Attributes of a channel.
-    ChannelAttributesSchema = "ChannelAttributes",
+    ChannelAttributesJson = "ChannelAttributes",
     CHANNEL_ATTRIBUTES,
     "Attributes of a channel. In a request, those left out stay; null restores the default."
 );
